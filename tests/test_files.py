@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import HostError, InputError
 from tuchanka.base.files import decoded, printable, read_text, write_atomically
 
@@ -36,7 +37,7 @@ def test_text_is_read_as_it_was_written(text: str):
 def test_a_code_page_is_not_guessed(tmp_path: Path):
     file = tmp_path / "saved"
     file.write_bytes("a = 1\nb = 'Москва'".encode("cp1251"))
-    with pytest.raises(InputError, match="saved: line 2: isn't UTF-8; save the file as UTF-8"):
+    with raises_code(InputError, "not-utf8", "saved: line 2: "):
         read_text(file, hint="")
 
 
@@ -66,7 +67,7 @@ def test_a_pipe_that_says_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         read_text(pipe, hint="")
     reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
     writer = os.open(pipe, os.O_WRONLY)
-    with pytest.raises(InputError, match="no data arrived through the pipe"):
+    with raises_code(InputError, "file-unreadable", "no data arrived through the pipe"):
         read_text(pipe, hint="")
     os.close(reader)
     os.close(writer)
@@ -125,7 +126,5 @@ def test_a_killed_writer_leaves_the_old_text(tmp_path: Path, monkeypatch: pytest
 
 
 def test_where_nothing_can_be_written_that_is_said(tmp_path: Path):
-    with pytest.raises(
-        HostError, match="gone/file: can't write: No such file or directory; check the directory's permissions"
-    ):
+    with raises_code(HostError, "file-unwritable", "gone/file: .*No such file or directory.*permissions"):
         write_atomically(tmp_path / "gone" / "file", "text")

@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 
 from tests import clock
+from tests.refusals import raises_code
 from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.sections import limited
 from tuchanka.base.waiting import at_pace, paced, truth, wait_until, while_progressing, within
@@ -74,5 +75,5 @@ def test_work_that_grows_with_the_data_ends_only_when_it_makes_no_progress():
         return await while_progressing(asyncio.sleep(5000, "copied"), count_done, still_s=10, what="the copy")
 
     assert clock.run(copy(stalls_at_s=5000)) == "copied"
-    with pytest.raises(DeadlineExceeded, match="the copy made no progress for 10 s"):
+    with raises_code(DeadlineExceeded, "no-progress", "the copy .*10 s"):
         clock.run(copy(stalls_at_s=3000))

@@ -118,7 +118,7 @@ def test_servers_are_neither_broken_nor_destroyed(tmp_path: Path, folder: str | 
 
 @pytest.mark.usefixtures("nobody")
 def test_an_ordinary_user_gets_an_error(tmp_path: Path):
-    with pytest.raises(api.TuchankaError, match="needs root"):
+    with raises_code(api.TuchankaError, "needs-root"):
         api.open_deployment(lab=tmp_path / "lab").status()
 
 

@@ -72,7 +72,7 @@ def test_a_manifest_that_can_not_be_read_is_a_broken_image(folder: Path, text: s
 
 def test_an_image_without_room_is_not_begun(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(images, "ROOM_BYTES", 1 << 62)
-    with pytest.raises(HostError, match=r"the image needs .* GiB"):
+    with raises_code(HostError, "no-space", "GiB"):
         asyncio.run(images.ensure(RECIPE, lambda _: None, tmp_path))
     assert not (tmp_path / RECIPE.name).exists()
 
@@ -206,5 +206,5 @@ def test_an_image_for_other_processors_is_refused(file: Path, tmp_path: Path, mo
 
 
 def test_a_place_that_cannot_be_written_is_one_line(cache: Path, tmp_path: Path):
-    with pytest.raises(HostError, match="can't be written"):
+    with raises_code(HostError, "file-unwritable"):
         asyncio.run(images.save([ONE], tmp_path / "nosuch" / "file", silent, cache))

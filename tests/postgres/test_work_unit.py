@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.patience import HANGS_S, until
+from tests.refusals import raises_code
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, InputError, MachineError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.node.postgres import long_work, work_state
@@ -187,5 +188,5 @@ def test_a_rate_is_read(text: str, rate: int):
 
 @pytest.mark.parametrize("text", ["", "50", "0M", "-1M", "1k", "2G", "100mbit", "9" * 400 + "M"])
 def test_a_wrong_rate_is_refused(text: str):
-    with pytest.raises(InputError, match="between 32kB and 1GB"):
+    with raises_code(InputError, "invalid-rate", "between 32kB and 1GB"):
         parse_rate(text)

@@ -110,7 +110,7 @@ def test_bare_servers_get_a_cluster_and_keep_what_is_their_owners(bed: Bed) -> N
         assert f"{data} is not empty" in bed.tuchanka(*APPLY, check=False).stderr
         assert bed.on("pg2", f"cat {data}/*; ls /var/lib/tuchanka; true") == "17\n"
     with bed.meanwhile("pg2", BAR % (5432, ""), UNBAR):
-        assert "can't reach TCP port 5432 of pg2" in bed.tuchanka(*APPLY, check=False).stderr
+        assert "TCP port 5432 of pg2" in bed.refuse(*APPLY, code="port-blocked")
     if is_lived_in(bed):
         bed.on("qw", HOLD_APT)
     with start(bed, *APPLY) as first:
@@ -141,7 +141,7 @@ def test_a_colleague_waits_and_then_changes_a_setting(bed: Bed) -> None:
         assert colleague.stderr is not None
         assert any(line.startswith("✓ heartbeat") for line in colleague.stderr)
         colleague.send_signal(signal.SIGSTOP)
-        assert "'tuchanka apply' of root" in bed.tuchanka("switchover", "shop", check=False).stderr
+        assert "'tuchanka apply' of root" in bed.refuse("switchover", "shop", code="busy")
         colleague.kill()
     gap = bed.json(*APPLY)["instances"]["shop"]
     assert gap["acknowledged"] > 0 == gap["lost"]

@@ -199,9 +199,10 @@ def test_another_passphrase_is_refused_and_a_broken_file_is_replaced(bed: Bed) -
     file = bed.file.parent / "passphrase"
     right = file.read_text()
     file.write_text("another one\n")
-    refused = bed.tuchanka(*APPLY, "--take-over", check=False).stderr
-    file.write_text(right)
-    assert "isn't the passphrase that the archive is encrypted with" in refused
+    try:
+        bed.refuse(*APPLY, "--take-over", code="wrong-passphrase")
+    finally:
+        file.write_text(right)
     bed.on("pg2", "sed -i s/owner/thief/ /etc/pgbackrest/conf.d/secrets.conf")
     bed.tuchanka(*APPLY, "--take-over")
     assert bed.on("pg2", "grep -c owner /etc/pgbackrest/conf.d/secrets.conf") == "1\n"

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.manage.install.test_own_files import CERTIFICATE
+from tests.refusals import raises_code
 from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.manage.install.machines import account_files, tree
 from tuchanka.node.roles import directory
@@ -77,10 +78,10 @@ def test_its_files_are_read_before_anything_is_made(tmp_path: Path):
     given = {"reader.password": b"secret\n", "example.pem": CERTIFICATE.encode()}
     for name, content in given.items():
         (tmp_path / name).write_bytes(content)
-    for keytab, why in ((None, "can't be read"), (b"nothing", "is not a keytab")):
+    for keytab, code in ((None, "file-unreadable"), (b"nothing", "invalid-keytab")):
         if keytab:
             (tmp_path / "postgres.keytab").write_bytes(keytab)
-        with pytest.raises(InputError, match=why):
+        with raises_code(InputError, code):
             account_files(accounts)
     (tmp_path / "postgres.keytab").write_bytes(b"\x05\x02\xff\x00")
     files = account_files(accounts)

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.fake_machines import FakeProvider
+from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
@@ -33,6 +34,6 @@ def test_a_lab_s_copy_of_the_topology_means_the_files_beside_the_original(file: 
 def test_without_its_key_nothing_is_made(file: Path, tmp_path: Path):
     provider = FakeProvider()
     lab = Lab(StateFolder(tmp_path / "lab"), load(file), provider)
-    with pytest.raises(InputError, match=r"s3\.key: can't be read \(No such file or directory\)"):
+    with raises_code(InputError, "file-unreadable", r"s3\.key: .*No such file or directory"):
         asyncio.run(pipeline.install(lab, lab.topology.clusters, Silent()))
     assert provider.steps == []

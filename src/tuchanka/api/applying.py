@@ -118,7 +118,7 @@ def _apply_to_adopted(call: Call, topology: Topology, options: ApplyOptions, rev
     """Change only timeouts and helpers; an adopted cluster has no rehearsal and no record of the change."""
     if options.renew or options.measure_watchdogs or options.prune or options.take_over:
         what = "--renew, --prune, --take-over and --measure-watchdogs are not supported on an adopted cluster"
-        raise InputError(what, where=topology.source, hint="omit these options")
+        raise InputError(what, where=topology.source, hint="omit these options", code="unsupported")
     if not adopted.can_be_changed(topology):
         what = "apply changes one adopted cluster at a time"
         raise DeploymentError(what, where=topology.source, hint="give each cluster its own topology")
@@ -128,7 +128,7 @@ def _apply_to_adopted(call: Call, topology: Topology, options: ApplyOptions, rev
             work = run(adopted.plan_adopted(servers))
         for obstacle in work.plan.obstacles:
             reviewer.show_plan(Proposal(topology, work.plan))
-            raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
+            raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
         return work, Proposal(topology, work.plan, work.steps), [topology.clusters[0].name] if work.steps else []
 
     with lock_servers(call) as servers:

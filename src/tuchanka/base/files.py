@@ -65,7 +65,7 @@ def as_text(content: bytes, path: Path) -> str:
     except UnicodeDecodeError as error:
         line = content.count(b"\n", 0, error.start) + 1
         where = f"{printable(str(path))}: line {line}"
-        raise InputError("isn't UTF-8", where=where, hint="save the file as UTF-8") from error
+        raise InputError("isn't UTF-8", where=where, hint="save the file as UTF-8", code="not-utf8") from error
 
 
 def read_bytes(path: Path, *, hint: str) -> bytes:
@@ -74,9 +74,10 @@ def read_bytes(path: Path, *, hint: str) -> bytes:
     try:
         content = _read_limited(path)
     except IsADirectoryError as error:
-        raise InputError("is a directory, not a file", where=name, hint=hint) from error
+        raise InputError("is a directory, not a file", where=name, hint=hint, code="is-a-directory") from error
     except OSError as error:
-        raise InputError(f"can't be read ({error.strerror})", where=name, hint=hint) from error
+        what = f"can't be read ({error.strerror})"
+        raise InputError(what, where=name, hint=hint, code="file-unreadable") from error
     except ValueError as error:  # a NUL in the path
         raise InputError("is not a valid file name", where=name, hint=hint) from error
     if content is None:
@@ -138,8 +139,6 @@ def write_atomically(path: Path, content: str | bytes, *, mode: int = 0o644) -> 
         finally:
             Path(name).unlink(missing_ok=True)
     except OSError as error:
-        raise HostError(
-            f"can't write: {error.strerror}",
-            where=str(path),
-            hint="check the directory's permissions and free disk space",
-        ) from error
+        what = f"can't write: {error.strerror}"
+        hint = "check the directory's permissions and free disk space"
+        raise HostError(what, where=str(path), hint=hint, code="file-unwritable") from error

@@ -233,7 +233,7 @@ def test_a_backup_that_fails_says_why():
 def test_a_store_that_refuses_is_asked_for_no_backup():
     made = machine((" info", BROKEN))
     for work in (make_backup(made, "a", "krogan2", "full", 17), verify_files(made, "a", "krogan2")):
-        with pytest.raises(DeploymentError, match=r"^a: the archive of krogan2 can't be read: unable to open; "):
+        with raises_code(DeploymentError, "archive-unreadable", r"^a: .*krogan2.*unable to open; "):
             clock.run(work)
     assert asked(made, (" backup", " verify")) == []
 

@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.fake_machines import FakeProvider, Step
+from tests.refusals import raises_code
 from tuchanka.base.errors import CommandFailed, DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Completed
@@ -237,7 +238,7 @@ def test_a_backup_that_fails_says_why(node: Node):
     failure = CommandFailed("", "pgbackrest", 25, "2026 P00  ERROR: [025]: unable to open\n")
     answer = node.answer
     node.machine.provider.script = lambda step: failure if "backup" in step.what else Completed(0, answer(step), "")
-    with pytest.raises(DeploymentError, match=r"^'pgbackrest backup' failed: unable to open$"):
+    with raises_code(DeploymentError, "backup-failed", r"'pgbackrest backup'.*unable to open$"):
         node.keep()
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from tests import clock
 from tests.cluster.archive.test_acts import INFO, machine, says
+from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.archive.restore import LATEST, Target, find_start
 from tuchanka.cluster.archive.tail import find_open_hole
@@ -48,5 +49,5 @@ def test_the_archive_of_a_lost_primary_ends_before_a_push_that_was_under_way():
 
 @pytest.mark.parametrize(("target", "processes"), [(LATEST, ""), (Target("lsn", position="0/8000060"), "2\n")])
 def test_no_other_restore_passes_over_a_hole(target: Target, processes: str):
-    with pytest.raises(DeploymentError, match="lacks 000000010000000000000007"):
+    with raises_code(DeploymentError, "archive-gap", "000000010000000000000007"):
         find_newest(target, processes)

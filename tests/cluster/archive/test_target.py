@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.cluster.archive.restore import LATEST, Target, check_target, make_target
 from tuchanka.node.archive.pgbackrest import NOTHING, parse_info
@@ -69,7 +70,7 @@ def test_what_the_archive_can_not_have():
     assert refused(Target("lsn", position="0/1")) == (
         "0/1 is before the end of the first backup; the earliest possible LSN is 0/2000120"
     )
-    with pytest.raises(InputError, match="krogan2 has no backup"):
+    with raises_code(InputError, "no-backup", "krogan2"):
         check_target(LATEST, NOTHING, 0, "krogan2")
 
 

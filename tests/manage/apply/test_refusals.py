@@ -8,6 +8,7 @@ import pytest
 
 from tests import fake_machines
 from tests.made import make
+from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
@@ -52,7 +53,7 @@ def test_an_empty_directory_and_a_copy_are_accepted(identifier: str):
 
 @pytest.mark.parametrize("identifier", [dump_control(8), "\n"], ids=["another database", "other files"])
 def test_other_data_is_not_taken_for_a_copy(identifier: str):
-    with pytest.raises(DeploymentError, match="has other data"):
+    with raises_code(DeploymentError, "foreign-data"):
         copy_onto(identifier)
 
 

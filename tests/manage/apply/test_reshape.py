@@ -8,6 +8,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from tests.manage.apply.test_timeouts import plan_between
+from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, TopologyError
 from tuchanka.manage.apply.planning.membership import narrow_to_lasting
 from tuchanka.manage.apply.planning.model import Difference, Plan
@@ -114,7 +115,7 @@ def test_an_empty_machine_takes_its_place_before_anything_else_changes():
     pair = topology("12")
     work = decide_steps(Plan(bare=("n2",)), pair, pair)
     assert (actions(work.steps), work.clusters, work.serving) == (["make", "replace"], ("c",), ())
-    with pytest.raises(DeploymentError, match="to rebuild the machine"):
+    with raises_code(DeploymentError, "installation-lost"):
         decide_steps(Plan(bare=("n2",)), pair, topology("12", "xy"))
 
 
@@ -174,9 +175,9 @@ def test_new_passwords_come_by_themselves_and_to_every_machine():
     work = decide_steps(Plan(), pair, pair, renew=["passwords"])
     assert (actions(work.steps), work.serving) == (["renew"], ("c",))
     refused = [
-        (Plan(keys=("profile: fast",)), "passwords", "can't be combined with other changes"),
-        (Plan(silent={"n2": "is off"}), "passwords", "n2: is unavailable, so its credentials can't be rotated"),
+        (Plan(keys=("profile: fast",)), "passwords", "conflicting-options", "--renew"),
+        (Plan(silent={"n2": "is off"}), "passwords", "node-unavailable", "n2: "),
     ]
-    for plan, what, words in refused:
-        with pytest.raises(DeploymentError, match=words):
+    for plan, what, code, facts in refused:
+        with raises_code(DeploymentError, code, facts):
             decide_steps(plan, pair, pair, renew=[what])

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.refusals import raises_code
 from tests.services.test_archive_places import IN_DIRECTORY, topology
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Completed
@@ -72,7 +73,7 @@ def test_what_is_wrong_is_named_with_its_node(exports: tuple[Path, Path]):
         (Node("b", exports[0], uid=UID + 1), f"b: .*belongs to user ID {UID}; give postgres the same user ID"),
         (Node("b", exports[0], options="ro"), "b: .*can't write .*read-write"),
     ):
-        with pytest.raises(DeploymentError, match=says):
+        with raises_code(DeploymentError, "obstacle", says):
             prove(first, second)
-    with pytest.raises(DeploymentError, match=r"a: .*can't write to /mnt/prod"):
+    with raises_code(DeploymentError, "obstacle", r"a: .*can't write to /mnt/prod"):
         prove(replace(first, uid=UID + 1))

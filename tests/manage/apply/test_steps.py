@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.manage.apply.planning.compare import WantedSettings, compare_settings
 from tuchanka.manage.apply.planning.membership import narrow_to_lasting
@@ -81,9 +82,10 @@ def test_a_standby_that_a_failover_has_left_below_its_primary_is_known():
 
 def test_up_and_down_at_once_is_refused():
     plan = plan_of([*differences(A, 100, 50), *differences(B, 20, 30, "max_wal_senders")])
-    with pytest.raises(
+    with raises_code(
         DeploymentError,
-        match="raise the first setting with one apply, then lower the other setting with a second apply",
+        "no-safe-order",
+        "raise the first setting with one apply, then lower the other setting with a second apply",
     ):
         decide_steps(plan, DEFAULT, DEFAULT)
 
@@ -93,7 +95,7 @@ def test_what_first_aid_raised_goes_unless_the_primary_keeps_more():
     assert decide_steps(plan_of(raised), DEFAULT, DEFAULT).steps[0].resets == (
         ("postgresql.auto.conf", "max_connections"),
     )
-    with pytest.raises(DeploymentError, match="must not be lower than the primary's"):
+    with raises_code(DeploymentError, "changed-by-hand", "must not be lower than the primary's"):
         decide_steps(plan_of([*raised, *differences(A, 150, 100, by="hand")]), DEFAULT, DEFAULT)
 
 
@@ -101,7 +103,7 @@ def test_a_change_by_hand_stays_and_is_never_put_in_force_on_the_way():
     (hand,), other = differences(A, 9, 3, "autovacuum_max_workers", "hand"), differences(B, 100, 150)
     assert decide_steps(plan_of([hand, *other]), DEFAULT, DEFAULT).left == (hand,)
     for in_the_way in (replace(hand, dormant=True), replace(hand, asked=True)):
-        with pytest.raises(DeploymentError, match="--take-over"):
+        with raises_code(DeploymentError, "changed-by-hand", "--take-over"):
             decide_steps(plan_of([in_the_way, *other]), DEFAULT, DEFAULT)
 
 
@@ -121,7 +123,7 @@ def test_other_changes_are_refused_with_what_to_do(old: str, new: str, words: st
 
 
 def test_nothing_is_done_without_knowing_all():
-    with pytest.raises(DeploymentError, match="is unreachable"):
+    with raises_code(DeploymentError, "node-unavailable"):
         decide_steps(Plan(asked={A: ("/etc/hosts",)}, silent={A: "is off"}), DEFAULT, DEFAULT)
     with pytest.raises(DeploymentError, match="can't determine the CIB"):
         decide_steps(replace(plan_of(differences(B, 100, 150)), unseen=(("tuchanka4", "the CIB"),)), DEFAULT, DEFAULT)

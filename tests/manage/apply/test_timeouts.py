@@ -83,7 +83,9 @@ def test_the_agent_is_there_while_the_cib_names_it():
 
 
 def test_where_no_order_is_safe_the_rule_is_named():
-    with pytest.raises(DeploymentError, match=r'at best ".+": .+; change helpers, longer and shorter timeouts'):
+    with raises_code(
+        DeploymentError, "no-safe-order", r'at best ".+": .+; change helpers, longer and shorter timeouts'
+    ):
         order("shop", replace(FAST, helpers=STOCK, stonith_watchdog_timeout_ms=4700), (), STEADY)
 
 
@@ -107,9 +109,7 @@ def test_a_watchdog_that_was_slowed_by_hand_is_not_outrun(take_over: bool):
     hand = Difference("tuchanka2a", "file", "/etc/default/sbd", "hand", "stack")
     asked = Difference("tuchanka2", "shared", "property stonith-watchdog-timeout", "topology", "nothing", asked=True)
     assert decide_steps(Plan(differences=(hand,)), was, was, take_over=take_over).left == (hand,)
-    with pytest.raises(
-        DeploymentError, match=r"tuchanka2a: /etc/default/sbd matches no applied topology.*undo the manual change"
-    ):
+    with raises_code(DeploymentError, "no-safe-order", "tuchanka2a: /etc/default/sbd .*undo"):
         decide_steps(Plan(differences=(hand, asked)), was, now, take_over=take_over)
 
 

@@ -96,7 +96,7 @@ def test_a_program_that_this_version_has_no_more_is_removed():
 
 def test_a_program_that_was_edited_is_not_mixed_with_newer_ones():
     plan = plan_for(AGENT, SERVER, edited=SERVER)
-    with pytest.raises(DeploymentError, match=r"server\.pl was changed by hand.*--take-over"):
+    with raises_code(DeploymentError, "changed-by-hand", r"server\.pl .*--take-over"):
         decide_steps(plan, PROD, PROD)
     assert {*decide_steps(plan, PROD, PROD, take_over=True).steps[0].subjects} == {AGENT, SERVER}
 

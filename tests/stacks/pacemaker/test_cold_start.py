@@ -12,6 +12,7 @@ import pytest
 from tests.conftest import ROOT
 from tests.fake_machines import FakeProvider, Step
 from tests.made import make
+from tests.refusals import raises_code
 from tests.stacks.pacemaker.test_cold_plan import FOUR, TOPOLOGY, TWO, at
 from tuchanka.base.errors import DeploymentError, RestoreRefused
 from tuchanka.base.runner import Completed
@@ -101,10 +102,10 @@ def test_nothing_is_started_without_data(nodes: Nodes, example: str, remedy: str
 
 def test_a_pair_is_not_started_without_the_copy_that_may_have_run_alone(nodes: Nodes):
     nodes.marks[A] = Marks()
-    with pytest.raises(RestoreRefused, match=f"{B} cannot be reached.*bring that copy back"):
+    with raises_code(RestoreRefused, "start-would-lose-commits", f"{B} cannot be reached.*bring that copy back"):
         nodes.plan(B).refuse_losses("pair")
     nodes.copies[B], nodes.marks[B] = CopySeen(None), replace(SOLE, complete=False)
-    with pytest.raises(RestoreRefused, match=f"{B} no longer has its data"):
+    with raises_code(RestoreRefused, "start-would-lose-commits", f"{B} no longer has its data"):
         nodes.plan().refuse_losses("pair")
 
 
@@ -127,7 +128,7 @@ def test_a_forced_start_outdates_the_absent_copy(nodes: Nodes):
 def test_a_copy_that_has_gone_on_alone_since_the_plan_keeps_its_mark(nodes: Nodes):
     plan = nodes.plan()
     nodes.is_running, nodes.marks[B] = True, SOLE
-    with pytest.raises(RestoreRefused, match="since the start was planned"):
+    with raises_code(RestoreRefused, "sole-copy-changed"):
         nodes.carry_out(plan)
     assert nodes.done == [f"{A} stop", f"{B} stop"]
 
@@ -158,7 +159,7 @@ def test_a_disputed_copy_that_has_served_since_the_plan_keeps_its_mark(nodes: No
     nodes.marks = {A: replace(PAIRED, epoch=5), B: SOLE}
     plan = nodes.plan()
     nodes.marks[B] = replace(SOLE, watched_timeline=2)
-    with pytest.raises(RestoreRefused, match="since the start was planned"):
+    with raises_code(RestoreRefused, "sole-copy-changed"):
         nodes.carry_out(plan)
     assert not nodes.done
     nodes.marks[B] = SOLE
@@ -169,7 +170,7 @@ def test_a_disputed_copy_that_has_served_since_the_plan_keeps_its_mark(nodes: No
 def test_a_run_by_hand_is_recorded_by_the_start_and_not_by_the_plan(nodes: Nodes):
     earlier = nodes.plan()
     nodes.marks[B] = replace(PAIRED, epoch=1004, has_unrecorded_run=True)
-    with pytest.raises(RestoreRefused, match="since the start was planned"):
+    with raises_code(RestoreRefused, "sole-copy-changed"):
         nodes.carry_out(earlier)
     plan = nodes.plan()
     assert not nodes.done

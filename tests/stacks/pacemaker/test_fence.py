@@ -48,18 +48,18 @@ def test_the_last_node_that_runs_the_cluster_fences_nobody():
 def test_a_primary_without_a_fit_standby_is_not_fenced():
     (instance,) = STATE.instances
     copies = tuple(replace(one, state=None) if one.node == B else one for one in instance.copies)
-    with pytest.raises(SwitchoverRefused, match="krogan2 would stop"):
+    with raises_code(SwitchoverRefused, "would-lose-quorum", "krogan2 would stop"):
         fence.plan(replace(STATE, instances=(replace(instance, copies=copies),)), CLUSTER, A)
 
 
 def test_without_quorum_nobody_is_fenced():
-    with pytest.raises(SwitchoverRefused, match="no quorum"):
+    with raises_code(SwitchoverRefused, "would-lose-quorum", "no quorum"):
         fence.plan(replace(STATE, quorum=replace(STATE.quorum, quorate=False)), CLUSTER, B)
 
 
 def test_a_node_whose_vote_the_others_need_is_not_fenced():
     few = replace(STATE, quorum=replace(STATE.quorum, votes=2))
-    with pytest.raises(SwitchoverRefused, match="would lose quorum without it"):
+    with raises_code(SwitchoverRefused, "would-lose-quorum"):
         fence.plan(few, CLUSTER, B)
 
 

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from tests.conftest import ROOT
+from tests.refusals import raises_code
 from tests.stacks.pacemaker.test_restore_plan import LOST
 from tuchanka.base.errors import RestoreRefused
 from tuchanka.node.pair.marks import Marks
@@ -66,7 +67,11 @@ def test_a_contradicted_mark_is_refused_and_force_promotes_the_other_copy(case: 
     cold = make_cold_plan(CLUSTER, {("krogan2", sole): marked, ("krogan2", other): newer})
     assert (cold.best, cold.rankings["krogan2"].is_disputed) == ({"krogan2": other}, True)
     assert "every acknowledged commit" not in cold.rankings["krogan2"].why
-    with pytest.raises(RestoreRefused, match=f"{sole} was running alone, but {other} .*{words}.*compare.*--force"):
+    with raises_code(
+        RestoreRefused,
+        "start-would-lose-commits",
+        f"{sole} was running alone, but {other} .*{words}.*compare.*--force",
+    ):
         cold.refuse_losses(CLUSTER.name)
 
 
@@ -105,7 +110,9 @@ def with_tail(marks: Marks, tail: Tail):
 @pytest.mark.parametrize("tail", [Tail(commits=1), Tail(cut=True)])
 @pytest.mark.parametrize("marks", [ALONE, STANDBY, replace(UNDATED, sole=True), Marks()])
 def test_only_force_discards_commits_that_may_have_been_acknowledged(marks: Marks, tail: Tail):
-    with pytest.raises(RestoreRefused, match="was running alone" if marks.sole else "may have been acknowledged"):
+    with raises_code(
+        RestoreRefused, "only-copy", "was running alone" if marks.sole else "may have been acknowledged"
+    ):
         check(with_tail(marks, tail), force=False)
     check(with_tail(marks, tail), force=True)
 

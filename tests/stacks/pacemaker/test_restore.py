@@ -9,6 +9,7 @@ import pytest
 
 from tests import clock
 from tests.fake_machines import FakeProvider
+from tests.refusals import raises_code
 from tests.stacks.pacemaker.test_restore_method import BEHIND, DIVERGED, NODE
 from tests.stacks.pacemaker.views import healthy, plan_for
 from tuchanka.base.errors import CommandFailed, DeploymentError
@@ -74,7 +75,7 @@ async def test_what_fails_is_given_up_for_a_base_backup(seen: Seen, fails: set[s
 @pytest.mark.anyio
 async def test_after_a_base_backup_there_is_nothing_left_to_try():
     played = Played(DIVERGED, fails={"rewind"}, mute={"base-backup"})
-    with pytest.raises(DeploymentError, match="although its data was copied"):
+    with raises_code(DeploymentError, "not-streaming", "although its data was copied"):
         await played.run()
 
 

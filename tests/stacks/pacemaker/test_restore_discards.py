@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.refusals import raises_code
 from tests.stacks.pacemaker.test_restore_method import BEHIND, DATA, DIVERGED, FORK, GIB, NODE
 from tests.stacks.pacemaker.views import changed, plan_for
 from tuchanka.base.errors import DeploymentError, RestoreRefused
@@ -83,7 +84,7 @@ def test_a_refusal_has_the_facts_that_are_known(seen: Seen, words: str):
 
 @pytest.mark.parametrize("mode", ["standby", "maintenance"])
 def test_no_data_is_replaced_on_a_node_that_would_not_start_it(mode: str):
-    with pytest.raises(DeploymentError, match=f"it is in {mode}"):
+    with raises_code(DeploymentError, "node-suspended", mode):
         plan_for((DIVERGED,), NODE, force=True, **{f"is_in_{mode}": True})
     assert not plan_for((changed(DIVERGED, streaming=True),), NODE, force=True, **{f"is_in_{mode}": True})
 

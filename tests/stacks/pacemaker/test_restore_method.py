@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.refusals import raises_code
 from tests.stacks.pacemaker.views import changed, plan_for
 from tuchanka.base.errors import DeploymentError
 from tuchanka.node.postgres.controldata import ControlData, lsn
@@ -128,13 +129,13 @@ def test_without_room_for_both_the_old_data_goes_first():
     tight = changed(DIVERGED, half_rewound=True, room=Room(data=2 * GIB, free=GIB, primary=2 * GIB))
     assert actions(tight) == ["delete-data", "base-backup", "forget-score", "clean-up", "start-cluster"]
     assert "the old data is not kept" in words(tight)
-    with pytest.raises(DeploymentError, match="free disk space"):
+    with raises_code(DeploymentError, "no-space", "free disk space"):
         actions(changed(tight, room=Room(data=GIB, free=GIB, primary=2 * GIB)))
 
 
 def test_the_others_keep_their_quorum():
     assert plan_for((BEHIND,), NODE, force=False, stack_running=True, can_stop=True)[0].action == "stop-cluster"
-    with pytest.raises(DeploymentError, match="lose their quorum"):
+    with raises_code(DeploymentError, "would-lose-quorum"):
         plan_for((BEHIND,), NODE, force=False, stack_running=True, can_stop=False)
     assert actions(BEHIND) == [s.action for s in plan_for((BEHIND,), NODE, force=False, can_stop=False)]
 

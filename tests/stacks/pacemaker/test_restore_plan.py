@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.refusals import raises_code
 from tests.stacks.pacemaker.views import changed, plan_for
 from tuchanka.base.errors import DeploymentError, RestoreRefused
 from tuchanka.node.postgres.controldata import ControlData
@@ -92,7 +93,7 @@ def test_explained_data_is_replaced(seen: Seen):
 
 @pytest.mark.parametrize("seen", UNEXPLAINED.values(), ids=UNEXPLAINED)
 def test_unexplained_data_is_kept_unless_forced(seen: Seen):
-    with pytest.raises(RestoreRefused, match=r"^tuchanka2a: krogan2: .*only copy.*; save .*--force$"):
+    with raises_code(RestoreRefused, "only-copy", r"^tuchanka2a: krogan2: .*; save .*--force$"):
         plan_for((seen,), NODE, force=False)
     assert ("base-backup", "krogan2") in actions(seen, force=True)
 
@@ -106,7 +107,7 @@ def test_what_would_go_is_counted():
         "data directory first, then use --force"
     )
     running = changed(LOST, tail=AGAIN, server_runs=True, takes_writes=True)
-    with pytest.raises(RestoreRefused, match=r"outside the cluster, and it was started again .* stop that server"):
+    with raises_code(RestoreRefused, "unmanaged-primary", r"started again .* stop"):
         plan_for((running,), NODE, force=True)
 
 
@@ -114,7 +115,7 @@ def test_what_would_go_is_counted():
 @pytest.mark.parametrize("other", [(), (SECOND,), (STREAMS,)])
 def test_the_primary_is_never_touched(force: bool, other: tuple[Seen, ...]):
     held = changed(LOST, instance="krogan1a", primary=NODE)
-    with pytest.raises(RestoreRefused, match="holds the primary of krogan1a; run a switchover first"):
+    with raises_code(RestoreRefused, "holds-primary", "krogan1a.*switchover"):
         plan_for((*other, held), NODE, force=force)
 
 
@@ -192,7 +193,7 @@ def test_a_copy_that_was_given_up_is_restored_beside_a_primary_of_another_instan
 
 def test_a_copy_of_unknown_size_does_not_fill_the_disk_of_another_instances_primary():
     broken = changed(LOST, data=None, room=Room(free=3 << 30))
-    with pytest.raises(RestoreRefused, match=r"the size of the data is unknown.*krogan3; .*--force$"):
+    with raises_code(RestoreRefused, "size-unknown", r"krogan3; .*--force$"):
         plan_for(
             (broken,),
             NODE,
@@ -218,7 +219,7 @@ def test_what_pacemaker_may_start_or_runs_is_not_restored_beside_a_primary(
     primaries: list[str], given_up: list[str], *, runs: bool
 ):
     broken = changed(LOST, server_runs=runs)
-    with pytest.raises(RestoreRefused, match="holds the primary"):
+    with raises_code(RestoreRefused, "holds-primary"):
         plan_for(
             (broken,), NODE, force=False, primaries=primaries, stack_running=True, can_stop=False, failed=given_up
         )

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.refusals import raises_code
 from tests.stacks.pacemaker.test_restore_node import Copy, on_the_node
 from tests.stacks.pacemaker.test_restore_plan import LOST, NODE
 from tests.stacks.pacemaker.views import changed, plan_for
@@ -37,9 +38,7 @@ def test_the_disk_of_a_tablespace_needs_room_as_well(free: int, outcome: list[st
     fast = Room(data=2 << 30, free=free, primary=4 << 30, location="/srv/fast")
     seen = changed(LOST, room=Room(data=1 << 20, free=1 << 40, primary=1 << 20, others=(fast,)))
     if outcome is None:
-        with pytest.raises(
-            DeploymentError, match=r"the copy in /srv/fast needs 4\.0 GiB; only 3\.0 GiB is available"
-        ):
+        with raises_code(DeploymentError, "no-space", r"/srv/fast .*4\.0 GiB.*3\.0 GiB"):
             plan_for((seen,), NODE, force=False)
         return
     steps = [step.action for step in plan_for((seen,), NODE, force=False)]
@@ -75,5 +74,5 @@ def test_the_wal_that_arrives_during_the_copy_needs_room(
     assert plan_for((seen,), NODE, force=False)
     with limit_rate(limit):
         seen = asyncio.run(add_expected_wal(seen, InstancePaths(17, seen.instance), ask_position, ALL_CAPABILITIES))
-    with pytest.raises(DeploymentError, match=rf"needs 100\.0 GiB, and about {gibibytes}\.0 GiB of WAL arrives"):
+    with raises_code(DeploymentError, "no-space", rf"needs 100\.0 GiB, and about {gibibytes}\.0 GiB of WAL arrives"):
         plan_for((seen,), NODE, force=False)

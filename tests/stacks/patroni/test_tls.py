@@ -23,6 +23,7 @@ import pytest
 
 from tests.patience import until
 from tests.real.others.patroni import ports
+from tests.refusals import raises_code
 from tests.stacks.patroni.clusters import changed, example
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.stack import machine_files
@@ -61,7 +62,7 @@ def test_the_migration_only_adds_to_patroni_yml() -> None:
     after = with_certificates(before)
     assert after.replace(render.ETCD_CLIENT, "").replace(f"{render.CTL}\n", "") == before != after
     assert with_certificates(after) == after
-    with pytest.raises(DeploymentError, match="changed by hand"):
+    with raises_code(DeploymentError, "changed-by-hand"):
         with_certificates(f"{before}ctl:\n  insecure: true\n")
 
 

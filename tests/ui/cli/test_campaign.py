@@ -13,6 +13,7 @@ import pytest
 
 from tests.fake_machines import FakeProvider
 from tests.measure.analysis.forged import power_loss
+from tests.refusals import raises_code
 from tests.ui.cli.conftest import Tuchanka, everything
 from tuchanka.api import running
 from tuchanka.base.errors import InputError
@@ -120,7 +121,7 @@ def test_times(text: str, seconds: float):
 
 @pytest.mark.parametrize("text", ["", "0", "0s", "-5", "soon", "5 m", "1d", "m"])
 def test_what_is_no_time(text: str):
-    with pytest.raises(InputError, match="is not a time"):
+    with raises_code(InputError, "invalid-time"):
         seconds_of(text)
 
 
@@ -166,7 +167,7 @@ def test_what_cannot_be_resumed(tuchanka: Tuchanka, tmp_path: Path):
     out = tmp_path / "out"
     tuchanka("test", "--resume").refused(2, "--out")
     tuchanka("test", "--resume", "--out", out, "--rounds", 2).refused(2, "omit the options that define a plan")
-    tuchanka("test", "--resume", "--out", out).refused(2, "can't be read", "No such file")
+    tuchanka("test", "--resume", "--out", out).refused(2, "No such file", code="file-unreadable")
     out.mkdir()
     (out / "history.jsonl").write_text("".join(to_json(event) + "\n" for event in power_loss()))
     tuchanka("test", "--resume", "--out", out).refused(2, code="no-plan")

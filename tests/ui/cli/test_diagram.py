@@ -40,5 +40,5 @@ def test_refused(tuchanka: Tuchanka, tmp_path: Path):
     tuchanka("diagram").refused(2, "3 diagrams", "--out")
     tuchanka("diagram", "tuchanka9").refused(2, "tuchanka9", "choose from", code="unknown-name")
     (tmp_path / "file").write_text("")
-    tuchanka("diagram", "--out", tmp_path / "file").refused(2, str(tmp_path / "file"), "can't be written")
-    tuchanka("diagram", "tuchanka2", "--live").refused(3, "root")
+    tuchanka("diagram", "--out", tmp_path / "file").refused(2, str(tmp_path / "file"), code="file-unwritable")
+    tuchanka("diagram", "tuchanka2", "--live").refused(3, code="needs-root")

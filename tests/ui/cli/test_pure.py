@@ -169,7 +169,7 @@ def test_render_into_what_is_no_folder(tuchanka: Tuchanka, tmp_path: Path):
     file = tmp_path / "file"
     file.write_text("mine")
     tuchanka("render", file).refused(2, str(file), code="directory-not-empty")
-    tuchanka("render", file / "below").refused(2, str(file))
+    tuchanka("render", file / "below").refused(2, str(file), code="file-unwritable")
     assert everything(tmp_path) == {"file": b"mine"}
 
 
@@ -251,10 +251,10 @@ def test_report_of_something_else(tuchanka: Tuchanka, tmp_path: Path, content: b
 
 
 def test_report_without_a_history(tuchanka: Tuchanka, tmp_path: Path):
-    tuchanka("report", tmp_path / "missing").refused(2, str(tmp_path / "missing"))
-    tuchanka("report", tmp_path).refused(2, "history.jsonl")
+    tuchanka("report", tmp_path / "missing").refused(2, str(tmp_path / "missing"), code="file-unreadable")
+    tuchanka("report", tmp_path).refused(2, "history.jsonl", code="file-unreadable")
     (tmp_path / "history.jsonl").mkdir()
-    tuchanka("report", tmp_path).refused(2, "history.jsonl")
+    tuchanka("report", tmp_path).refused(2, "history.jsonl", code="file-unreadable")
 
 
 @pytest.mark.parametrize("command", [["check"], ["timing"], ["topology"], ["render", "new"], ["hosts"]])

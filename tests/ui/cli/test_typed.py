@@ -157,7 +157,7 @@ def test_a_full_disk_is_told_with_its_file_and_leaves_nothing(
         outcome = tuchanka(*command, tmp_path / "new")
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
-    outcome.refused(2, f"{tmp_path}/new/", ": can't be written: File too large; free disk space")
+    outcome.refused(2, f"{tmp_path}/new/", "File too large", "disk space", code="file-unwritable")
     assert not (tmp_path / "new").exists()
 
 

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.measure.analysis.forged import power_loss, standby_fault
+from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 from tuchanka.ui.report.html import render_html
@@ -106,8 +107,8 @@ def test_a_file_that_is_wrong(text: str, words: str) -> None:
 
 
 def test_a_file_that_can_not_be_read(tmp_path: Path) -> None:
-    with pytest.raises(InputError, match=r"can't be read \(No such file"):
+    with raises_code(InputError, "file-unreadable", "No such file"):
         read(tmp_path / "missing.toml")
     (tmp_path / "bytes.toml").write_bytes(b"\xff")
-    with pytest.raises(InputError, match="isn't UTF-8"):
+    with raises_code(InputError, "not-utf8"):
         read(tmp_path / "bytes.toml")

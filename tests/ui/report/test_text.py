@@ -3,7 +3,6 @@ import json
 from dataclasses import replace
 from pathlib import Path
 
-import pytest
 from lxml import etree
 from rich.console import Console, RenderableType
 
@@ -11,6 +10,7 @@ from tests.golden import check_golden
 from tests.measure.analysis.forged import change, power_loss, renumber, standby_fault
 from tests.measure.analysis.forged_load import acknowledged, under_load
 from tests.measure.analysis.judged import one
+from tests.refusals import raises_code
 from tuchanka.base.errors import HostError
 from tuchanka.measure.analysis.verdict import judge
 from tuchanka.measure.events.kinds import CommitsCounted, TrialEnded
@@ -80,7 +80,7 @@ def test_files(tmp_path: Path) -> None:
 
 
 def test_a_folder_that_is_not_there(tmp_path: Path) -> None:
-    with pytest.raises(HostError, match=r"summary\.json: can't write"):
+    with raises_code(HostError, "file-unwritable", r"summary\.json: "):
         write_reports(tmp_path / "gone", EVENTS, RULES)
 
 

@@ -101,7 +101,7 @@ def make_target(
         try:
             time = datetime.fromisoformat(at)
         except ValueError as error:
-            raise InputError(f"{at!r} is not a valid time", hint=EXAMPLE) from error
+            raise InputError(f"{at!r} is not a valid time", hint=EXAMPLE, code="invalid-time") from error
         zoned = time if time.tzinfo else time.replace(tzinfo=ZoneInfo(timezone))
         return Target("time", at=zoned.astimezone(UTC), timeline=timeline)
     if position is not None:
@@ -120,20 +120,18 @@ def check_target(target: Target, info: Info, now: float, instance: str, way: Lin
         InputError: the archive can't have the target: there is no backup on the way to it, or it is in the future.
     """
     if not info.backups:
-        raise InputError(
-            f"{instance} has no backup in the archive",
-            hint="run 'tuchanka archive status' to list the archive's contents",
-        )
+        hint = "run 'tuchanka archive status' to list the archive's contents"
+        raise InputError(f"{instance} has no backup in the archive", hint=hint, code="no-backup")
     there = [one for one in info.backups if way is None or way.has(one)]
     if way is not None and not there:
-        raise InputError(
-            f"{instance} has no backup from which timeline {way.timeline} can be reached",
-            hint=f"run 'tuchanka archive backup {instance}' to take a backup",
-        )
+        what = f"{instance} has no backup from which timeline {way.timeline} can be reached"
+        hint = f"run 'tuchanka archive backup {instance}' to take a backup"
+        raise InputError(what, hint=hint, code="timeline-unreachable")
     first = there[0]
     if target.at is not None:
         if target.at.timestamp() > now:
-            raise InputError(f"{target} is in the future", hint="pass --latest to restore to the end of the archive")
+            hint = "pass --latest to restore to the end of the archive"
+            raise InputError(f"{target} is in the future", hint=hint, code="target-in-future")
         # The end of a backup is known to the second.
         there = [one for one in there if one.ended + 1 <= target.at.timestamp()]
         begins = f"the earliest possible time is {datetime.fromtimestamp(first.ended + 1, UTC):%Y-%m-%d %H:%M:%S} UTC"
@@ -141,7 +139,7 @@ def check_target(target: Target, info: Info, now: float, instance: str, way: Lin
         there = [one for one in there if lsn(one.stop or "0/0") <= lsn(target.position)]
         begins = f"the earliest possible LSN is {first.stop}"
     if not there:
-        raise InputError(f"{target} is before the end of the first backup", hint=begins)
+        raise InputError(f"{target} is before the end of the first backup", hint=begins, code="target-before-backup")
     return there[-1]
 
 
@@ -197,9 +195,8 @@ async def find_start(
         left = max(map(lsn, way.left.values()), default=0) // SEGMENT_BYTES
         start = Start(backup, way, written or Segment(way.timeline, left))
         if whole and lsn(target.position or "0/0") // SEGMENT_BYTES > start.newest.number:
-            raise InputError(
-                f"{target} is after the end of the archive", hint="pass --latest to restore to the end of the archive"
-            )
+            hint = "pass --latest to restore to the end of the archive"
+            raise InputError(f"{target} is after the end of the archive", hint=hint, code="target-after-archive")
         wanted = way_through(start, target, found.backups)
         folders = pgbackrest.folders(segment_name(one) for one in wanted)[:MOST_FOLDERS]
         there = await list_segments(machine, instance, found.archive_id, folders, SEGMENT_BYTES)
@@ -207,11 +204,9 @@ async def find_start(
         raise cannot_ask(node, instance, error) from error
     for one in wanted:
         if one not in there and segment_name(one)[:16] in folders:
-            raise DeploymentError(
-                f"the archive of {instance} lacks {segment_name(one)}, and {target} comes after that segment",
-                where=node,
-                hint=f"pass '--lsn {position_text(one.number * SEGMENT_BYTES)}' to recover up to the gap",
-            )
+            what = f"the archive of {instance} lacks {segment_name(one)}, and {target} comes after that segment"
+            hint = f"pass '--lsn {position_text(one.number * SEGMENT_BYTES)}' to recover up to the gap"
+            raise DeploymentError(what, where=node, hint=hint, code="archive-gap")
     return start
 
 
@@ -345,6 +340,7 @@ def _not_reached(machine: Runner, paths: InstancePaths, target: Target, why: str
         f"{paths.instance}: the recovery did not reach {target}: {why}",
         where=machine.name,
         hint="run 'tuchanka archive status' to see where the archived WAL ends",
+        code="target-not-reached",
     )
 
 
@@ -473,20 +469,15 @@ async def check_aside(machine: Runner, aside: Aside, size: int) -> None:
     done = await run_long(machine, ["sh", "-c", script], what="the check of the disk space", check=False)
     found, port, free = (part.strip() for part in done.stdout.split("@@"))
     if found:
-        raise DeploymentError(
-            f"{aside.instance} already has a temporary server on this node",
-            where=aside.node,
-            hint=f"run 'tuchanka archive discard {aside.instance} {aside.node}' to remove that server",
-        )
+        what = f"{aside.instance} already has a temporary server on this node"
+        hint = f"run 'tuchanka archive discard {aside.instance} {aside.node}' to remove that server"
+        raise DeploymentError(what, where=aside.node, hint=hint, code="temporary-server-exists")
     if port:
         raise DeploymentError(f"the port {aside.port} is taken", where=aside.node, hint="choose another port")
     available = sum(map(int, free.split()))
     if available < size + RESERVE_BYTES:
-        raise DeploymentError(
-            f"the backup needs {size >> 20} MiB, but only {available >> 20} MiB are free",
-            where=aside.node,
-            hint="free disk space",
-        )
+        what = f"the backup needs {size >> 20} MiB, but only {available >> 20} MiB are free"
+        raise DeploymentError(what, where=aside.node, hint="free disk space", code="no-space")
 
 
 async def make_aside(machine: AsideHost, aside: Aside, target: Target, subnet: str, note: Note) -> tuple[str, str]:

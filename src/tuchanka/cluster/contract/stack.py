@@ -74,7 +74,8 @@ async def find_primary_node(deployment: Deployment, cluster: Cluster, instance: 
     seen = (await stack_of(cluster).observe(deployment, cluster)).instance(instance.name)
     if seen.primary is None and seen.is_primary_unknown:
         what = f"the primary of {instance.name} is unknown, because a node gave no answer"
-        raise DeploymentError(what, where=cluster.name, hint="run 'tuchanka status', then repeat the command")
+        hint = "run 'tuchanka status', then repeat the command"
+        raise DeploymentError(what, where=cluster.name, hint=hint, code="state-unknown")
     copy = seen.copy(seen.primary or "")
     if copy is None:
         hint = "run 'tuchanka status' for the cause"

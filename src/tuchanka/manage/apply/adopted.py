@@ -192,9 +192,8 @@ async def apply_managed(servers: Deployment, work: ManagedWork, progress: Progre
     stack = stack_of(cluster)
     state = await stack.observe(servers, cluster)
     for problem in ["it is in maintenance"] if state.maintenance else problems(state, cluster):
-        raise DeploymentError(
-            f"apply needs a healthy cluster: {problem}", where=cluster.name, hint="run 'tuchanka status'"
-        )
+        what = f"apply needs a healthy cluster: {problem}"
+        raise DeploymentError(what, where=cluster.name, hint="run 'tuchanka status'", code="unhealthy")
     kept = f"{REPLACED}/{datetime.now(UTC):%Y%m%dT%H%M%S}"
     for adjustment in work.adjustments:
         with progress.step(adjustment.action, adjustment.where) as note:

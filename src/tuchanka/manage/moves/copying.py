@@ -505,11 +505,9 @@ async def wait_copied(
             since = time.monotonic()
             note(f"{total - left} of {total} tables, waits for {others}")
         if time.monotonic() - since > STILL_S:
-            raise DeadlineExceeded(
-                f"nothing was copied for {STILL_S:g} s, and {left} of {total} tables are left",
-                where=subscriber.name,
-                hint=f"run 'tuchanka logs {subscriber.machine.name}' for the cause",
-            )
+            what = f"nothing was copied for {STILL_S:g} s, and {left} of {total} tables are left"
+            hint = f"run 'tuchanka logs {subscriber.machine.name}' for the cause"
+            raise DeadlineExceeded(what, where=subscriber.name, hint=hint, code="no-progress")
         await asyncio.sleep(LOOK_S)
     for database in databases:
         await complete_keys(subscriber, database, note)

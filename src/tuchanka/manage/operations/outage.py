@@ -175,7 +175,8 @@ async def watch_outage(
             await wait_until(back, deadline_s=BACK_S, what="the recovery of the service", why_not=why_not)
     primary = primary_of(await stack_of(cluster).read_roles(deployment, cluster, instance))
     if primary is None:
-        raise DeploymentError(f"{instance.name} has no primary to count commits on", where=cluster.name)
+        what = f"{instance.name} has no primary to count commits on"
+        raise DeploymentError(what, where=cluster.name, code="no-primary")
     counted = await count_commits(
         deployment, cluster, instance, primary=primary, run=config.run, trial=0, up_to=watch.beats.settled
     )

@@ -152,4 +152,4 @@ def _must_plan_restores(deployment: Deployment, request: RestoreRequest) -> None
             f"{request.cluster.stack.capitalize()} itself chooses the method of a restore, "
             "so this option is not supported"
         )
-        raise InputError(what, where=name, hint=f"run 'tuchanka restore {name}'")
+        raise InputError(what, where=name, hint=f"run 'tuchanka restore {name}'", code="unsupported")

@@ -72,6 +72,7 @@ def cannot_ask(node: str, instance: str, error: Unavailable) -> DeploymentError:
         f"the archive of {instance} can't be read: {error}",
         where=node,
         hint="run 'tuchanka status' to check the archive's storage",
+        code="archive-unreadable",
     )
 
 

@@ -168,7 +168,8 @@ async def _back_up(machine: Runner, instance: str, kind: Kind) -> None:
     try:
         await run_long(machine, pgbackrest.backup_command(instance, kind), what="the backup")
     except CommandFailed as error:
-        raise DeploymentError(f"'pgbackrest backup' failed: {pgbackrest.reason(error.output)}") from error
+        what = f"'pgbackrest backup' failed: {pgbackrest.reason(error.output)}"
+        raise DeploymentError(what, code="backup-failed") from error
 
 
 async def _push(machine: Runner, instance: str, file: Path) -> None:

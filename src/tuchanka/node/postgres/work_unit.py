@@ -101,7 +101,7 @@ def parse_rate(text: str) -> int:
     rate = int(float(found[1]) * 1024 ** ("KMG".index(found[2].upper()) + 1)) if found else 0
     if rate not in RATES:
         hint = "give bytes per second between 32kB and 1GB, such as 50MB"
-        raise InputError(f"{text!r} is not a valid rate", where="--max-rate", hint=hint)
+        raise InputError(f"{text!r} is not a valid rate", where="--max-rate", hint=hint, code="invalid-rate")
     return rate
 
 
@@ -132,14 +132,16 @@ async def run_work(machine: Runner, work: Work, note: Note = ignore_note, *, che
     if fields.get("key") != work.key:
         state = make_state(fields)
         hint = f"wait for that work to end, or cancel it with 'tuchanka exec {machine.name} -- {state.stop_command}'"
-        raise DeploymentError(f"other work is running: {state}", where=machine.name, hint=hint)
+        raise DeploymentError(f"other work is running: {state}", where=machine.name, hint=hint, code="work-running")
     fields = await _follow(machine, directory, fields, note)
     if fields.get("failure") == "stalled":
         what = f"the {work.kind} of {work.paths.instance} made no progress for {paced(work.still_s):g} s"
-        raise DeadlineExceeded(what, where=machine.name, hint="check the network and the disks, then try again")
+        hint = "check the network and the disks, then try again"
+        raise DeadlineExceeded(what, where=machine.name, hint=hint, code="no-progress")
     if fields.get("failure") == "stopped":
         what = f"the {work.kind} of {work.paths.instance} was cancelled on the node"
-        raise DeploymentError(what, where=machine.name, hint="run the command again to repeat it")
+        hint = "run the command again to repeat it"
+        raise DeploymentError(what, where=machine.name, hint=hint, code="work-cancelled")
     done = Completed(int(fields["status"]), fields["stdout"], fields["stderr"])
     if check and done.status:
         failed = work.commands[min(int(fields["step"]), len(work.commands)) - 1]
@@ -172,7 +174,8 @@ async def wait_for_work(
         await stop_work(machine, paths, lane=lane)
     elif (await _follow(machine, directory, fields, note)).get("failure") == "stopped":
         what = f"the {fields['kind']} of {paths.instance} was cancelled on the node"
-        raise DeploymentError(what, where=machine.name, hint="run the command again to repeat it")
+        hint = "run the command again to repeat it"
+        raise DeploymentError(what, where=machine.name, hint=hint, code="work-cancelled")
 
 
 async def stop_work(machine: Runner, paths: InstancePaths, *, lane: str = "") -> None:
@@ -208,7 +211,8 @@ async def _follow(machine: Runner, directory: str, fields: Fields, note: Note) -
         )
     except DeadlineExceeded as error:
         what = f"lost contact during the {state.kind} of {state.instance}, which may still run: {lost}"
-        raise MachineError(what, where=machine.name, hint="run the command again to attach") from error
+        hint = "run the command again to attach"
+        raise MachineError(what, where=machine.name, hint=hint, code="connection-lost") from error
     except asyncio.CancelledError:
         note(f"the {state.kind} continues on {machine.name}: {cancel}")
         raise

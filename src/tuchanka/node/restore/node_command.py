@@ -77,7 +77,8 @@ def main(words: Sequence[str] | None = None, settings_file: str = SETTINGS) -> i
         read = parse_arguments(settings, words)
         names = [settings.instance(name).name for name in read.instances]
         if os.geteuid() != 0:
-            raise DeploymentError("restoring needs root", where=settings.node, hint="repeat the command with sudo")
+            hint = "repeat the command with sudo"
+            raise DeploymentError("restoring needs root", where=settings.node, hint=hint, code="needs-root")
         machine = ThisMachine(settings.node)
         if read.on_boot:
             asyncio.run(start_after_boot(BootRestorer(machine, settings, _say)))

@@ -141,11 +141,9 @@ async def find_primary(machine: Runner, settings: NodeSettings, kept: KeptInstan
     answers = {node: await ask(machine, kept, node, "SHOW transaction_read_only") for node in kept.others}
     found = [node for node, answer in answers.items() if answer == "off"]
     if len(found) > 1:
-        raise DeploymentError(
-            f"{kept.name} has two primaries, {' and '.join(found)}",
-            where=settings.cluster,
-            hint="power off one of the two nodes first",
-        )
+        what = f"{kept.name} has two primaries, {' and '.join(found)}"
+        hint = "power off one of the two nodes first"
+        raise DeploymentError(what, where=settings.cluster, hint=hint, code="two-primaries")
     return found[0] if found else None
 
 

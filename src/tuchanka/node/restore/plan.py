@@ -253,16 +253,19 @@ def _check_node(node: NodeSeen, broken: list[Seen], *, has_work: bool) -> None:
     are_stopped = not any(seen.copy.server_runs for seen in broken)
     if node.primaries and not (broken and are_given_up and are_stopped):
         what = f"it holds the primary of {', '.join(node.primaries)}"
-        raise RestoreRefused(what, where=node.name, hint="run a switchover first; --force does not help")
+        hint = "run a switchover first; --force does not help"
+        raise RestoreRefused(what, where=node.name, hint=hint, code="holds-primary")
     if has_work and node.is_in_standby:
         hint = f"'tuchanka unstandby {node.name}' ends standby mode, and restores the node"
-        raise DeploymentError("it is in standby, so Pacemaker would start nothing there", where=node.name, hint=hint)
+        what = "it is in standby, so Pacemaker would start nothing there"
+        raise DeploymentError(what, where=node.name, hint=hint, code="node-suspended")
     if has_work and node.is_in_maintenance:
         what = "it is in maintenance, so Pacemaker would start nothing there"
-        raise DeploymentError(what, where=node.name, hint="end the maintenance first")
+        raise DeploymentError(what, where=node.name, hint="end the maintenance first", code="node-suspended")
     if broken and node.stack_running and not (node.primaries or node.can_stop):
         what = "the cluster can't be stopped there: the other nodes would lose their quorum"
-        raise DeploymentError(what, where=node.name, hint="first restore the nodes that are down")
+        hint = "first restore the nodes that are down"
+        raise DeploymentError(what, where=node.name, hint=hint, code="would-lose-quorum")
 
 
 def check_unattended(seen: Seen, choice: MethodChoice) -> None:
@@ -293,6 +296,7 @@ def _refuse_unknown_size(seen: Seen, held: list[str]) -> None:
             f"{', '.join(held)}",
             where=seen.node,
             hint=f"compare the data's size on {seen.primary} with the free disk space on this node, then use --force",
+            code="size-unknown",
         )
 
 
@@ -339,6 +343,7 @@ def _check_free_space(seen: Seen) -> None:
             f"only {size(disk.free + disk.data)} is available",
             where=seen.node,
             hint="free disk space" + (", or restore when the primary writes less" if disk.wal else ""),
+            code="no-space",
         )
 
 
@@ -351,11 +356,9 @@ def check(seen: Seen, *, force: bool) -> None:
     """
     if seen.primary is None:
         until = f" (its own data was last written at {seen.copy.written})" if seen.copy.written else ""
-        raise DeploymentError(
-            f"{seen.instance} has no primary to copy from{until}",
-            where=seen.node,
-            hint="see 'tuchanka status' or 'mon'; another node may have been promoted since, so bring it back first",
-        )
+        what = f"{seen.instance} has no primary to copy from{until}"
+        hint = "see 'tuchanka status' or 'mon'; another node may have been promoted since, so bring it back first"
+        raise DeploymentError(what, where=seen.node, hint=hint, code="no-primary")
     data = seen.copy.data
     # After an unfinished restore the data is the primary's own, and what it was before is kept, or was judged then.
     if data is None or seen.copy.half_rewound:
@@ -381,17 +384,13 @@ def check(seen: Seen, *, force: bool) -> None:
         log = size(max(lsn(seen.reached) - lsn(left), 0))
         reason = f"it {seen.tail.unexplained} the failover, and took {seen.tail.words} ({log} of WAL)"
     if reason and seen.takes_writes:
-        raise RestoreRefused(
-            f"its server holds a primary of {seen.instance} outside the cluster, and {reason}",
-            where=seen.node,
-            hint="stop that server first; --force does not help",
-        )
+        what = f"its server holds a primary of {seen.instance} outside the cluster, and {reason}"
+        hint = "stop that server first; --force does not help"
+        raise RestoreRefused(what, where=seen.node, hint=hint, code="unmanaged-primary")
     if reason and not force:
-        raise RestoreRefused(
-            f"{seen.instance}: {reason}, so it may have the only copy of some commits",
-            where=seen.node,
-            hint="save its data directory first, then use --force",
-        )
+        what = f"{seen.instance}: {reason}, so it may have the only copy of some commits"
+        hint = "save its data directory first, then use --force"
+        raise RestoreRefused(what, where=seen.node, hint=hint, code="only-copy")
 
 
 def _find_acknowledged(marks: Marks, timeline: int, tail: Tail) -> str:

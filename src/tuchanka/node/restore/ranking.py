@@ -109,7 +109,8 @@ class Ranking:
         if self.loss:
             remedy = "compare the copies" if self.is_disputed else "bring that copy back"
             hint = f"{remedy}, or run 'tuchanka restore {cluster} --force'"
-            raise RestoreRefused(f"{self.instance}: {self.loss}", where=cluster, hint=hint)
+            what = f"{self.instance}: {self.loss}"
+            raise RestoreRefused(what, where=cluster, hint=hint, code="start-would-lose-commits")
 
     def refuse_doubt(self, cluster: str) -> None:
         """Raise ``RestoreRefused`` if only an administrator can choose the copy."""
@@ -117,7 +118,9 @@ class Ranking:
         if self.is_parted:
             what = "two copies have been primaries, or pg_resetwal was run, so either node may have the only copy"
             hint = f"run 'tuchanka restore {cluster}', which asks before it promotes {self.best}"
-            raise RestoreRefused(f"{self.instance}: {what} of some commits", where=cluster, hint=hint)
+            raise RestoreRefused(
+                f"{self.instance}: {what} of some commits", where=cluster, hint=hint, code="histories-diverged"
+            )
 
 
 def rank_copies(instance: str, copies: Mapping[str, Found], home: str, *, is_pair: bool) -> Ranking:

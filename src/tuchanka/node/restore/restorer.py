@@ -162,7 +162,12 @@ class Restorer(ABC):
                 if method == "base-backup":
                     what = f"{name} does not stream although its data was copied from the primary"
                     hint = f"'journalctl -t postgres-{name}' on that node has the server's log"
-                    raise DeploymentError(f"{what}: {complaint}" if complaint else what, where=self.node, hint=hint)
+                    raise DeploymentError(
+                        f"{what}: {complaint}" if complaint else what,
+                        where=self.node,
+                        hint=hint,
+                        code="not-streaming",
+                    )
                 self.failed_methods[name].add(method)
             steps = await self.plan()
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.measure.analysis.transactions.history import Append, History
 from tuchanka.measure.analysis.transactions.reading import read_history
@@ -114,5 +115,5 @@ def test_a_last_line_that_was_being_written_is_left_out(tmp_path: Path):
 
 def test_a_folder_and_a_missing_file_are_named(tmp_path: Path):
     for path in (tmp_path, tmp_path / "none"):
-        with pytest.raises(InputError, match=str(path)):
+        with raises_code(InputError, "file-unreadable", str(path)):
             read_history(path)

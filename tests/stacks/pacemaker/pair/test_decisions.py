@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.refusals import raises_code
 from tuchanka.api.checking import check_topology
 from tuchanka.base.errors import RestoreRefused
 from tuchanka.cluster.state import Copy, InstanceState
@@ -95,7 +96,9 @@ def test_a_copy_with_more_wal_than_the_sole_copy_is_rewound_before_it_starts(pos
     ids=["unreachable", "the sole copy's data is gone", "reinstalled"],
 )
 def test_a_cold_start_that_may_lose_commits_is_refused_and_names_them(a: Found):
-    with pytest.raises(RestoreRefused, match=rf"{A} .* after WAL position 0/5 \(written at 2027.* --force"):
+    with raises_code(
+        RestoreRefused, "start-would-lose-commits", rf"{A} .* after WAL position 0/5 \(written at 2027.* --force"
+    ):
         plan(a, at("0/5", PAIRED)).refuse_losses(CLUSTER.name)
 
 

@@ -40,7 +40,8 @@ async def refuse_foreign_data(deployment: Deployment, instance: Instance, node: 
         *(read_system_identifier(deployment.machine(name), instance.paths) for name in others)
     ):
         what = f"{instance.paths.data} has other data than {instance.name}'s"
-        raise DeploymentError(what, where=node, hint="move that directory away if its data is not needed")
+        hint = "move that directory away if its data is not needed"
+        raise DeploymentError(what, where=node, hint=hint, code="foreign-data")
 
 
 async def refuse_occupied_directories(deployment: Deployment, instance: Instance, nodes: Iterable[str]) -> None:

@@ -212,6 +212,5 @@ async def try_ports(deployment: Deployment, machines: Collection[str], bare: Col
             what = ", ".join(
                 f"{port.protocol.upper()} port {port.number} of {to}" for to, port in map(ways.__getitem__, own)
             )
-            raise DeploymentError(
-                f"can't reach {what}", where=name, hint="open the firewall; docs/how-to/deploy.md lists the ports"
-            )
+            hint = "open the firewall; docs/how-to/deploy.md lists the ports"
+            raise DeploymentError(f"can't reach {what}", where=name, hint=hint, code="port-blocked")

@@ -140,7 +140,9 @@ async def _refuse_other_passphrase(transition: Transition, plan: Plan, work: Wor
     if {word for done in answers for word in done.stdout.split()} == {"other"}:
         hint = "put the old passphrase back; it can't be changed"
         what = "isn't the passphrase that the archive is encrypted with"
-        raise DeploymentError(what, where=now.passphrase_file or str(deployment.folder.secrets), hint=hint)
+        raise DeploymentError(
+            what, where=now.passphrase_file or str(deployment.folder.secrets), hint=hint, code="wrong-passphrase"
+        )
 
 
 async def _try_servers(transition: Transition, plan: Plan, work: Work, progress: Progress) -> None:

@@ -123,7 +123,7 @@ def decide_steps(
     for cluster in running:
         refuse_unsafe_members(now, cluster, earlier, prune=prune)
     for obstacle in plan.obstacles:
-        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint)
+        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
     if renew:
         return _plan_renewal(plan, now, [cluster.name for cluster in running], renew)
     made = [Step("make", now.name, subjects=plan.bare)] if plan.bare else []
@@ -248,13 +248,17 @@ def _plan_renewal(plan: Plan, now: Topology, clusters: Sequence[str], what: Sequ
     """Return the work for new passwords or certificates: it is done by itself, and on all machines."""
     if plan.keys or plan.bare or plan.migrations or not clusters:
         raise DeploymentError(
-            "--renew can't be combined with other changes", where=now.source, hint="run apply without --renew first"
+            "--renew can't be combined with other changes",
+            where=now.source,
+            hint="run apply without --renew first",
+            code="conflicting-options",
         )
     for machine, why in plan.silent.items():
         raise DeploymentError(
             f"is unavailable, so its credentials can't be rotated: {why}",
             where=machine,
             hint="run 'tuchanka up' to start it",
+            code="node-unavailable",
         )
     steps = tuple(Step("renew", now.name, subjects=(str(one),)) for one in dict.fromkeys(what))
     return Work(steps, (), plan.differences, tuple(clusters), tuple(clusters))
@@ -291,7 +295,7 @@ def _plan_replacements(
         for name in sorted({*plan.bare}.intersection(*had)):
             if any(find_key_changes(other, now) for other in earlier):
                 hint = "first run 'tuchanka apply' with the last applied topology to rebuild the machine"
-                raise DeploymentError("has lost its installation", where=name, hint=hint)
+                raise DeploymentError("has lost its installation", where=name, hint=hint, code="installation-lost")
             yield Step("replace", name, subjects=(cluster.name,))
 
 
@@ -299,7 +303,8 @@ def _plan_member_changes(cluster: Cluster, reshape: Reshape, parts: Mapping[Part
     """Yield the steps for a cluster whose members change."""
     if any(step.action.startswith(("restart", "switchover")) for step in parts["nodes"]):
         what = "a setting requires a restart, and the cluster's members change too"
-        raise DeploymentError(what, where=cluster.name, hint="change the setting with a separate apply")
+        hint = "change the setting with a separate apply"
+        raise DeploymentError(what, where=cluster.name, hint=hint, code="no-safe-order")
     staying = [(instance, node) for instance, node in reshape.old_copies if node not in reshape.going]
     yield from (Step("leave", node) for node in reshape.going)
     yield from (Step("hand over", node, one.name) for one, node in staying if one not in reshape.old_instances)
@@ -352,7 +357,8 @@ def is_taken(difference: Difference, *, take_over: bool) -> bool:
 def _refuse_keys(plan: Plan, was: Topology, now: Topology, *, prune: bool) -> None:
     if found := find_refused_keys(was, now, plan.new):
         (key, instead), more = found[0], f" (nor {len(found) - 1} more)" if found[1:] else ""
-        raise DeploymentError(f"apply can't change this key{more}", where=f"{now.source}: {key}", hint=instead)
+        what = f"apply can't change this key{more}"
+        raise DeploymentError(what, where=f"{now.source}: {key}", hint=instead, code="key-unchangeable")
     inheriting = {
         one.name for cluster in was.clusters for one in cluster.instances if one.data_from and one.inherited
     }
@@ -367,7 +373,8 @@ def _refuse_keys(plan: Plan, was: Topology, now: Topology, *, prune: bool) -> No
         gone += [f"the proxies of {old.name}"] if old.proxy and not kept[old.name].proxy else []
     if gone and not prune:
         hint = "pass --prune to confirm the removal"
-        raise DeploymentError(f"clients may still use {' and '.join(gone)}", where=now.source, hint=hint)
+        what = f"clients may still use {' and '.join(gone)}"
+        raise DeploymentError(what, where=now.source, hint=hint, code="needs-prune")
 
 
 def _refuse_conflicts(taken: Sequence[Difference], left: Sequence[Difference]) -> None:
@@ -381,7 +388,7 @@ def _refuse_conflicts(taken: Sequence[Difference], left: Sequence[Difference]) -
         if why := next((text for holds, text in conflicts if holds), ""):
             who = "by hand" if difference.origin == "hand" else "by hand or by an earlier version"
             what = f"{difference.subject} was changed {who}, and {why}"
-            raise DeploymentError(what, where=difference.where, hint=TAKE_OVER)
+            raise DeploymentError(what, where=difference.where, hint=TAKE_OVER, code="changed-by-hand")
 
 
 def _refuse_unknown_timeouts(plan: Plan, topology: Topology, cluster: Cluster) -> None:
@@ -403,7 +410,7 @@ def _refuse_unknown_timeouts(plan: Plan, topology: Topology, cluster: Cluster) -
             hint = (
                 "review the plan, and undo the manual change first" if difference.origin == "hand" else UPDATE_FIRST
             )
-            raise DeploymentError(what, where=difference.where, hint=hint)
+            raise DeploymentError(what, where=difference.where, hint=hint, code="no-safe-order")
 
 
 def _select_asked_files(
@@ -417,7 +424,7 @@ def _select_asked_files(
     for machine, paths in plan.asked.items():
         if paths and machine in plan.silent:
             what = "is unreachable, so its files can't be changed"
-            raise DeploymentError(what, where=machine, hint="run 'tuchanka up' to start it")
+            raise DeploymentError(what, where=machine, hint="run 'tuchanka up' to start it", code="node-unavailable")
         serves = {instance.name for instance in instances_on(lasting, machine)}
         usages = {path: find_impact(topology, machine, path) for path in paths}
         found[machine] = {
@@ -490,7 +497,7 @@ def _plan_instance(
         return
     if primary is None:
         hint = f"run 'tuchanka up {cluster.name}' to start it, then run apply again"
-        raise DeploymentError("has no primary", where=instance.name, hint=hint)
+        raise DeploymentError("has no primary", where=instance.name, hint=hint, code="no-primary")
     standbys = [node for node in instance.nodes if node != primary]
     lowers = _must_primary_go_first(instance, differences, primary)
     yield from _plan_share(cluster, differences)
@@ -516,9 +523,6 @@ def _must_primary_go_first(instance: Instance, differences: Sequence[Difference]
     up = [difference.subject for difference in bound if difference.where != primary and difference.direction > 0]
     if down and up:
         what = f"{up[0]} must be raised on the standbys first, but {down[0]} must be lowered on the primary first"
-        raise DeploymentError(
-            what,
-            where=instance.name,
-            hint="raise the first setting with one apply, then lower the other setting with a second apply",
-        )
+        hint = "raise the first setting with one apply, then lower the other setting with a second apply"
+        raise DeploymentError(what, where=instance.name, hint=hint, code="no-safe-order")
     return bool(down)

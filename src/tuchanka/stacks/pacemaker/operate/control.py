@@ -191,12 +191,11 @@ async def find_contact(deployment: Deployment, cluster: Cluster) -> Contact:
             return Contact(deployment.machine(node.name), state)
     if state.unseen or (state.running and not state.known):
         hint = "run 'tuchanka status' for details, then repeat the command"
-        raise DeploymentError("no node reported the cluster's state in time", where=cluster.name, hint=hint)
-    raise DeploymentError(
-        "the cluster is not running on any node",
-        where=cluster.name,
-        hint=f"run 'tuchanka cluster start {cluster.name}'",
-    )
+        what = "no node reported the cluster's state in time"
+        raise DeploymentError(what, where=cluster.name, hint=hint, code="state-unknown")
+    what = "the cluster is not running on any node"
+    hint = f"run 'tuchanka cluster start {cluster.name}'"
+    raise DeploymentError(what, where=cluster.name, hint=hint, code="cluster-stopped")
 
 
 async def contact_for_standby(deployment: Deployment, cluster: Cluster, node: str) -> Contact:

@@ -109,7 +109,7 @@ async def plan(
             hint = "go back to a snapshot with 'tuchanka rollback'"
             if deployment.topology.archive and instance.archive:
                 hint = f"'tuchanka restore {cluster.name} --from-archive'"
-            raise DeploymentError(what, where=cluster.name, hint=hint)
+            raise DeploymentError(what, where=cluster.name, hint=hint, code="no-usable-data")
         found |= {(instance.name, node): copy for node, copy in copies.items()}
     return make_cold_plan(cluster, found, held)
 
@@ -166,7 +166,7 @@ async def _confirm_marks(cold: ColdPlan, pair: str, nodes: list[Node]) -> dict[s
         is_rival = node.name != cold.best[pair] and (now.must_lead or now.has_unrecorded_run)
         if is_rival and now != cold.found[pair, node.name].marks:
             what = f"{pair} has been running alone there since the start was planned"
-            raise RestoreRefused(what, where=node.name, hint="run the command again")
+            raise RestoreRefused(what, where=node.name, hint="run the command again", code="sole-copy-changed")
         await record_run_by_hand(node, pair, now)
     return marks
 
