@@ -1,5 +1,6 @@
 """The pages of the manual and what they speak of."""
 
+import os
 import re
 from pathlib import Path
 from typing import get_args
@@ -60,7 +61,8 @@ def test_the_lab_is_where_the_page_says():
     text = page("reference/lab.md")
     folder = StateFolder(DEFAULT_ROOT / "NAME")
     inside = (folder.marker.name, folder.topology_file.name, f"{folder.secrets.name}/", f"{folder.ssh.name}/")
-    for name in (*inside, str(folder.path), f"{RUN}/LAB/NAME/", f"{CACHE}/"):
+    roots_run = RUN if os.geteuid() == 0 else f"/run/{RUN.name}"  # another user has a runtime directory
+    for name in (*inside, str(folder.path), f"{roots_run}/LAB/NAME/", f"{CACHE}/"):
         assert f"`{name}`" in text, name
     assert all(stage in text for stage in STAGES)
 

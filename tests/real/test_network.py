@@ -1,20 +1,18 @@
 """What tests aim at a lab or a bed can't reach the host's network. The commands only report their namespace."""
 
-import asyncio
 import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
-from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
 import pytest
 
+from tests.conftest import ROOT, run
 from tests.patience import HANGS_S
 from tests.real import test_adopt
 from tests.real.lab import RealLab
 from tests.real.test_adopt import Bed
-from tuchanka.machines.providers import bridge
 from tuchanka.machines.providers.paths import LabPaths
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")]
@@ -36,11 +34,11 @@ def bed(tmp_path: Path) -> Bed:
 
 @contextmanager
 def new_network(paths: LabPaths) -> Iterator[str]:
+    run("ip", "netns", "add", paths.namespace, cwd=ROOT)
     try:
-        asyncio.run(bridge.make_network(paths.namespace, IPv4Network("10.77.0.0/24"), IPv4Address("10.77.0.254")))
         yield str(paths.namespace_file.stat().st_ino)
     finally:
-        asyncio.run(bridge.remove_network(paths.namespace))
+        run("ip", "netns", "delete", paths.namespace, cwd=ROOT)
 
 
 def test_the_clients_of_a_bed_run_in_its_network(bed: Bed, program: Path) -> None:
