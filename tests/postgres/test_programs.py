@@ -64,8 +64,9 @@ def test_a_recovery_ends_with_a_stopped_standby():
     asyncio.run(recover(node, PATHS))
     commands = node.provider.commands()
     assert commands[0] == f"touch {PATHS.data}/standby.signal"
-    assert names(commands[1:]) == ["sh -c", "sh -c", "pg_ctl stop"]
-    assert f"/pg_ctl start -D {PATHS.config}" in commands[2]
+    assert commands[1] == f"sync {PATHS.data}"
+    assert names(commands[2:]) == ["sh -c", "sh -c", "pg_ctl stop"]
+    assert f"/pg_ctl start -D {PATHS.config}" in commands[3]
 
 
 def test_a_server_that_does_not_start_says_why(tmp_path: Path):

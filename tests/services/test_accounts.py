@@ -17,6 +17,7 @@ from tuchanka.node.roles.settings import DIRECTORY_PASSWORD
 from tuchanka.services import registry
 from tuchanka.services.accounts.names import server_principals
 from tuchanka.services.accounts.nodes import DIRECTORY_CA, KEYTABS
+from tuchanka.services.node_package import render_package
 from tuchanka.topology.load import default_text, load, parse
 from tuchanka.topology.types import Topology
 
@@ -142,7 +143,8 @@ def test_the_first_kdc_copies_to_the_others():
 
 
 def test_without_them_nothing_is_there():
-    every = "".join(tree(parse(default_text(), "t.toml")).values())
+    files, package = tree(parse(default_text(), "t.toml")), tuple(render_package())  # which every topology shares
+    every = "".join(text for path, text in files.items() if not path.endswith(package))
     for word in ("gss", "ldap", "ssl_ca_file", "+people", "krb"):
         assert word not in every
 

@@ -60,7 +60,7 @@ def test_corosync_is_reloaded_only_when_every_running_node_has_the_key(
     async def observe(*_: object) -> SimpleNamespace:
         return SimpleNamespace(instances=[SimpleNamespace(name="shop", primary="pg1")], nodes=states)
 
-    monkeypatch.setattr(configuration, "observe", observe)
+    monkeypatch.setattr(configuration, "observe_for_decision", observe)
     lab: Any = SimpleNamespace(topology=TOPOLOGY, folder=StateFolder(tmp_path), machine=nodes.get, made=bool)
     lab.secrets = lambda: secrets_of(lab)
     use_stack(SimpleNamespace(observe=observe))

@@ -5,6 +5,7 @@ from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.machines.systems.debian import PATRONI
 from tuchanka.machines.systems.debian_image import added_packages, recipe
 from tuchanka.manage.lint.topology import lint
+from tuchanka.services.node_package import render_package
 from tuchanka.stacks.patroni.render import WATCHDOG_UNIT, secret_files
 from tuchanka.topology.load import load
 
@@ -13,7 +14,7 @@ YML = "/etc/patroni/17-krogan2.yml"
 
 def test_nothing_of_pacemaker_or_its_helpers_is_on_the_machines() -> None:
     for machine in example().machines:
-        files = machine_files(example(), machine.name)
+        files = machine_files(example(), machine.name).keys() - render_package().keys()  # which every stack shares
         assert not [
             path
             for path in files

@@ -4,6 +4,8 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from hypothesis import given
@@ -76,6 +78,8 @@ def servers(step: Step) -> Completed | None:
 
 def test_an_accident_is_looked_at_and_taken_away(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("tuchanka.trials.faults.services.accident.time.time", lambda: DELETED + 1)
+    state = SimpleNamespace(instance=lambda _: SimpleNamespace(primary="tuchanka2a"))
+    monkeypatch.setattr("tuchanka.manage.operations.archive.observe_for_decision", AsyncMock(return_value=state))
     provider, fault = FakeProvider(servers), CATALOGUE["accident"]
     recorded: list[Event] = []
     target = replace(target_of(tmp_path, provider, fault), record=recorded.append)
