@@ -4,13 +4,11 @@ Healthy histories have no cycle at all, and one look at the graph's components, 
 a component its sort is looked for, and the shortest example, for a limited time: what is wrong stands without it.
 """
 
+from array import array
 from collections import defaultdict, deque
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from itertools import islice
 from typing import TypeVar
-
-from rustworkx import PyDiGraph, strongly_connected_components
 
 from tuchanka.measure.analysis.transactions.dependencies import Anomaly, Dependencies, Kind
 
@@ -22,7 +20,6 @@ Node = tuple[int, bool]  # and whether an UNSEEN has just led there
 WRITES = frozenset({Kind.WROTE_AFTER, Kind.THROUGH})
 READS = WRITES | {Kind.SAW}
 ALL = READS | {Kind.UNSEEN}
-CHUNK = 50_000
 EXAMPLES, STEPS = 200, 300_000
 """How many edges of a component are tried for a shorter example, and after how many steps no other one is."""
 
@@ -64,12 +61,8 @@ def cycles(graph: Dependencies, transactions: int, kinds: frozenset[Kind]) -> It
 
 def _parts(graph: Dependencies, kinds: frozenset[Kind]) -> list[Graph]:
     """Return what edges of these kinds connect in both directions, each part with all edges within."""
-    whole = PyDiGraph()
-    whole.add_nodes_from(range(graph.nodes))
     edges = ((a, b) for a, b, kind in zip(graph.sources, graph.targets, graph.kinds, strict=True) if kind in kinds)
-    while chunk := list(islice(edges, CHUNK)):
-        whole.extend_from_edge_list(chunk)
-    knots = [nodes for nodes in strongly_connected_components(whole) if len(nodes) > 1]
+    knots = find_components(graph.nodes, edges)
     if not knots:
         return []
     belongs = {node: number for number, nodes in enumerate(knots) for node in nodes}
@@ -129,10 +122,39 @@ def _components(nodes: Iterable[T], edges: Iterable[tuple[T, T]]) -> list[list[T
     """Return the strongly connected components of more than one node."""
     names = list(nodes)
     numbers = {name: number for number, name in enumerate(names)}
-    graph = PyDiGraph()
-    graph.add_nodes_from(range(len(names)))
-    graph.extend_from_edge_list([(numbers[a], numbers[b]) for a, b in edges])
-    return [[names[one] for one in found] for found in strongly_connected_components(graph) if len(found) > 1]
+    numbered = ((numbers[source], numbers[target]) for source, target in edges)
+    return [[names[node] for node in found] for found in find_components(len(names), numbered)]
+
+
+def find_components(nodes: int, edges: Iterable[tuple[int, int]]) -> list[list[int]]:
+    """Return the strongly connected components of more than one node, by Tarjan's algorithm without recursion."""
+    # The edges of a node are a linked list in arrays: lists of integers would take five times the memory.
+    next_edge, following, targets = array("i", [-1]) * nodes, array("i"), array("i")
+    for edge, (source, target) in enumerate(edges):
+        following.append(next_edge[source])
+        targets.append(target)
+        next_edge[source] = edge
+    low = array("i", [0]) * nodes  # the least height of the stack that a node reaches; 0 before its visit
+    components = []
+    for root in (node for node in range(nodes) if not low[node]):
+        path, stack, low[root] = [root], [root], 1
+        while path:
+            node = path[-1]
+            if (edge := next_edge[node]) < 0:
+                path.pop()
+                if stack[start := low[node] - 1] == node:
+                    component, stack[start:] = stack[start:], []
+                    for member in component:
+                        low[member] = nodes + 1
+                    if len(component) > 1:
+                        components.append(component)
+            elif reached := low[target := targets[edge]]:
+                low[node], next_edge[node] = min(low[node], reached), following[edge]
+            else:  # the edge is taken again when the search returns
+                path.append(target)
+                stack.append(target)
+                low[target] = len(stack)
+    return components
 
 
 def _example(part: Graph, transactions: int, sort: Sort, kinds: frozenset[Kind]) -> tuple[int, ...]:
