@@ -45,6 +45,7 @@ TABLES = {"pair": "clients", "lab": "clients in a lab"}
 # waits for a reply hangs, as a busy application's does. So for "silent", a lock first makes every client wait.
 BETWEEN_STATEMENTS = "silent, idle"
 LAB_FAULTS = ("crash", "switchover", "silent", BETWEEN_STATEMENTS)
+PAIR_FAULTS = tuple(name for name, fault in FAULTS.items() if fault.fails_over)
 WAIT_S, STEADY_S = 60.0, 3.0
 FAILED = ("hangs", "fails", "exits")
 
@@ -165,7 +166,7 @@ def main() -> None:
         install(wanted.directory)
         return
     clients, table, in_lab = list_clients(wanted.directory), TABLES[wanted.what], wanted.what == "lab"
-    for fault in wanted.fault or (LAB_FAULTS if in_lab else FAULTS):
+    for fault in wanted.fault or (LAB_FAULTS if in_lab else PAIR_FAULTS):
         opening: AbstractContextManager[Failovers] = (
             api.open_lab_instance(lab=wanted.lab, instance="krogan2") if in_lab else api.start_pair()
         )

@@ -3,7 +3,7 @@
 import asyncio
 import select
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import psycopg
 import pytest
@@ -18,6 +18,7 @@ from tuchanka.trials.pair.proxy import can_drop_packets
 def pair() -> Iterator[api.Pair]:
     with api.start_pair(downtime_s=0.2) as started:
         yield started
+        psycopg.connect(started.url).close()  # the last test may not have used the new primary
 
 
 @pytest.fixture
@@ -102,6 +103,66 @@ def test_the_port_needs_the_password_and_bad_arguments_are_refused(pair: api.Pai
         pair.failover("power-off")
     with pytest.raises(api.InputError, match="failover_async"):
         pair.failover(during=asyncio.sleep)
+
+
+@pytest.mark.slow
+def test_a_session_continues_on_a_real_standby_unless_it_holds_a_lock(pair: api.Pair, old: psycopg.Connection):
+    question = "SELECT pg_is_in_recovery(), current_setting('search_path'), current_user, 'é', %s + 1"
+    old.execute("SET search_path = shop; SET ROLE pg_monitor")
+    assert old.execute(question, [1], prepare=True).fetchone() == (False, "shop", "pg_monitor", "é", 2)
+    with closing(psycopg.connect(pair.url, autocommit=True)) as leader:
+        leader.execute("SELECT pg_advisory_lock(1)")
+        pair.failover("read-only")
+        assert old.execute(question, [1], prepare=True).fetchone() == (True, "shop", "pg_monitor", "é", 2)
+        with pytest.raises(errors.AdminShutdown):
+            leader.execute("SELECT 1")
+
+
+@pytest.mark.slow
+def test_the_replica_is_stale_only_during_the_fault(pair: api.Pair, old: psycopg.Connection):
+    def count_on_replica() -> int:
+        with psycopg.connect(pair.replica_url) as replica:
+            return replica.execute("TABLE orders").rowcount
+
+    def place_order() -> None:
+        old.execute("INSERT INTO orders VALUES (2)")
+        assert count_on_replica() == 1
+
+    assert pair.failover("stale-reads", during=place_order).lost == 0
+    assert count_on_replica() == 2
+
+
+@pytest.mark.slow
+def test_both_nodes_have_the_settings_the_locale_and_tls():
+    settings = {"shared_preload_libraries": "pg_stat_statements", "wal_level": "logical", "shop.motto": "it's \\"}
+    question = "SELECT ssl, 'ä' < 'B', current_setting('shop.motto') FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
+
+    def check_primary(node: int) -> None:
+        with psycopg.connect(pair.multihost_url, autocommit=True, channel_binding="require") as connection:
+            assert connection.info.port == pair.node_ports[node]
+            assert connection.execute(question).fetchone() == (True, True, "it's \\")
+            assert connection.execute("SELECT %s", ["x" * 2**22]).fetchone() == ("x" * 2**22,)
+            connection.execute("CREATE EXTENSION IF NOT EXISTS pg_stat_statements; TABLE pg_stat_statements")
+            connection.execute("SELECT pg_create_logical_replication_slot('changes', 'pgoutput')")
+
+    with api.start_pair(downtime_s=0, settings=settings, locale="icu:de-DE", tls=True) as pair:
+        check_primary(0)
+        pair.failover()
+        check_primary(1)
+        with pytest.raises(psycopg.OperationalError, match="no pg_hba"):
+            psycopg.connect(pair.url, sslmode="disable")
+
+
+@pytest.mark.slow
+def test_a_test_that_ends_while_its_query_hangs_is_warned():
+    with ExitStack() as stack, pytest.warns(RuntimeWarning) as caught, api.start_pair(downtime_s=0) as pair:  # noqa: PT031
+        connection = stack.enter_context(closing(psycopg.connect(pair.url)))
+        connection.execute("SELECT 1")
+        pair.failover("silent")
+        connection.pgconn.send_query(b"SELECT 1")
+    hang, recovery = (str(warning.message) for warning in caught.list[-2:])
+    assert hang.endswith("SELECT 1")
+    assert "the recovery was not tested" in recovery
 
 
 def test_a_lab_has_the_real_faults_of_a_primary():

@@ -59,7 +59,7 @@ def test_every_example_is_understood():
     wrong = []
     for words in EXAMPLES:
         named = {words[place + 1] for place, word in enumerate(words) if word in {"--fault", "inject"}}
-        faults = {*FAULTS, "$fault"} if "try" in words[:2] else CATALOGUE
+        faults = {*FAULTS, "all"} if "try" in words[:2] else CATALOGUE
         try:
             parse(words)
         except TyperException as error:

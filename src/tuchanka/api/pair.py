@@ -2,7 +2,7 @@
 
 import math
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager
 from dataclasses import replace
@@ -13,6 +13,8 @@ from tuchanka.api.failovers import Cues, Failovers, Outage
 from tuchanka.base.errors import InputError
 from tuchanka.trials.pair.background import BackgroundPair, run_in_background
 from tuchanka.trials.pair.faults import DOWNTIME_S, Timing, find_fault
+from tuchanka.trials.pair.monitor import describe_stalled
+from tuchanka.trials.pair.options import ServerOptions
 
 BACKGROUND_COMMIT_S = 5.0
 """How long ``commit-unanswered`` waits for an application that has connected, if the caller names no action."""
@@ -34,10 +36,38 @@ class Pair(Failovers):
         """The application's connection string, with its password; it stays valid across failovers."""
         return self._background.servers.url
 
+    @property
+    def replica_url(self) -> str:
+        """The connection string of the standby. It leads to the promoted server until the next fault."""
+        return self._background.servers.replica_url
+
+    @property
+    def multihost_url(self) -> str:
+        """The connection string that lists both nodes, with ``target_session_attrs=read-write``."""
+        return self._background.servers.multihost_url
+
+    @property
+    def node_ports(self) -> tuple[int, ...]:
+        """The loopback port of each node; the first node begins as the primary."""
+        return tuple(node.port for node in self._background.servers.nodes)
+
+    async def _list_doubts(self) -> list[str]:
+        """Return the reasons why a test that has failed over may have passed wrongly."""
+        servers, last = self._background.servers, self._last
+        if last is None or not last.done() or last.exception():
+            return []
+        if not servers.has_met_a_fault:
+            return ["nothing was tested: the application did not connect to the pair's url before the fault"]
+        waiting = filter(None, describe_stalled(servers).values())
+        doubts = [f"a connection still waits for the dead primary, in: {query}" for query in waiting]
+        if not servers.traffic.replied:
+            doubts.append("the recovery was not tested: the application did not use the pair after the last fault")
+        return doubts
+
     def _begin(self, fault: str, cues: Cues) -> Future[Outage]:
         from tuchanka.api.pair_outage import measure_failover  # noqa: PLC0415 - a test should get its pair soon
 
-        found = find_fault(fault)
+        found, servers = find_fault(fault), self._background.servers
         if not 0 <= self.downtime_s < math.inf:
             raise InputError("downtime_s is out of range", hint="set it to zero or more seconds")
         if self._last and not self._last.done():
@@ -48,18 +78,33 @@ class Pair(Failovers):
         if acted := cues.acted:
             timing = replace(timing, has_ended=acted.is_set, is_acting=lambda: not acted.is_set())
         else:
-            has_connected = self._background.servers.application.accepted > 0
+            has_connected = servers.has_met_a_fault or servers.traffic.logins > 0
             timing = replace(timing, commit_s=BACKGROUND_COMMIT_S if has_connected else 0.0, needs_commit=False)
-        self._last = self._background.submit(measure_failover(self._background.servers, found, timing))
+        self._last = self._background.submit(measure_failover(servers, found, timing))
         return self._last
 
 
 @contextmanager
-def start_pair(*, downtime_s: float = DOWNTIME_S, programs: str | PathLike[str] | None = None) -> Iterator[Pair]:
+def start_pair(
+    *,
+    downtime_s: float = DOWNTIME_S,
+    programs: str | PathLike[str] | None = None,
+    settings: Mapping[str, object] | None = None,
+    locale: str = "C",
+    tls: bool = False,
+) -> Iterator[Pair]:
     """Run a new pair inside a ``with`` block. ``programs`` is the directory of initdb; by default it is searched for.
+
+    Both servers get the ``settings`` and the ``locale``; with ``tls`` they require TLS. The block ends with a
+    ``RuntimeWarning`` if the application has not used the pair before and after a fault, or still hangs.
 
     Raises:
         TuchankaError: PostgreSQL's server is not installed, or does not start.
     """
-    with run_in_background(None if programs is None else Path(programs)) as background:
-        yield Pair(background, downtime_s)
+    options = ServerOptions(settings or {}, locale, tls)
+    with run_in_background(None if programs is None else Path(programs), options) as background:
+        pair = Pair(background, downtime_s)
+        yield pair
+        doubts = background.submit(pair._list_doubts()).result()  # noqa: SLF001 - this function is its constructor
+    for doubt in doubts:
+        warnings.warn(doubt, RuntimeWarning, stacklevel=3)

@@ -28,7 +28,7 @@ async def measure_failover(servers: Servers, fault: PairFault, timing: Timing) -
 
     async def inject(_: str) -> None:
         try:
-            await fail_over(servers, fault, timing)
+            await fail_over(servers, await servers.prepare_standby(), fault, timing)
         except TuchankaError as error:  # the round keeps only its text
             failures.append(error)
             raise

@@ -5,7 +5,7 @@ pytest imports this module in every project, so it imports the rest of tuchanka 
 
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import pytest
 
@@ -29,11 +29,17 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 @pytest.fixture
-def pg_pair() -> "Iterator[Pair]":
+def pg_pair_options() -> dict[str, Any]:
+    """The arguments of ``start_pair`` for ``pg_pair``; override this fixture to choose settings, a locale or TLS."""
+    return {}
+
+
+@pytest.fixture
+def pg_pair(pg_pair_options: dict[str, Any]) -> "Iterator[Pair]":
     """A new PostgreSQL primary and standby: connect to ``pg_pair.url``, and call ``pg_pair.failover("crash")``."""
     from tuchanka.api.pair import start_pair  # noqa: PLC0415 - see above
 
-    yield from _provide(start_pair())
+    yield from _provide(start_pair(**pg_pair_options))
 
 
 @pytest.fixture

@@ -27,6 +27,11 @@ OF_INSTANCE = (Write, Read, RoleProbe, Streaming, VipHolders, CommitsCounted)
 OF_SOME = {
     "application",
     "RTO",
+    "hangs",
+    "traffic",
+    "sessions",
+    "lag",
+    "keys",
     "RPO",
     "transactions",
     "unhindered",

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from tuchanka.measure.analysis.advice import find_advice
 from tuchanka.measure.analysis.application import ApplicationWatch
 from tuchanka.measure.application.attempts import LONGEST_ERROR, AttemptRecorder, find_error
+from tuchanka.measure.application.transcript import Transcript
 from tuchanka.measure.events.drill import Attempt
 from tuchanka.measure.events.history import from_json, to_json
 
@@ -92,6 +93,21 @@ def test_any_line_gives_an_event_that_a_history_can_hold(line: str):
         assert from_json(to_json(attempt)) == attempt
         assert len(attempt.error) <= LONGEST_ERROR
         assert "\x1b" not in attempt.error
+
+
+def test_a_transcript_has_every_key_and_a_bounded_log_without_secrets():
+    transcript = Transcript(keeps_keys=True)
+    for line in [*(f"ok {key} in 3 ms" for key in range(2000)), *["x" * 400] * 600, "okay hush password: other"]:
+        transcript.add_line(0.0, line)
+    lines = [line for _, line in transcript.list_lines("hush")]
+    assert [*transcript.keys] == [*map(str, range(2000))]
+    assert lines[:2] == ["ok 0 in 3 ms", "ok 1999 in 3 ms  [2,000 ok lines in a row]"]
+    assert (len(lines), len(lines[2]), lines[200], lines[-1]) == (
+        501,
+        300,
+        "[103 lines omitted]",
+        "okay * password: *",
+    )
 
 
 def test_the_error_of_a_traceback_is_not_its_last_line():

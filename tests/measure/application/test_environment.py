@@ -84,6 +84,12 @@ def test_inherited_variables_do_not_lead_away_from_our_own_server(monkeypatch: p
         "curl -H 'Authorization: Bearer hush' pg1",
         "curl -H 'X-Api-Key: hush' pg1",
         """curl -d '{"password": "hush"}' pg1""",
+        "password: hush",
+        "DB_PASSWORD = hush",
+        "DB_PASSWORD= hush",
+        "config['password'] = 'hush hush'",
+        "{ password => 'hush' }",
+        '"secret" : hush',
         "sshpass -p hush ssh pg1",
     ],
 )

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.patience import HANGS_S
+from tests.patience import HANGS_S, state_of
 from tuchanka.base.waiting import truth, wait_until
 from tuchanka.measure.application.program import Application, run_application
 from tuchanka.measure.events.drill import Attempt
@@ -74,6 +74,22 @@ def test_a_probe_that_hangs_does_not_hide_the_recovery(tmp_path: Path):
     assert not has("failed")(attempts)
 
 
+def test_a_probes_output_is_not_stored():
+    probe = "head -c 5000000 /dev/zero; [ -p /dev/stdout ]"
+    assert run(Application("probe", probe), bool)[0].outcome == "ok"
+
+
+@pytest.mark.parametrize("escape", ["timeout 600", "env -i setsid"])
+def test_a_process_outside_the_group_ends_with_the_client(tmp_path: Path, escape: str):
+    service = f"echo $$ > {tmp_path}/pid; echo ok; exec sleep 600"
+    run(Application("client", f"({escape} sh -c '{service}' &); sleep 600"), has("ok"))
+    assert state_of(int((tmp_path / "pid").read_text())) == ""
+
+
+def test_the_signal_that_ends_a_client_is_reported():
+    assert "status -15" in run(Application("client", "kill $$"), has("ended"))[-1].error
+
+
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_root_runs_it_as_the_calling_user():
     client = Application("client", 'echo ok; echo "fail $(id -un) $HOME" > /dev/stdout; sleep 600')
@@ -85,7 +101,9 @@ def test_root_runs_it_as_the_calling_user():
 def test_nothing_is_left_when_the_measurement_dies(tmp_path: Path, kind: str, number: signal.Signals):
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
-    command = f"exec 3> {pipe}; trap '' TERM; sleep 600 & sleep 0.5; echo started >&3; wait"
+    command = (
+        f"exec 3> {pipe}; trap '' TERM; (env -i setsid sleep 600 &); sleep 600 & sleep 0.5; echo started >&3; wait"
+    )
     with (
         subprocess.Popen([sys.executable, "-c", KILLED, kind, command], stderr=subprocess.DEVNULL) as measurement,
         subprocess.Popen(["cat", pipe], stdout=subprocess.PIPE) as reader,

@@ -69,6 +69,11 @@ def test_every_check_is_promised_somewhere_and_in_order() -> None:
             "transactions",
             "application",
             "RTO",
+            "hangs",
+            "traffic",
+            "sessions",
+            "lag",
+            "keys",
             "RPO",
         }
     ]

@@ -2,6 +2,7 @@
 
 # ruff: noqa: T201
 
+import itertools
 import os
 import sys
 import time
@@ -9,6 +10,7 @@ import time
 import psycopg
 
 BUG = sys.argv[1] if sys.argv[1:] else ""
+PAUSES = itertools.cycle(map(float, os.environ.get("PAUSES", "0.05").split()))
 TIMEOUTS = {"connect_timeout": 2, "keepalives_idle": 1, "keepalives_interval": 1, "tcp_user_timeout": 2000}
 SCHEMA = "CREATE TABLE orders (id int PRIMARY KEY, previous int REFERENCES orders); INSERT INTO orders VALUES (0)"
 PREVIOUS = "%(id)s - 1" if BUG == "lose-commits" else "(SELECT max(id) FROM orders)"
@@ -28,15 +30,15 @@ def main() -> None:
             if connection.closed and BUG != "crash":
                 connection = connect()
             connection.execute(INSERT, {"id": order})
+            print("ok", order)
             order += 1
-            print("ok")
         except psycopg.Error as error:
             print("fail", str(error).splitlines()[0])
             if BUG == "switchover" and isinstance(error, psycopg.errors.AdminShutdown):
                 raise
             if BUG != "read-only":
                 connection.close()
-        time.sleep(0.05)
+        time.sleep(next(PAUSES))
 
 
 if __name__ == "__main__":

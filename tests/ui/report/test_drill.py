@@ -11,7 +11,15 @@ from rich.console import Console
 from tests.measure.analysis.forged import INJECTED, INSTANCE, power_loss
 from tests.measure.analysis.mutations import promising
 from tuchanka.measure.analysis.objectives import Objectives
-from tuchanka.measure.events.drill import ApplicationTimedOut, Attempt, DrillStarted
+from tuchanka.measure.events.drill import (
+    ApplicationLogged,
+    ApplicationTimedOut,
+    Attempt,
+    ConnectionsObserved,
+    DrillStarted,
+    KeysCompared,
+)
+from tuchanka.measure.events.history import from_json, to_json
 from tuchanka.measure.events.kinds import Clock, Event, Read, RoleProbe, RunStarted, Write, WritesServed
 from tuchanka.measure.ranges import to_ranges
 from tuchanka.measure.session.course import Commits
@@ -22,6 +30,7 @@ from tuchanka.ui.report.markdown import render_markdown
 from tuchanka.ui.report.measured import measured
 from tuchanka.ui.report.runs import Report, run_of
 from tuchanka.ui.report.summary import summary
+from tuchanka.ui.report.try_result import TrialResult, format_table, format_verdict, list_details
 
 READ_ONLY = "cannot execute INSERT in a read-only transaction"
 OUTAGE = range(50, 73)
@@ -192,3 +201,58 @@ def test_a_trial_in_a_lab_has_the_application_too():
     assert headline(made).startswith("RTO missed; krogan2 took no writes for 8.4 s")
     assert headline(made).endswith("application never back")
     assert "25006" in text_of(made)
+
+
+SEEN = ConnectionsObserved(19.0, 1, statements=5)
+LOST_KEY = KeysCompared(19.0, 1, 9, lost=1, lost_examples=["7"])
+
+
+def try_result(*events: Event, objectives: Objectives = NO_OBJECTIVES) -> TrialResult:
+    stored = [from_json(to_json(event)) for event in events]
+    return TrialResult("crash", report(measurement(*stored, objectives=objectives)).trials[0])
+
+
+@pytest.mark.parametrize(
+    ("events", "verdict"),
+    [
+        ([SEEN], "PASS: database back after 2.3 s; application after 2.3 s; application's data not checked"),
+        ([replace(SEEN, statements=0)], "FAIL: nothing was tested"),
+        ([replace(SEEN, waiting=["TABLE t"])], "FAIL: a connection still waits for the dead primary, in: TABLE t"),
+        ([replace(SEEN, missing=["LISTEN jobs"])], "FAIL: the application did not restore LISTEN jobs"),
+        ([replace(SEEN, failed_over=False)], "FAIL: an attempt failed while the standby lagged"),
+        ([SEEN, KeysCompared(19.0, 1, 9)], "all 9 acknowledged keys stored once"),
+        ([SEEN, KeysCompared(19.0, 1, 0)], "FAIL: the application printed no line 'ok KEY'"),
+        ([SEEN, KeysCompared(19.0, 1, 9, duplicated=2)], "FAIL: 2 keys stored more than once"),
+        ([SEEN, LOST_KEY], "FAIL: 1 of 9 acknowledged keys lost, such as 7"),
+    ],
+)
+def test_try_judges_the_connections_and_the_keys(events: list[Event], verdict: str):
+    result = try_result(*attempts(OUTAGE), *events)
+    assert verdict in format_verdict(result)
+    assert max(map(len, format_table([result], 80))) <= 80
+
+
+@pytest.mark.parametrize("most", [0, 1])
+def test_the_rpo_limits_the_lost_keys(most: int):
+    assert try_result(SEEN, LOST_KEY, objectives=Objectives(max_lost=most)).has_passed == bool(most)
+
+
+@pytest.mark.parametrize(
+    ("seen", "advice"),
+    [
+        (SEEN, "shorten that delay"),
+        (replace(SEEN, was_silent=True), "the next host"),
+        (replace(SEEN, was_silent=True, waiting=["TABLE t"]), "tcp_user_timeout"),
+    ],
+)
+def test_the_advice_on_a_pause_fits_the_connections(seen: ConnectionsObserved, advice: str):
+    pause = Attempt(7.0, "shop", 5.0, "silent", "no attempt has ended")
+    _, hint = list_details(try_result(*attempts((), tenths=range(1, 50)), pause, seen))
+    assert advice in hint
+
+
+def test_the_page_has_the_log_and_claims_nothing_about_unseen_data():
+    text = text_of(report(measurement(*attempts(OUTAGE), SEEN, ApplicationLogged(19.0, 1, ["<b>starting"]))))
+    assert "<b>starting" in text
+    assert "data not checked" in text
+    assert "no acknowledged commit lost" not in text

@@ -23,7 +23,7 @@ class ApplicationOutage:
 class ApplicationWatch:
     """Follows an application's attempts. ``outages`` have ended; ``last`` is the latest attempt.
 
-    ``pause_s`` is the time between the last two successes in a row.
+    ``pause_s`` is the time between the last two successes in a row, and ``longest_pause_s`` the longest such time.
 
     Failures that are less than ``STABLE_S`` apart belong to one outage: a pool in which only some connections work
     has not recovered.
@@ -34,7 +34,8 @@ class ApplicationWatch:
         self.last: Attempt | None = None
         self.has_succeeded = False
         self.error = ""
-        self.pause_s = 0.0
+        self.pause_s = self.longest_pause_s = 0.0
+        self.last_success = -math.inf
         self._began: float | None = None
         self._good_since: float | None = None
         self._longest_lull_s = 0.0
@@ -43,9 +44,10 @@ class ApplicationWatch:
         """Take the next attempt."""
         if self.last and self.last.outcome == attempt.outcome == "ok":
             self.pause_s = attempt.t - self.last.t
+            self.longest_pause_s = max(self.longest_pause_s, self.pause_s)
         self.last = attempt
         if attempt.outcome == "ok":
-            self.has_succeeded = True
+            self.has_succeeded, self.last_success = True, attempt.t
             if self._good_since is None:
                 self._good_since = attempt.t
             if self._began is not None and attempt.t - self._good_since >= STABLE_S:
@@ -122,9 +124,10 @@ def application_figures(trial: TrialRecord) -> ApplicationFigures | None:
     failures = [attempt for attempt in trial.attempts if attempt.outcome != "ok" and began <= attempt.t <= over]
     errors = tuple(dict.fromkeys(attempt.error for attempt in reversed(failures)))[:LAST_ERRORS]
     started = not trial.attempts or any(attempt.outcome == "ok" for attempt in trial.attempts)
+    advice = find_advice(errors[:1], trial.connections) or find_advice(errors, trial.connections)
     return ApplicationFigures(
         outage_s=None if never else max(lengths, default=0.0),
         started=started,
         errors=errors,
-        advice=find_advice(errors[:1]) or find_advice(errors) if started else (),
+        advice=advice if started else (),
     )

@@ -12,7 +12,14 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from tuchanka.measure.analysis.losses import Loss, find_losses
-from tuchanka.measure.events.drill import ApplicationTimedOut, Attempt, DrillStarted
+from tuchanka.measure.events.drill import (
+    ApplicationLogged,
+    ApplicationTimedOut,
+    Attempt,
+    ConnectionsObserved,
+    DrillStarted,
+    KeysCompared,
+)
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.measure.events.kinds import (
     AlarmsSeen,
@@ -113,6 +120,9 @@ class TrialRecord:
     attempts: tuple[Attempt, ...] = ()
     application_timed_out: bool = False
     losses: tuple[Loss, ...] = ()
+    connections: ConnectionsObserved | None = None
+    keys: KeysCompared | None = None
+    application_log: tuple[str, ...] = ()
 
     @property
     def own(self) -> Watched:
@@ -274,4 +284,7 @@ def _record(every: _Beats, own: _Numbered, losses: tuple[Loss, ...] | None) -> T
         attempts=tuple(sorted(beats(Attempt), key=lambda attempt: attempt.t)),
         application_timed_out=bool(own.of(ApplicationTimedOut)),
         losses=tuple(loss for loss in losses if loss.trial == started.trial),
+        connections=next(iter(own.of(ConnectionsObserved)), None),
+        keys=next(iter(own.of(KeysCompared)), None),
+        application_log=tuple(line for logged in own.of(ApplicationLogged) for line in logged.lines),
     )

@@ -41,7 +41,15 @@ class AttemptRecorder:
     Failures before the first success belong to the application's start, and are recorded only if it never succeeds.
     """
 
-    def __init__(self, instance: str, sink: Callable[[Attempt], None], now: float, password: str = "") -> None:
+    def __init__(
+        self,
+        instance: str,
+        sink: Callable[[Attempt], None],
+        now: float,
+        password: str = "",
+        is_silence_a_failure: Callable[[], bool] = lambda: True,
+    ) -> None:
+        self._is_silence_a_failure = is_silence_a_failure
         self._instance, self._sink, self._password = instance, sink, password
         self._last = now
         self._last_ok: float | None = None
@@ -87,13 +95,14 @@ class AttemptRecorder:
     def check_silence(self, now: float) -> None:
         """Record a failure if the application has reported nothing for too long; call this often."""
         silent_s, pace_s = now - self._last, self.pace_s
+        limit_s = UNKNOWN_PACE_S if pace_s is None else max(SILENT_S, SILENT_PACES * pace_s)
         if self._exit:
             if silent_s >= SILENT_S:
                 self._record(now, "ended", self._exit)
         elif "ok" not in self._recorded:
             if silent_s >= (SILENT_S if self._recorded else START_S):
                 self._record_bad_start(now)
-        elif silent_s >= (UNKNOWN_PACE_S if pace_s is None else max(SILENT_S, SILENT_PACES * pace_s)):
+        elif silent_s >= limit_s and self._is_silence_a_failure():
             self._record(now, "silent", NO_RESULT)
 
     def close(self, now: float) -> None:

@@ -14,7 +14,7 @@ from tuchanka.measure.client.urls import is_url
 _VALUE = r"""(?:'[^']*'|"[^"]*"|[^\s'"&;]+)"""
 _NAME = r"(?:password|passwd|passphrase|[_-]pwd|[_-]pass|secret|token|(?:api|access|secret)[_-]?key)"
 SECRETS = re.compile(
-    rf"""({_NAME}(?:=|["']?: *(?=["'])|(?<!pg_pass): +(?=[^\s'"]+['"]))"""  # variables, JSON, quoted headers
+    rf"""({_NAME}(?<!pg_pass(?=:))["'\]]*[ \t]*(?:=>|:?=|:(?=[ \t"']))[ \t]*"""  # variables, code, JSON, YAML
     rf"|(?<!\S)--?[\w-]*{_NAME} +(?!-)"
     r"|\b(?:Bearer|Authorization: *Basic) +"
     r"|\bsshpass +-p *"

@@ -11,13 +11,13 @@ RECOVERY_S = 60.0
 """How long an application is waited for once the database is back, unless there is an RTO."""
 
 
-async def wait_for_start(watch: ApplicationWatch, stable_s: float) -> None:
+async def wait_for_start(watch: ApplicationWatch, stable_s: float, limit_s: float = START_S) -> None:
     """Wait until the application has succeeded for ``stable_s``.
 
     Raises:
         NotHeld: the application exited or kept failing, so a fault would show nothing.
     """
-    if not await _wait(watch, 0.0, START_S + 2 * stable_s, stable_s):
+    if not await _wait(watch, 0.0, limit_s + 2 * stable_s, stable_s):
         raise NotHeld(
             f"the application did not work before the fault: {watch.error or 'it reported too few attempts'}",
             hint="a probe must end with status 0, and a client must keep printing lines that begin with ok",

@@ -3,7 +3,7 @@
 import getpass
 import os
 import socket
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import ClassVar, Literal
 
 from tuchanka.measure.events.kinds import Event
@@ -49,6 +49,52 @@ class ApplicationTimedOut(Event):
 
     kind: ClassVar[str] = "application-timed-out"
     trial: int
+
+
+@dataclass(frozen=True, slots=True)
+class ConnectionsObserved(Event):
+    """The application's connections at the end of a trial of ``try``; ``statements`` have succeeded since the fault.
+
+    ``waiting`` has the query of each connection that waits for the dead primary, and ``stale`` counts the other
+    connections to the old primary. Channels and advisory locks from before the fault are ``missing``, or were
+    ``replaced`` under another name. ``was_silent`` and ``failed_over`` describe the fault.
+    """
+
+    kind: ClassVar[str] = "connections-observed"
+    trial: int
+    statements: int = 0
+    waiting: list[str] = field(default_factory=list)
+    stale: int = 0
+    missing: list[str] = field(default_factory=list)
+    replaced: dict[str, str] = field(default_factory=dict)
+    was_silent: bool = False
+    failed_over: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class KeysCompared(Event):
+    """The keys that the application has ``acknowledged``, compared with the rows of the query of ``--keys``.
+
+    The ``lost`` keys were acknowledged within ``lost_s`` seconds; ``duplicated`` keys have several rows.
+    """
+
+    kind: ClassVar[str] = "keys-compared"
+    trial: int
+    acknowledged: int
+    lost: int = 0
+    lost_s: float = 0.0
+    duplicated: int = 0
+    lost_examples: list[str] = field(default_factory=list)
+    duplicated_examples: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class ApplicationLogged(Event):
+    """The first and the last lines of the application's output, with their local times and without secrets."""
+
+    kind: ClassVar[str] = "application-logged"
+    trial: int
+    lines: list[str]
 
 
 def identify_operator() -> tuple[str, str]:

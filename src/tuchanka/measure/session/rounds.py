@@ -11,7 +11,7 @@ from typing import Any
 from tuchanka.base.errors import DeadlineExceeded, HostError, TuchankaError
 from tuchanka.base.waiting import truth, wait_until, within
 from tuchanka.measure.application.attempts import START_S
-from tuchanka.measure.application.waiting import wait_for_recovery, wait_for_start
+from tuchanka.measure.application.waiting import RECOVERY_S, wait_for_recovery, wait_for_start
 from tuchanka.measure.session import words
 from tuchanka.measure.session.session import Session
 
@@ -30,17 +30,9 @@ class Rounds:
     the session ends that, but never ``--heal``.
     """
 
-    def __init__(
-        self,
-        session: Session,
-        execute: Callable[[str], Awaitable[None]] | None = None,
-        check: Callable[[], Awaitable[None]] | None = None,
-    ) -> None:
-        """``execute`` runs the options' command; by default a shell does.
-
-        ``check`` runs at the end of each round after which the application works. An error of either fails the round.
-        """
-        self._execute, self._check = execute or _do, check
+    def __init__(self, session: Session, execute: Callable[[str], Awaitable[None]] | None = None) -> None:
+        """``execute`` runs the options' command; by default a shell does. Its error fails the round."""
+        self._execute = execute or _do
         self.session, self.options = session, session.options
         self.enough = asyncio.Event()
         self.owed = False
@@ -73,7 +65,7 @@ class Rounds:
         if not self.owed:
             self.session.trials.healed(_now())
         with contextlib.suppress(TuchankaError):  # that writes are away stands in the report
-            await self._steady("after --heal")
+            await self.wait_until_steady("after --heal")
             self.session.trials.stable(_now())
 
     async def take_back(self) -> None:
@@ -100,7 +92,7 @@ class Rounds:
         name = self.options.fault or words.command_name(self.options.command)
         try:
             for number in range(1, self.options.rounds + 1):
-                if not await self._run_round(number, name):
+                if not await self.run_round(number, name):
                     break
                 if number < self.options.rounds:
                     await self.session.count()
@@ -109,10 +101,10 @@ class Rounds:
             self.session.problem = str(error)
             self.session.screen.say(self.session.problem)
 
-    async def _run_round(self, number: int, name: str) -> bool:
+    async def run_round(self, number: int, name: str) -> bool:
         """Run one round; return whether the application, if there is one, works at its end."""
         session, options = self.session, self.options
-        await self._steady("before the command")
+        await self.wait_until_steady("before the command")
         if options.application:
             with self._announce("the application's first successes", START_S, self._describe_application):
                 await wait_for_start(session.application, options.stable_s)
@@ -124,18 +116,15 @@ class Rounds:
         await self._execute(options.command)
         await self._wait_for_effect(began)
         calm_since = _now()
-        await self._steady("after the command")
+        await self.wait_until_steady("after the command")
         session.trials.stable(_now())
         recovered = await self._wait_for_application()
         if self.owed:
             await self._heal()
             calm_since = _now()
             session.trials.healed(calm_since)
-        await self._steady("at the end of the round", since=calm_since, roles_before=roles)
-        recovered = recovered and await self._wait_for_application()
-        if recovered and self._check:
-            await self._check()
-        return recovered
+        await self.wait_until_steady("at the end of the round", since=calm_since, roles_before=roles)
+        return recovered and await self._wait_for_application()
 
     async def _wait_for_effect(self, began: float) -> None:
         """Wait until anything fails or changes: the commands of clouds and of Kubernetes return before they act.
@@ -165,7 +154,7 @@ class Rounds:
         session, options = self.session, self.options
         if options.application is None:
             return True
-        limit_s = options.objectives.max_outage_s or options.application_s
+        limit_s = options.objectives.max_outage_s or RECOVERY_S
         with self._announce("the application", limit_s, self._describe_application):
             if await wait_for_recovery(session.application, limit_s, options.stable_s):
                 return True
@@ -175,7 +164,9 @@ class Rounds:
     def _describe_application(self) -> str:
         return self.session.application.error or "no attempt has succeeded yet"
 
-    async def _steady(self, when: str, *, since: float | None = None, roles_before: list[str] | None = None) -> None:
+    async def wait_until_steady(
+        self, when: str, *, since: float | None = None, roles_before: list[str] | None = None
+    ) -> None:
         """Wait until no write has failed for a while, counted from ``since`` or from now.
 
         With ``roles_before``, also wait until the nodes have these roles again, or are one primary and its standbys.

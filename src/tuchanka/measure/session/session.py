@@ -18,8 +18,7 @@ from tuchanka.measure.analysis.beats import STABLE_S
 from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.analysis.outages import HANGING_S, PRIMARY, as_write, is_fresh
 from tuchanka.measure.application.environment import environment_for
-from tuchanka.measure.application.program import Application, run_application
-from tuchanka.measure.application.waiting import RECOVERY_S
+from tuchanka.measure.application.program import Application, Oversight, run_application
 from tuchanka.measure.client.beat import Tick, stopped_before, ticks
 from tuchanka.measure.client.connection import Deadline
 from tuchanka.measure.client.identity import ABOUT, About
@@ -79,10 +78,9 @@ class MeasureOptions:
     Every ``reconnect``-th write has a new connection.
 
     The ``application`` connects by ``application_conninfo``, or as the heartbeat does; with ``own_server`` it
-    inherits none of libpq's variables. The service is steady after ``stable_s`` without a failure. A round waits
-    ``effect_s`` for the command's effect (0: none is required), and ``application_s`` for the application once the
-    database is back. With ``expects_loss``, only the RPO limits the loss. ``note`` is printed first, and is shown in
-    the report.
+    inherits none of libpq's variables. It also gets ``variables``. The service is steady after ``stable_s`` without
+    a failure. A round waits ``effect_s`` for the command's effect (0: none is required). With ``expects_loss``, only
+    the RPO limits the loss. ``note`` is printed first, and is shown in the report.
     """
 
     target: Target
@@ -103,11 +101,11 @@ class MeasureOptions:
     application: Application | None = None
     application_conninfo: str = field(default="", repr=False)
     own_server: bool = False
+    variables: dict[str, str] = field(default_factory=dict, repr=False)
     objectives: Objectives = field(default_factory=Objectives)
     expects_loss: bool = False
     stable_s: float = STABLE_S
     effect_s: float = EFFECT_S
-    application_s: float = RECOVERY_S
     note: str = ""
 
 
@@ -124,6 +122,7 @@ class Session:
         self.over: list[Over] = []
         self.reads = {name: Reads() for name, _ in options.reads}
         self.application = ApplicationWatch()
+        self.oversight = Oversight()
         self.on_beat: Callable[[Event], None] = lambda _: None
         self.problem = ""
         self.counted = False
@@ -208,8 +207,15 @@ class Session:
         if options.application is None:
             return nullcontext()
         conninfo = options.application_conninfo or options.target.conninfo
-        environment = environment_for(conninfo, own_server=options.own_server)
-        return run_application(options.application, environment, options.name, self._take_attempt, rate=options.rate)
+        environment = environment_for(conninfo, own_server=options.own_server) | options.variables
+        return run_application(
+            options.application,
+            environment,
+            options.name,
+            self._take_attempt,
+            rate=options.rate,
+            oversight=self.oversight,
+        )
 
     def _take_attempt(self, attempt: Attempt) -> None:
         """Take an attempt of the application, and say when the application starts, fails or recovers."""

@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack, contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
+from tuchanka.trials.pair.options import ServerOptions
 from tuchanka.trials.pair.programs import find_programs
 from tuchanka.trials.pair.servers import Servers, run_servers
 
@@ -38,9 +39,9 @@ class BackgroundPair:
         task.add_done_callback(self._submitted.discard)
         return await task
 
-    async def start(self, programs: Path) -> None:
+    async def start(self, programs: Path, options: ServerOptions) -> None:
         """Create the servers."""
-        self.servers = await self._resources.enter_async_context(run_servers(programs))
+        self.servers = await self._resources.enter_async_context(run_servers(programs, options))
 
     async def stop(self) -> None:
         """Cancel what was submitted, and remove the servers."""
@@ -52,7 +53,7 @@ class BackgroundPair:
 
 
 @contextmanager
-def run_in_background(programs: Path | None = None) -> Iterator[BackgroundPair]:
+def run_in_background(programs: Path | None, options: ServerOptions) -> Iterator[BackgroundPair]:
     """Run a new pair inside the block, with the server programs of a directory or else of the host."""
     directory = find_programs(programs)
     loop = asyncio.SelectorEventLoop()  # whatever policy the application has set
@@ -60,7 +61,7 @@ def run_in_background(programs: Path | None = None) -> Iterator[BackgroundPair]:
     thread.start()
     pair = BackgroundPair(loop)
     try:
-        pair.submit(pair.start(directory)).result()
+        pair.submit(pair.start(directory, options)).result()
         yield pair
     finally:
         try:

@@ -7,21 +7,24 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from tuchanka.base.errors import DeadlineExceeded, NotHeld, UnknownName
-from tuchanka.base.waiting import UNLIMITED_S, truth, wait_until
+from tuchanka.base.waiting import UNLIMITED_S, together, truth, wait_until
 from tuchanka.trials.pair.proxy import can_drop_packets
-from tuchanka.trials.pair.servers import ADMIN, Servers, read_next_xid
+from tuchanka.trials.pair.servers import ADMIN, Server, Servers
 from tuchanka.trials.pair.workspace import POLL_S
 
 DOWNTIME_S = 1.0
 STALL_S = 0.5
 """How long a silent primary's kernel still acknowledges, so that a busy client is caught waiting for a reply."""
 LOSS_S = 1.0
-OPEN_TRANSACTIONS_S = 2.0
 WAITING = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 NO_DROPPING = (
     "This system still answers TCP keepalives on the silent connections, so only the client's own timeouts end a "
     "hang here; test keepalives and tcp_user_timeout on Linux."
 )
+
+
+class NotApplicable(NotHeld):
+    """The application does nothing that the fault could affect."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +33,8 @@ class Timing:
 
     ``on_effect`` is called as soon as the application would meet the fault. ``commit-unanswered`` waits for a commit
     for ``commit_s``, or until the application ``has_ended``; it fails without a commit if it ``needs_commit``.
-    ``lose-commits`` loses the commits of one second, and further commits while the application ``is_acting``.
+    ``lose-commits`` loses the commits of one second, and further commits while the application ``is_acting``;
+    ``stale-reads`` lasts that long, too.
     """
 
     downtime_s: float = DOWNTIME_S
@@ -46,6 +50,7 @@ class PairFault:
     """A fault, which ``exposes`` a kind of client.
 
     ``strike`` takes the primary out of service, and returns the time at which the clients' downtime began.
+    Unless the fault ``fails_over``, ``strike`` is the whole fault, and the primary stays.
     """
 
     name: str
@@ -53,19 +58,23 @@ class PairFault:
     exposes: str
     strike: Callable[[Servers, Timing], Awaitable[float]]
     loses_commits: bool = False
+    fails_over: bool = True
+    is_silent: bool = False
 
     @property
     def caveat(self) -> str:
         """How the fault differs from the real fault on this system; usually empty."""
-        return NO_DROPPING if self.strike is _go_silent and not can_drop_packets() else ""
+        return NO_DROPPING if self.is_silent and not can_drop_packets() else ""
 
 
-async def fail_over(servers: Servers, fault: PairFault, timing: Timing) -> float:
-    """Inject a fault, and lead new connections to the promoted standby after the downtime; return when that began."""
-    standby = await servers.prepare_standby()
+async def fail_over(servers: Servers, standby: Server, fault: PairFault, timing: Timing) -> float:
+    """Inject a fault, and promote the prepared standby after the downtime; return when the downtime began."""
     began = await fault.strike(servers, timing)
-    await servers.promote(standby)
+    if not fault.fails_over:
+        return began
+    servers.note_fault()
     await asyncio.sleep(began + timing.downtime_s - time.monotonic())
+    await servers.promote(standby)
     servers.lead_to_primary()
     return began
 
@@ -86,7 +95,7 @@ async def _crash(servers: Servers, timing: Timing) -> float:
 async def _go_silent(servers: Servers, timing: Timing) -> float:
     began = time.monotonic()
     for proxy in servers.clients:
-        await proxy.stall()
+        proxy.stall()
     timing.on_effect()
     await asyncio.sleep(STALL_S)
     for proxy in servers.clients:
@@ -105,27 +114,41 @@ async def _switch_over(servers: Servers, timing: Timing) -> float:
 
 
 async def _demote(servers: Servers, timing: Timing) -> float:
-    primary, began = servers.primary, time.monotonic()
-    await primary.configure("default_transaction_read_only", "on")
-    # A transaction that began before the change can still write, and must end before the standby is promoted.
-    changed = await primary.ask("SELECT now()::text")
-    older = f"FROM pg_stat_activity WHERE backend_type = 'client backend' AND xact_start < '{changed}'"
-    with suppress(DeadlineExceeded):
-        await primary.wait_for(f"SELECT count(*) = 0 {older}", "the end of transactions", OPEN_TRANSACTIONS_S)
-    await primary.wait_for(f"SELECT count(pg_terminate_backend(pid)) = 0 {older}", "the end of transactions")
-    servers.demoted[primary] = await read_next_xid(primary)
-    await servers.prepare_standby()
-    await servers.replication.reset()
+    """Restart the primary as a standby. Its idle sessions continue there, as they do behind a pooler."""
+    began = time.monotonic()
+    for proxy in servers.clients:
+        await proxy.stop_accepting()
+    links = [link for proxy in servers.clients for link in proxy.links if link.server is servers.primary.address]
+    await together(*(link.detach() for link in links))
+    demoted = await servers.demote()
+    for link in links:
+        await link.attach(demoted.address)
+    for proxy in servers.clients:
+        proxy.forward_to(demoted.address)
     timing.on_effect()
     return began
 
 
-async def _lose_commits(servers: Servers, timing: Timing) -> float:
+async def _delay_replay(servers: Servers, timing: Timing) -> float:
     await servers.replication.reset()
+    servers.note_fault()
+    began = time.monotonic()
+    await _let_act(timing, timing.downtime_s)
+    servers.lead_to_primary()
+    await servers.prepare_standby()
+    return began
+
+
+async def _let_act(timing: Timing, least_s: float) -> None:
     timing.on_effect()
-    await asyncio.sleep(LOSS_S)
+    await asyncio.sleep(least_s)
     has_acted = truth(lambda: not timing.is_acting())  # the caller's own code, which the caller's own limits end
     await wait_until(has_acted, deadline_s=UNLIMITED_S, interval_s=POLL_S, what="the end of the action")
+
+
+async def _lose_commits(servers: Servers, timing: Timing) -> float:
+    await servers.replication.reset()
+    await _let_act(timing, LOSS_S)
     began = await _reset_clients(servers)
     await servers.stop_primary()
     return began
@@ -148,7 +171,7 @@ async def _leave_commit_unanswered(servers: Servers, timing: Timing) -> float:
     if timing.needs_commit and not waiting:
         await primary.configure("synchronous_standby_names", "")
         hint = "this fault needs a client that writes, with synchronous_commit = on"
-        raise NotHeld("the application committed no write, so no commit was left unanswered", hint=hint)
+        raise NotApplicable("the application committed no write, so no commit was left unanswered", hint=hint)
     await asyncio.sleep(STALL_S)  # the commits of the application's other connections arrive, too
     began = await _reset_clients(servers)
     await servers.stop_primary()
@@ -166,10 +189,10 @@ FAULTS = {
     fault.name: fault
     for fault in (
         PairFault("crash", "Connections are reset. No commit is lost.", "doesn't reconnect", _crash),
-        PairFault("silent", "Connections hang, as after a power loss.", "has no timeout", _go_silent),
+        PairFault("silent", "Connections hang, as after a power loss.", "has no timeout", _go_silent, is_silent=True),
         PairFault(
             "read-only",
-            "The old primary keeps its connections, and refuses writes.",
+            "The primary becomes a standby, and keeps its connections.",
             "keeps a connection after SQLSTATE 25006",
             _demote,
         ),
@@ -191,6 +214,13 @@ FAULTS = {
             "A commit succeeds, but the connection is reset before the reply.",
             "repeats a write that isn't idempotent",
             _leave_commit_unanswered,
+        ),
+        PairFault(
+            "stale-reads",
+            "The standby lags behind. There is no failover.",
+            "expects its own writes on a replica",
+            _delay_replay,
+            fails_over=False,
         ),
     )
 }

@@ -1,44 +1,41 @@
-"""A loopback port that leads to a server's Unix socket, and that fails as the address of a real primary does."""
+"""A loopback port that leads to a server, and that fails as the address of a real primary does."""
 
 import asyncio
 import select
 import socket
-import struct
 import sys
-from collections import Counter
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
-HOST = "127.0.0.1"
-CHUNK = 1 << 16
+from tuchanka.trials.pair.link import NO_LINGER, Link
+from tuchanka.trials.pair.stream import HOST, Tls
+from tuchanka.trials.pair.wire import Address, Traffic
+
 # Linux drops a socket's packets whose TTL is below this option's value, before TCP sees them. Any user may set it.
 IP_MINTTL, ABOVE_ANY_TTL = 21, 255
 PROBE_S = 0.05
 RETRY_S = 0.05
-NO_LINGER = struct.pack("ii", 1, 0)
+SOCKET_TABLES = (Path("/proc/thread-self/net/tcp"), Path("/proc/thread-self/net/tcp6"))
+ESTABLISHED = "01"
 
 
 class Proxy:
-    """Forwards connections byte by byte, in the running event loop.
+    """Forwards connections in the running event loop. ``links`` are open; new connections go to ``server``."""
 
-    ``accepted`` counts the connections, and ``replied`` the bytes that each server has sent.
-    """
-
-    def __init__(self) -> None:
+    def __init__(self, traffic: Traffic) -> None:
         self._listener = _bind(0)
         self.port: int = self._listener.getsockname()[1]
-        self.accepted = 0
-        self.replied: Counter[Path] = Counter()
-        self._server: Path | None = None
+        self.traffic = traffic
+        self.tls: Tls | None = None
+        self.server: Address | None = None
+        self.links: list[Link] = []
         self._accepting: asyncio.Task[None] | None = None
-        self._links: dict[socket.socket, asyncio.Task[None]] = {}
-        self._stalled: list[socket.socket] = []
         self._is_silent = False
 
-    def forward_to(self, server: Path) -> None:
+    def forward_to(self, server: Address) -> None:
         """Lead new connections to a server; open connections stay as they are."""
-        self._server = server
+        self.server = server
         if self._accepting is None:
             if self._is_silent and can_drop_packets():
                 self._listener.setsockopt(socket.IPPROTO_IP, IP_MINTTL, 0)
@@ -48,91 +45,70 @@ class Proxy:
 
     async def refuse(self) -> None:
         """Refuse new connections. The port stays bound, so that no other program gets it."""
-        await self._stop_accepting()
+        await self.stop_accepting()
         self._listener.close()
         self._listener = _bind(self.port)
 
     async def reset(self) -> None:
         """Refuse new connections, and reset the open connections."""
         await self.refuse()
-        for client in await self._unlink():
-            _reset(client)
+        await _reset([link for link in self.links if link.server])
 
-    async def stall(self) -> None:
+    def stall(self) -> None:
         """Stop forwarding on open and new connections. The kernel still acknowledges what the clients send."""
-        self._server = None
-        self._stalled += await self._unlink()
+        self.server = None
+        for link in self.links:
+            link.stall()
 
     async def go_silent(self) -> None:
         """Drop all packets of the stalled connections permanently, and those of new connections for now.
 
         TCP keepalives and ``tcp_user_timeout`` then work as they do after a power loss; see ``can_drop_packets``.
         """
-        await self._stop_accepting()
+        await self.stop_accepting()
         self._is_silent = True
-        for silent in (self._listener, *self._stalled) if can_drop_packets() else ():
+        for silent in (self._listener, *(link.client.socket for link in self.links)) if can_drop_packets() else ():
             silent.setsockopt(socket.IPPROTO_IP, IP_MINTTL, ABOVE_ANY_TTL)
 
     async def close(self) -> None:
         """Reset every connection, and release the port."""
-        await self._stop_accepting()
+        await self.stop_accepting()
         self._listener.close()
-        for client in (*await self._unlink(), *self._stalled):
-            _reset(client)
+        await _reset(self.links)
 
-    async def _stop_accepting(self) -> None:
+    def list_stalled(self) -> dict[Link, int]:
+        """Return the stalled connections that their clients keep open, each with its unacknowledged bytes."""
+        stalled = [link for link in self.links if link.server is None and not link.is_cancel_request]
+        if not stalled or not can_drop_packets():
+            return dict.fromkeys(stalled, 0)
+        queues = _read_send_queues(self.port)  # not even a client's close arrives
+        return {link: queues[link.client_port] for link in stalled if link.client_port in queues}
+
+    async def stop_accepting(self) -> None:
+        """Let new connections wait until the next ``forward_to``."""
         if accepting := self._accepting:
             self._accepting = None
             accepting.cancel()
             await asyncio.wait([accepting])
 
-    async def _unlink(self) -> list[socket.socket]:
-        """Close the connections to the servers, and return their clients' sockets, which are still open."""
-        links, self._links = self._links, {}
-        for link in links.values():
-            link.cancel()
-        if links:
-            await asyncio.wait(links.values())
-        return [*links]
-
     async def _accept(self) -> None:
         while True:
             await _wait_readable(self._listener)
             try:
-                client, _ = self._listener.accept()
+                client, (_, port) = self._listener.accept()
+                self._add(Link(client, port, self.server, self.traffic, self.tls))
             except OSError:  # the client has given up, or this process has no descriptor left until another closes
                 await asyncio.sleep(RETRY_S)
-                continue
-            self.accepted += 1
-            if self._server is None:
-                self._stalled.append(client)
-            else:
-                self._links[client] = asyncio.create_task(self._link(client, self._server))
 
-    async def _link(self, client: socket.socket, server: Path) -> None:
-        """Forward in both directions until one side closes."""
-        with suppress(OSError), socket.socket(socket.AF_UNIX) as backend:  # the client learns of it by the close
-            client.setblocking(False)
-            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            backend.setblocking(False)
-            await asyncio.get_running_loop().sock_connect(backend, str(server))
-            requests = asyncio.create_task(self._send_requests(client, backend))
-            try:
-                while reply := await _receive(backend):
-                    self.replied[server] += len(reply)
-                    await asyncio.get_running_loop().sock_sendall(client, reply)
-            finally:
-                requests.cancel()
-                await asyncio.wait([requests])
-        if self._links.pop(client, None):
-            client.close()
+    def _add(self, link: Link) -> None:
+        self.links.append(link)
+        link.task.add_done_callback(lambda _: self.links.remove(link))
 
-    async def _send_requests(self, client: socket.socket, backend: socket.socket) -> None:
-        with suppress(OSError):  # a reset ends the requests as a close does
-            while request := await _receive(client):
-                await asyncio.get_running_loop().sock_sendall(backend, request)
-        with suppress(OSError):  # the server has closed first
-            backend.shutdown(socket.SHUT_WR)
+
+def find_free_port() -> int:
+    """Return a loopback port that is not in use."""
+    with _bind(0) as unused:
+        return int(unused.getsockname()[1])
 
 
 @cache
@@ -154,7 +130,8 @@ def can_drop_packets() -> bool:
             except OSError:
                 return False
             finally:
-                _reset(server)
+                server.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, NO_LINGER)
+                server.close()
 
 
 def _bind(port: int) -> socket.socket:
@@ -165,15 +142,23 @@ def _bind(port: int) -> socket.socket:
     return listener
 
 
-def _reset(client: socket.socket) -> None:
-    with suppress(OSError):  # macOS refuses options once the peer has closed
-        client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, NO_LINGER)
-    client.close()
+async def _reset(links: list[Link]) -> None:
+    for link in links:
+        link.reset()
+    if links:
+        await asyncio.wait([link.task for link in links])
 
 
-async def _receive(source: socket.socket) -> bytes:
-    await asyncio.sleep(0)  # sock_recv doesn't yield while there is data, and a bulk load would starve the others
-    return await asyncio.get_running_loop().sock_recv(source, CHUNK)
+def _read_send_queues(port: int) -> dict[int, int]:
+    """Return the unacknowledged bytes of each established connection to a port, by the client's port."""
+    queues = {}
+    for table in SOCKET_TABLES:
+        with suppress(FileNotFoundError):  # the kernel has no IPv6, whose sockets Java uses for IPv4, too
+            for line in table.read_text(encoding="ascii").splitlines():
+                _, local, remote, state, sizes, _ = line.split(maxsplit=5)
+                if state == ESTABLISHED and remote.endswith(f":{port:04X}"):
+                    queues[int(local[-4:], 16)] = int(sizes.partition(":")[0], 16)
+    return queues
 
 
 async def _wait_readable(listener: socket.socket) -> None:

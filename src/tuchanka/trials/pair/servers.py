@@ -1,62 +1,66 @@
-"""The primary and the standby as plain processes, and the ports that lead to the primary."""
+"""The primary and the standby as plain processes, and the ports that lead to them."""
 
 import secrets
+import shutil
 import signal
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import dataclass, field
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, LiteralString
 
 import psycopg
 from psycopg.conninfo import make_conninfo
 
-from tuchanka.base.errors import CommandFailed, HostError, MachineError
+from tuchanka.base.errors import CommandFailed, HostError, InputError, MachineError
 from tuchanka.base.waiting import both, wait_until
-from tuchanka.trials.pair.proxy import HOST, Proxy
-from tuchanka.trials.pair.workspace import FINISH, POLL_S, Process, Workspace, open_private, open_workspace
+from tuchanka.measure.application.program import Lifeline, open_lifeline
+from tuchanka.trials.pair.options import ServerOptions
+from tuchanka.trials.pair.proxy import Proxy, find_free_port
+from tuchanka.trials.pair.stream import HOST, Tls
+from tuchanka.trials.pair.wire import Address, Traffic
+from tuchanka.trials.pair.workspace import FINISH, POLL_S, Process, Workspace, open_workspace
 
 OLDEST_VERSION = 13
 ADMIN, APPLICATION = "postgres", "app"
 STEP_S = 120.0
-SETTINGS = {
-    "listen_addresses": "",
-    "fsync": "off",
-    "shared_buffers": "32MB",
-    "max_connections": "200",
-    "dynamic_shared_memory_type": "mmap",  # in the data directory, so that it is removed with it
-    "autovacuum": "off",  # its transactions would count as the application's
-    "wal_keep_size": "1GB",
-    "wal_retrieve_retry_interval": "50ms",
-}
+AUTO_CONF = "postgresql.auto.conf"
+IS_ALTERED = "SELECT count(*) > 0 FROM pg_file_settings WHERE sourcefile LIKE '%.auto.conf'"
+END_DECODING = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_type = 'logical'"
+CERTIFICATE = f"""[req]
+prompt = no
+distinguished_name = name
+x509_extensions = extensions
+[name]
+CN = {HOST}
+[extensions]
+subjectAltName = IP:{HOST}, DNS:localhost
+"""
 EXECUTES = """SELECT count(*) FROM pg_stat_activity
- WHERE datname <> current_database() AND state = 'active' AND coalesce(wait_event_type, 'IO') = 'IO'"""
+ WHERE datname <> current_database() AND backend_type = 'client backend'
+   AND state = 'active' AND coalesce(wait_event_type, 'IO') = 'IO'"""
 # The caller's environment may have libpq's variables for another server.
 NOT_INHERITED = {
     "sslmode": "disable",
     "gssencmode": "disable",
     "channel_binding": "disable",
     "target_session_attrs": "any",
-    "options": "-c synchronous_commit=local",
+    "options": r"-c synchronous_commit=local -c statement_timeout=0 -c default_transaction_isolation=read\ committed",
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """A running PostgreSQL server. Its data directory is named by a number, which is also its socket's port."""
+    """A running PostgreSQL server on ``node`` 0 or 1. Its data directory is named by a number."""
 
     data: Path
+    node: int
+    address: Address
     process: Process
-    password: str = field(repr=False)
 
-    @property
-    def socket(self) -> Path:
-        """The server's only address."""
-        return self.data.with_name(f".s.PGSQL.{self.data.name}")
-
-    async def connect(self) -> psycopg.AsyncConnection[tuple[Any, ...]]:
-        """Connect as the superuser, whose commits never wait for a standby."""
-        conninfo = _make_admin_conninfo(self.password, host=str(self.data.parent), hostaddr="", port=self.data.name)
+    async def connect(self, role: str = ADMIN) -> psycopg.AsyncConnection[tuple[Any, ...]]:
+        """Connect to a role's database without a proxy. The commits never wait for a standby."""
+        conninfo = _make_conninfo(role, host=str(self.data.parent), hostaddr="", port=self.address.port)
         return await psycopg.AsyncConnection.connect(conninfo, autocommit=True, connect_timeout=int(STEP_S))
 
     async def ask(self, *statements: str) -> Any:
@@ -83,158 +87,270 @@ class Server:
 class Servers:
     """The pair. The application, the heartbeat and the standby each reach the primary through a proxy of their own.
 
-    ``demoted`` has the old primaries that still run, with their next transaction ID at the time of their demotion.
+    The application also has a proxy for each of the ``nodes``, and ``replica`` for the standby. Its ``traffic`` is
+    counted since the last fault. The user's commands end with the ``lifeline``.
     """
 
     primary: Server
 
-    def __init__(self, workspace: Workspace, programs: Path) -> None:
-        self.workspace, self._programs = workspace, programs
-        self.application, self.heartbeat, self.replication = Proxy(), Proxy(), Proxy()
+    def __init__(self, workspace: Workspace, lifeline: Lifeline, programs: Path, options: ServerOptions) -> None:
+        self.workspace, self.lifeline, self._programs, self._options = workspace, lifeline, programs, options
+        self.traffic = Traffic()
+        self.entrances = [Proxy(self.traffic) for _ in range(4)]
+        self.application, self.replica, *self.nodes = self.entrances
+        self.heartbeat, self.replication = Proxy(Traffic()), Proxy(Traffic())
         self.standby: Server | None = None
-        self.demoted: dict[Server, int] = {}
-        self._password = secrets.token_hex(16)
+        self.password = secrets.token_hex(16)
+        self.has_met_a_fault = False
+        self._certificate, self._key = workspace.data / "server.crt", workspace.data / "server.key"
         self._created = self._seen_executing = 0
         self._stopped: list[Path] = []
 
     @property
-    def clients(self) -> tuple[Proxy, Proxy]:
-        """The proxies that a fault affects alike."""
-        return self.application, self.heartbeat
+    def clients(self) -> tuple[Proxy, ...]:
+        """The proxies that a fault of the primary affects alike."""
+        return self.application, self.heartbeat, self.nodes[self.primary.node]
 
     @property
     def url(self) -> str:
-        """The application's connection string. It has no parameters, so every driver accepts it."""
-        return f"postgresql://{APPLICATION}:{self._password}@{HOST}:{self.application.port}/{APPLICATION}"
+        """The application's connection string. Without TLS it has no parameters, so every driver accepts it."""
+        return self._format_url([self.application])
+
+    @property
+    def replica_url(self) -> str:
+        """The connection string of the standby; it still leads to that server after its promotion."""
+        return self._format_url([self.replica])
+
+    @property
+    def multihost_url(self) -> str:
+        """The connection string that lists both nodes, and leaves it to the driver to find the primary."""
+        return self._format_url(self.nodes, "target_session_attrs=read-write")
+
+    @property
+    def variables(self) -> dict[str, str]:
+        """The application's environment variables beside ``DATABASE_URL`` and those of libpq."""
+        return {
+            "DATABASE_REPLICA_URL": self.replica_url,
+            "DATABASE_MULTIHOST_URL": self.multihost_url,
+            "DATABASE_NODE_PORTS": ",".join(str(node.port) for node in self.nodes),
+        }
 
     @property
     def heartbeat_conninfo(self) -> str:
         """The heartbeat's connection string, to a database that the application doesn't use."""
-        return _make_admin_conninfo(self._password, host=HOST, hostaddr=HOST, port=self.heartbeat.port)
+        return _make_conninfo(ADMIN, password=self.password, host=HOST, hostaddr=HOST, port=self.heartbeat.port)
 
     async def create(self) -> None:
         """Create and start both servers."""
         first, second = self._name_directory(), self._name_directory()
+        if self._options.tls:
+            await self._create_certificate()
         await self._initialize(first)
         await self._run("cp", "-Rp", first, second)
-        await self._run("touch", second / "standby.signal")
-        self.primary = await self._start(first)
+        try:
+            self.primary = await self._start(first, 0)
+        except CommandFailed as error:
+            if not self._options.settings:
+                raise
+            reason = error.output.strip().partition("\n")[0].split(":  ", 1)[-1].partition(" in file ")[0]
+            raise InputError(f"PostgreSQL does not start: {reason}", hint="correct the settings") from None
         self.lead_to_primary()
-        role = f"CREATE ROLE {APPLICATION} LOGIN SUPERUSER PASSWORD '{self._password}'"
+        role = f"CREATE ROLE {APPLICATION} LOGIN SUPERUSER PASSWORD '{self.password}'"
         database = f"CREATE DATABASE {APPLICATION} OWNER {APPLICATION}"
-        self.standby, _ = await both(self._start(second), self.primary.ask(role, database))
+        standby, _ = await both(self._start_standby(second, 1), self.primary.ask(role, database))
+        await self._catch_up(standby)
+        self.replica.forward_to(standby.address)
+
+    async def complete_setup(self) -> None:
+        """Replicate the user's setup, restart both servers if it has used ALTER SYSTEM, and forget its traffic."""
+        standby = await self.prepare_standby()
+        if await self.primary.ask(IS_ALTERED):
+            await self._stop(self.primary)
+            self.primary = await self._start(self.primary.data, self.primary.node)
+            await self._stop(standby)
+            self._stopped.append(standby.data)  # a standby refuses to start with lower limits than its WAL names
+            self.standby = None
+            self.lead_to_primary()
+            await self.prepare_standby()
+        self.traffic.clear()
 
     async def prepare_standby(self) -> Server:
-        """Return a standby that has all of the primary's commits; after a failover it is a new base backup."""
+        """Return a standby that has the primary's commits and settings; if there is none, make a base backup."""
         while self._stopped:  # not during the failover, whose downtime that would lengthen
             await self._run("rm", "-r", self._stopped.pop())
-        if self.standby is None:
+        if (standby := self.standby) is None:
             data = self._name_directory()
             source = f"--dbname={self._replication_conninfo}"
             await self._run(self._programs / "pg_basebackup", source, "-D", data, "--checkpoint=fast", "--no-sync")
-            await self._run("touch", data / "standby.signal")
-            self.standby = await self._start(data)
-        await _catch_up(self.standby, await self.primary.ask("CHECKPOINT", "SELECT pg_current_wal_flush_lsn()"))
-        await self.primary.wait_for("SELECT 'streaming' IN (SELECT state FROM pg_stat_replication)", "streaming")
-        return self.standby
+            standby = await self._start_standby(data, 1 - self.primary.node)
+        await self._run("cp", self.primary.data / AUTO_CONF, standby.data)
+        await standby.ask("SELECT pg_reload_conf()")
+        await self.primary.ask("CHECKPOINT")
+        await self._catch_up(standby)
+        await standby.wait_for("SELECT 'streaming' IN (SELECT status FROM pg_stat_wal_receiver)", "streaming")
+        if self.replica.server is not standby.address:
+            await self.replica.reset()
+            self.replica.forward_to(standby.address)
+        return standby
+
+    async def _catch_up(self, standby: Server) -> None:
+        """Wait until the standby has replayed what the primary has committed by now."""
+        position = await self.primary.ask("SELECT pg_current_wal_flush_lsn()")
+        lag: dict[str, int] = {}
+
+        async def has_caught_up() -> bool:
+            lag["bytes"] = int(await standby.ask(f"SELECT '{position}' - pg_last_wal_replay_lsn()"))
+            return lag["bytes"] <= 0
+
+        what = "the standby's replay of the primary's WAL"
+        await wait_until(has_caught_up, deadline_s=STEP_S, interval_s=2 * POLL_S, what=what, remaining=lambda: lag)
 
     async def stop_primary(self) -> None:
-        """Shut the primary down, which sends all of its WAL to a standby that is connected."""
-        self.primary.process.send_signal(signal.SIGINT)
-        await self.workspace.wait_for(self.primary.process, "the old primary", STEP_S)
+        """Shut the primary down for good, which sends all of its WAL to a standby that is connected."""
+        await self._stop(self.primary)
         self._stopped.append(self.primary.data)
 
+    async def demote(self) -> Server:
+        """Restart the primary as a standby, which will follow the next primary."""
+        await self._stop(self.primary)
+        await self.replication.refuse()
+        return await self._start_standby(self.primary.data, self.primary.node)
+
     async def promote(self, standby: Server) -> None:
-        """Make the standby the primary; the clients' proxies don't lead to it yet."""
+        """Make a standby the primary; only its node's proxy leads to it yet."""
         await standby.ask("SELECT pg_promote(false)")
         await standby.wait_for("SELECT NOT pg_is_in_recovery()", "the promotion")
-        self.primary, self.standby = standby, None
+        self.primary = standby
+        if self.standby is standby:
+            self.standby = None
 
-    async def count_stray_writes(self) -> int:
-        """Return how many transactions have written to a demoted primary, in spite of its read-only default."""
-        return sum([await read_next_xid(server) - xid for server, xid in self.demoted.items()])
+    def note_fault(self) -> None:
+        """Note whether the application has connected before this fault, and count its traffic anew."""
+        self.has_met_a_fault |= self.traffic.logins > 0
+        self.traffic.clear()
+
+    def count_statements(self) -> int:
+        """Return the application's successful statements. Standbys count only if they have refused no write."""
+        succeeded = self.traffic.succeeded
+        return succeeded[self.primary.address] if self.traffic.refused else succeeded.total()
+
+    async def list_values(self, query: str) -> list[str]:
+        """Return the first column of a user's query on the primary, as psql prints it, without nulls."""
+        async with await self.primary.connect(APPLICATION) as connection:
+            result = (await connection.execute(query.encode())).pgresult
+            values = [result.get_value(row, 0) for row in range(result.ntuples)] if result and result.nfields else []
+        return [value.decode(errors="replace") for value in values if value is not None]
 
     async def measure_work(self) -> int:
         """Return a number that grows while the primary answers the application, or executes one of its statements."""
         self._seen_executing += await self.primary.ask(EXECUTES)
-        return self._seen_executing + self.application.replied.total()
+        return self._seen_executing + self.traffic.replied.total()
 
     def lead_to_primary(self) -> None:
         """Lead all new connections to the primary."""
         for proxy in (*self.clients, self.replication):
-            proxy.forward_to(self.primary.socket)
+            proxy.forward_to(self.primary.address)
 
     @property
     def _replication_conninfo(self) -> str:
         return f"host={HOST} port={self.replication.port} user={ADMIN} sslmode=disable gssencmode=disable"
 
+    def _format_url(self, proxies: list[Proxy], *parameters: str) -> str:
+        if self._options.tls:
+            parameters += ("sslmode=verify-full", f"sslrootcert={self._certificate}")
+        hosts = ",".join(f"{HOST}:{proxy.port}" for proxy in proxies)
+        return f"postgresql://{APPLICATION}:{self.password}@{hosts}/{APPLICATION}?{'&'.join(parameters)}".rstrip("?")
+
     def _name_directory(self) -> Path:
         self._created += 1
         return self.workspace.data / str(self._created)
 
+    async def _create_certificate(self) -> None:
+        if not shutil.which("openssl"):
+            raise HostError("TLS needs the program openssl", hint="install the package openssl")
+        files = ("-config", self.workspace.write("openssl.cnf", CERTIFICATE), "-keyout", self._key)
+        await self._run("openssl", "req", "-x509", "-nodes", "-newkey", "rsa:2048", *files, "-out", self._certificate)
+        await self._run("chmod", "600", self._key)
+        tls = Tls.load(self._certificate, self._key)
+        for proxy in self.entrances:
+            proxy.tls = tls
+
     async def _initialize(self, data: Path) -> None:
-        """Run initdb. Any local user can reach the port, so even the pair requires a password."""
-        file = self.workspace.path / "password"
-        with open(file, "w", encoding="ascii", opener=open_private) as secret:
-            secret.write(self._password)
-        self.workspace.hand_over(file)
-        options = ["--no-sync", "--locale=C", "--encoding=UTF8", "--auth=scram-sha-256", f"--pwfile={file}"]
-        await self._run(self._programs / "initdb", "-D", data, "-U", ADMIN, *options)
+        """Run initdb, and write the configuration."""
+        file = self.workspace.write("password", self.password)
+        options = ["--no-sync", "--encoding=UTF8", "--auth=scram-sha-256", f"--pwfile={file}"]
+        options += self._options.list_locale_options()
+        try:
+            await self._run(self._programs / "initdb", "-D", data, "-U", ADMIN, *options)
+        except CommandFailed as error:
+            if self._options.locale == "C":
+                raise
+            hint = "choose a UTF-8 locale from 'locale -a', or with PostgreSQL 15 or newer one such as icu:de-DE"
+            raise InputError(error.what, hint=hint) from None
         file.unlink()
         version = (data / "PG_VERSION").read_text(encoding="ascii").strip()
         if float(version) < OLDEST_VERSION:
             hint = f"install PostgreSQL {OLDEST_VERSION} or newer"
             raise HostError(f"PostgreSQL {version} is too old for a pair", where=str(self._programs), hint=hint)
+        settings = self.workspace.write("settings", self._options.render_settings())
+        await self._run("sh", "-c", 'cat "$0" >> "$1"', settings, data / "postgresql.conf")
+        await self._run("cp", self.workspace.write("pg_hba.conf", self._options.render_hba(ADMIN)), data)
 
     async def _run(self, *argv: str | Path) -> None:
         name = Path(argv[0]).name
-        process = self.workspace.start_unprivileged(argv, FINISH, f"{name}.log", {"PGPASSWORD": self._password})
-        if status := await self.workspace.wait_for(process, name, STEP_S, self.replication.replied.total):
+        process = self.workspace.start_unprivileged(argv, FINISH, f"{name}.log", {"PGPASSWORD": self.password})
+        if status := await self.workspace.wait_for(process, name, STEP_S, self.replication.traffic.replied.total):
             raise CommandFailed("the pair", name, status, self.workspace.read_log(f"{name}.log"))
 
-    async def _start(self, data: Path) -> Server:
-        settings = SETTINGS | {"unix_socket_directories": str(data.parent), "port": data.name}
-        settings["primary_conninfo"] = self._replication_conninfo
+    async def _stop(self, server: Server) -> None:
+        await server.ask(END_DECODING)  # a shutdown would wait until each consumer has confirmed all WAL
+        server.process.send_signal(signal.SIGINT)
+        await self.workspace.wait_for(server.process, "PostgreSQL", STEP_S)
+
+    async def _start_standby(self, data: Path, node: int) -> Server:
+        await self._run("touch", data / "standby.signal")
+        self.standby = await self._start(data, node)
+        self.nodes[node].forward_to(self.standby.address)
+        return self.standby
+
+    async def _start(self, data: Path, node: int) -> Server:
+        port = find_free_port()
+        settings = {
+            "listen_addresses": HOST,
+            "port": port,
+            "unix_socket_directories": data.parent,
+            "primary_conninfo": self._replication_conninfo,
+            "ssl": self._options.tls,
+            "ssl_cert_file": self._certificate,
+            "ssl_key_file": self._key,
+        }
         argv: list[str | Path] = [self._programs / "postgres", "-D", data]
         argv += [f"--{name}={value}" for name, value in settings.items()]
         log = f"server-{data.name}.log"
-        process = self.workspace.start_unprivileged(argv, signal.SIGQUIT, log, {"PGPASSWORD": self._password})
+        process = self.workspace.start_unprivileged(argv, signal.SIGQUIT, log, {"PGPASSWORD": self.password})
 
         async def accepts_connections() -> bool:
             if (status := process.poll()) is not None:
                 raise CommandFailed("the pair", "postgres", status, self.workspace.read_log(log))
-            return "database system is ready to accept" in self.workspace.read_log(log)
+            with suppress(FileNotFoundError):  # the server has not written it yet
+                return (data / "postmaster.pid").read_bytes().rstrip().endswith(b"\nready")
+            return False
 
         await wait_until(accepts_connections, deadline_s=STEP_S, interval_s=POLL_S, what="the start of PostgreSQL")
-        return Server(data, process, self._password)
+        return Server(data, node, Address(port, data.with_name(f".s.PGSQL.{port}")), process)
 
 
 @asynccontextmanager
-async def run_servers(programs: Path) -> AsyncIterator[Servers]:
+async def run_servers(programs: Path, options: ServerOptions) -> AsyncIterator[Servers]:
     """Run a new pair inside the block."""
     async with AsyncExitStack() as stack:
-        servers = Servers(stack.enter_context(open_workspace()), programs)
-        for proxy in (*servers.clients, servers.replication):
+        workspace = stack.enter_context(open_workspace())
+        servers = Servers(workspace, await stack.enter_async_context(open_lifeline()), programs, options)
+        for proxy in (*servers.entrances, servers.heartbeat, servers.replication):
             stack.push_async_callback(proxy.close)
         await servers.create()
         yield servers
 
 
-async def _catch_up(standby: Server, position: str) -> None:
-    lag: dict[str, int] = {}
-
-    async def has_caught_up() -> bool:
-        lag["bytes"] = int(await standby.ask(f"SELECT '{position}' - pg_last_wal_replay_lsn()"))
-        return lag["bytes"] <= 0
-
-    what = "the standby's replay of the primary's WAL"
-    await wait_until(has_caught_up, deadline_s=STEP_S, interval_s=2 * POLL_S, what=what, remaining=lambda: lag)
-
-
-async def read_next_xid(server: Server) -> int:
-    """Return the first transaction ID after those of the transactions that have ended."""
-    return int(await server.ask("SELECT txid_snapshot_xmax(txid_current_snapshot())"))
-
-
-def _make_admin_conninfo(password: str, **address: str | int) -> str:
-    return make_conninfo("", user=ADMIN, dbname=ADMIN, password=password, **NOT_INHERITED, **address)
+def _make_conninfo(role: str, **options: str | int) -> str:
+    return make_conninfo("", user=role, dbname=role, **NOT_INHERITED, **options)

@@ -27,7 +27,7 @@ SHARED = Path("/tmp")  # noqa: S108 - the directory in it has a random name, and
 FITS_A_SOCKET = re.compile(r"[\w/.+-]{1,54}", re.ASCII)
 # PostgreSQL refuses to run as root. As postgres, the pair's clients could read the host's real databases.
 UNPRIVILEGED = "nobody"
-INHERITED = ("PATH", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH")
+INHERITED = ("PATH", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "LOCPATH")
 ABANDONED_S = 60.0
 POLL_S = 0.01
 FINISH = 0
@@ -58,6 +58,13 @@ class Workspace:
             except OSError as error:
                 what = f"PostgreSQL can't run as root, and root can't switch to {UNPRIVILEGED} ({error.strerror})"
                 raise HostError(what, hint="run tuchanka as an ordinary user") from None
+
+    def write(self, name: str, text: str) -> Path:
+        """Create a file that only the account that runs PostgreSQL can read."""
+        with open(self.path / name, "w", encoding="utf-8", opener=open_private) as file:
+            file.write(text)
+        self.hand_over(self.path / name)
+        return self.path / name
 
     def start(self, argv: Sequence[str | Path], ending: int, **options: Any) -> Process:
         """Start a process group, which gets the signal ``ending`` when the workspace is removed."""

@@ -6,7 +6,7 @@ import shutil
 import signal
 import sys
 import uuid
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 from textwrap import fill
@@ -205,43 +205,31 @@ def measure(
         with closing(Terminal(errors=settings(context).json)) as screen:
             asyncio.run(_clean(options, screen))
     else:
-        run_measurement(context, options, out=out, yes=yes, workload=wanted)
+        _run_measurement(context, options, out=out, yes=yes, workload=wanted)
 
 
-def run_measurement(
-    context: typer.Context,
-    options: MeasureOptions,
-    *,
-    out: Path | None,
-    yes: bool,
-    execute: Callable[[str], Awaitable[None]] | None = None,
-    check: Callable[[], Awaitable[None]] | None = None,
-    workload: Work | None = None,
-    kind: str = "measure",
-    live: bool = True,
+def _run_measurement(
+    context: typer.Context, options: MeasureOptions, *, out: Path | None, yes: bool, workload: Work | None
 ) -> None:
     """Measure, show the progress in the terminal and on the live page, and write the report.
-
-    ``execute`` and ``check`` are those of ``Rounds``. ``kind`` ends the name of the report's directory. Without
-    ``live`` there is no status line, so that other programs can write to the terminal.
 
     Raises:
         typer.Exit: a trial failed, or ``--heal`` did.
     """
-    screen = Terminal(errors=settings(context).json, live=live)
+    screen = Terminal(errors=settings(context).json)
     work: Rounds | None = None
     try:
-        folder = new_folder(out, kind)
+        folder = new_folder(out, "measure")
         with History(folder / FILE) as history:
             try:
                 session = Session(options, history.add, screen)
-                work = Rounds(session, execute, check)
+                work = Rounds(session)
                 about = asyncio.run(session.visit.open())
                 _agree(session, about, yes=yes)
                 rounds = options.rounds if options.command else None
                 page = on_the_page(context, folder, duration_s=options.duration_s, rounds=rounds)
                 session.on_beat = context.with_resource(page)  # until the report is written
-                asyncio.run(_measure(session, work, about, workload, folder))
+                asyncio.run(run_session(session, work, about, workload, folder))
             finally:
                 if not history.events:
                     history.path.unlink()
@@ -295,7 +283,7 @@ def as_node(text: str) -> tuple[str, Target]:
     return name, Target.of(conninfo)
 
 
-async def _measure(session: Session, rounds: Rounds, about: About, work: Work | None, folder: Path) -> None:
+async def run_session(session: Session, rounds: Rounds, about: About, work: Work | None, folder: Path) -> None:
     """Run the measurement; the first signal ends it in an orderly way, and a second signal skips the last count."""
     loop = asyncio.get_running_loop()
 

@@ -1,10 +1,12 @@
 """The command that tests an application against the failover of a throwaway pair."""
 
+import asyncio
 import os
 import shlex
 import shutil
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated
@@ -12,13 +14,20 @@ from typing import Annotated
 import typer
 
 from tuchanka.base.errors import InputError, NotHeld, TuchankaError
-from tuchanka.measure.application.environment import environment_for, mask_secrets
+from tuchanka.measure.analysis.objectives import Objectives
+from tuchanka.measure.application.environment import mask_secrets
+from tuchanka.measure.application.program import Application
 from tuchanka.measure.client.target import Target
-from tuchanka.measure.session.session import MeasureOptions
+from tuchanka.measure.events.history import FILE
+from tuchanka.measure.session.session import MeasureOptions, Session
+from tuchanka.trials.campaign.history import History
 from tuchanka.trials.pair.background import BackgroundPair, run_in_background
-from tuchanka.trials.pair.command import Command, Limits, run_through_fault, run_to_end
-from tuchanka.trials.pair.faults import FAULTS, PairFault, Timing, fail_over, find_fault
+from tuchanka.trials.pair.command import Command, run_to_end
+from tuchanka.trials.pair.faults import FAULTS, PairFault, find_fault
+from tuchanka.trials.pair.options import ServerOptions
 from tuchanka.trials.pair.programs import find_programs
+from tuchanka.trials.pair.servers import Servers
+from tuchanka.trials.pair.trial import PairTrial, TrialPlan
 from tuchanka.ui.cli.drill import (
     Client,
     MaxLost,
@@ -29,12 +38,18 @@ from tuchanka.ui.cli.drill import (
     objectives_of,
     repeat_command,
 )
-from tuchanka.ui.cli.measure import run_measurement
+from tuchanka.ui.cli.measure import Terminal, run_session
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import new_folder, show_json
+from tuchanka.ui.plugin_server import serve_pair
+from tuchanka.ui.report.runs import read_report
+from tuchanka.ui.report.try_result import TrialResult, format_table, format_total, format_verdict, list_details
+from tuchanka.ui.report.write import write, write_reports
+from tuchanka.ui.serve.register import announce_run
 
 NOTE = "This tests the client, not an HA stack: the failover is simulated."
 STABLE_S = 1.0
+ALL = "all"
 
 
 def add_to(app: typer.Typer) -> None:
@@ -48,7 +63,7 @@ def try_failover(
         list[str] | None,
         typer.Argument(help="A command to run once, after --; its exit status counts.", show_default="none"),
     ] = None,
-    fault: Annotated[str, typer.Option(metavar="NAME", help=f"{', '.join(FAULTS)}.")] = "crash",
+    fault: Annotated[str, typer.Option(metavar="NAME", help=f"{', '.join(FAULTS)}, or {ALL}.")] = "crash",
     probe: Probe = None,
     client: Client = None,
     max_outage: MaxOutage = None,
@@ -59,13 +74,31 @@ def try_failover(
     check: Annotated[
         str, typer.Option(metavar="COMMAND", help="Command that checks the data at the end.", show_default="none")
     ] = "",
+    keys: Annotated[
+        str,
+        typer.Option(
+            metavar="QUERY", help="Query that must return the key of each 'ok KEY' once.", show_default="none"
+        ),
+    ] = "",
     after: Annotated[
-        str, typer.Option(metavar="TIME", help="Time from the first connection of COMMAND to the fault.")
+        str, typer.Option(metavar="TIME", help="How long the application runs before the fault.")
     ] = "1s",
     downtime: Annotated[str, typer.Option(metavar="TIME", help="How long there is no primary.")] = "1s",
     wait: Annotated[
         str, typer.Option(metavar="TIME", help="How long to wait for the application after the failover.")
     ] = "60s",
+    watch: Annotated[
+        str, typer.Option(metavar="TIME", help="How long to keep watching the application after its recovery.")
+    ] = "0s",
+    setting: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--set", metavar="NAME=VALUE", help="A setting of both servers; may be repeated.", show_default="none"
+        ),
+    ] = None,
+    locale: Annotated[str, typer.Option(metavar="NAME", help="The database's locale: en_US.UTF-8, icu:de-DE.")] = "C",
+    tls: Annotated[bool, typer.Option("--tls", help="Require TLS, with a new certificate.")] = False,
+    stdio: Annotated[bool, typer.Option("--stdio", help="Only serve a pair to the pytest plugin.")] = False,
     programs: Annotated[
         Path | None,
         typer.Option(metavar="DIR", help="The directory of initdb.", show_default="from PATH, or the newest version"),
@@ -79,118 +112,189 @@ def try_failover(
 
     The application gets DATABASE_URL and libpq's variables. No root is needed, and only the report is kept.
 
-    The exit status is 1 if the application doesn't recover, COMMAND or --check fails, or an objective is missed.
+    The last line says PASS or FAIL, and why. The exit status of FAIL is 1.
 
-    Example: [bold]tuchanka try --fault silent -- pytest tests/[/]
+    Example: [bold]tuchanka try --fault all --client ./my-loop[/]
     """
-    found, application = find_fault(fault), application_of(probe, client)
-    objectives = objectives_of(max_outage, max_lost)
-    if command and application:
-        hint = "pass only one of them, and quote the whole command of --probe or --client"
-        raise InputError(f"both --{application.kind} and a command ({command[0]}) were given", hint=hint)
-    if command and not shutil.which(command[0]):
-        raise InputError("is not a program", where=command[0], hint="check its path and its permissions")
-    limits = Limits(limit_of(after, "--after"), limit_of(wait, "--wait"), objectives.max_outage_s)
-    timing = Timing(limit_of(downtime, "--downtime"), commit_s=limits.idle_s)
-    directory, folder = find_programs(programs), new_folder(out, "try")
+    faults = list(FAULTS.values()) if fault == ALL else [find_fault(fault)]
+    application, as_json = application_of(probe, client), settings(context).json
+    options = ServerOptions(dict(map(_parse_setting, setting or ())), locale, tls)
+    plan = TrialPlan(
+        faults[0],
+        after_s=limit_of(after, "--after"),
+        downtime_s=limit_of(downtime, "--downtime"),
+        wait_s=limit_of(wait, "--wait"),
+        watch_s=limit_of(watch, "--watch"),
+        command=Command(f"the command {Path(command[0]).name}", command, as_json) if command else None,
+        check=_wrap_script("--check", check, as_json=as_json),
+        keys=keys,
+    )
+    _check_plan(plan, application)
+    objectives, first = objectives_of(max_outage, max_lost), _wrap_script("--setup", setup, as_json=as_json)
+    runner = _Runner(context, find_programs(programs), options, first, application, objectives)
     if dry_run:
-        _show_plan(context, directory, found)
+        new_folder(out, "try")
+        _show_plan(context, runner.programs, faults)
         return
     for name in [name for name in os.environ if name.startswith("PG")]:  # they describe another server
         del os.environ[name]
-    with run_in_background(directory) as pair:
-        servers, as_json = pair.servers, settings(context).json
-        trial = _Trial(pair, found, timing, limits, Command("", (), environment_for(servers.url), as_json))
-        if setup:
-            trial.prepare(setup)
-        options = MeasureOptions(
+    if stdio:
+        serve_pair(runner.programs, options)
+        return
+    folder = new_folder(out, "try")
+    typer.echo(_compose_note(faults), err=as_json)
+    if fault == ALL:
+        has_passed = runner.run_all([replace(plan, fault=found) for found in faults], folder)
+    else:
+        has_passed = runner.run_one(plan, folder)
+    if as_json:
+        typer.echo((folder / "summary.json").read_text(encoding="utf-8"), nl=False)
+    if not has_passed:
+        raise typer.Exit(1)
+
+
+def _parse_setting(text: str) -> tuple[str, str]:
+    name, equals, value = text.partition("=")
+    if not equals:
+        raise InputError(f"{name!r} has no value", where="--set", hint="use a form such as wal_level=logical")
+    return name.strip(), value.strip()
+
+
+def _wrap_script(option: str, script: str, *, as_json: bool) -> Command | None:
+    return Command(f"the command of {option}", ("sh", "-c", script), as_json) if script else None
+
+
+def _check_plan(plan: TrialPlan, application: Application | None) -> None:
+    if plan.keys and not application:
+        raise InputError("--keys needs --client or --probe", hint="to check the data of a command, use --check")
+    if plan.command is None:
+        return
+    program = plan.command.argv[0]
+    if application:
+        hint = "pass only one of them, and quote the whole command of --probe or --client"
+        raise InputError(f"both --{application.kind} and a command ({program}) were given", hint=hint)
+    if not shutil.which(program):
+        raise InputError("is not a program", where=program, hint="check its path and its permissions")
+    if plan.watch_s:
+        raise InputError("a command is watched until it ends", where="--watch", hint="omit --watch, or use --client")
+
+
+def _compose_note(faults: Sequence[PairFault]) -> str:
+    return " ".join([NOTE, *(fault.caveat for fault in faults if fault.caveat)])
+
+
+@dataclass(frozen=True, slots=True)
+class _StatusLine:
+    """Shows only a session's status line, because the trial prints its own steps."""
+
+    terminal: Terminal
+
+    def say(self, line: str) -> None:
+        """Drop a line about the heartbeat; the report has its figures."""
+
+    def show(self, status: str) -> None:
+        """Show the current state."""
+        self.terminal.show(status)
+
+
+@dataclass(frozen=True, slots=True)
+class _Runner:
+    """Runs trials, each on a new pair."""
+
+    context: typer.Context
+    programs: Path
+    options: ServerOptions
+    setup: Command | None
+    application: Application | None
+    objectives: Objectives
+
+    def run_one(self, plan: TrialPlan, folder: Path) -> bool:
+        """Run a trial, print its result, and return whether it has passed."""
+        result = self._run(plan, folder)
+        self._print([*list_details(result), _name_report(folder), format_verdict(result)])
+        return result.has_passed
+
+    def run_all(self, plans: Sequence[TrialPlan], folder: Path) -> bool:
+        """Run the trials, print one table, and return whether each applicable trial has passed."""
+        results = []
+        for plan in plans:
+            results.append(result := self._run(plan, folder / plan.fault.name))
+            self._print(list_details(result))
+            if result.is_applicable and not result.was_injected:  # the application would fail as early each time
+                break
+        applicable = [result for result in results if result.is_applicable]
+        write(read_report([folder / result.fault for result in applicable], folder, ()))
+        table = format_table(results, shutil.get_terminal_size().columns)
+        self._print([_name_report(folder), "", *table, "", format_total(applicable)])
+        return all(result.has_passed for result in applicable)
+
+    def _run(self, plan: TrialPlan, folder: Path) -> TrialResult:
+        with run_in_background(self.programs, self.options) as pair:
+            self._set_up(pair)
+            terminal = Terminal(errors=settings(self.context).json, live=not plan.command and not plan.check)
+            with closing(terminal), History(folder / FILE) as history:
+                session = Session(self._describe_session(pair.servers, plan), history.add, _StatusLine(terminal))
+                trial = PairTrial(session, pair, plan, history.add, terminal)
+                about = asyncio.run(session.visit.open())
+                with announce_run(folder, rounds=1) as session.on_beat:
+                    asyncio.run(run_session(session, trial, about, None, folder))
+                    report = write_reports(folder, history.events, ())
+        if trial.was_interrupted:
+            raise KeyboardInterrupt("the trial was not completed, so it has no result")
+        return TrialResult(plan.fault.name, report.trials[0], trial.is_applicable, has_check=bool(plan.check))
+
+    def _set_up(self, pair: BackgroundPair) -> None:
+        """Run ``--setup``. If it fails, nothing has been tested, so the exit status is not that of a finding."""
+        if self.setup is None:
+            return
+        try:
+            pair.submit(run_to_end(pair.servers, self.setup)).result()
+        except NotHeld as error:
+            raise TuchankaError(error.what, hint="see its output above") from None
+        pair.submit(pair.servers.complete_setup()).result()
+
+    def _describe_session(self, servers: Servers, plan: TrialPlan) -> MeasureOptions:
+        return MeasureOptions(
             # Without an application, the heartbeat takes its place.
-            target=Target.of(servers.heartbeat_conninfo if application or command else servers.url),
+            target=Target.of(servers.heartbeat_conninfo if self.application or plan.command else servers.url),
             application_conninfo=servers.url,
+            variables=servers.variables,
             own_server=True,
             name="pair",
             run=uuid.uuid4().hex[:8],
-            command=found.name,
-            fault=found.name,
-            application=application,
-            objectives=objectives,
-            expects_loss=found.loses_commits,
+            command=plan.fault.name,
+            fault=plan.fault.name,
+            application=self.application,
+            objectives=self.objectives,
+            expects_loss=plan.fault.loses_commits,
             stable_s=STABLE_S,
-            application_s=limits.idle_s,
-            effect_s=0,
-            note=" ".join(filter(None, (NOTE, found.caveat))),
-            again=_repeat(context, command or ()),
+            note=_compose_note([plan.fault]),
+            again=_repeat(self.context, plan),
         )
-        run_measurement(
-            context,
-            options,
-            out=folder,
-            yes=True,
-            execute=lambda _: trial.inject(command or ()),
-            check=lambda: trial.check(check),
-            live=not command,
-            kind="try",
-        )
-    if not trial.is_complete:
-        raise KeyboardInterrupt("the trial was not completed, so it has no result")
+
+    def _print(self, lines: Sequence[str]) -> None:
+        with closing(Terminal(errors=settings(self.context).json)) as terminal:
+            for line in lines:
+                terminal.say(line)
 
 
-@dataclass
-class _Trial:
-    """The steps of a trial on a pair; ``template`` has the environment and the output of the user's commands."""
-
-    pair: BackgroundPair
-    fault: PairFault
-    timing: Timing
-    limits: Limits
-    template: Command
-    is_complete: bool = False
-
-    def prepare(self, script: str) -> None:
-        """Run ``--setup``. If it fails, nothing has been tested, so the exit status is not that of a finding."""
-        try:
-            self.pair.submit(run_to_end(self.pair.servers, self._in_shell("--setup", script))).result()
-        except NotHeld as error:
-            raise TuchankaError(error.what, hint="see its output above") from None
-
-    async def inject(self, argv: Sequence[str]) -> None:
-        """Fail over; if there is a command, do so while the command runs."""
-        servers = self.pair.servers
-
-        async def fail_over_until(has_ended: Callable[[], bool]) -> float:
-            return await fail_over(servers, self.fault, replace(self.timing, has_ended=has_ended))
-
-        if argv:
-            command = replace(self.template, name=f"the command {Path(argv[0]).name}", argv=argv)
-            await self.pair.call(run_through_fault(servers, command, self.limits, fail_over_until))
-        else:
-            await self.pair.call(fail_over(servers, self.fault, self.timing))
-
-    async def check(self, script: str) -> None:
-        """Look for writes on a demoted primary, and run ``--check``."""
-        if strays := await self.pair.call(self.pair.servers.count_stray_writes()):
-            raise NotHeld(
-                f"{strays} transactions overrode the read-only default of the old primary, and their writes are lost",
-                hint="don't use BEGIN READ WRITE, or reconnect when the server reports that it is read-only",
-            )
-        if script:
-            await self.pair.call(run_to_end(self.pair.servers, self._in_shell("--check", script)))
-        self.is_complete = True
-
-    def _in_shell(self, option: str, script: str) -> Command:
-        return replace(self.template, name=f"the command of {option}", argv=("sh", "-c", script))
+def _name_report(folder: Path) -> str:
+    page = folder / "report.html"
+    return f"report: {page.relative_to(Path.cwd()) if page.is_relative_to(Path.cwd()) else page}"
 
 
-def _repeat(context: typer.Context, command: Sequence[str]) -> str:
-    options = repeat_command(context, {"command": None})
-    return f"{options} -- {mask_secrets(shlex.join(command))}" if command else options
+def _repeat(context: typer.Context, plan: TrialPlan) -> str:
+    options = repeat_command(context, {"command": None, "fault": plan.fault.name})
+    return f"{options} -- {mask_secrets(shlex.join(plan.command.argv))}" if plan.command else options
 
 
-def _show_plan(context: typer.Context, programs: Path, fault: PairFault) -> None:
+def _show_plan(context: typer.Context, programs: Path, faults: Sequence[PairFault]) -> None:
     if settings(context).json:
-        show_json({"programs": str(programs), "fault": fault.name, "effect": fault.effect, "caveat": fault.caveat})
+        described = [{"fault": fault.name, "effect": fault.effect, "caveat": fault.caveat} for fault in faults]
+        show_json({"programs": str(programs), **({"faults": described} if faults[1:] else described[0])})
         return
     typer.echo(f"would start a primary and a standby with {programs}")
-    typer.echo(f"would inject {fault.name}: {fault.effect}")
-    if fault.caveat:
-        typer.echo(fault.caveat)
+    for fault in faults:
+        typer.echo(f"would inject {fault.name}: {fault.effect}")
+        if fault.caveat:
+            typer.echo(fault.caveat)

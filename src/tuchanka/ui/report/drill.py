@@ -3,7 +3,8 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from tuchanka.measure.analysis.checks.drill import describe_rpo
+from tuchanka.measure.analysis import advice
+from tuchanka.measure.analysis.checks.drill import HANGS, LAG, SESSIONS, describe_rpo
 from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.session.trials import WATCHED
 from tuchanka.ui.report.findings import compare_with_database, slowest_application
@@ -57,7 +58,41 @@ def drill_records(report: Report) -> list[DrillRecord]:
 def notes(report: Report) -> list[str]:
     """Return what the runs say about their own meaning."""
     drills = (trial.recorded.drill for trial in report.trials)
-    return list(dict.fromkeys(clean(drill.note) for drill in drills if drill and drill.note))
+    caveats = [caveat for trial in report.trials for caveat in list_caveats(trial)]
+    return list(dict.fromkeys(map(clean, [*(drill.note for drill in drills if drill and drill.note), *caveats])))
+
+
+def list_caveats(trial: ReportedTrial) -> Iterator[str]:
+    """Yield the observations about the application's connections that don't fail a trial."""
+    seen = trial.recorded.connections
+    if seen is None or not trial.verdict.recovered:
+        return
+    if seen.stale:
+        yield f"Connections that still lead to the old primary: {seen.stale}. --watch TIME waits for their next use."
+    if seen.missing:
+        yield f"The command ended without restoring {', '.join(seen.missing[:5])}."
+    for old, new in list(seen.replaced.items())[:5]:
+        yield f"The application did not restore {old}, but has taken {new}."
+
+
+def list_advice(trial: ReportedTrial) -> list[str]:
+    """Return what helps against a trial's findings, or else against the errors of an application that was slow."""
+    seen, keys, figures = trial.recorded.connections, trial.recorded.keys, trial.verdict.application
+    violated = {check.name for check in trial.verdict.checks if check.outcome == "violated"}
+    fits = {
+        advice.SET_TIMEOUTS: HANGS in violated,
+        advice.RESTORE_SESSION: SESSIONS in violated,
+        advice.READ_FROM_PRIMARY: LAG in violated,
+        advice.RETRY_IDEMPOTENTLY: bool(keys and keys.duplicated),
+    }
+    found = [text for text, does_fit in fits.items() if does_fit]
+    if figures is None or (seen and (trial.verdict.recovered or not seen.failed_over)):
+        return found
+    if figures.outage_s is None:
+        return list(dict.fromkeys([*figures.advice, *found]))
+    if found or figures.outage_s <= (trial.verdict.recovery.database_s or 0.0) + 1:
+        return found
+    return list(figures.advice)
 
 
 def summarize_application(trials: Sequence[ReportedTrial]) -> ApplicationSummary | None:
@@ -66,9 +101,9 @@ def summarize_application(trials: Sequence[ReportedTrial]) -> ApplicationSummary
     if trial is None or (figures := trial.verdict.application) is None:
         return None
     errors = tuple(map(clean, figures.errors))
-    # An application that is back as soon as the database needs no advice.
-    slow = figures.outage_s is None or figures.outage_s > (trial.verdict.recovery.database_s or 0.0) + 1
-    return ApplicationSummary(compare_with_database(trial.verdict), figures.recovered, errors, figures.advice * slow)
+    return ApplicationSummary(
+        compare_with_database(trial.verdict), figures.recovered, errors, tuple(list_advice(trial))
+    )
 
 
 def _record(run: Run) -> DrillRecord:

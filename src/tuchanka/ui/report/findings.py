@@ -5,7 +5,8 @@ import re
 from collections.abc import Iterator, Sequence
 from textwrap import shorten
 
-from tuchanka.measure.analysis.checks.drill import APPLICATION, RPO, RTO
+from tuchanka.measure.analysis.checks import CheckResult
+from tuchanka.measure.analysis.checks.drill import APPLICATION, KEYS, RPO, RTO, TRAFFIC
 from tuchanka.measure.analysis.verdict import Verdict
 from tuchanka.ui.report.runs import ReportedTrial
 from tuchanka.ui.report.wording import clean, count, seconds
@@ -38,6 +39,8 @@ def _rank(trial: ReportedTrial) -> Iterator[tuple[int, str]]:
     for check in trial.verdict.checks:
         if check.outcome == "kept" or check.name in ALWAYS_STATED:
             continue
+        if is_consequence(trial, check):
+            continue
         if check.outcome == "not checked":
             if trial.verdict.commits.lost is not None:  # otherwise the headline says that nothing was counted
                 yield 5, check.detail
@@ -45,6 +48,20 @@ def _rank(trial: ReportedTrial) -> Iterator[tuple[int, str]]:
             yield 3, f"{check.name} missed"
         else:
             yield 4 if check.name in OF_SERVICE else 1, check.detail
+
+
+def is_consequence(trial: ReportedTrial, check: CheckResult) -> bool:
+    """Whether a check fails only because the application has failed in a way that is reported anyway."""
+    record = trial.recorded
+    return check.name == TRAFFIC and (record.application_timed_out or bool(record.ended and record.ended.problem))
+
+
+def describe_data(trials: Sequence[ReportedTrial]) -> str:
+    """Return what is known of the application's own data; empty if that is among the problems."""
+    checks = [check for trial in trials for check in trial.verdict.checks if check.name == KEYS]
+    if not checks:
+        return "application's data not checked"
+    return checks[0].detail if len(checks) == 1 and checks[0].outcome == "kept" else ""
 
 
 def slowest_application(trials: Sequence[ReportedTrial]) -> ReportedTrial | None:
@@ -92,8 +109,8 @@ def describe_application(verdict: Verdict) -> str:
     return f"application back after {seconds(outage_s)}" if outage_s else "application without an outage"
 
 
-def describe_loss(lost: int | None) -> str:
+def describe_loss(lost: int | None, kind: str = "acknowledged") -> str:
     """Return how many acknowledged commits were lost; None means that they weren't counted."""
     if lost is None:
         return "not all commits were counted"
-    return f"{count(lost) if lost else 'no'} acknowledged commit{'s' if lost > 1 else ''} lost"
+    return f"{count(lost) if lost else 'no'} {kind} commit{'s' if lost > 1 else ''} lost"

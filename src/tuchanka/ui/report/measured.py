@@ -15,6 +15,7 @@ from tuchanka.ui.report.charts.timeline import timeline
 from tuchanka.ui.report.findings import (
     compare_with_database,
     describe_application,
+    describe_data,
     describe_loss,
     slowest_application,
     worst_finding,
@@ -72,6 +73,9 @@ def measured(report: Report) -> Measured:
     commits = [verdict.commits for verdict in report.verdicts]
     lost = None if any(one.lost is None for one in commits) else sum(one.lost or 0 for one in commits)
     wrote = not all(service_beats(trial.recorded) and not trial.recorded.writes for trial in report.trials)
+    loss = describe_loss(lost)
+    if any(trial.recorded.connections or trial.recorded.application_log for trial in report.trials):
+        loss = "; ".join(filter(None, (describe_loss(lost, "heartbeat") * (lost != 0), describe_data(report.trials))))
     return Measured(
         aways,
         (
@@ -82,7 +86,7 @@ def measured(report: Report) -> Measured:
         )
         * wrote,
         tuple(dict.fromkeys(clean(problem) for verdict in report.verdicts for problem in verdict.problems)),
-        _headline(report, [away for away in aways if away.is_outage], describe_loss(lost) if wrote else ""),
+        _headline(report, [away for away in aways if away.is_outage], loss if wrote else ""),
         tuple(found for trial in report.trials for found in transactions(trial.recorded.transactions)),
         tuple(node_rows(report.trials[-1].recorded.probes)),
     )

@@ -29,7 +29,7 @@ def write_reports(out: Path, events: Iterable[Event], rules: Sequence[JournalRul
 
 
 def write(report: Report) -> None:
-    """Write ``summary.json``, ``summary.md``, ``report.html``, ``junit.xml``, ``metrics.txt`` and ``traces``.
+    """Write the summaries, ``report.html``, ``junit.xml``, ``metrics.txt``, ``client.log`` and ``traces``.
 
     Raises:
         HostError: a file can't be written.
@@ -41,6 +41,8 @@ def write(report: Report) -> None:
     write_atomically(report.out / "report.html", clean(render_html(report)))
     write_atomically(report.out / "junit.xml", render_junit(report.verdicts, suite=suite))
     write_atomically(report.out / "metrics.txt", clean(openmetrics(report)))
+    if log := [line for trial in report.trials for line in trial.recorded.application_log]:
+        write_atomically(report.out / "client.log", "".join(f"{clean(line)}\n" for line in log))
     traces = report.out / "traces"
     traces.mkdir(exist_ok=True)
     for run in report.runs:

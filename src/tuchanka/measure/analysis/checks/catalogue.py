@@ -90,6 +90,11 @@ EXAMINERS: tuple[Examiner, ...] = (
     Examiner(
         drill.APPLICATION, "the application recovers", drill.application_recovers, always=False, about="instance"
     ),
+    Examiner(drill.HANGS, "no connection keeps waiting", drill.check_hangs, always=False, about="instance"),
+    Examiner(drill.TRAFFIC, "the application uses the database", drill.check_traffic, always=False, about="instance"),
+    Examiner(drill.SESSIONS, "channels and locks are restored", drill.check_sessions, always=False, about="instance"),
+    Examiner(drill.LAG, "a lagging standby fails no attempt", drill.check_lag, always=False, about="instance"),
+    Examiner(drill.KEYS, "each acknowledged key is stored once", drill.check_keys, always=False, about="instance"),
     Examiner(drill.RTO, "no outage exceeds the RTO", drill.outage_within_objective, always=False, about="instance"),
     Examiner(drill.RPO, "no loss exceeds the RPO", drill.loss_within_objective, always=False, about="instance"),
 )

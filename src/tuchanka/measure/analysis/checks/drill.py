@@ -6,13 +6,20 @@ from tuchanka.measure.analysis.objectives import Objectives, measure_recovery
 from tuchanka.measure.analysis.trial_record import TrialRecord
 
 APPLICATION, RTO, RPO = "application", "RTO", "RPO"
+TRAFFIC, HANGS, SESSIONS, LAG, KEYS = "traffic", "hangs", "sessions", "lag", "keys"
 
 
 def select_checks(trial: TrialRecord) -> set[str]:
     """Return the names of the checks that the user asked for."""
     objectives = Objectives.of(trial.drill)
+    has_application, seen = bool(trial.drill and trial.drill.application), trial.connections
     wanted = {
-        APPLICATION: bool(trial.drill and trial.drill.application),
+        APPLICATION: has_application,
+        TRAFFIC: seen is not None,
+        HANGS: seen is not None,
+        SESSIONS: seen is not None and has_application,  # a command may have finished the work that needed them
+        LAG: seen is not None and has_application and not seen.failed_over,
+        KEYS: trial.keys is not None,
         RTO: objectives.max_outage_s is not None,
         RPO: objectives.limits_loss,
     }
@@ -27,6 +34,59 @@ def application_recovers(trial: TrialRecord) -> Judgement:
     if figures.recovered:
         return Judgement("kept")
     return Judgement("violated", f"the application never {'came back' if figures.started else 'succeeded'}")
+
+
+def check_traffic(trial: TrialRecord) -> Judgement:
+    """Check that the application used the database after the fault; no fault is injected before it has connected."""
+    if trial.connections and trial.connections.statements:
+        return Judgement("kept", f"{trial.connections.statements:,} statements after the fault")
+    has_failed = trial.application_timed_out or bool(trial.ended and trial.ended.problem)
+    what = "the application completed no statement on the primary after the fault"
+    return Judgement("violated", what if has_failed else f"nothing was tested: {what}")
+
+
+def check_hangs(trial: TrialRecord) -> Judgement:
+    """Check that no connection still waited for the dead primary at the end."""
+    if not trial.connections or not (waiting := trial.connections.waiting):
+        return Judgement("kept")
+    who = "a connection still waits" if len(waiting) == 1 else f"{len(waiting)} connections still wait"
+    return Judgement("violated", f"{who} for the dead primary, in: {' | '.join([*dict.fromkeys(waiting)][:3])}")
+
+
+def check_sessions(trial: TrialRecord) -> Judgement:
+    """Check that the application restored its LISTEN channels and advisory locks."""
+    if not trial.connections or not (missing := trial.connections.missing):
+        return Judgement("kept")
+    more = f" and {len(missing) - 5} more" if len(missing) > 5 else ""
+    return Judgement("violated", f"the application did not restore {', '.join(missing[:5])}{more}")
+
+
+def check_lag(trial: TrialRecord) -> Judgement:
+    """Check that no attempt failed because the standby lagged: both servers were available all the time."""
+    for attempt in trial.attempts:
+        if attempt.outcome == "failed" and attempt.t >= (trial.injected or 0.0):
+            return Judgement("violated", f"an attempt failed while the standby lagged: {attempt.error}")
+    return Judgement("kept")
+
+
+def check_keys(trial: TrialRecord) -> Judgement:
+    """Check that no key is stored twice, and that no more keys are lost than the fault and the RPO allow."""
+    keys = trial.keys
+    if keys is None or not keys.acknowledged:
+        return judged([], ["the application printed no line 'ok KEY', so its data could not be checked"])
+    lost = f"{keys.lost:,} of {keys.acknowledged:,} acknowledged keys lost"
+    may_lose = "commits" not in trial.started.promises
+    problems = []
+    if keys.lost and not (may_lose and Objectives.of(trial.drill).allows_loss(keys.lost, keys.lost_s)):
+        problems.append(f"{lost}, such as {', '.join(keys.lost_examples)}")
+    if keys.duplicated:
+        number = "1 key" if keys.duplicated == 1 else f"{keys.duplicated:,} keys"
+        problems.append(f"{number} stored more than once, such as {', '.join(keys.duplicated_examples)}")
+    if problems:
+        return Judgement("violated", "; ".join(problems))
+    if keys.lost:
+        return Judgement("kept", f"{lost}, which this trial allows")
+    return Judgement("kept", f"all {keys.acknowledged:,} acknowledged keys stored once")
 
 
 def outage_within_objective(trial: TrialRecord) -> Judgement:

@@ -1,0 +1,296 @@
+"""The course of a trial on a pair: wait for the application, inject the fault, and record what the pair has seen."""
+
+import asyncio
+import math
+import time
+from collections import Counter
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+import psycopg
+
+from tuchanka.base.errors import DeadlineExceeded, NotHeld
+from tuchanka.base.waiting import UNLIMITED_S, wait_until, within
+from tuchanka.measure.application.attempts import START_S, clean_line
+from tuchanka.measure.application.program import Oversight
+from tuchanka.measure.application.transcript import Transcript
+from tuchanka.measure.application.waiting import wait_for_start
+from tuchanka.measure.events.drill import ApplicationLogged, ConnectionsObserved, KeysCompared
+from tuchanka.measure.events.kinds import Event
+from tuchanka.measure.session import words
+from tuchanka.measure.session.rounds import Rounds
+from tuchanka.measure.session.session import Screen, Session
+from tuchanka.trials.pair.background import BackgroundPair
+from tuchanka.trials.pair.command import SILENT_S, Command, follow, require_success, run_command, run_to_end
+from tuchanka.trials.pair.faults import NotApplicable, PairFault, Timing, fail_over
+from tuchanka.trials.pair.monitor import SAMPLE_S, Monitor
+
+FIRST_CONNECTION_S = 10.0
+"""How long an application may report successes before it connects."""
+PAUSES = 10
+"""A slow application gets so many of its own pauses to recover: each connection of a pool may fail once."""
+EXAMPLES = 3
+CONNECT = "make it connect to $DATABASE_URL"
+
+
+@dataclass(frozen=True, slots=True)
+class TrialPlan:
+    """The options of ``tuchanka try`` that shape a trial; ``keys`` is a query."""
+
+    fault: PairFault
+    after_s: float
+    downtime_s: float
+    wait_s: float
+    watch_s: float = 0.0
+    command: Command | None = None
+    check: Command | None = None
+    keys: str = ""
+
+
+class PairTrial(Rounds):
+    """The only round of a session on a pair. A trial that was interrupted has no result."""
+
+    def __init__(
+        self, session: Session, pair: BackgroundPair, plan: TrialPlan, keep: Callable[[Event], None], screen: Screen
+    ) -> None:
+        super().__init__(session)
+        self.was_interrupted = self.is_applicable = True
+        self._pair, self._servers, self._plan, self._keep, self._screen = pair, pair.servers, plan, keep, screen
+        self._monitor = Monitor(pair.servers)
+        self._seen = ConnectionsObserved(0.0, 0)
+        self._injected = self._back = math.inf
+        self._wait_s = plan.wait_s
+        self._transcript = Transcript(keeps_keys=bool(plan.keys))
+        session.oversight = Oversight(self._transcript.add_line, self._is_silence_a_failure, UNLIMITED_S)
+
+    async def run_round(self, number: int, name: str) -> bool:
+        """Run the trial, and record the application's log however the trial ends."""
+        self.was_interrupted = False
+        try:
+            return await self._run()
+        except asyncio.CancelledError:
+            self.was_interrupted = True
+            self.session.problem = f"the trial of {name} was interrupted"
+            raise
+        except NotApplicable:
+            self.is_applicable = False
+            raise
+        finally:
+            if lines := self._transcript.list_lines(self._servers.password):
+                self._keep(
+                    ApplicationLogged(time.monotonic(), number, [f"{words.clock(t)}  {text}" for t, text in lines])
+                )
+
+    async def _run(self) -> bool:
+        if self._plan.command:
+            await self._run_command(self._plan.command)
+        elif self.options.application:
+            if not await self._run_application():
+                return False
+        else:
+            await self.wait_until_steady("before the fault")
+            await self._require_replica(0.0)
+            await self._inject()
+            await self._wait_for_database()
+            await asyncio.sleep(self._plan.watch_s)
+        if self._plan.keys:
+            self._keep(await self._compare_keys())
+        if self._plan.check:
+            await self._pair.call(run_to_end(self._servers, self._plan.check))
+        return True
+
+    async def _run_command(self, command: Command) -> None:
+        await self.wait_until_steady("before the fault")
+        async with run_command(self._servers, command) as process:
+
+            def has_ended() -> bool:
+                return process.poll() is not None
+
+            await self._watch(SILENT_S, lambda: has_ended() or self._has_connected())
+            await self._watch(self._plan.after_s, has_ended)
+            if has_ended():
+                require_success(command, process.returncode, " before the fault")
+                hint = "pass a shorter --after" if self._has_connected() else CONNECT
+                raise NotHeld(f"{command.name} ended before the fault, so nothing was tested", hint=hint)
+            await self._require_connections()
+            began = await self._inject(has_ended)
+            try:
+                max_outage_s = self.options.objectives.max_outage_s
+                await follow(command, has_ended, self._measure_progress, began, self._wait_s, max_outage_s)
+            finally:
+                self._record_connections()
+        await self._wait_for_database()
+        require_success(command, process.returncode)
+
+    async def _run_application(self) -> bool:
+        """Take a client or a probe through the fault, and return whether it works at the end."""
+        watch, plan = self.session.application, self._plan
+        start_s = max(START_S, plan.wait_s)
+        self._say(f"waiting up to {start_s:g} s for the application's first successes")
+        if await self._watch(start_s, lambda: watch.has_succeeded or watch.has_ended):
+            await self._watch(plan.after_s, lambda: watch.has_ended)
+            await self._watch(start_s, lambda: self._is_steady(0.0) or watch.has_ended)
+        await wait_for_start(watch, self.options.stable_s, limit_s=0.0)
+        self._wait_s = max(plan.wait_s, PAUSES * watch.longest_pause_s)
+        await self._require_connections()
+        if plan.keys:
+            await self._require_keys()
+        await self._inject(lambda: watch.has_ended)
+        await self._wait_for_database()
+        has_recovered = await self._recover(self._back)
+        if has_recovered and plan.watch_s:
+            self._say(f"watching the application for {plan.watch_s:g} s")
+            await self._watch(plan.watch_s, lambda: watch.has_ended)
+            has_recovered = await self._recover(time.monotonic() - self.options.stable_s)
+        self.session.oversight.is_over = True
+        if not has_recovered:
+            self.session.trials.application_timed_out(time.monotonic())
+        self._record_connections()
+        return has_recovered
+
+    async def _require_connections(self) -> None:
+        limit_s = min(FIRST_CONNECTION_S, self._wait_s)
+        if not await self._watch(limit_s, self._has_connected):
+            raise NotHeld("the application never connected to the pair, so nothing was tested", hint=CONNECT)
+        await self._require_replica(limit_s)
+
+    async def _require_replica(self, limit_s: float) -> None:
+        standby, succeeded = self._servers.standby, self._servers.traffic.succeeded
+        if self._plan.fault.fails_over or standby is None:
+            return
+        if not await self._watch(limit_s, lambda: succeeded[standby.address] > 0):
+            hint = "this fault needs a client that reads from $DATABASE_REPLICA_URL"
+            raise NotApplicable("the application did not use the standby, so nothing was tested", hint=hint)
+
+    async def _require_keys(self) -> None:
+        """Refuse a query that doesn't fit the application's keys: the fault would be blamed for them."""
+        found = await self._compare_keys()
+        if found.acknowledged and found.lost == found.acknowledged:
+            what = f"even before the fault, the query of --keys lacks every key, such as {found.lost_examples[0]}"
+            raise NotHeld(what, hint="print 'ok KEY' after the commit, and select the same text")
+
+    async def _inject(self, has_ended: Callable[[], bool] = lambda: False) -> float:
+        """Inject the fault, and return the time at which the downtime began, once it is over."""
+        fault, downtime_s = self._plan.fault, self._plan.downtime_s
+        standby = await self._pair.call(self._servers.prepare_standby())
+        await self._sample()
+        self._injected = time.monotonic()
+        if fault.fails_over:
+            self._monitor.state.note_fault(self._injected)
+        else:  # even a slow application must meet the lag
+            downtime_s = max(downtime_s, 3 * self.session.application.longest_pause_s)
+        self.session.trials.hit(self._injected, self.session.primary, fault.name)
+        self._say(f"{fault.name}: {fault.effect}")
+        timing = Timing(downtime_s, has_ended=has_ended, commit_s=self._wait_s)
+        began = await self._pair.call(fail_over(self._servers, standby, fault, timing))
+        self._back = time.monotonic()
+        self._say("the new primary is up" if fault.fails_over else "the standby has caught up")
+        return began
+
+    async def _wait_for_database(self) -> None:
+        await self.wait_until_steady("after the fault", since=self._back)
+        self.session.trials.stable(time.monotonic())
+
+    async def _recover(self, since: float) -> bool:
+        """Wait for steady successes, and for the connections to be in order; return whether the application works."""
+        if not await self._wait_for_successes(since):
+            return False
+        deadline = time.monotonic() + self._wait_s
+
+        def is_decided() -> bool:
+            if self.session.application.has_ended:
+                return True
+            if self._monitor.longest_wait_s is not None:  # each of the old connections gets the whole time
+                return self._monitor.longest_wait_s >= self._wait_s
+            if time.monotonic() >= deadline:
+                return True
+            return self._is_steady(since) and self._seen.statements > 0 and not self._seen.missing
+
+        if not is_decided():
+            awaited = "the timeout of a hanging connection" if self._seen.waiting else ", ".join(self._seen.missing)
+            self._say(f"waiting up to {self._wait_s:g} s for {awaited or 'a statement on the new primary'}")
+            await self._watch(UNLIMITED_S, is_decided)
+        return self._is_steady(since) or await self._wait_for_successes(since)
+
+    async def _wait_for_successes(self, since: float) -> bool:
+        watch, max_outage_s = self.session.application, self.options.objectives.max_outage_s
+        began, limit_s = time.monotonic(), max(self._wait_s, max_outage_s or 0.0)
+
+        def is_failing() -> bool:
+            return watch.last is None or watch.last.outcome != "ok"
+
+        def is_decided() -> bool:
+            if max_outage_s and watch.current and is_failing():
+                return watch.has_ended or time.monotonic() - max(began, watch.current.began) > max_outage_s
+            return watch.has_ended or self._is_steady(since)
+
+        if not await self._watch(limit_s, is_decided) and watch.last_success > since:  # it may have just recovered
+            await self._watch(limit_s, lambda: is_failing() or is_decided())
+        return self._is_steady(since)
+
+    def _is_steady(self, since: float) -> bool:
+        return self.session.application.is_steady(since + self.options.stable_s, self.options.stable_s)
+
+    def _is_silence_a_failure(self) -> bool:
+        """Tell an outage from the application's own rhythm, which may have pauses of any length."""
+        watch, now = self.session.application, time.monotonic()
+        if now < self._injected:
+            return False
+        if self._monitor.longest_wait_s is not None:
+            return True
+        return watch.last_success < self._back and now - watch.last_success > 1.5 * watch.longest_pause_s
+
+    def _has_connected(self) -> bool:
+        return bool(self._servers.traffic.logins or self._servers.traffic.succeeded)
+
+    async def _sample(self) -> None:
+        self._seen = await self._pair.call(self._monitor.sample(self.session.trials.number))
+
+    async def _measure_progress(self) -> int:
+        await self._sample()
+        return self._seen.statements + self._servers.traffic.replied[self._servers.primary.address]
+
+    async def _watch(self, limit_s: float, is_done: Callable[[], bool]) -> bool:
+        """Sample the connections until a condition holds, and return whether it did within the limit."""
+
+        async def sample() -> bool:
+            await self._sample()
+            return is_done()
+
+        with suppress(DeadlineExceeded):  # the result says so
+            return await wait_until(sample, deadline_s=limit_s, interval_s=SAMPLE_S, what="the application")
+        return False
+
+    def _record_connections(self) -> None:
+        fault = self._plan.fault
+        self._keep(replace(self._seen, was_silent=fault.is_silent, failed_over=fault.fails_over))
+
+    async def _compare_keys(self) -> KeysCompared:
+        acknowledged = dict(self._transcript.keys)  # before the query, because the application keeps writing
+        try:
+            stored = await within(SILENT_S, self._servers.list_values(self._plan.keys), what="the query of --keys")
+        except psycopg.Error as error:
+            what = f"the query of --keys failed: {error.diag.message_primary or error}"
+            raise NotHeld(what, hint="pass a query such as 'SELECT id FROM orders'") from None
+        return compare_keys(time.monotonic(), self.session.trials.number, acknowledged, Counter(stored))
+
+    def _say(self, line: str) -> None:
+        self._screen.say(f"{words.clock(time.monotonic())}  {line}")
+
+
+def compare_keys(now: float, trial: int, acknowledged: Mapping[str, float], stored: Counter[str]) -> KeysCompared:
+    """Compare the acknowledged keys, which have their times, with the stored keys."""
+    lost = [key for key in acknowledged if not stored[key]]
+    duplicated = [key for key, rows in stored.items() if rows > 1]
+    times = [acknowledged[key] for key in lost]
+    return KeysCompared(
+        now,
+        trial,
+        acknowledged=len(acknowledged),
+        lost=len(lost),
+        lost_s=max(times) - min(times) if times else 0.0,
+        duplicated=len(duplicated),
+        lost_examples=[key[:60] for key in lost[:EXAMPLES]],
+        duplicated_examples=[clean_line(key)[:60] for key in duplicated[:EXAMPLES]],
+    )
