@@ -23,6 +23,7 @@ from results import record
 ROOT = Path(__file__).parents[1]
 SYSTEM_PYTHON = "/usr/bin/python3"
 RUNS = 5
+LONGEST_TRY_S = 10.0
 TESTS = "def test_pair(pg_pair):\n    assert pg_pair.url\n\n\ndef test_nothing():\n    pass\n"
 
 
@@ -82,6 +83,8 @@ def main() -> None:
         print(f"{name}: {figures['median']}, at most {figures['slowest']}")
     if not wanted.no_record:
         record("first try", "benchmarks/first_try.py", rows)
+    if statistics.median(next(iter(times.values()))) > LONGEST_TRY_S:
+        sys.exit(f"tuchanka try takes longer than {LONGEST_TRY_S:g} s")
 
 
 if __name__ == "__main__":
