@@ -1,15 +1,41 @@
 """The pytest plugin, in a project of a user's."""
 
 import re
+import shutil
+import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
 from tests.conftest import ROOT, run
+from tests.patience import HANGS_S
 
-PAGE = (ROOT / "docs" / "how-to" / "try.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "how-to" / "pytest.md").read_text(encoding="utf-8")
 PYTEST = (sys.executable, "-m", "pytest", "-W", "error", "-p", "tuchanka.ui.pytest_plugin")
+CODE = re.compile(r"^```python\n(.*?)^```", re.DOTALL | re.MULTILINE)
+EXAMPLES = "\n\n".join(CODE.findall(PAGE.partition("## Django")[0]))
+RECIPES = ROOT / "examples" / "recipes"
+MISTAKES = """
+import asyncio, pytest_tuchanka
+
+def test_mistakes(monkeypatch):
+    async def act():
+        with pytest.raises(pytest_tuchanka.TuchankaError, match="still running"):
+            pair.failover()
+        raise KeyError
+
+    with pytest.warns(RuntimeWarning, match="nothing was tested"), pytest_tuchanka.start_pair(downtime_s=0) as pair:
+        with pytest.raises(pytest_tuchanka.TuchankaError, match="choose from"):
+            pair.failover("flood")
+        with pytest.raises(KeyError):
+            asyncio.run(pair.failover_async(during=act))
+    with pytest.raises(pytest_tuchanka.TuchankaError, match="^port: is managed"):
+        pytest_tuchanka.start_pair(settings={"port": 1}).__enter__()
+    monkeypatch.setenv("TUCHANKA", "/missing")
+    with pytest.raises(pytest_tuchanka.TuchankaError, match="pipx"):
+        pytest_tuchanka.start_pair().__enter__()
+"""
 UNRELATED = """
 import sys
 
@@ -25,6 +51,45 @@ def test_lab(pg_lab):
 @pytest.fixture(autouse=True)
 def _only_the_named_plugins(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    monkeypatch.setenv("TUCHANKA", str(Path(sys.executable).with_name("tuchanka")))
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The Python of a project with Django and FastAPI, in which the plugin changes nothing; needs the network."""
+    folder = tmp_path_factory.mktemp("project")
+    pip = (sys.executable, "-m", "pip", "--python", folder)
+    run(sys.executable, "-m", "venv", "--without-pip", folder, cwd=folder)
+    run(*pip, "install", "--no-compile", "-r", RECIPES / "requirements.txt", cwd=folder)
+    installed = run(*pip, "install", ROOT / "plugin", cwd=folder)
+    assert re.search(r"^Successfully installed pytest-tuchanka-\S+$", installed, re.MULTILINE)
+    return folder / "bin" / "python"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_remedy", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.parametrize("file", ["django_shop/settings.py", "fastapi_shop/shop.py"])
+def test_a_recipe_passes_only_with_its_remedy(
+    project: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str, has_remedy: bool
+):
+    monkeypatch.delenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD")
+    copy = shutil.copytree(RECIPES, tmp_path / "recipes") / file
+    copy.write_text(copy.read_text().replace("True", str(has_remedy)))
+    argv = [project, "-m", "pytest", "-W", "error::RuntimeWarning"]
+    done = subprocess.run(argv, cwd=copy.parent, capture_output=True, text=True, timeout=HANGS_S, check=False)
+    assert (done.returncode, "OperationalError" in done.stdout) == (not has_remedy, not has_remedy), done.stdout
+
+
+def test_the_manual_shows_the_recipes():
+    shown = CODE.findall(PAGE.partition("## Django")[2])
+    assert sorted(shown) == sorted(file.read_text() for file in RECIPES.glob("*/*test*.py"))
+
+
+@pytest.mark.slow
+def test_the_separate_plugin_runs_the_examples_and_explains_mistakes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setenv("PYTHONPATH", str(ROOT / "plugin" / "src"))
+    (tmp_path / "test_app.py").write_text(EXAMPLES + MISTAKES)
+    assert "3 passed" in run(*PYTEST, "-p", "pytest_tuchanka", cwd=tmp_path)
 
 
 def test_a_project_without_a_pair_loads_nothing_else_and_skips_labs(tmp_path: Path):
@@ -34,9 +99,7 @@ def test_a_project_without_a_pair_loads_nothing_else_and_skips_labs(tmp_path: Pa
 
 @pytest.mark.slow
 def test_the_examples_of_the_manual_pass_under_xdist(tmp_path: Path):
-    (tmp_path / "test_app.py").write_text(
-        "\n\n".join(re.findall(r"^```python\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE))
-    )
+    (tmp_path / "test_app.py").write_text(EXAMPLES)
     assert "2 passed" in run(*PYTEST, "-p", "xdist.plugin", "-n", "2", cwd=tmp_path)
 
 
