@@ -19,6 +19,7 @@ from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration,
 from tuchanka.cluster.contract.stack import observe_for_decision
 from tuchanka.cluster.deployment.late_address import LATE_ADDRESS
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.record import RECORD
 from tuchanka.machines.base import Node
 from tuchanka.machines.providers.machine import as_tar
 from tuchanka.machines.unattended import run_to_its_end
@@ -55,7 +56,14 @@ QUERY_S, SETTLE_S = 8, 60
 IN_MAINTENANCE = with_variables(
     Path(__file__).with_name("node_maintenance.sh").read_text(encoding="utf-8"), settle_s=SETTLE_S
 )
-WITHOUT_MONITORS = f"if systemctl is-active --quiet pacemaker; then\n{IN_MAINTENANCE}fi\n"
+AGENT_BACKUP = Path(__file__).with_name("agent_backup.sh").read_text(encoding="utf-8")
+WITHOUT_MONITORS = f"if systemctl is-active --quiet pacemaker; then\n{IN_MAINTENANCE}fi\n" + with_variables(
+    AGENT_BACKUP,
+    agent_files=f"{helpers.FOLDER} {helpers.POSTGRES_WATCH}",
+    backup="/var/lib/tuchanka/agent-before-update.tar",
+    record=RECORD,
+    drop_in=f"{helpers.UNITS}/pacemaker.service.d/agent-update.conf",
+)
 """A monitor that read one half of the agent before an update and the other half after it could fail."""
 OF_HELPERS = (
     *(helpers.SETTINGS, helpers.FOLDER, helpers.WATCH, helpers.POSTGRES_WATCH, helpers.RULES, helpers.INSTANCE_UNIT),
