@@ -1,7 +1,7 @@
 """Runs a measurement of any PostgreSQL service: the work of ``measure``. It needs no deployment."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -51,6 +51,23 @@ async def record_session(
         session.screen.say(line)
     if not (options.reconnect or options.read_only or options.application or session.over or session.outages.since):
         session.screen.say(words.STANDING)
+
+
+async def measure_around(session: Session, action: Callable[[], Awaitable[object]]) -> BaseException | None:
+    """Measure with ``action`` as the session's command. Return the action's error after the table is dropped."""
+    failures: list[BaseException] = []
+
+    async def call_action(_: str) -> None:
+        try:
+            await action()
+        except asyncio.CancelledError:
+            raise
+        except BaseException as error:  # noqa: BLE001 - the caller raises it, outside the event loop if need be
+            failures.append(error)
+            session.stop.set()
+
+    await record_session(session, Rounds(session, call_action), await session.visit.open())
+    return next(iter(failures), None)
 
 
 async def _clean_up(session: Session, rounds: Rounds) -> None:

@@ -1,12 +1,11 @@
 """``measure_outages``: measures any PostgreSQL service from Python."""
 
-import asyncio
 import uuid
 from collections.abc import Callable
 
 from tuchanka.api import results
 from tuchanka.api.events import EventFrontend, Listener
-from tuchanka.api.measuring import record_session
+from tuchanka.api.measuring import measure_around
 from tuchanka.api.running import run
 from tuchanka.api.workers import run_async, run_in_worker
 from tuchanka.base.errors import InputError
@@ -14,7 +13,6 @@ from tuchanka.measure.analysis.verdict import judge
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.events.kinds import Event as Recorded
 from tuchanka.measure.ranges import length
-from tuchanka.measure.session.rounds import Rounds
 from tuchanka.measure.session.session import EFFECT_S, MeasureOptions, Session
 
 
@@ -54,24 +52,9 @@ def measure_outages(
     )
     history: list[Recorded] = []
     session = Session(options, history.append, EventFrontend(on_event))
-    failures: list[BaseException] = []
-
-    async def call_action(_: str) -> None:
-        assert action is not None  # noqa: S101 - rounds run only with a command
-        try:
-            await run_async(action)
-        except asyncio.CancelledError:
-            raise
-        except BaseException as error:  # noqa: BLE001 - raised below, when the table has been dropped
-            failures.append(error)
-            session.stop.set()
-
-    async def measure() -> None:
-        await record_session(session, Rounds(session, call_action), await session.visit.open())
-
-    run_in_worker(lambda: run(measure()))
-    if failures:
-        raise failures[0]
+    failure = run_in_worker(lambda: run(measure_around(session, lambda: run_async(action or (lambda: None)))))
+    if failure is not None:
+        raise failure
     return results.Measurement(
         outages_s=tuple(outage.away_s for outage in session.over),
         acknowledged=session.commits.outcomes["acknowledged"],

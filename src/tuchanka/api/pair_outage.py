@@ -5,12 +5,11 @@ import uuid
 
 from tuchanka.api.events import EventFrontend
 from tuchanka.api.failovers import Outage
-from tuchanka.api.measuring import record_session
-from tuchanka.base.errors import MachineError, TuchankaError
+from tuchanka.api.measuring import measure_around
+from tuchanka.base.errors import MachineError
 from tuchanka.base.waiting import truth, wait_until
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.ranges import length
-from tuchanka.measure.session.rounds import Rounds
 from tuchanka.measure.session.session import MeasureOptions, Session
 from tuchanka.trials.pair.faults import PairFault, Timing, fail_over
 from tuchanka.trials.pair.servers import STEP_S, Servers
@@ -24,22 +23,16 @@ async def measure_failover(servers: Servers, fault: PairFault, timing: Timing) -
     target, run = Target.of(servers.heartbeat_conninfo), uuid.uuid4().hex[:8]
     options = MeasureOptions(target, "pair", run, rate=RATE, command=fault.name, stable_s=STABLE_S, effect_s=0)
     session = Session(options, lambda _: None, EventFrontend(None))
-    failures: list[TuchankaError] = []
 
-    async def inject(_: str) -> None:
-        try:
-            await fail_over(servers, await servers.prepare_standby(), fault, timing)
-        except TuchankaError as error:  # the round keeps only its text
-            failures.append(error)
-            raise
+    async def inject() -> None:
+        await fail_over(servers, await servers.prepare_standby(), fault, timing)
         # A write that hangs on the old primary fails only at its deadline, after later writes have succeeded.
         back = time.monotonic()
         settled = truth(lambda: session.outages.known_until(time.monotonic()) >= back)
         await wait_until(settled, deadline_s=STEP_S, interval_s=1 / RATE, what="the end of the writes that hang")
 
-    await record_session(session, Rounds(session, inject), await session.visit.open())
-    if failures:
-        raise failures[0]
+    if failure := await measure_around(session, inject):
+        raise failure
     if session.problem or not session.counted:
         raise MachineError(session.problem or "the new primary did not count the commits", where="the pair")
     seconds = max((outage.away_s for outage in session.over), default=0.0)

@@ -57,7 +57,17 @@ from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import find
 from tuchanka.trials.faults.targets import ROLES, kind_of, resolve, unfit
 from tuchanka.ui.cli.context import call_of
-from tuchanka.ui.cli.drill import Client, MaxLost, MaxOutage, Probe, application_of, objectives_of, repeat_options
+from tuchanka.ui.cli.drill import (
+    Client,
+    IsolationText,
+    MaxLost,
+    MaxOutage,
+    Probe,
+    WorkloadText,
+    application_of,
+    objectives_of,
+    repeat_options,
+)
 from tuchanka.ui.cli.options import called, deployment_options, seconds_of, settings
 from tuchanka.ui.cli.output import Agreed, confirm, new_folder, show, show_json
 from tuchanka.ui.cli.progress import TerminalProgress
@@ -167,20 +177,8 @@ def try_faults(
     ] = None,
     seed: Annotated[int | None, typer.Option(help="Seed of the random choices.", show_default="random")] = None,
     load_: LoadText = None,
-    workload: Annotated[
-        str | None,
-        typer.Option(
-            metavar="KIND[:TPS]",
-            help="Also check transactions for anomalies: append or bank; see 'tuchanka anomalies'.",
-            show_default="none",
-        ),
-    ] = None,
-    isolation: Annotated[
-        str | None,
-        typer.Option(
-            metavar="LEVEL", help="Isolation level of --workload, or all.", show_default="the server's default"
-        ),
-    ] = None,
+    workload: WorkloadText = None,
+    isolation: IsolationText = None,
     probe: Probe = None,
     client: Client = None,
     max_outage: MaxOutage = None,

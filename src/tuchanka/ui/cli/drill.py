@@ -13,6 +13,18 @@ from tuchanka.measure.application.environment import mask_secrets
 from tuchanka.measure.application.program import Application
 from tuchanka.ui.cli.options import seconds_of
 
+WorkloadText = Annotated[
+    str | None,
+    typer.Option(
+        metavar="KIND[:TPS]",
+        help="Also check transactions for anomalies: append or bank; see 'tuchanka anomalies'.",
+        show_default="none",
+    ),
+]
+IsolationText = Annotated[
+    str | None,
+    typer.Option(metavar="LEVEL", help="Isolation level of --workload, or all.", show_default="the server's default"),
+]
 Probe = Annotated[
     str | None,
     typer.Option(

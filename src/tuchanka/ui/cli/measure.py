@@ -31,9 +31,11 @@ from tuchanka.trials.campaign.history import History
 from tuchanka.ui.cli.adopted import with_topology
 from tuchanka.ui.cli.drill import (
     Client,
+    IsolationText,
     MaxLost,
     MaxOutage,
     Probe,
+    WorkloadText,
     application_of,
     limit_of,
     objectives_of,
@@ -138,20 +140,8 @@ def measure(
             show_default="only after a failure",
         ),
     ] = 0,
-    workload: Annotated[
-        str | None,
-        typer.Option(
-            metavar="KIND[:TPS]",
-            help="Also run transactions and check them for anomalies: append or bank.",
-            show_default="none",
-        ),
-    ] = None,
-    isolation: Annotated[
-        str | None,
-        typer.Option(
-            metavar="LEVEL", help="Isolation level of --workload, or all.", show_default="the server's default"
-        ),
-    ] = None,
+    workload: WorkloadText = None,
+    isolation: IsolationText = None,
     yes: Annotated[bool, typer.Option("--yes", help="Don't ask before writing to the database.")] = False,
     clean: Annotated[bool, typer.Option("--clean", help="Only drop the tables of killed measurements.")] = False,
     out: Annotated[
