@@ -16,6 +16,8 @@ import time
 
 PR_SET_CHILD_SUBREAPER = 36
 STOP_S = 2.0
+REAPER_S = 0.2
+"""How long the reaper is waited for; it outlives the command only if a descendant does."""
 NOT_RUN = 127
 
 
@@ -99,6 +101,8 @@ def main() -> None:
         os._exit(0)
     os.close(report)
     status = int(os.read(result, 16) or NOT_RUN)
+    if select.select([result], [], [], REAPER_S)[0]:  # in a container without an init, an orphan would stay a zombie
+        os.wait()
     if status < 0:
         if -status != signal.SIGKILL:
             signal.signal(-status, signal.SIG_DFL)
