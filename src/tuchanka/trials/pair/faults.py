@@ -115,7 +115,6 @@ async def _switch_over(servers: Servers, timing: Timing) -> float:
 
 async def _demote(servers: Servers, timing: Timing) -> float:
     """Restart the primary as a standby. Its idle sessions continue there, as they do behind a pooler."""
-    began = time.monotonic()
     for proxy in servers.clients:
         await proxy.stop_accepting()
     links = [link for proxy in servers.clients for link in proxy.links if link.server is servers.primary.address]
@@ -126,7 +125,7 @@ async def _demote(servers: Servers, timing: Timing) -> float:
     for proxy in servers.clients:
         proxy.forward_to(demoted.address)
     timing.on_effect()
-    return began
+    return time.monotonic()  # however long the restart took, new connections reach the standby for the whole downtime
 
 
 async def _delay_replay(servers: Servers, timing: Timing) -> float:
