@@ -255,4 +255,10 @@ def test_the_page_has_the_log_and_claims_nothing_about_unseen_data():
     text = text_of(report(measurement(*attempts(OUTAGE), SEEN, ApplicationLogged(19.0, 1, ["<b>starting"]))))
     assert "<b>starting" in text
     assert "data not checked" in text
+    assert "greatest loss of the heartbeat" in text
     assert "no acknowledged commit lost" not in text
+
+
+def test_a_report_of_several_runs_names_the_fault_of_each_problem():
+    made = report(measurement(problem="it broke"))
+    assert measured(replace(made, runs=made.runs * 2)).problems == ("outage: it broke",)

@@ -144,7 +144,8 @@ def _objective_rows(run: Run, objectives: Objectives) -> tuple[ObjectiveRow, ...
         lost, lost_s = max(losses)
         loss = f"{count(lost)} commit{'' if lost == 1 else 's'}, {seconds(lost_s)}" if lost else "nothing lost"
         met = all(objectives.allows_loss(*pair) for pair in losses)
-    rpo = ObjectiveRow("RPO (greatest loss)", "none", loss, None)
+    whose = " of the heartbeat" if any(trial.recorded.connections for trial in run.trials) else ""
+    rpo = ObjectiveRow(f"RPO (greatest loss{whose})", "none", loss, None)
     if objectives.limits_loss:
         rpo = ObjectiveRow(rpo.name, describe_rpo(objectives), loss, met)
     return rto, rpo

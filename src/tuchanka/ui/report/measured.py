@@ -75,7 +75,8 @@ def measured(report: Report) -> Measured:
     wrote = not all(service_beats(trial.recorded) and not trial.recorded.writes for trial in report.trials)
     loss = describe_loss(lost)
     if any(trial.recorded.connections or trial.recorded.application_log for trial in report.trials):
-        loss = "; ".join(filter(None, (describe_loss(lost, "heartbeat") * (lost != 0), describe_data(report.trials))))
+        data = describe_data(report.trials)
+        loss = data if lost == 0 else f"{describe_loss(lost, 'heartbeat')}; {data}".removesuffix("; ")
     return Measured(
         aways,
         (
@@ -85,11 +86,18 @@ def measured(report: Report) -> Measured:
             ("refused", count(sum(one.refused for one in commits))),
         )
         * wrote,
-        tuple(dict.fromkeys(clean(problem) for verdict in report.verdicts for problem in verdict.problems)),
+        tuple(dict.fromkeys(_list_problems(report))),
         _headline(report, [away for away in aways if away.is_outage], loss if wrote else ""),
         tuple(found for trial in report.trials for found in transactions(trial.recorded.transactions)),
         tuple(node_rows(report.trials[-1].recorded.probes)),
     )
+
+
+def _list_problems(report: Report) -> Iterator[str]:
+    """Yield each problem; in a report of several runs, with its fault."""
+    for verdict in report.verdicts:
+        prefix = f"{verdict.subject.fault}: " if report.runs[1:] else ""
+        yield from (clean(prefix + problem) for problem in verdict.problems)
 
 
 def _headline(report: Report, aways: Sequence[Away], loss: str) -> str:
