@@ -19,6 +19,7 @@ jobs:
           sed -n "/^## \[${GITHUB_REF_NAME#v}\]/,/^## \[/{//!p}" CHANGELOG.md > notes.md
           grep -q . notes.md || { echo "CHANGELOG.md has no part for $GITHUB_REF_NAME"; exit 1; }
       - run: .venv/bin/uv build
+      - run: .venv/bin/uv build plugin --out-dir dist
       - name: The machines' image
         run: |
           sudo apt-get update
