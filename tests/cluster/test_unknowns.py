@@ -11,6 +11,7 @@ import pytest
 
 from tests import clock
 from tests.fake_machines import FakeProvider, use_stack
+from tests.refusals import raises_code
 from tests.stacks.pacemaker.test_bring_up import world
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, seen, view
 from tests.stacks.patroni import test_reports as patroni
@@ -166,7 +167,7 @@ def test_a_node_does_not_restore_itself_after_a_timeout(probe: str):
     answer = Completed(0, f"@@crm\n{seen('healthy.xml')}\n@@{probe}\n{TIMED_OUT}", "")
     machine = FakeProvider(lambda step: answer if "crm_mon" in step.stdin else None).machine(B)
     machine.on = True
-    with pytest.raises(DeploymentError, match="the state of krogan2 is unknown"):
+    with raises_code(DeploymentError, "state-unknown", "krogan2"):
         clock.run(LocalRestorer(machine, settings, print).plan())
 
 

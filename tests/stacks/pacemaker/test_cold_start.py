@@ -96,7 +96,7 @@ def test_two_histories_of_one_timeline_are_noticed(nodes: Nodes):
 @pytest.mark.parametrize(("example", "remedy"), [("pair", "rollback"), ("archive", "--from-archive")])
 def test_nothing_is_started_without_data(nodes: Nodes, example: str, remedy: str):
     nodes.topology, nodes.copies = load(ROOT / f"examples/{example}.toml"), dict.fromkeys((A, B), CopySeen(None))
-    with pytest.raises(DeploymentError, match=f"has no data .*{remedy}"):
+    with raises_code(DeploymentError, "no-usable-data", remedy):
         nodes.plan()
 
 

@@ -11,6 +11,7 @@ import pytest
 from tests import clock
 from tests.fake_machines import FakeProvider, Step
 from tests.made import make
+from tests.refusals import raises_code
 from tests.stacks.pacemaker.test_pair_marks import AGREEMENTS, ALONE, DISPUTES, STANDBY
 from tests.stacks.pacemaker.views import CLUSTER, A, B
 from tuchanka.base.errors import DeploymentError
@@ -140,7 +141,7 @@ def test_copies_that_no_lsn_orders_are_left_to_an_administrator(nodes: Nodes, co
 @pytest.mark.parametrize("damage", [{"data": None}, {"half_rewound": True}, {"stray": True}])
 def test_unusable_data_is_not_shown(nodes: Nodes, damage: dict[str, object]):
     nodes.copies[A] = replace(at(50, ALONE), **damage)
-    with pytest.raises(DeploymentError, match="no usable data"):
+    with raises_code(DeploymentError, "no-usable-data"):
         nodes.boot({A: 0})
 
 

@@ -14,6 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.fake_machines import Answer, FakeProvider, Step
+from tests.refusals import raises_code
 from tests.stacks.pacemaker.views import A, B, healthy, seen
 from tuchanka.base.errors import CommandFailed, DeploymentError, TuchankaError
 from tuchanka.base.instance_paths import PGPASS
@@ -331,7 +332,7 @@ def test_two_primaries_are_none():
     settings = node_settings(TOPOLOGY.cluster("tuchanka4"), "tuchanka4a")
     machine = FakeProvider([("SHOW", Completed(0, "off\n", ""))]).machine("tuchanka4a")
     machine.on = True
-    with pytest.raises(DeploymentError, match="two primaries"):
+    with raises_code(DeploymentError, "two-primaries"):
         asyncio.run(find_primary(machine, settings, settings.instances[0]))
 
 

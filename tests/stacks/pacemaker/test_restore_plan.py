@@ -121,7 +121,7 @@ def test_the_primary_is_never_touched(force: bool, other: tuple[Seen, ...]):
 
 @pytest.mark.parametrize("force", [False, True])
 def test_without_a_primary_there_is_nothing_to_copy(force: bool):
-    with pytest.raises(DeploymentError, match="krogan2 has no primary"):
+    with raises_code(DeploymentError, "no-primary", "krogan2"):
         plan_for((changed(LOST, primary=None),), NODE, force=force)
 
 

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.fake_machines import FakeProvider, Step
+from tests.refusals import raises_code
 from tests.trials.faults.described import target_of
 from tuchanka.base.errors import DeploymentError, MachineError
 from tuchanka.base.runner import Completed
@@ -64,7 +65,7 @@ def test_damage_that_nobody_notices_is_an_error(tmp_path: Path):
 
 def test_without_a_primary_there_is_no_table(tmp_path: Path):
     provider = FakeProvider([("psql", Completed(2, "", "refused"))])
-    with pytest.raises(DeploymentError, match="krogan2 has no primary"):
+    with raises_code(DeploymentError, "no-primary", "krogan2"):
         asyncio.run(
             CATALOGUE["table-corrupted"].apply(target_of(tmp_path, provider, "tuchanka2", "tuchanka2a", "krogan2"))
         )

@@ -165,8 +165,10 @@ def test_ctrl_c_writes_every_report_and_resuming_goes_on(tuchanka: Tuchanka, pla
 @pytest.mark.usefixtures("played")
 def test_what_cannot_be_resumed(tuchanka: Tuchanka, tmp_path: Path):
     out = tmp_path / "out"
-    tuchanka("test", "--resume").refused(2, "--out")
-    tuchanka("test", "--resume", "--out", out, "--rounds", 2).refused(2, "omit the options that define a plan")
+    tuchanka("test", "--resume").refused(2, "--out", code="conflicting-options")
+    tuchanka("test", "--resume", "--out", out, "--rounds", 2).refused(
+        2, "omit the options that define a plan", code="conflicting-options"
+    )
     tuchanka("test", "--resume", "--out", out).refused(2, "No such file", code="file-unreadable")
     out.mkdir()
     (out / "history.jsonl").write_text("".join(to_json(event) + "\n" for event in power_loss()))

@@ -49,7 +49,8 @@ class LocalRestorer(Restorer):
             server = servers[kept.name]
             if server.is_unknown:
                 what = f"the state of {kept.name} is unknown: Pacemaker or PostgreSQL did not answer in time"
-                raise DeploymentError(what, where=self.node, hint="check the node's load, then repeat the command")
+                hint = "check the node's load, then repeat the command"
+                raise DeploymentError(what, where=self.node, hint=hint, code="state-unknown")
             if not (server.streams or server.primary):
                 primary = await node_state.find_primary(self.machine, self.settings, kept)
                 servers[kept.name] = replace(server, primary=primary)
@@ -62,7 +63,7 @@ class LocalRestorer(Restorer):
         if primary := await node_state.find_primary(self.machine, self.settings, kept):
             return primary
         what = f"{kept.name} has no primary any more"
-        raise DeploymentError(what, where=self.settings.cluster, hint="run 'mon' for the cause")
+        raise DeploymentError(what, where=self.settings.cluster, hint="run 'mon' for the cause", code="no-primary")
 
     async def inspect_primary(self, kept: KeptInstance, primary: str, copy: CopySeen) -> PrimarySeen:
         """Ask over the replication protocol."""

@@ -102,7 +102,7 @@ class BootRestorer(LocalRestorer):
         if copy.data is None or copy.half_rewound or copy.stray:
             what = f"{kept.name} has no usable data on this node to start the cluster with"
             hint = f"run 'tuchanka restore {self.settings.cluster}', which inspects all nodes"
-            raise DeploymentError(what, where=self.node, hint=hint)
+            raise DeploymentError(what, where=self.node, hint=hint, code="no-usable-data")
         await record_run_by_hand(self.machine, kept.name, copy.marks or Marks())
         return copy
 

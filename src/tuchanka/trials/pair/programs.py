@@ -48,7 +48,7 @@ def find_programs(given: Path | None = None) -> Path:
         if not _list_missing(directory):
             return directory
     hint = f"run '{choose_installer()}', or set {VARIABLE} to the directory of initdb"
-    raise HostError("PostgreSQL's server is not installed", hint=hint)
+    raise HostError("PostgreSQL's server is not installed", hint=hint, code="no-postgresql")
 
 
 def choose_installer() -> str:

@@ -172,7 +172,8 @@ def _check_plan(plan: TrialPlan, application: Application | None) -> None:
     program = plan.command.argv[0]
     if application:
         hint = "pass only one of them, and quote the whole command of --probe or --client"
-        raise InputError(f"both --{application.kind} and a command ({program}) were given", hint=hint)
+        what = f"both --{application.kind} and a command ({program}) were given"
+        raise InputError(what, hint=hint, code="conflicting-options")
     if not shutil.which(program):
         raise InputError("is not a program", where=program, hint="check its path and its permissions")
     if plan.watch_s:
