@@ -52,6 +52,22 @@ def test_a_pair_starts_after_a_blackout(pair: RealLab) -> None:
     wait_for_mode(pair, "synchronous")
 
 
+def test_a_standby_that_boots_behind_a_firewall_gets_no_vote(pair: RealLab) -> None:
+    primary, standby = lose_standby(pair)
+    chains = (
+        f"chain {hook} {{ type filter hook {hook} priority 0; udp dport 5405 drop; }};"
+        for hook in ("input", "output")
+    )
+    pair.execute(primary, "nft", f"table inet cut {{ {' '.join(chains)} }}")
+    pair.run("power-on", standby)
+    wait_for_journal(pair, standby, "check UDP port 5405")
+    assert not pair.execute(standby, "journalctl", "-qb", "--unit=pacemaker", "--unit=corosync-qdevice")
+    pair.sql(primary, "insert into alone values (2)")
+    pair.execute(primary, "nft", "delete table inet cut")
+    wait_for_mode(pair, "synchronous")
+    assert pair.primary == primary
+
+
 def test_a_sole_copy_starts_alone_unless_it_was_reverted(pair: RealLab) -> None:
     primary, standby = lose_standby(pair)
     pair.run("power-off", primary)

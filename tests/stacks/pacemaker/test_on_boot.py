@@ -14,7 +14,7 @@ from tests.made import make
 from tests.refusals import raises_code
 from tests.stacks.pacemaker.test_pair_marks import AGREEMENTS, ALONE, DISPUTES, STANDBY
 from tests.stacks.pacemaker.views import CLUSTER, A, B
-from tuchanka.base.errors import DeploymentError
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.base.runner import Completed
 from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres.controldata import ControlData
@@ -40,6 +40,7 @@ class Nodes:
         self.said: dict[str, list[str]] = {A: [], B: []}
         self.started: dict[str, float] = {}
         self.scores: dict[str, str] = {}
+        self.is_cut = False
         self.primary, self.refusal, self.has_other_wal = "", "No route to host", False
         self.provider, self.plan = FakeProvider(self.answer), AsyncMock(return_value=())
         make(self.provider, A, B)
@@ -51,6 +52,8 @@ class Nodes:
         node = step.machine
         if "replication=true" in step.what:
             return self.ask(B if node == A else A, step.what)
+        if "quorumtool" in step.what:
+            return Completed(0, node if self.is_cut else f"{A} {B}", "")
         if "systemd-run" in step.what:
             self.shown[node] = "\n".join(["5432", *re.findall(r"-c tuchanka\.\w+=(\S+)", step.what)])
         elif step.what == f"systemctl stop {on_boot.SHOWN}":
@@ -103,7 +106,7 @@ def test_no_node_starts_before_all_are_there_and_all_choose_the_same_copy(nodes:
     nodes.boot({A: 0, B: 100})
     assert nodes.scores == {A: best, B: best}
     assert min(nodes.started[A], nodes.started[B]) > 100
-    assert nodes.said[A] == [f"waiting for {B}, which may have newer data", *nodes.said[B]]
+    assert nodes.said[A][:2] == [f"waiting for {B}, which may have newer data", nodes.said[B][0]]
 
 
 def test_a_copy_of_an_older_timeline_is_restored_after_the_start(nodes: Nodes):
@@ -191,3 +194,13 @@ def test_a_run_by_hand_is_recorded_and_the_signal_is_flushed_before_a_copy_is_sh
     assert re.search(
         r"(?s)krogan2 record\n.*standby.signal\nsync .*systemd-run", "\n".join(nodes.provider.commands(A))
     )
+
+
+@pytest.mark.parametrize("booted", [[A, B], [B]], ids=["a cold start", "a cluster without a primary"])
+def test_a_standby_starts_pacemaker_only_as_a_member_beside_its_peer(nodes: Nodes, booted: list[str]):
+    nodes.copies, nodes.is_cut = {A: at(50, ALONE), B: at(40, STANDBY)}, True
+    if A not in booted:
+        nodes.shown[A] = "5432"
+    with pytest.raises(DeadlineExceeded, match="a Corosync membership"):
+        nodes.boot(dict.fromkeys(booted, 0))
+    assert [*nodes.started] == booted[:-1]

@@ -13,10 +13,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests import clock
 from tests.fake_machines import Answer, FakeProvider, Step
 from tests.refusals import raises_code
 from tests.stacks.pacemaker.views import A, B, healthy, seen
-from tuchanka.base.errors import CommandFailed, DeploymentError, TuchankaError
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, TuchankaError
 from tuchanka.base.instance_paths import PGPASS
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
@@ -256,6 +257,7 @@ class Acted:
         self.provider = FakeProvider(self.answer)
         self.machine = self.provider.machine(NODE)
         self.machine.on = True
+        self.members = seen("quorum.txt")
         self.said: list[str] = []
         self.ready: set[str] = set()
 
@@ -263,6 +265,10 @@ class Acted:
         for word in self.fails:
             if word in step.what:
                 return CommandFailed(NODE, step.what, 1, "no room")
+        if step.what == "systemctl is-active --quiet pacemaker":
+            return Completed(3, "", "")
+        if step.what == "corosync-quorumtool -l":
+            return Completed(0, self.members, "")
         self.ready |= {word for word in self.streams_after if word in step.what}
         if "crm_mon" in step.stdin:
             receiver = "streaming" if self.ready else ""
@@ -276,7 +282,7 @@ class Acted:
         work = node_command.restore(
             LocalRestorer(self.machine, SETTINGS, self.said.append, force=force), dry_run=dry_run
         )
-        asyncio.run(work)
+        clock.run(work)
         return self.provider.commands()
 
 
@@ -316,6 +322,26 @@ def test_a_restart_that_does_not_stream_is_followed_by_a_base_backup(monkeypatch
     logged = [command for command in acted.provider.commands() if command.startswith("logger")]
     assert "the standby did not stream after a restart" in logged[-1]
     assert acted.said[-1] == "krogan2: streams"
+
+
+def test_a_node_that_corosync_cuts_off_from_its_primary_starts_nothing_that_could_fence():
+    acted = Acted(Copy(timeline=2, state="in archive recovery"))
+    acted.members = acted.members.replace(PRIMARY, "")
+    with pytest.raises(DeadlineExceeded, match=f"membership with {PRIMARY}"):
+        acted.run()
+    units = [command for command in acted.provider.commands() if command.startswith("systemctl st")]
+    assert units == ["systemctl start corosync", "systemctl stop corosync"]
+
+
+def test_a_membership_without_the_primary_is_not_enough():
+    machine = FakeProvider(
+        [("quorumtool", Completed(0, "tuchanka4a tuchanka4b", "")), ("is-active", Completed(3, "", ""))]
+    ).machine("tuchanka4a")
+    machine.on = True
+    restorer = LocalRestorer(machine, node_settings(TOPOLOGY.cluster("tuchanka4"), machine.name), print)
+    clock.run(restorer.join_membership({"tuchanka4b"}))
+    with pytest.raises(DeadlineExceeded):
+        clock.run(restorer.join_membership({"tuchanka4c"}))
 
 
 def test_a_dry_run_changes_nothing():

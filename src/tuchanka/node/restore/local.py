@@ -1,6 +1,6 @@
 """A node's restore of itself, without superuser access to other servers and without a login on other nodes."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 
@@ -18,7 +18,7 @@ from tuchanka.node.restore.facts import Capabilities, CopySeen, NodeSeen, Primar
 from tuchanka.node.restore.node_state import KeptInstance, NodeSettings
 from tuchanka.node.restore.restorer import Restorer, Steps
 
-START_S = 90.0
+START_S, JOIN_S = 90.0, 60.0
 
 
 class LocalRestorer(Restorer):
@@ -73,8 +73,43 @@ class LocalRestorer(Restorer):
         """Ask over the replication protocol."""
         return (await node_state.inspect_peer(self.machine, kept, primary)).position
 
+    async def find_primaries(self) -> list[str | None]:
+        """Return for each instance the peer that accepts writes, if any."""
+        return [await node_state.find_primary(self.machine, self.settings, kept) for kept in self.instances]
+
+    async def is_active(self, unit: str) -> bool:
+        """Say whether a unit runs on the node."""
+        return (await self.machine.run(["systemctl", "is-active", "--quiet", unit], check=False)).status == 0
+
     async def start_cluster(self) -> None:
-        """Start the stack's units."""
+        """Join the nodes that serve."""
+        if not await self.is_active("pacemaker"):
+            await self.join_membership({peer for peer in await self.find_primaries() if peer})
+        await self.start_units()
+
+    async def join_membership(self, peers: Collection[str]) -> None:
+        """Run Corosync alone until these peers are members; without ``peers``, any other node.
+
+        With its quorum device and Pacemaker, a node that is cut off could get the witness's vote, and fence them.
+        """
+        known = {peer for kept in self.settings.instances for peer in kept.others}
+
+        async def has_joined() -> bool:
+            listed = await self.machine.run(["corosync-quorumtool", "-l"], check=False)
+            members = known.intersection(listed.stdout.split())
+            return (bool(members) and members.issuperset(peers)) or await self.is_active("pacemaker")
+
+        what = f"a Corosync membership with {', '.join(sorted(peers)) or 'another node'}"
+        self.say(f"waiting for {what}")
+        await self.machine.run(["systemctl", "start", "corosync"], timeout=START_S)
+        try:
+            await wait_until(has_joined, deadline_s=JOIN_S, what=what, hint="check UDP port 5405 between the nodes")
+        except DeadlineExceeded:
+            await self.machine.run(["systemctl", "stop", "corosync"], timeout=START_S)
+            raise
+
+    async def start_units(self) -> None:
+        """Start the whole stack, which may fence any node that it does not see."""
         await self.machine.run(["systemctl", "start", *self.settings.services], timeout=START_S)
 
     async def stop_cluster(self) -> None:

@@ -25,7 +25,7 @@ from tuchanka.node.postgres.wal import Log
 from tuchanka.node.restore.copy_facts import has_other_wal, inspect_copy
 from tuchanka.node.restore.facts import CopySeen
 from tuchanka.node.restore.local import LocalRestorer
-from tuchanka.node.restore.node_state import KeptInstance, ask, find_primary, inspect_peer
+from tuchanka.node.restore.node_state import KeptInstance, ask, inspect_peer
 from tuchanka.node.restore.pair_marks import record_run_by_hand
 from tuchanka.node.restore.ranking import Found, Ranking, is_started_first, rank_copies
 from tuchanka.node.restore.scores import keep_scores
@@ -77,23 +77,25 @@ class BootRestorer(LocalRestorer):
             TuchankaError: another attempt may succeed.
         """
         await self._stop_showing()
-        if await self._is_started():
+        if await self.is_active("corosync"):
             return
         copies = {kept.name: await self._inspect_own(kept) for kept in self.instances}
         is_sole = bool(copies) and all(copy.marks and copy.marks.must_lead for copy in copies.values())
         rankings = await self._meet(copies, is_sole=is_sole)
         await self._stop_showing()
-        if await self._is_started():
+        if await self.is_active("corosync"):
             return
         if rankings is not None and is_started_first(self.node, rankings):
             nodes = {kept.name: (self.node, *kept.others) for kept in self.instances}
             await keep_scores(self.machine, nodes, {ranking.instance: ranking.best for ranking in rankings})
-            await self.start_cluster()
+            if leaders := {ranking.best for ranking in rankings} - {self.node}:
+                await self.join_membership(leaders)
+            await self.start_units()
             await self.machine.run(["install", "-D", "/dev/null", START_AGREED])
-        elif is_sole and not any(await self._find_primaries()):
+        elif is_sole and not any(await self.find_primaries()):
             self.say("starting the cluster, because this node was running alone and has every acknowledged commit")
             await self._recover_copies()
-            await self.start_cluster()
+            await self.start_units()
         else:
             await self._join(is_stale=rankings is not None)
 
@@ -120,7 +122,7 @@ class BootRestorer(LocalRestorer):
             return ", ".join(sorted(peers))
 
         async def is_cluster_running() -> bool:
-            return any([] in peers.values() for peers in answers.values()) or await self._is_started()
+            return any([] in peers.values() for peers in answers.values()) or await self.is_active("corosync")
 
         async def is_over() -> bool:
             nonlocal answers, awaited
@@ -170,7 +172,7 @@ class BootRestorer(LocalRestorer):
         """Wait for the primaries, and follow them. A cluster does not wait for the data of a stale node."""
 
         async def has_primaries() -> bool:
-            return all(await self._find_primaries())
+            return all(await self.find_primaries())
 
         try:
             deadline_s = COLD_START_S if is_stale else FAILOVER_S
@@ -189,9 +191,6 @@ class BootRestorer(LocalRestorer):
             if (data := (await inspect_copy(self.machine, kept.paths)).data) and data.crashed:
                 await recover(self.machine, kept.paths)
 
-    async def _find_primaries(self) -> list[str | None]:
-        return [await find_primary(self.machine, self.settings, kept) for kept in self.instances]
-
     async def _ask_peers(self) -> Answers:
         answers, questions = {}, [f"SHOW {name}" for name in ("port", REACHED, DETAILS)]
         for kept in self.instances:
@@ -200,9 +199,6 @@ class BootRestorer(LocalRestorer):
                 peer: text.split()[1:] for peer, text in zip(kept.others, texts, strict=True) if text
             }
         return answers
-
-    async def _is_started(self) -> bool:
-        return (await self.machine.run(["systemctl", "is-active", "--quiet", "corosync"], check=False)).status == 0
 
     async def _show(self, kept: KeptInstance, copy: CopySeen) -> None:
         reached, details = encode_copy(Found.from_files(copy))
