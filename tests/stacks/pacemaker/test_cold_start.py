@@ -146,6 +146,8 @@ def test_only_as_many_stale_nodes_are_started_as_quorum_needs(count: int, has_wi
     ("other", "words"),
     [
         (Found(), "has no data that can be trusted"),
+        (Found(away=True), "can't be reached, and may have taken over"),
+        (at(2, "0/3000028"), "is 32.0 MiB behind"),
         (at(2, "0/5000028"), "is level"),
         (at(2, "0/4000100"), "is less than a WAL file behind"),
     ],

@@ -1,5 +1,6 @@
 """Where a pair's marks and data disagree, nothing is started or discarded without --force."""
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -42,6 +43,7 @@ DISPUTES = {
     "promoted by hand": (at("0/9", ALONE), at("0/5", STANDBY, timeline=2), "timeline 2 up to 0/5"),
     "promoted to the same timeline": (at("0/9", ALONE, common="a"), at("0/5", STANDBY, common="b"), "no failover"),
     "both wrote the timeline": (at("0/5", ALONE), at("0/9", PRIMARY), "no failover"),
+    "the peer wrote another timeline": (at("0/9", CLAIMED), at("0/5", PRIMARY, timeline=2), "no failover"),
     "both undated": (at("0/5", replace(UNDATED, sole=True)), at("0/9", UNDATED), "no failover"),
     "both sole": (at("0/9", ALONE), at("0/5", ALONE, timeline=2), "running alone, too"),
     "both sole, one by force": (at("0/9", ALONE), at("0/5", replace(ALONE, epoch=1004)), "epoch 1004"),
@@ -49,6 +51,8 @@ DISPUTES = {
 AGREEMENTS = {
     "the standby is behind": (at("0/9", ALONE), at("0/5", STANDBY)),
     "the standby has replayed the last record": (at("0/5", ALONE), at("0/5", STANDBY, position="0/9")),
+    "only one hash is known": (at("0/9", ALONE), at("0/5", STANDBY, common="a")),
+    "the control file is ahead": (at("0/3", ALONE, position="0/9"), at("0/5", STANDBY)),
     "the same WAL": (at("0/5", ALONE, common="a"), at("0/5", STANDBY, common="a")),
     "the end of the WAL is unknown": (at(None, ALONE, common="a"), at("0/5", STANDBY)),
     "before the promotion": (at("0/5", CLAIMED), at("0/9", PRIMARY)),
@@ -80,6 +84,7 @@ def test_a_mark_that_fits_the_data_needs_no_question(case: str):
     marked, other = AGREEMENTS[case]
     cold = make_cold_plan(CLUSTER, {("krogan2", B): marked, ("krogan2", A): other})
     assert (cold.best, cold.losses, cold.rankings["krogan2"].is_disputed) == ({"krogan2": B}, {}, False)
+    cold.rankings["krogan2"].refuse_doubt(CLUSTER.name)
 
 
 @pytest.mark.parametrize(
@@ -139,3 +144,8 @@ def test_a_refusal_has_at_most_300_characters(copies: tuple[Found, Found]):
     with pytest.raises(RestoreRefused) as refused:
         cold.rankings["krogan2"].refuse_doubt(CLUSTER.name)
     assert len(f"tuchanka: error: {refused.value}") <= 300
+
+
+def test_a_sole_copy_with_an_unreadable_control_file_is_lost():
+    cold = make_cold_plan(CLUSTER, {("krogan2", A): Found(marks=ALONE), ("krogan2", B): at("0/5", STANDBY)})
+    assert re.fullmatch(f"krogan2: {A} no longer has its data; .* position 0/5", cold.losses["krogan2"])

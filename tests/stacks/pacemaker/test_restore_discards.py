@@ -9,6 +9,7 @@ from tests.refusals import raises_code
 from tests.stacks.pacemaker.test_restore_method import BEHIND, DATA, DIVERGED, FORK, GIB, NODE
 from tests.stacks.pacemaker.views import changed, plan_for
 from tuchanka.base.errors import DeploymentError, RestoreRefused
+from tuchanka.node.archive.contents import ArchiveSeen
 from tuchanka.node.postgres.wal import Log
 from tuchanka.node.postgres.written import Tail
 from tuchanka.node.restore.facts import Capabilities, Room, Seen
@@ -25,6 +26,8 @@ COMMITS = Tail(2, 1000, last="2026-12-20 20:25:18")
     ("seen", "begins"),
     [
         pytest.param(DIVERGED, [FORK], id="from the fork"),
+        pytest.param(changed(LATER_TIMELINE, history={2: FORK}), [FORK], id="from its own promotion"),
+        pytest.param(changed(BEHIND, primary_system=""), [], id="none for a restart"),
         pytest.param(FOREIGN, ["0/0"], id="all of another database"),
         pytest.param(changed(SAME_TIMELINE, other_log=True), ["0/0"], id="all of another history"),
         pytest.param(changed(BEHIND, tried=frozenset({"restart"})), [], id="none that the primary has"),
@@ -42,6 +45,10 @@ def test_the_wal_that_only_this_copy_has_is_saved(seen: Seen, begins: list[str])
         (changed(SAME_TIMELINE, log=Log("0/7000000")), "base-backup", "which the primary has not reached"),
         (SAME_TIMELINE, "restart", "the primary's history; [^;]* remain to be replayed"),
         (changed(BEHIND, primary_segments=None), "restart", "if the primary still has that WAL"),
+        (LATER_TIMELINE, "base-backup", "shares no history with the primary's"),
+        (changed(DIVERGED, segments=()), "base-backup", "where pg_rewind would begin"),
+        (changed(DIVERGED, data=replace(DATA, timeline=2, state="shut down")), "restart", "to be replayed"),
+        (changed(COPIED, archive=ArchiveSeen(backup="F", problem="is locked")), "base-backup", "archive is locked"),
         (DIVERGED, "rewind", "both have the WAL .*"),
     ],
 )
@@ -74,7 +81,7 @@ def test_a_base_backup_says_what_becomes_of_the_old_data(seen: Seen, words: str)
         (LATER_TIMELINE, "the primary on 2, so it"),
         (changed(LATER_TIMELINE, tail=COMMITS), "and took 2 transactions"),
         (changed(COPIED, room=Room(1, 1, GIB)), "free disk space$"),
-        (changed(COPIED, room=Room(1, 1, GIB, wal=GIB)), "when the primary writes less$"),
+        (changed(COPIED, room=Room(1, 1, GIB, wal=GIB)), "of WAL arrives .* when the primary writes less$"),
     ],
 )
 def test_a_refusal_has_the_facts_that_are_known(seen: Seen, words: str):
@@ -86,6 +93,8 @@ def test_a_refusal_has_the_facts_that_are_known(seen: Seen, words: str):
 def test_no_data_is_replaced_on_a_node_that_would_not_start_it(mode: str):
     with raises_code(DeploymentError, "node-suspended", mode):
         plan_for((DIVERGED,), NODE, force=True, **{f"is_in_{mode}": True})
+    with pytest.raises(DeploymentError, match=f"it is in {mode}"):
+        plan_for((changed(DIVERGED, streaming=True, kept=True),), NODE, force=True, **{f"is_in_{mode}": True})
     assert not plan_for((changed(DIVERGED, streaming=True),), NODE, force=True, **{f"is_in_{mode}": True})
 
 
@@ -110,3 +119,18 @@ def test_a_running_step_names_its_action_without_the_evidence():
     assert steps["rewind"].summary == "krogan2: rewind the data to tuchanka2b with pg_rewind"
     assert steps["rewind"].text.endswith(steps["rewind"].why)
     assert steps["start-cluster"].summary == f"start the cluster on {NODE}"
+
+
+@pytest.mark.parametrize(
+    ("seen", "actions"),
+    [
+        pytest.param(changed(LATER_TIMELINE, half_rewound=True), ["base-backup"], id="judged before its rewind"),
+        pytest.param(changed(COPIED, log=Log("0/9000000")), ["save-wal", "base-backup"], id="a longer old timeline"),
+        pytest.param(
+            changed(DIVERGED, room=Room(1 << 20, 1)), ["save-wal", "rewind"], id="no space for the old data"
+        ),
+    ],
+)
+def test_a_failed_copy_beside_another_primary_needs_no_force(seen: Seen, actions: list[str]):
+    steps = plan_for((seen,), NODE, force=False, stack_running=True, primaries=["krogan3"], failed=["krogan2"])
+    assert [step.action for step in steps][: len(actions)] == actions
