@@ -128,7 +128,7 @@ async def scan_wal(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log
     begin, end = (position_text(number * data.segment_bytes) for number in (first, end_of_run(ours, first)))
     command = (
         f"LC_ALL=C {paths.programs}/pg_waldump --path={paths.data}/pg_wal --timeline={data.timeline} "
-        f"--start={begin} --end={end} --rmgr=XLOG 2>&1 | grep -e CHECKPOINT_ -e error:"
+        f"--start={begin} --end={end} --rmgr=XLOG 2>&1 | grep -e CHECKPOINT_ -e 'error in WAL'"
     )
     done = await run_long(machine, ["sh", "-c", command], what="the scan of the WAL", check=False)
     return parse_waldump(done.stdout)
