@@ -1,17 +1,26 @@
 """The base backup for an adopted standby, with real servers: no data is deleted, and the node keeps its settings."""
 
+import re
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
+from tests import clock
+from tests.fake_machines import FakeProvider
+from tests.made import make
 from tests.measure.heartbeat.server import Server, binaries, created
+from tests.stacks.pacemaker.test_restore_node import CLUSTER, PRIMARY, TOPOLOGY, Copy
 from tests.stacks.pacemaker.test_restore_plan import LOST, NODE
-from tests.stacks.pacemaker.views import changed, plan_for
+from tests.stacks.pacemaker.views import B, changed, plan_for
 from tuchanka.base.errors import RestoreRefused
+from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.node.postgres.controldata import ControlData
+from tuchanka.stacks.pacemaker.adopt import rejoin
 from tuchanka.stacks.pacemaker.adopt.rejoin import COPY_ANEW, REFUSED, AdoptedRestorer
 
 PROGRAMS = binaries()
@@ -58,6 +67,26 @@ def test_force_replaces_any_copy_that_does_not_stream() -> None:
         list_actions(foreign)
     assert [list_actions(data, force=True)[0] for data in (foreign, intact)] == ["base-backup"] * 2
     assert list_actions(intact, force=True, streaming=True, stack_running=True, failed=["krogan2"]) == ["rejoin"]
+
+
+@pytest.mark.parametrize("has_lock_file", [False, True])
+def test_a_copy_is_banned_until_its_data_is_replaced(monkeypatch: pytest.MonkeyPatch, has_lock_file: bool) -> None:
+    provider = FakeProvider(Copy().answer)
+    make(provider, PRIMARY, B)
+    contact = SimpleNamespace(machine=provider.machine(PRIMARY), state=Copy().cluster)
+    monkeypatch.setattr(rejoin.control, "find_contact", AsyncMock(return_value=contact))
+    monkeypatch.setattr(rejoin.control, "wait_for", wait_for := AsyncMock())
+    monkeypatch.setattr(rejoin, "has_lock_file", lambda _: has_lock_file)
+    monkeypatch.setattr(AdoptedRestorer, "locate_primary", AsyncMock(return_value=PRIMARY))
+    restorer = AdoptedRestorer(SimpleNamespace(machine=provider.machine, topology=TOPOLOGY), CLUSTER, B)
+    clock.run(clock.run(restorer.offer()).carry_out(Silent()))
+    changes = "--ban|--pgdata|PGSQL.lock|--clear|--cleanup|start corosync|replicator|systemctl stop"
+    assert re.findall(changes, "\n".join(provider.commands())) == [
+        *("--ban", "--pgdata", *["PGSQL.lock"] * has_lock_file, "--clear", "--cleanup", "start corosync")
+    ]
+    find_missing = wait_for.await_args.args[2]
+    assert "is not streaming" in find_missing(Copy().cluster)
+    assert not find_missing(Copy(streams=True).cluster)
 
 
 @pytest.fixture(scope="module")

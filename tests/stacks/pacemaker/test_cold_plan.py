@@ -84,6 +84,7 @@ def test_a_node_that_can_not_be_reached_may_have_newer_data():
     old = replace(at(1, "0/9000000", state="in production"), written="2026-12-20 20:41:07 UTC")
     plan = make_cold_plan(TWO, {("krogan2", "tuchanka2a"): old, ("krogan2", "tuchanka2b"): Found(away=True)})
     assert (plan.best, plan.start, plan.away) == ({"krogan2": "tuchanka2a"}, ("tuchanka2a",), ("tuchanka2b",))
+    assert not plan.losses
     assert (
         "tuchanka2b can't be reached, and may have taken over since 2026-12-20 20:41:07 UTC"
         in plan.rankings["krogan2"].why
