@@ -1,6 +1,6 @@
 """Work that grows with the data has no fixed deadline: it ends only when it makes no progress.
 
-Commands and statements that do such work go through ``postgres.long_work`` or ``postgres.work_unit``, and a wait for
+Commands and statements that do such work go through ``long_work`` or ``work_unit``, and a wait for
 it gives ``wait_until`` a ``remaining``. Two rules find what does not.
 """
 

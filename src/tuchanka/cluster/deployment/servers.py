@@ -83,4 +83,4 @@ class Servers(Deployment):
 
 @dataclass(frozen=True, slots=True)
 class Bare(Servers):
-    """Servers that ``manage.apply.bare`` has just found without a cluster; a stack's ``setup`` accepts only these."""
+    """Servers that ``apply`` has just found without a cluster; a stack's ``setup`` accepts only these."""

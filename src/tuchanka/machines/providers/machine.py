@@ -62,11 +62,11 @@ class Executor(ABC):
     async def execute(
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
     ) -> tuple[int, bytes, bytes]:
-        """Run a command to its end; return its status, output and errors. Else as ``base.Runner.run``."""
+        """Run a command to its end; return its status, output and errors. Else as ``Runner.run``."""
 
     @abstractmethod
     async def command(self, argv: Sequence[str]) -> list[str]:
-        """Return the command of this host that runs ``argv`` on the machine; see ``base.Runner``."""
+        """Return the command of this host that runs ``argv`` on the machine; see ``Runner``."""
 
     async def run(
         self,
@@ -77,7 +77,7 @@ class Executor(ABC):
         timeout: float = 60,
         check: bool = True,
     ) -> Completed:
-        """Run a command to its end; see ``base.Runner``."""
+        """Run a command to its end; see ``Runner``."""
         began = time.monotonic()
         try:
             status, stdout, stderr = await self.execute(argv, stdin, user, timeout)
