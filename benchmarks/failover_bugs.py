@@ -139,6 +139,7 @@ ADVICE = (
         "`ON CONFLICT DO UPDATE`",
         "commit-unanswered --keys 'SELECT number FROM orders'",
     ),
+    Case("advise_pooler", "waits for PgBouncer's next login", "`server_login_retry = 1`", "crash"),
     Case("advise_primary", "misses its own write", "read it from the primary", "stale-reads"),
 )
 TABLES = {"bugs": ("public bugs", BUGS, 1), "advice": ("advice", ADVICE, 0)}

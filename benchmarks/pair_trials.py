@@ -3,7 +3,7 @@
 Each pair has one writer at its VIP, and one at each node's own address. A third of the trials have two overlapping
 faults. After every trial, the primary must have every commit that any of the three writers saw acknowledged, so no
 two nodes have acknowledged different histories. After a single fault, the pair must acknowledge commits by itself,
-both while the fault lasts and after it has ended. A bad trial leaves its journals in ``DIR/seed-N/evidence``.
+both while the fault lasts and after it has ended. A wait or a loss leaves journals in ``DIR/seed-N/evidence``.
 
 A run goes on with what ``--out`` has, and ends after the current trial if the file ``DIR/seed-N/stop`` exists. Each
 seed has its own lab, so several seeds can run at once; ``--trials 0`` adds their results up and records them.
@@ -33,6 +33,7 @@ from tuchanka.base.waiting import together, truth, wait_until
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.cluster.health import problems
 from tuchanka.machines.base import Cut, make_ready
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.events.kinds import TransactionsJudged
@@ -302,7 +303,7 @@ async def judge_and_undo(trial: Trial, writers: list[Writer], since: float, fold
     await wait_for_service(trial, writers[0], after_s=after_s)
     times = [since, *(t for t in writers[0].acknowledged.values() if t > since), time.monotonic()]
     result.outage_s = round(max(b - a for a, b in pairwise(times)), 1)
-    if result.is_stranded:
+    if result.waited:
         await keep_evidence(trial.lab, trial.cluster, folder, result.number, "during-fault")
     for undo in trial.undo:
         await undo()
@@ -316,7 +317,7 @@ async def judge_and_undo(trial: Trial, writers: list[Writer], since: float, fold
 async def describe_wait(lab: Lab, cluster: Cluster) -> str:
     state = await stack_of(cluster).observe(lab, cluster)
     pair = state.instances[0].pair
-    return "the cluster runs on no node" if not state.running or pair is None else pair.says
+    return pair.says if state.running and pair else next(iter(problems(state, cluster)), "the cluster is healthy")
 
 
 async def run_trial(

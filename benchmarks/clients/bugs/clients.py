@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import socket
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -137,6 +138,27 @@ async def advise_primary() -> None:
         await asyncio.sleep(PAUSE_S)
         replica.execute("SELECT count(*) FROM orders")
         assert (primary if FIXED else replica).execute("SELECT FROM orders WHERE id = %s", order).rowcount, "no order"
+
+    await repeat(attempt)
+
+
+async def advise_pooler() -> None:
+    """Needs the program pgbouncer, which ends with the trial."""
+    import psycopg
+
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    server = " ".join(f"{key}={os.environ[f'PG{key.upper()}']}" for key in ("host", "port", "user", "password"))
+    settings = f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n"
+    settings += "server_login_retry = 1\n" if FIXED else ""
+    file = os.memfd_create("pgbouncer.ini")
+    os.write(file, f"[databases]\napp = {server}\n[pgbouncer]\n{settings}".encode())
+    as_user = [] if os.geteuid() else ["--user=nobody"]
+    await asyncio.create_subprocess_exec("pgbouncer", "--quiet", *as_user, f"/dev/fd/{file}", pass_fds=[file])
+
+    async def attempt(_: int) -> None:
+        with psycopg.connect(port=port, autocommit=True) as connection:
+            connection.execute(INSERT)
 
     await repeat(attempt)
 
