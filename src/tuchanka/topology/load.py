@@ -12,6 +12,7 @@ from pydantic import ValidationError
 
 from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.base.files import printable, read_text
+from tuchanka.base.limits import parse_toml
 from tuchanka.base.system_paths import PATHS
 from tuchanka.topology.explain import Problem, dotted, problems, shown
 from tuchanka.topology.failover import (
@@ -26,7 +27,6 @@ from tuchanka.topology.failover import (
 )
 from tuchanka.topology.found import SERVERS
 from tuchanka.topology.key import key_of
-from tuchanka.topology.limits import parse_toml
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.model import Table, TopologyInput
 from tuchanka.topology.network import ANYWHERE, PROXY

@@ -9,6 +9,7 @@ from typing import Any, get_args
 
 from tuchanka.base.errors import InputError
 from tuchanka.base.files import encoding_of
+from tuchanka.base.limits import read_lines
 from tuchanka.measure.events import drill  # noqa: F401 - its events register themselves
 from tuchanka.measure.events.kinds import (
     KINDS,
@@ -23,7 +24,6 @@ from tuchanka.measure.events.kinds import (
 )
 from tuchanka.measure.events.shape import misfit
 from tuchanka.measure.ranges import joined, length
-from tuchanka.topology.limits import read_lines
 
 FILE = "history.jsonl"
 MOST_COMMITS = 1_000_000

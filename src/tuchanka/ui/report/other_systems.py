@@ -7,8 +7,8 @@ from typing import Any
 
 from tuchanka.base.errors import InputError
 from tuchanka.base.files import printable, read_text
+from tuchanka.base.limits import parse_toml
 from tuchanka.measure.events.shape import LARGEST_FLOAT
-from tuchanka.topology.limits import parse_toml
 
 HINT = "docs/how-to/report.md explains the format"
 

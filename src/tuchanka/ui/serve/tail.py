@@ -4,9 +4,9 @@ from collections.abc import Hashable
 from pathlib import Path
 
 from tuchanka.base.errors import InputError
+from tuchanka.base.limits import LONGEST_LINE
 from tuchanka.measure.events.history import from_json
 from tuchanka.measure.events.kinds import Event
-from tuchanka.topology.limits import LONGEST_LINE
 
 AT_ONCE = 1 << 17
 """Bytes that are read before others have their turn."""

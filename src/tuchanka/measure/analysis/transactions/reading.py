@@ -12,8 +12,8 @@ from typing import IO, Any, cast
 
 from tuchanka.base.errors import InputError
 from tuchanka.base.files import encoding_of, printable
+from tuchanka.base.limits import DEEPEST, read_lines
 from tuchanka.measure.analysis.transactions.history import History, collect
-from tuchanka.topology.limits import DEEPEST, read_lines
 
 HINT = "a history has a JSON object for each line, or Jepsen's EDN"
 LONGEST_DOCUMENT = 256 * 2**20
