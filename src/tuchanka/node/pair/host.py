@@ -33,8 +33,14 @@ class Host:
         return time.monotonic()
 
     def wait_for_input(self, descriptors: Sequence[int], seconds: float) -> list[int]:
-        """Return the descriptors that can be read, or none after so many seconds."""
-        return select.select(descriptors, [], [], seconds)[0]
+        """Return the descriptors that can be read, or none after so many seconds.
+
+        After a suspension, select(2) would wait for the rest of its timeout, and so exaggerate the pause.
+        """
+        poller = select.poll()
+        for descriptor in descriptors:
+            poller.register(descriptor, select.POLLIN)
+        return [descriptor for descriptor, _ in poller.poll(1000 * max(seconds, 0))]
 
     def draw_delay(self, shortest_s: float, longest_s: float) -> float:
         """Return a random number of seconds."""
