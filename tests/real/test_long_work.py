@@ -24,8 +24,13 @@ while (1) {
 
 
 def find_work(lab: RealLab, node: str) -> list[dict[str, Any]]:
-    (state,) = json.loads(lab.run("status", CLUSTER, "--json", status=None).stdout)
-    return list(next(one["work"] for one in state["nodes"] if one["name"] == node))
+    """Return the node's work; a node that answers too late shows none."""
+
+    def find_answer() -> list[dict[str, Any]]:
+        (state,) = json.loads(lab.run("status", CLUSTER, "--json", status=None).stdout)
+        return [seen for seen in state["nodes"] if seen["name"] == node and not seen["silent"]]
+
+    return list(wait_for(find_answer, f"an answer of {node}")[0]["work"])
 
 
 def plan_actions(lab: RealLab, node: str) -> list[str]:
