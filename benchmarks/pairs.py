@@ -2,7 +2,8 @@
 
 Pacemaker has the profile ``steady`` and the commit fence, and Patroni its shortest timeouts. Each loses the power of
 its primary and of its standby. The Pacemaker pair is also paused and cut off for almost 4 s, and runs pgbench
-with and without waiting for the standby. Takes about ten minutes, and removes its labs.
+with and without waiting for the standby. The labs run in turn, so that the repair in one lab does not slow a
+failover in the other. Takes about ten minutes, and removes its labs.
 ``--only-failover`` compares the power loss of the primary alone, and records nothing.
 """
 
@@ -13,7 +14,6 @@ import re
 import statistics
 import sys
 from collections.abc import Iterable
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Literal
 
@@ -93,11 +93,12 @@ def main() -> int:
         print(stack, found, flush=True)
         if stack == "Pacemaker" and not wanted.only_failover:
             consequences.append(count_consequences(lab))
+            record("synchronous commits", "benchmarks/pairs.py", measure_commits(lab))
+        tuchanka(folder / "lab", "destroy", "--yes")
         return found
 
     try:
-        with ThreadPoolExecutor(len(TOPOLOGIES)) as pool:
-            outages = dict(zip(TOPOLOGIES, pool.map(measure_stack, TOPOLOGIES), strict=True))
+        outages = {stack: measure_stack(stack) for stack in TOPOLOGIES}
         medians = {
             stack: {role: statistics.median(found[role]) for role in found} for stack, found in outages.items()
         }
@@ -107,11 +108,10 @@ def main() -> int:
         }
         if not wanted.only_failover:
             record("synchronous pairs", "benchmarks/pairs.py", rows)
-            tuchanka(wanted.out / "Patroni/lab", "destroy", "--yes")
-            record("synchronous commits", "benchmarks/pairs.py", measure_commits(lab))
     finally:
         for stack in TOPOLOGIES:
-            tuchanka(wanted.out / stack / "lab", "destroy", "--yes")
+            if (wanted.out / stack / "lab").exists():
+                tuchanka(wanted.out / stack / "lab", "destroy", "--yes")
     ours, share = medians["Pacemaker"], medians["Pacemaker"]["primary"] / medians["Patroni"]["primary"]
     print(f"{rows}\n{share:.3f} of Patroni's outage")
     for count in consequences:
