@@ -12,7 +12,7 @@ from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, VIPS, RealLab, 
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]
 
-EXAMPLE = (Path(__file__).parents[2] / "examples/pair.toml").read_text()
+EXAMPLE = (Path(__file__).parents[2] / "examples/pair.toml").read_text().replace('rejoin = "automatic"', "")
 PAIR = EXAMPLE.replace('"steady"', '"fast"').replace("192.168.88.", "192.168.89.")  # the addresses of VIPS
 ASYNCHRONOUS = PAIR.replace("synchronous = { fallback = true }", "").replace("fencing = { commit_fence = true }", "")
 START = ("systemctl", "start", "corosync", "corosync-qdevice", "pacemaker")

@@ -31,6 +31,7 @@ from tuchanka.cluster.deployment.secrets import hide_secrets
 from tuchanka.cluster.deployment.servers import Servers, folder_of
 from tuchanka.cluster.deployment.shared_state import fetch_state, node_names, reach_like, server_of
 from tuchanka.cluster.flushing import flush_changes
+from tuchanka.cluster.rejoin import pause_rejoin, resume_rejoin
 from tuchanka.machines import logbook
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.machine import track_machines
@@ -55,6 +56,8 @@ DEPLOYED = MANAGED | {
     *("render", "archive", "roles", "watchdog", "reboot", "hand-back"),
 }
 """The commands that accept servers that ``apply`` has deployed. Other commands fail when they load the topology."""
+BESIDE_REJOIN = frozenset({"test", "fault", "patience", "power-on", "power-off", "reset", "fence", "move"})
+"""The commands that hold the lock while nodes may rejoin by themselves."""
 LAB_ACCESS = "access to a lab's machines"
 _CHANGING: dict[str, threading.Lock] = {}
 """By the name of a deployment. The lock on servers excludes other processes only; these exclude other threads."""
@@ -336,7 +339,7 @@ def lock_servers(call: Call) -> Iterator[Servers]:
             call.frontend.warn(f"{wanted.name}: {hold.overridden}; continuing as requested")
         outer = HOLD.set(hold)
         try:
-            with log_causes(servers), _flush_afterwards(call, servers):
+            with log_causes(servers), _pause_rejoin(call, servers), _flush_afterwards(call, servers):
                 yield servers
         finally:
             HOLD.reset(outer)
@@ -362,8 +365,20 @@ def lock_lab(call: Call, *, create: bool = False) -> Iterator[Lab]:
         if folder.profile_was is None and (timeouts := asyncio.run(read_timeouts(lab))):
             folder.keep_profile(profile_timeouts(lab.topology) | timeouts)
             lab = open_lab(call)
-        with log_causes(lab), _flush_afterwards(call, lab):
+        with log_causes(lab), _pause_rejoin(call, lab), _flush_afterwards(call, lab):
             yield lab
+
+
+@contextmanager
+def _pause_rejoin(call: Call, deployment: Lab | Servers) -> Iterator[None]:
+    """Keep the nodes from repairing what the block stops on purpose."""
+    if call.command not in BESIDE_REJOIN:
+        run(pause_rejoin(deployment))
+    try:
+        yield
+    finally:
+        if isinstance(deployment, Lab):  # on servers, the pause ends with the lock
+            asyncio.run(resume_rejoin(deployment))
 
 
 @contextmanager

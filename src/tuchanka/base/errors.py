@@ -175,6 +175,12 @@ class RestoreRefused(TuchankaError):
     code = "restore-refused"
 
 
+class NeedsAdministrator(RestoreRefused):
+    """A node may not restore itself without an administrator."""
+
+    code = "needs-administrator"
+
+
 class SwitchoverRefused(TuchankaError):
     """A planned move would lose commits, or stop the service."""
 

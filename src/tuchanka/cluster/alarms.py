@@ -41,6 +41,7 @@ HELP = {
     "tuchanka_cluster_fencing": "1 if fencing is enabled.",
     "tuchanka_node_fencing_device": "1 if the node's fencing device responds.",
     "tuchanka_node_online": "1 if the node is an online member of the cluster.",
+    "tuchanka_node_needs_administrator": "1 if the node's automatic rejoin waits for an administrator.",
     "tuchanka_node_watchdog": "1 if the watchdog of an online node is armed.",
     "tuchanka_node_failures": "Failed resources on the node that have not recovered, or would soon move.",
     "tuchanka_instance_primaries": "Nodes that accept writes; should be 1.",
@@ -117,6 +118,9 @@ def figures(
         if cluster.fencing.watchdog and node.online and node.watchdog != "unknown":
             yield Figure("tuchanka_node_watchdog", labels, float(node.watchdog == "armed"))
         yield Figure("tuchanka_node_failures", labels, len(node.lasting))
+        if cluster.heals_itself and not node.silent:
+            waits = tuple(line for line in problems if line.startswith(f"{node.name} waits for an administrator"))
+            yield Figure("tuchanka_node_needs_administrator", labels, len(waits), waits)
     for device in state.devices:
         labels = {"cluster": state.name, "node": device.node}
         yield Figure("tuchanka_node_fencing_device", labels, float(not device.silent))
@@ -274,6 +278,11 @@ ALARMS = (
         *("OtherServer", "critical", "tuchanka_instance_other_servers", ">", 0, 30),
         says="has another PostgreSQL server on its port",
         todo="run 'tuchanka status' to identify that server, stop it, then run 'tuchanka restore NODE'",
+    ),
+    Alarm(
+        *("NeedsAdministrator", "warning", "tuchanka_node_needs_administrator", "==", 1, 60),
+        says="does not rejoin its cluster without an administrator",
+        todo="run 'tuchanka status' for the reason and the remedy",
     ),
     Alarm(
         *("StandbyMissing", "warning", "tuchanka_instance_standbys_missing", ">", 0, 300),

@@ -48,7 +48,13 @@ def list_reported_problems(state: ClusterState, cluster: Cluster) -> tuple[str, 
         for reason in copy.found
         if reason.kind == "durability"
     )
-    return (*problems(state, cluster), *risks)
+    found = problems(state, cluster)
+    rejoins = (
+        f"{node.name} {'waits for an administrator' if node.needs_administrator else 'is rejoining'}: {node.rejoin}"
+        for node in state.nodes
+        if found and node.rejoin
+    )
+    return (*found, *rejoins, *risks)
 
 
 def _serving_alone(state: ClusterState, cluster: Cluster) -> Iterator[str]:
@@ -72,7 +78,7 @@ def _runs_nowhere(state: ClusterState, cluster: Cluster) -> str:
     when = datetime.fromtimestamp(state.last_write, tz=UTC) if state.last_write else None
     since = f"; the last write was at {when:%Y-%m-%d %H:%M:%S} UTC" if when else ""
     back = f"'tuchanka up {cluster.name}' starts it"
-    if cluster.start_on_boot:
+    if cluster.start_on_boot or cluster.heals_itself:
         back = f"it starts when all of its nodes have booted, or when you run 'tuchanka up {cluster.name}'"
     return f"the cluster is not running on any node{since}: {back}"
 
@@ -86,7 +92,8 @@ def _of_nodes(state: ClusterState, cluster: Cluster) -> Iterator[str]:
         elif node.silent:
             yield node.silence
         elif not node.stack_running:
-            yield f"{node.name} does not run the cluster: run 'tuchanka restore {node.name}' to bring it back"
+            remedy = "" if node.rejoin else f": run 'tuchanka restore {node.name}' to bring it back"
+            yield f"{node.name} does not run the cluster{remedy}"
         elif not node.online:
             yield f"{node.name} is not online"
         elif node.unclean:

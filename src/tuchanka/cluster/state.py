@@ -22,6 +22,7 @@ class NodeState:
 
     ``unclean``: the others wait until they can be sure that it is off. ``silent``: the machine is on and didn't
     answer in time, so whether the stack runs there isn't known. ``work`` is the long work that runs there.
+    ``rejoin`` is what its automatic rejoin is doing, or why the node ``needs_administrator``.
     """
 
     name: str
@@ -36,6 +37,8 @@ class NodeState:
     silent: bool = False
     why_silent: str = ""
     work: tuple[WorkState, ...] = ()
+    rejoin: str = ""
+    needs_administrator: bool = False
 
     @property
     def silence(self) -> str:

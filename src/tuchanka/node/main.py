@@ -9,6 +9,7 @@ PROGRAMS = {
     "pair": "tuchanka.node.pair.keeper",
     "patroni-guard": "tuchanka.node.guard.main",
     "proxy": "tuchanka.node.proxy.control",
+    "rejoin": "tuchanka.node.rejoin.main",
     "restore": "tuchanka.node.restore.node_command",
     "role-check": "tuchanka.node.role_check.server",
     "roles-sync": "tuchanka.node.roles.sync",

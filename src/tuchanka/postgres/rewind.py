@@ -7,32 +7,21 @@ afterwards. So nothing that could read the primary's files stays behind.
 
 import contextlib
 import secrets
-from collections.abc import Sequence
 from typing import Protocol
 
 from tuchanka.base.errors import TuchankaError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.machines.base import Copier
-from tuchanka.node.postgres import data_files
-from tuchanka.node.postgres.discarded_wal import drop_later_timelines_command
+from tuchanka.node.postgres.pg_rewind import FUNCTIONS, run_rewind
 from tuchanka.node.postgres.psql import psql
-from tuchanka.node.postgres.replicator import tls_options
+from tuchanka.node.postgres.replicator import LOCATIONS, tls_options
 from tuchanka.node.postgres.work_state import Note, ignore_note
-from tuchanka.node.postgres.work_unit import Command, Work, find_work, run_work
+from tuchanka.node.postgres.work_unit import find_work
 from tuchanka.postgres.checkpoint import checkpoint
 
 LOGIN_S = 3600.0
 """For so long the role's password is valid; pg_rewind connects at its start, and stays connected."""
-# pg_rewind gives up at the first file that its restore_command doesn't get (services/archive/fetch.pl).
-PATIENT = "ARCHIVE_FETCH=patient"
-LOCATIONS = "select pg_tablespace_location(oid) from pg_tablespace"
-FUNCTIONS = (
-    "pg_ls_dir(text, boolean, boolean)",
-    "pg_stat_file(text, boolean)",
-    "pg_read_binary_file(text)",
-    "pg_read_binary_file(text, bigint, bigint, boolean)",
-)
 
 
 class Rewound(Runner, Copier, Protocol):
@@ -95,7 +84,7 @@ async def rewind(
         write = ["sh", "-c", 'umask 077; rm -f "$0"; cat > "$0"', paths.rewinder]
         await machine.run(write, stdin=line.encode(), user="postgres")
         locations = (await psql(source, port, LOCATIONS)).stdout.splitlines()
-        await _rewind(machine, paths, server, tuple(filter(None, locations)), note, archived=archived)
+        await run_rewind(machine, paths, server, tuple(filter(None, locations)), note, archived=archived)
     finally:
         # A rewind that goes on needs its role; the password expires, and the next restore drops the role.
         with contextlib.suppress(TuchankaError):
@@ -109,25 +98,3 @@ async def tidy(machine: Runner, source: Runner, paths: InstancePaths, port: int)
         await machine.run(["rm", "-f", paths.rewinder], user="postgres")
     with contextlib.suppress(TuchankaError):
         await psql(source, port, drop_sql(machine.name))
-
-
-async def _rewind(
-    machine: Runner, paths: InstancePaths, server: str, locations: Sequence[str], note: Note, *, archived: bool
-) -> None:
-    mark, signal = paths.rewinding, f"{paths.data}/standby.signal"
-    await data_files.make_directories(machine, paths, locations, replacing=False)
-    command = [f"{paths.programs}/pg_rewind", "--target-pgdata", paths.data, "--source-server", server]
-    command += ["--config-file", f"{paths.config}/postgresql.conf", "--progress"]
-    if archived:
-        command = ["env", PATIENT, *command, "--restore-target-wal"]
-    commands = (
-        # Data that crashed is recovered first, by a single-user server, which can't be a standby.
-        Command(["sh", "-c", f"touch {mark} && sync -f {mark} && rm -f {signal}"]),
-        data_files.as_command(paths, "part", locations),
-        Command(command),
-        data_files.as_command(paths, "join"),
-        Command(drop_later_timelines_command(paths)),
-        Command(["sh", "-c", f"touch {signal} && sync -f {signal} && rm -f {mark} && sync {paths.data}/.."]),
-        Command(["rm", "-f", paths.rewinder], cleanup=True),
-    )
-    await run_work(machine, Work("rewind", paths, commands, program="pg_rewind", throttled=True), note)

@@ -297,6 +297,13 @@ class Instance:
     role_check: Annotated[
         bool, Key("answer HTTP role checks under Pacemaker, even with a VIP and no proxy", change="in place")
     ] = False
+    accept_loss: Annotated[
+        bool,
+        Key(
+            "whether an automatic rejoin may discard the commits that a failover has lost, after saving their WAL",
+            change="in place",
+        ),
+    ] = False
     inherited: Inheritance | None = None
 
     @property
@@ -373,8 +380,26 @@ class Cluster:
             "becomes the primary. Otherwise the cluster waits for `tuchanka up`"
         ),
     ] = False
+    rejoin: Annotated[
+        Literal["manual", "automatic"],
+        Key(
+            "`automatic`: failed nodes rejoin by themselves where that discards no acknowledged commit, and the "
+            "cluster starts after a blackout; `manual`: Pacemaker's nodes wait for `tuchanka restore`",
+            change="in place",
+        ),
+    ] = "manual"
     found: Annotated[FoundCluster | None, Key("adopted clusters only: the existing quorum or DCS settings")] = None
     reset_factor: float = 1.0
+
+    @property
+    def heals_itself(self) -> bool:
+        """Whether its failed nodes rejoin without a command."""
+        return self.rejoin == "automatic"
+
+    @property
+    def starts_itself(self) -> bool:
+        """Whether it starts without a command when its nodes have booted."""
+        return self.start_on_boot or self.heals_itself or self.traits.always_starts_on_boot
 
     @property
     def node_names(self) -> dict[str, str]:

@@ -7,13 +7,13 @@ from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.quoting import literal
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import UNLIMITED_S, wait_until
-from tuchanka.cluster.archive.data_directory import REPORTING
 from tuchanka.cluster.archive.restore import Start, Target, find_start
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import must_answer, push_histories
 from tuchanka.node.archive.paths import keeper_unit
 from tuchanka.node.archive.pgbackrest import Backup, Kind
+from tuchanka.node.archive.recovery import REPORTING
 from tuchanka.node.postgres.long_work import STILL_S, Meter, psql_long, run_long
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.work_state import Note, ignore_note

@@ -15,17 +15,6 @@ from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Completed, Runner
 from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.archive import apart
-from tuchanka.cluster.archive.data_directory import (
-    STRIP,
-    forget_restore,
-    mark_half_changed,
-    remember_command,
-    replay_wal,
-    restore_backup,
-    resume_restore,
-    strip_command,
-    unmark_command,
-)
 from tuchanka.cluster.archive.tail import find_end
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Copier
@@ -33,7 +22,6 @@ from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import (
     MOST_FOLDERS,
     cannot_ask,
-    info,
     list_expected_segments,
     list_segments,
     must_answer,
@@ -42,6 +30,18 @@ from tuchanka.node.archive.contents import (
 )
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.pgbackrest import Backup, Info, Unavailable
+from tuchanka.node.archive.recovery import (
+    STRIP,
+    forget_restore,
+    mark_half_changed,
+    remember_command,
+    replay_wal,
+    restore_backup,
+    resume_restore,
+    select_backup,
+    strip_command,
+    unmark_command,
+)
 from tuchanka.node.postgres import pg_ctl, storage
 from tuchanka.node.postgres.complaints import last_complaint
 from tuchanka.node.postgres.controldata import lsn, position_text
@@ -153,8 +153,8 @@ class Start:
 
     @property
     def options(self) -> list[str]:
-        """PgBackRest's options; by itself it may choose a backup of a timeline that was given up."""
-        return [f"--set={self.backup.label}", f"--target-timeline={self.way.timeline}"]
+        """PgBackRest's options."""
+        return select_backup(self.backup, self.way)
 
 
 def way_through(start: Start, target: Target, backups: Sequence[Backup]) -> tuple[Segment, ...]:
@@ -211,32 +211,6 @@ async def find_start(
 
 
 # --- Restores a standby's data directory
-
-
-async def delta_restore(machine: Runner, paths: InstancePaths, note: Note = lambda _: None) -> None:
-    """Make the data that of the newest backup, by changing what differs; it is a standby's then.
-
-    Until it has come to its end the data is marked as half changed, like that of a pg_rewind.
-
-    Raises:
-        CommandFailed, DeadlineExceeded: it came to nothing.
-    """
-    start = await _newest(machine, paths.instance)
-    options, total = [*(start.options if start else ()), "--type=standby"], start.backup.size if start else 0
-    await mark_half_changed(machine, paths)
-    finish = strip_command(paths), unmark_command(paths)
-    await restore_backup(machine, paths, options, note, total_bytes=total, afterwards=finish)
-
-
-async def _newest(machine: Runner, instance: str) -> Start | None:
-    """Return the newest backup that leads to the present; pgBackRest says why there is none."""
-    try:
-        found = await info(machine, instance)
-        way = await way_to(machine, instance, found, at=None, timeline=None)
-    except Unavailable:
-        return None
-    backup = way.last(found)
-    return Start(backup, way, Segment(way.timeline, 0)) if backup else None
 
 
 # --- Fills a data directory from an archive, outside the cluster, and makes it one that a cluster can be started with

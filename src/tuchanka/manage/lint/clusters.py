@@ -43,6 +43,25 @@ def fencing_holds(topology: Topology) -> Iterator[Remark]:
         yield from _two_nodes(cluster)
 
 
+def servers_heal_themselves(topology: Topology) -> Iterator[Remark]:
+    """Deployed servers regain their redundancy without an administrator."""
+    for cluster in topology.clusters:
+        key = f"clusters.{cluster.name}.rejoin"
+        if cluster.traits.always_starts_on_boot:
+            continue
+        if topology.adopted and cluster.heals_itself:
+            yield Remark("error", key, "requires a cluster that tuchanka has deployed", "remove the key")
+        elif topology.on_servers and not (topology.adopted or cluster.heals_itself):
+            who = "a former primary" if cluster.start_on_boot else "a node, or the whole cluster,"
+            what = f"after a power cut or a network outage, {who} waits for an administrator"
+            yield Remark("warning", key, what, 'set rejoin = "automatic"')
+        for instance in cluster.instances if cluster.heals_itself else ():
+            if not (instance.synchronous or instance.accept_loss):
+                what = "a former primary with unreplicated commits waits for an administrator"
+                instead = "use synchronous replication, or set accept_loss = true"
+                yield Remark("warning", f"clusters.{cluster.name}.instances.{instance.name}", what, instead)
+
+
 def _unused(cluster: Cluster) -> Iterator[Remark]:
     for node in cluster.nodes:
         if node.bmc is not None:

@@ -6,6 +6,7 @@ from tuchanka.base.errors import Finding
 from tuchanka.cluster.contract.blueprint import group_clusters_by_stack, require_complete_stack
 from tuchanka.manage.lint.clusters import (
     fencing_holds,
+    servers_heal_themselves,
     stacks_have_votes,
     stacks_keep_instances,
     timing_rules_hold,
@@ -43,6 +44,7 @@ CHECKS: tuple[Callable[[Topology], Iterator[Remark]], ...] = (
     stacks_have_votes,
     witness_stands_apart,
     fencing_holds,
+    servers_heal_themselves,
     instances_have_room,
     stacks_keep_instances,
     settings_keep_guarantees,

@@ -37,6 +37,7 @@ our $SCORES_STAMP  = "$RUN/$RESOURCE.scores";
 our $CIB_FILE      = $ENV{TUCHANKA_CIB} // '/var/lib/pacemaker/cib/cib.xml';
 our $PRIMARY_CONF  = ( $ENV{TUCHANKA_FOLLOWING}     // '/run/tuchanka-' ) . "$INSTANCE.primary.conf";
 our $IDENTITY_FILE = ( $ENV{TUCHANKA_IDENTITIES}    // '/var/lib/tuchanka/identity' ) . "/$INSTANCE";
+our $STORAGE_NOTE  = ( $ENV{TUCHANKA_REJOIN}        // '/var/lib/tuchanka/rejoin' ) . '/storage-failed';
 our $REFUSAL_NOTE  = ( $ENV{TUCHANKA_LAST_RECORDS}  // '/var/lib/tuchanka/last-record' ) . "/$INSTANCE";
 our $SOLE_MARK     = ( $ENV{TUCHANKA_PAIR_KEPT}     // '/var/lib/tuchanka/pair' ) . "/$INSTANCE.sole";
 our $PAIR_SETTINGS = ( $ENV{TUCHANKA_PAIR_SETTINGS} // '/etc/tuchanka/pair' ) . "/$INSTANCE.json";

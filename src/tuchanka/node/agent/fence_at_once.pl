@@ -24,6 +24,7 @@ use Time::HiRes qw(clock_gettime CLOCK_MONOTONIC sleep);
 my $QUORUMTOOL = $ENV{FENCE_QUORUMTOOL} // 'corosync-quorumtool';    # for tests
 my $QUORUM_S   = 2;      # corosync may wait for a change of the membership
 my $AGAIN_S    = 0.5;    # a device that failed is asked again after so long
+my ( $OFF_S, $POWER_ON_S, $POWER_ON_TRIES ) = ( 3, 30, 3 );
 
 my ($agent) = $FindBin::Script =~ /^(fence_\w+)_at_once$/;
 die "$FindBin::Script: the name has to be that of a fence agent, with _at_once at its end\n" if !$agent;
@@ -43,7 +44,26 @@ my $began = clock_gettime(CLOCK_MONOTONIC);
 # A monitor can wait. Where a node is lost the devices that it asked are started elsewhere, in the midst of the failover.
 setpriority 0, 0, 10 if $action =~ /^(?:monitor|status)$/ && getpriority( 0, 0 ) < 10;
 exit run() if $watchdog <= 0 || $action !~ /^(?:off|reboot)$/;
-exit fence();
+$input =~ s/^\s*action\s*=.*\n?//mg;
+$input = "action=off\n$input";
+my $failure = fence();
+power_on() if $action eq 'reboot' && !$failure;
+exit $failure;
+
+# The failover waits only until the node is off. A device that has not answered may still have cut the power.
+sub power_on {
+    return if fork // 1;
+    setsid();
+    open STDOUT, '>', '/dev/null';
+    open STDERR, '>', '/dev/null';
+    $input =~ s/^action=off/action=on/;
+    for ( 1 .. $POWER_ON_TRIES ) {
+        sleep $OFF_S;
+        _exit(0) if !( run( passed() + $POWER_ON_S ) )[0];
+    }
+    note("$target may stay off: its device has not powered it on");
+    _exit(1);
+}
 
 sub passed { return clock_gettime(CLOCK_MONOTONIC) - $began }
 

@@ -287,7 +287,19 @@ sub needs_write_test { return !-e $STANDBY_SIGNAL || has_hung_lately() }
 # Returns a hard error, whose reason begins with the complaint, if the server's user cannot write.
 sub check_storage {
     my ( $complaint, $timeout_s ) = @_;
-    return run_as_user( sub { my $error = find_write_error($timeout_s) or return $OK; refuse( $ERR_PERM, "$complaint to $DATA: $error" ) } );
+    my $status = run_as_user( sub { my $error = find_write_error($timeout_s) or return $OK; refuse( $ERR_PERM, "$complaint to $DATA: $error" ) } );
+    note_storage_failure() if $status == $ERR_PERM;
+    return $status;
+}
+
+# Keeps the node from rejoining by itself. The note's directory exists only on such a node, and its disk may hang, too.
+sub note_storage_failure {
+    return if fork // 1;
+    close $lock if $lock;
+    detach();
+    open my $file, '>', $STORAGE_NOTE or _exit(0);
+    sync_file( $file, find_parent($STORAGE_NOTE) );
+    _exit(0);
 }
 
 # Returns why a write to the data directory, or to a separate WAL disk, fails. A write may be late while others complete.

@@ -24,12 +24,14 @@ elif [ -s {SPARE_PGPASS} ]; then
 fi
 """
 # The file has a line for replication alone, and the password is never an argument.
-LOCATIONS = """\
+WIDEN = "sed 's/:replication:/:*:/'"
+QUERY = f"""\
 umask 077
 file=$(mktemp) && trap 'rm -f "$file"' EXIT
-[ ! -e "$2" ] || sed 's/:replication:/:*:/' "$2" > "$file"
-PGPASSFILE=$file psql -XAtqw -d "$1" -c "select pg_tablespace_location(oid) from pg_tablespace"
+[ ! -e "$2" ] || {WIDEN} "$2" > "$file"
+PGPASSFILE=$file psql -XAtqw -d "$1" -c "$3"
 """
+LOCATIONS = "select pg_tablespace_location(oid) from pg_tablespace"
 
 
 # It streams from the file after the newest one that it finds.
@@ -99,7 +101,7 @@ async def tablespaces(
     """Return the primary's tablespace directories; none if it refuses. A timeout raises ``DeadlineExceeded``."""
     server = f"host={address} port={port} user={user} dbname=postgres connect_timeout=5{tls}"
     done = await machine.run(
-        ["sh", "-c", LOCATIONS, "tablespaces", server, PGPASS], user="postgres", timeout=ASK_S, check=False
+        ["sh", "-c", QUERY, "tablespaces", server, PGPASS, LOCATIONS], user="postgres", timeout=ASK_S, check=False
     )
     return tuple(line for line in done.stdout.splitlines() if line.startswith("/"))
 

@@ -97,6 +97,7 @@ class PrimarySeen:
     ``segments`` is its WAL: ``None`` where a node itself asked, over the replication protocol, which doesn't say.
     ``archive``: ``None`` without one. ``bytes``: of its data, 0 where that isn't known. ``tablespaces`` maps the
     location of each to its bytes, which count in ``bytes``. ``began`` maps a timeline to when it began, in UTC.
+    ``standbys`` is the number of the other nodes that stream from it.
     """
 
     timeline: int
@@ -108,6 +109,7 @@ class PrimarySeen:
     tablespaces: Mapping[str, int] = field(default_factory=dict)
     began: Mapping[int, str] = field(default_factory=dict)
     archive: ArchiveSeen | None = None
+    standbys: int = 0
 
 
 NO_PRIMARY = PrimarySeen(0, "0/0", {}, "", ())
@@ -119,6 +121,7 @@ class Seen:
 
     ``takes_writes``: the server there is no standby. ``tried``: the methods that have failed. ``tail``: the commits
     after the primary left this timeline. ``other_log``: the WAL differs from the primary's at the same LSN.
+    ``KeptInstance`` describes ``needed_standbys``.
     """
 
     instance: str
@@ -131,6 +134,7 @@ class Seen:
     tried: frozenset[str] = frozenset()
     tail: Tail = NO_TAIL
     other_log: bool = False
+    needed_standbys: int | None = None
 
     @property
     def reached(self) -> str:

@@ -16,6 +16,8 @@ from tuchanka.node.postgres.work_state import Note, thin_out
 from tuchanka.node.restore import node_state
 from tuchanka.node.restore.facts import Capabilities, CopySeen, NodeSeen, PrimarySeen
 from tuchanka.node.restore.node_state import KeptInstance, NodeSettings
+from tuchanka.node.restore.plan import RestoreStep
+from tuchanka.node.restore.primary import SQL, query_primary, read_primary, rewind_as_replicator
 from tuchanka.node.restore.restorer import Restorer, Steps
 
 START_S, JOIN_S = 90.0, 60.0
@@ -31,6 +33,7 @@ class LocalRestorer(Restorer):
     ) -> None:
         super().__init__(machine, settings, names, force=force)
         self.say = thin_out(say)
+        self.capabilities = replace(self.capabilities, can_rewind=settings.rejoins)
 
     def show(self, stage: str) -> AbstractContextManager[Note]:
         """Print the details without their stage."""
@@ -66,8 +69,18 @@ class LocalRestorer(Restorer):
         raise DeploymentError(what, where=self.settings.cluster, hint="run 'mon' for the cause", code="no-primary")
 
     async def inspect_primary(self, kept: KeptInstance, primary: str, copy: CopySeen) -> PrimarySeen:
-        """Ask over the replication protocol."""
-        return await node_state.inspect_peer(self.machine, kept, primary)
+        """Ask in SQL where the node has the privileges, and otherwise over the replication protocol."""
+        if not self.capabilities.can_rewind:
+            return await node_state.inspect_peer(self.machine, kept, primary)
+        answer = await query_primary(self.machine, kept, primary, SQL)
+        return await read_primary(self.machine, kept, copy, answer, archived=kept.is_archived)
+
+    async def change_data(self, kept: KeptInstance, step: RestoreStep, note: Note) -> None:
+        """Also rewind."""
+        if step.action == "rewind":
+            await rewind_as_replicator(self.machine, kept, await self.locate_primary(kept), note)
+        else:
+            await super().change_data(kept, step, note)
 
     async def ask_position(self, kept: KeptInstance, primary: str) -> str:
         """Ask over the replication protocol."""
@@ -114,8 +127,12 @@ class LocalRestorer(Restorer):
 
     async def stop_cluster(self) -> None:
         """Stop the stack's units, Pacemaker first."""
+        await self.stop_services(self.settings.services)
+
+    async def stop_services(self, services: Sequence[str]) -> None:
+        """Stop units in the reverse order, for as long as the servers' shutdown makes progress."""
         data = [kept.paths.data for kept in self.settings.instances]
-        for service in reversed(self.settings.services):
+        for service in reversed(services):
             await wait_for_servers(self.machine, ["systemctl", "stop", service], data, what=f"the stop of {service}")
 
     async def tell_pacemaker(self, kept: KeptInstance, command: list[str]) -> None:

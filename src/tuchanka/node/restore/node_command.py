@@ -7,18 +7,25 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from tuchanka.base.errors import DeploymentError, RestoreRefused, TuchankaError
+from tuchanka.base.errors import DeploymentBusy, DeploymentError, RestoreRefused, TuchankaError
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.work_unit import limit_rate, parse_rate
+from tuchanka.node.rejoin.files import CLEAR, UNIT
+from tuchanka.node.rejoin.state import take_lock
 from tuchanka.node.restore.local import LocalRestorer
 from tuchanka.node.restore.node_state import NodeSettings, read_settings
-from tuchanka.node.restore.on_boot import BootRestorer
+from tuchanka.node.restore.on_boot import SHOWN, BootRestorer
 
 SETTINGS = "/etc/tuchanka/restore.json"
 
 
 async def restore(restorer: LocalRestorer, *, dry_run: bool) -> None:
     """Plan the restore, and print the steps or carry them out."""
+    takes_over = restorer.settings.rejoins and not dry_run
+    if takes_over:
+        await restorer.stop_services([SHOWN, UNIT])
+        if not take_lock():
+            raise DeploymentBusy("another restore is running", where=restorer.node, hint="wait for its end")
     steps = await restorer.plan()
     if not steps:
         restorer.say(f"{restorer.node}: nothing to do, all its standbys are streaming")
@@ -29,6 +36,8 @@ async def restore(restorer: LocalRestorer, *, dry_run: bool) -> None:
         await restorer.carry_out(steps)
         for name in dict.fromkeys(step.instance for step in steps if step.instance):
             restorer.say(f"{name}: streams")
+    if takes_over:
+        await restorer.machine.run(["sh", "-c", CLEAR])
 
 
 async def start_after_boot(restorer: BootRestorer) -> None:
@@ -73,7 +82,7 @@ def parse_arguments(settings: NodeSettings, words: Sequence[str] | None) -> argp
 def main(words: Sequence[str] | None = None, settings_file: str = SETTINGS) -> int:
     """Run the command and return its exit status."""
     try:
-        settings = _load_settings(settings_file)
+        settings = load_settings(settings_file)
         read = parse_arguments(settings, words)
         names = [settings.instance(name).name for name in read.instances]
         if os.geteuid() != 0:
@@ -93,7 +102,8 @@ def main(words: Sequence[str] | None = None, settings_file: str = SETTINGS) -> i
     return 0
 
 
-def _load_settings(path: str) -> NodeSettings:
+def load_settings(path: str) -> NodeSettings:
+    """Read the node's settings, or raise ``DeploymentError``."""
     try:
         return read_settings(Path(path).read_text(encoding="utf-8"))
     except OSError as error:

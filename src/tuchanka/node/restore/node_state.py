@@ -30,7 +30,8 @@ class KeptInstance:
     """An instance that the node keeps, and the major version of its PostgreSQL.
 
     ``others`` maps the other nodes that keep it to their addresses; ``home`` is the node that it was made on.
-    ``directories`` are those that the topology names.
+    ``directories`` are those that the topology names. The rest is set for the automatic rejoin: the node discards its
+    own commits only while ``needed_standbys`` other nodes stream from the primary, and with ``None`` never.
     """
 
     name: str
@@ -39,6 +40,8 @@ class KeptInstance:
     others: dict[str, str]
     home: str = ""
     directories: dict[str, str] = field(default_factory=dict)
+    is_archived: bool = False
+    needed_standbys: int | None = None
 
     @property
     def paths(self) -> InstancePaths:
@@ -48,13 +51,19 @@ class KeptInstance:
 
 @dataclass(frozen=True, slots=True)
 class NodeSettings:
-    """The node and its part of the cluster. ``services`` are in order of start."""
+    """The node and its part of the cluster. ``services`` are in order of start.
+
+    A node that ``rejoins`` by itself knows the number of ``nodes``, and how long its peers need to fence it.
+    """
 
     node: str
     cluster: str
     witness: bool
     services: tuple[str, ...]
     instances: tuple[KeptInstance, ...]
+    rejoins: bool = False
+    nodes: int = 0
+    fenced_s: float = 0.0
 
     def instance(self, name: str) -> KeptInstance:
         """Return the instance of this name.
@@ -69,11 +78,15 @@ class NodeSettings:
 
 
 def write_settings(settings: NodeSettings) -> str:
-    """Return the file's text."""
+    """Return the file's text without its unused keys: an earlier release takes no key that it does not know."""
     fields = asdict(settings)
     for kept in fields["instances"]:
-        if not kept["directories"]:  # the program of an earlier version takes no key that it doesn't know
+        if not kept["directories"]:
             del kept["directories"]
+        if not settings.rejoins:
+            del kept["is_archived"], kept["needed_standbys"]
+    if not settings.rejoins:
+        del fields["rejoins"], fields["nodes"], fields["fenced_s"]
     return json.dumps(fields, indent=2) + "\n"
 
 
@@ -173,9 +186,10 @@ async def inspect_peer(machine: Runner, kept: KeptInstance, primary: str) -> Pri
     )
 
 
-async def ask(machine: Runner, kept: KeptInstance, node: str, *questions: str) -> str:
+async def ask(machine: Runner, kept: KeptInstance, node: str, *questions: str, name: str = "") -> str:
     """Ask another node's server over its replication protocol; empty where it doesn't answer."""
     server = f"host={kept.others[node]} port={kept.port} user=replicator dbname=replication replication=true"
+    server += name and f" application_name={name}"
     argv = ["psql", "-XAtqw", "-d", f"{server} passfile={PGPASS} connect_timeout=3"]
     argv += [word for question in questions for word in ("-c", question)]
     try:

@@ -9,17 +9,19 @@ A node that has only sole copies of pairs waits for its peer just long enough to
 import asyncio
 import json
 import re
+from contextlib import suppress
 from dataclasses import asdict, fields, replace
 from functools import partial
 from typing import Any
 
-from tuchanka.base.errors import DeadlineExceeded, DeploymentError
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError
 from tuchanka.base.instance_paths import START_AGREED
 from tuchanka.base.waiting import together, wait_until
 from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres import pg_ctl, replicator
 from tuchanka.node.postgres.controldata import ControlData, position_text
 from tuchanka.node.postgres.long_work import wait_for_servers
+from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.recover import make_standby, recover, start_standby
 from tuchanka.node.postgres.wal import Log
 from tuchanka.node.restore.copy_facts import has_other_wal, inspect_copy
@@ -76,13 +78,13 @@ class BootRestorer(LocalRestorer):
             RestoreRefused: an administrator has to decide.
             TuchankaError: another attempt may succeed.
         """
-        await self._stop_showing()
+        await self.stop_showing()
         if await self.is_active("corosync"):
             return
         copies = {kept.name: await self._inspect_own(kept) for kept in self.instances}
         is_sole = bool(copies) and all(copy.marks and copy.marks.must_lead for copy in copies.values())
         rankings = await self._meet(copies, is_sole=is_sole)
-        await self._stop_showing()
+        await self.stop_showing()
         if await self.is_active("corosync"):
             return
         if rankings is not None and is_started_first(self.node, rankings):
@@ -97,7 +99,7 @@ class BootRestorer(LocalRestorer):
             await self._recover_copies()
             await self.start_units()
         else:
-            await self._join(is_stale=rankings is not None)
+            await self.join(is_stale=rankings is not None)
 
     async def _inspect_own(self, kept: KeptInstance) -> CopySeen:
         copy = await inspect_copy(self.machine, kept.paths)
@@ -152,8 +154,33 @@ class BootRestorer(LocalRestorer):
             return None
         for ranking in rankings:
             self.say(f"{ranking.instance}: {ranking.best} goes first: {ranking.why}")
-        await asyncio.sleep(SEEN_S)
+        await self._wait_until_seen()
         return rankings
+
+    async def _wait_until_seen(self) -> None:
+        """Keep showing the copies until each peer has ranked them, which a peer says by holding a session here."""
+        machine, query = self.machine, "select application_name from pg_stat_activity where usename = 'replicator'"
+
+        async def is_seen() -> bool:
+            for kept in self.instances:
+                sessions = (await psql(machine, kept.port, query, programs=kept.paths.programs)).stdout.split()
+                for peer in (peer for peer in kept.others if f"ranked-{peer}" not in sessions):
+                    if await ask(machine, kept, peer, f"SHOW {REACHED}"):
+                        return False
+            return True
+
+        hold = partial(ask, machine, name=f"ranked-{self.node}")
+        held = [
+            asyncio.create_task(hold(kept, peer, f"\\! sleep {SEEN_S:g}"))
+            for kept in self.instances
+            for peer in kept.others
+        ]
+        try:
+            with suppress(DeadlineExceeded, CommandFailed):  # an earlier release holds no session
+                await wait_until(is_seen, deadline_s=SEEN_S, what="the other nodes")
+        finally:
+            for task in held:
+                task.cancel()
 
     async def _rank(self, kept: KeptInstance, own: CopySeen, shown: dict[str, list[str]]) -> Ranking:
         """Rank the copies. To agree with a node of an earlier release, use only the facts that it has."""
@@ -168,7 +195,7 @@ class BootRestorer(LocalRestorer):
                 copies[node] = replace(decode_copy(encode_copy(copy)[:1]), common=copy.common)
         return rank_copies(kept.name, dict(sorted(copies.items())), kept.home, is_pair=own.marks is not None)
 
-    async def _join(self, *, is_stale: bool) -> None:
+    async def join(self, *, is_stale: bool) -> None:
         """Wait for the primaries, and follow them. A cluster does not wait for the data of a stale node."""
 
         async def has_primaries() -> bool:
@@ -208,6 +235,11 @@ class BootRestorer(LocalRestorer):
         start = partial(pg_ctl.start_to_stay, properties=ends, name=unit)
         await start_standby(self.machine, kept.paths, start, settings)
 
-    async def _stop_showing(self) -> None:
+    async def is_cluster_running_elsewhere(self) -> bool:
+        """Say whether a peer has a server that is not merely showing its copy."""
+        return any([] in peers.values() for peers in (await self._ask_peers()).values())
+
+    async def stop_showing(self) -> None:
+        """Stop the servers that show the node's copies."""
         stop, data = ["systemctl", "stop", SHOWN], [kept.paths.data for kept in self.instances]
         await wait_for_servers(self.machine, stop, data, what="the stop of the servers", check=False)

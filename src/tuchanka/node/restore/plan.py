@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from tuchanka.base.errors import DeploymentError, RestoreRefused
+from tuchanka.base.errors import DeploymentError, NeedsAdministrator, RestoreRefused
 from tuchanka.base.sizes import size
 from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres.controldata import ControlData, lsn, position_text
@@ -203,7 +203,7 @@ def make_plan(
     for seen in broken:
         name, choice = seen.instance, choose(seen, capabilities)
         if not capabilities.is_attended:
-            check_unattended(seen, choice)
+            check_unattended(seen, choice, capabilities)
         if seen.copy.server_runs and not node.stack_running:
             steps.append(RestoreStep("stop-server", name, "stop the PostgreSQL server that runs outside the cluster"))
         if node.primaries and not force and choice.method == "base-backup":
@@ -268,11 +268,26 @@ def _check_node(node: NodeSeen, broken: list[Seen], *, has_work: bool) -> None:
         raise DeploymentError(what, where=node.name, hint=hint, code="would-lose-quorum")
 
 
-def check_unattended(seen: Seen, choice: MethodChoice) -> None:
-    """Raise ``RestoreRefused`` for a method that a node may not use without an administrator."""
-    if choice.method != "restart":
-        what = f"{seen.instance} needs a rewind or a new copy, and an administrator must decide this"
-        raise RestoreRefused(what, where=seen.node, hint="run 'restore --dry-run' on this node, then 'restore'")
+def check_unattended(seen: Seen, choice: MethodChoice, capabilities: Capabilities) -> None:
+    """Raise ``NeedsAdministrator`` for a plan that has passed ``check``, but that a node may not carry out alone."""
+    copy, needed = seen.copy, seen.needed_standbys
+    has_commits = not copy.half_rewound and bool(seen.tail.commits or seen.tail.cut)
+    if choice.method == "restart":
+        return
+    if not capabilities.can_rewind:
+        what = "needs a rewind or a new copy, and an administrator must decide this"
+    elif copy.data is None and not (copy.half_rewound or copy.kept):
+        what = "has no readable data directory, so its disk may be damaged or not mounted"
+    elif copy.stray:
+        what = "was promoted by hand"
+    elif has_commits and (needed is None or seen.source.standbys < needed):
+        what = f"has {seen.tail.words} that the primary lacks, and that may have been acknowledged"
+    elif choice.method == "base-backup" and copy.room.too_small_for_both:
+        what = "needs a new copy, which does not fit beside the old data"
+    else:
+        return
+    hint = "run 'restore --dry-run' on this node, then 'restore'"
+    raise NeedsAdministrator(f"{seen.instance} {what}", where=seen.node, hint=hint)
 
 
 def _plan_saving_wal(seen: Seen, choice: MethodChoice) -> list[RestoreStep]:

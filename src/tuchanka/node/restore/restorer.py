@@ -14,6 +14,7 @@ from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentErro
 from tuchanka.base.instance_paths import PGPASS
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import wait_until
+from tuchanka.node.archive.recovery import delta_restore
 from tuchanka.node.postgres import pg_ctl, replicator, trial_start
 from tuchanka.node.postgres.base_backup import base_backup
 from tuchanka.node.postgres.data_files import handle
@@ -119,6 +120,7 @@ class Restorer(ABC):
             seen,
             copy=replace(copy, room=await copy_facts.measure_free_space(machine, paths, copy, source)),
             source=source,
+            needed_standbys=kept.needed_standbys,
             tried=frozenset(self.failed_methods[kept.name]),
             tail=await copy_facts.count_own_commits(machine, paths, copy, source),
             other_log=await copy_facts.has_other_wal(machine, paths, copy, source, address, kept.port),
@@ -230,6 +232,10 @@ class Restorer(ABC):
                 await handle(machine, paths, "keep-copy", note=note)
             case "delete-data":
                 await handle(machine, paths, "delete")
+            case "delta":
+                address = kept.others[await self.locate_primary(kept)]
+                await handle(machine, paths, "prepare", await replicator.tablespaces(machine, address, kept.port))
+                await delta_restore(machine, paths, note)
             case "base-backup":
                 await self.copy_data(kept, await self.locate_primary(kept), note)
             case "drop-old":

@@ -46,6 +46,7 @@ from tuchanka.stacks.pacemaker.render.files import (
 )
 from tuchanka.stacks.pacemaker.render.pairs import PAIR_PATHS, RESTART_KEEPERS
 from tuchanka.stacks.pacemaker.render.pcs import scripts
+from tuchanka.stacks.pacemaker.render.rejoin import ACTIVATE_REJOIN, REJOIN_PATHS
 from tuchanka.stacks.pacemaker.render.role_checks import RESTART_ROLE_CHECKS, ROLE_CHECK_PATHS
 from tuchanka.stacks.pacemaker.timing import between
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
@@ -88,6 +89,7 @@ USAGES = {
         "nothing", activation="systemctl daemon-reload"
     ),
     f"{helpers.UNITS}/corosync.service.d/": ChangeImpact("stack"),
+    **dict.fromkeys(REJOIN_PATHS, ChangeImpact("nothing", activation=ACTIVATE_REJOIN)),
     **dict.fromkeys(ROLE_CHECK_PATHS, ChangeImpact("service", activation=RESTART_ROLE_CHECKS)),
     **dict.fromkeys(PAIR_PATHS, ChangeImpact("service", activation=RESTART_KEEPERS)),
     helpers.PATCH_PAF: replace(RELOAD_HELPERS, precondition=helpers.render_paf_check()),

@@ -95,9 +95,7 @@ async def reboot_in_turn(target: Target) -> float:
 
 def starts_itself(target: Target) -> bool:
     """Say whether the cluster starts by itself."""
-    return target.cluster is not None and (
-        target.cluster.start_on_boot or target.cluster.traits.always_starts_on_boot
-    )
+    return target.cluster is not None and (target.cluster.starts_itself)
 
 
 FAULTS = (

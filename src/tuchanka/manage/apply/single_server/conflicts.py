@@ -149,8 +149,8 @@ def list_warnings(topology: Topology, instance: Instance, server: SingleServer) 
     if instance.client_networks:
         what = f"every role with a password will be able to log in from {', '.join(instance.client_networks)}"
         findings.append((what, "set client_networks = [] to allow only what pg_hba.conf allows now"))
-    if not (cluster.start_on_boot or cluster.traits.always_starts_on_boot):
-        findings.append(("PostgreSQL will no longer start at boot", "set start_on_boot = true for the cluster"))
+    if not cluster.starts_itself:
+        findings.append(("PostgreSQL will no longer start at boot", 'set rejoin = "automatic" for the cluster'))
     yield from (Obstacle(node, *finding) for finding in findings)
 
 

@@ -8,6 +8,7 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.asking import ask, why_silent
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node, Power, Watchdog, WatchdogState
+from tuchanka.node.rejoin.files import REPORT
 from tuchanka.stacks.common import copies
 from tuchanka.stacks.pacemaker.observe import pairs, readiness
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports, read_report
@@ -38,6 +39,7 @@ def report_sections(cluster: Cluster, node: str) -> dict[str, str]:
         "crm": limited(5, "crm_mon --output-as=xml --one-shot --failcounts --operations --show-node-attributes"),
         "fencing": _fencings(cluster),
         "written": _last_write(cluster, node),
+        **({"rejoin": f"cat {REPORT}"} if cluster.heals_itself else {}),
         **copies.sections(cluster, node),
         **pairs.list_sections(cluster, node),
     }

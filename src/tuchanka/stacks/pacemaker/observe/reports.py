@@ -54,6 +54,7 @@ class NodeReport:
     work: tuple[WorkState, ...] = ()
     keepers: dict[str, KeeperReport] = field(default_factory=dict)
     unprotected: tuple[str, ...] = ()
+    rejoin: str = ""
 
 
 def read_report(
@@ -75,6 +76,7 @@ def read_report(
         fencing=sections.get("fencing", ""),
         sql=read_answers(sections),
         work=read_running(sections.get("work", "")),
+        rejoin=sections.get("rejoin", ""),
         inspected=read_inspected(sections),
         keepers=read_keepers(sections),
         unprotected=tuple(sections.get("unprotected", "").split()),
@@ -157,6 +159,8 @@ def _node(cluster: Cluster, name: str, look: NodeReport, view: CrmView) -> Pacem
         silent=look.silent,
         why_silent=look.why_silent,
         work=look.work,
+        rejoin=look.rejoin.partition(" ")[2],
+        needs_administrator=look.rejoin.startswith("waiting "),
         stack_running=look.stack_running,
         online=bool(seen and seen.online),
         standby=bool(seen and seen.standby),

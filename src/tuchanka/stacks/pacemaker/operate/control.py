@@ -14,12 +14,13 @@ from tuchanka.cluster.deployment.system import ENABLE
 from tuchanka.cluster.health import problems
 from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.node.postgres.long_work import wait_for_servers
+from tuchanka.node.rejoin import files as rejoin
 from tuchanka.node.restore.on_boot import ON_BOOT, SHOWN
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate.switchover import catch_up_without, standby_refusal
-from tuchanka.stacks.pacemaker.render.files import services
+from tuchanka.stacks.pacemaker.render.files import has_boot_unit, services
 from tuchanka.topology.types import Cluster
 
 HEALTHY_S = 120.0
@@ -43,13 +44,23 @@ async def start_node(cluster: Cluster, node: Node) -> None:
     """
     await start_units(node, *services(cluster))
     await node.run(["install", "-D", "/dev/null", START_AGREED])
-    if cluster.start_on_boot:
+    if has_boot_unit(cluster):
         await node.run(["sh", "-c", f"{ENABLE} {ON_BOOT}"])
+    await clear_attempts(cluster, node)
+
+
+async def clear_attempts(cluster: Cluster, node: Node) -> None:
+    """Let a node that an administrator has looked after rejoin by itself again."""
+    if cluster.heals_itself:
+        await node.run(["sh", "-c", rejoin.CLEAR, "rejoin"])
 
 
 async def end_wait(cluster: Cluster, node: Node) -> None:
-    """End a node's own wait for the others after its boot, and the servers that run for that."""
-    if cluster.start_on_boot:
+    """End a node's own rejoin or start at boot, and the servers that run for that; a copy or a rewind continues."""
+    if cluster.heals_itself:
+        await node.run(["sh", "-c", rejoin.PAUSE, "rejoin"])
+        await _stop_units(cluster, node, rejoin.UNIT, SHOWN, check=False)
+    elif cluster.start_on_boot:
         await _stop_units(cluster, node, ON_BOOT, SHOWN, check=False)
 
 
@@ -66,7 +77,10 @@ async def stop_nodes(cluster: Cluster, nodes: Iterable[Node]) -> None:
     stops a server would be reset, at once without a quorum device.
     """
     stopped = tuple(nodes)
-    if cluster.start_on_boot:  # what a command has stopped stays so
+    if cluster.heals_itself:  # what a command has stopped stays so
+        await together(*(end_wait(cluster, node) for node in stopped))
+        await together(*(node.run(["sh", "-c", rejoin.FORBID, "rejoin"]) for node in stopped))
+    elif cluster.start_on_boot:
         await together(*(node.run(["systemctl", "disable", "--quiet", "--now", ON_BOOT]) for node in stopped))
     for service in reversed(services(cluster)):
         await together(*(_stop_service(cluster, node, service) for node in stopped))

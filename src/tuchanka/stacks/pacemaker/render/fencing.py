@@ -33,8 +33,9 @@ def parameters(device: FencingDevice, cluster: Cluster, timing: Timing) -> dict[
         found |= _password(device)
     if timing.counts_at_once:
         found["watchdog_timeout"] = f"{timing.stonith_watchdog_timeout_ms / 1000:g}"
-    # A node that is switched off stays off: it could not join by itself anyway, and off is sooner sure than a reboot.
-    found |= {"pcmk_host_list": device.node, "pcmk_reboot_action": "off"}
+    found["pcmk_host_list"] = device.node
+    if not cluster.heals_itself:  # the node would only wait for an administrator
+        found["pcmk_reboot_action"] = "off"
     # By default a device does one thing at a time: a fencing waits for a monitor that a dead device does not answer.
     found.setdefault("pcmk_action_limit", "-1")
     if cluster.fencing.watchdog:

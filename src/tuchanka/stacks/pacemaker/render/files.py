@@ -2,6 +2,7 @@
 
 import math
 import shlex
+from dataclasses import replace
 
 from tuchanka.base.files import File
 from tuchanka.base.sections import limited, side_by_side
@@ -30,6 +31,7 @@ from tuchanka.stacks.pacemaker.render import pcs
 from tuchanka.stacks.pacemaker.render.fencing import fencing_files
 from tuchanka.stacks.pacemaker.render.helpers import FOLLOWING, UNITS, is_told_primary, slot_name, wrapped
 from tuchanka.stacks.pacemaker.render.pairs import render_pair_files
+from tuchanka.stacks.pacemaker.render.rejoin import count_needed_standbys, render_rejoin_files
 from tuchanka.stacks.pacemaker.render.role_checks import render_role_check_files
 from tuchanka.stacks.pacemaker.timing import qdevice
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
@@ -73,13 +75,18 @@ COMMANDS = "/usr/local/bin"
 PROGRAM = "/usr/lib/tuchanka/restore"
 
 
+def has_boot_unit(cluster: Cluster) -> bool:
+    """Say whether the nodes run ``restore --on-boot``; the automatic rejoin includes that."""
+    return cluster.start_on_boot and not cluster.heals_itself
+
+
 def command_files(cluster: Cluster, name: str) -> dict[str, File]:
     """Return path → file of a node's commands, and of the program and the settings behind ``restore``."""
     package = "tuchanka.stacks.pacemaker.render"
     node = cluster.node(name)
     mon = fill(package, "node_mon.sh.j2", cluster=cluster)
     restore = fill(package, "node_restore.sh.j2", cluster=cluster, node=node, program=PROGRAM)
-    starts = fill(package, "on_boot.service.j2", commands=COMMANDS) if cluster.start_on_boot else ""
+    starts = fill(package, "on_boot.service.j2", commands=COMMANDS) if has_boot_unit(cluster) else ""
     return {
         **({f"{UNITS}/{on_boot.ON_BOOT}": File(starts)} if starts else {}),
         f"{COMMANDS}/mon": File(mon, mode=0o755),
@@ -108,6 +115,20 @@ def node_settings(cluster: Cluster, name: str) -> NodeSettings:
             if name in instance.nodes
         ),
     )
+
+
+def add_rejoin_settings(settings: NodeSettings, topology: Topology, cluster: Cluster, timing: Timing) -> NodeSettings:
+    """Return the settings of a node that rejoins by itself."""
+    instances = tuple(
+        replace(
+            kept,
+            is_archived=topology.archive is not None and cluster.instance(kept.name).archive,
+            needed_standbys=count_needed_standbys(cluster.instance(kept.name)),
+        )
+        for kept in settings.instances
+    )
+    fenced_ms = noticed_ms(timing) - timing.stonith_watchdog_timeout_ms * cluster.fencing.commit_fence
+    return replace(settings, instances=instances, rejoins=True, nodes=len(cluster.nodes), fenced_s=fenced_ms / 1000)
 
 
 def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str = "") -> dict[str, File]:
@@ -197,7 +218,10 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     files |= quorum_files(topology, cluster, timing, machine) | pcs.helpers_files(cluster, timing)
     files |= command_files(cluster, machine) | fencing_files(cluster, machine)
     files |= archive_files(topology, cluster, machine, timing) | render_pair_files(cluster, machine, timing)
-    files |= render_role_check_files(cluster, machine)
+    files |= render_role_check_files(cluster, machine) | render_rejoin_files(cluster, machine)
+    if cluster.heals_itself:
+        settings = add_rejoin_settings(node_settings(cluster, machine), topology, cluster, timing)
+        files[node_command.SETTINGS] = File(write_settings(settings))
     if topology.helpers.first_aid:
         files |= guard_files(cluster, machine, "pacemaker.service", slot_name)
     for instance in cluster.instances:
@@ -207,6 +231,6 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
             files |= instance_files(
                 topology, cluster, instance, machine, timing, overrides=overrides, following=following
             )
-            units = ["pacemaker.service", *([on_boot.ON_BOOT] if cluster.start_on_boot else [])]
+            units = ["pacemaker.service", *([on_boot.ON_BOOT] if has_boot_unit(cluster) else [])]
             files |= storage_files(topology, instance, units)
     return files

@@ -1,12 +1,10 @@
 """tuchanka's restore of a node, with a login on every node and superuser access to the primaries."""
 
-import json
 from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
 
 from tuchanka.base.waiting import wait_until
-from tuchanka.cluster.archive.restore import delta_restore
 from tuchanka.cluster.contract.restore import PlannedStep, Restore
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
@@ -14,49 +12,33 @@ from tuchanka.cluster.deployment.progress import Note, Progress, Silent
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.unknowns import find_node_unknowns, observe_until_known
 from tuchanka.machines.base import Node, make_ready
-from tuchanka.node.archive.contents import look_at_archive
-from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.postgres import replicator
-from tuchanka.node.postgres.controldata import lsn, parse_history
 from tuchanka.node.postgres.copy_space import ask_position
-from tuchanka.node.postgres.data_files import handle
 from tuchanka.node.postgres.identity import refuse_other_server
 from tuchanka.node.postgres.long_work import psql_long, run_long
-from tuchanka.node.postgres.wal import SEGMENT_BYTES, segments
 from tuchanka.node.restore.facts import CopySeen, NodeSeen, PrimarySeen, ServerSeen
 from tuchanka.node.restore.node_state import KeptInstance
 from tuchanka.node.restore.plan import RestoreStep
+from tuchanka.node.restore.primary import SQL, read_primary
 from tuchanka.node.restore.restorer import Restorer, Steps, explain_unreadable_file
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.rewind import rewind, tidy
 from tuchanka.stacks.common.instance import replicator_files
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
-from tuchanka.stacks.pacemaker.operate.control import HEALTHY_S, end_wait, start_node, stop_node, wait_healthy
+from tuchanka.stacks.pacemaker.operate.control import (
+    HEALTHY_S,
+    clear_attempts,
+    end_wait,
+    start_node,
+    stop_node,
+    wait_healthy,
+)
 from tuchanka.stacks.pacemaker.render.files import node_settings
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import Cluster
 
 FENCED_S = 90.0
-# The control file's timeline is the old one until the first checkpoint after a promotion; the log's own is right.
-# (Before PostgreSQL 16 the whole of a file that may be missing can't be asked for without its length.)
-SQL = """
-select json_build_object(
- 'timeline', left(file, 8),
- 'position', position,
- 'history', coalesce(pg_read_file('pg_wal/' || left(file, 8) || '.history', 0, 1 << 20, true), ''),
- 'system', (select system_identifier::text from pg_control_system()),
- 'began', (select coalesce(json_object_agg(
-    name, to_char(modification at time zone 'UTC', 'YYYY-MM-DD HH24:MI:SS')), '{}')
-    from pg_ls_waldir() where name like '%.history'),
- 'tablespaces', (select coalesce(json_object_agg(pg_tablespace_location(oid), pg_tablespace_size(oid)), '{}')
-    from pg_tablespace where pg_tablespace_location(oid) <> ''),
- 'bytes', (select sum(pg_database_size(oid)) from pg_database)
-    + least((select sum(size) from pg_ls_waldir()), pg_size_bytes(current_setting('max_wal_size'))),
- 'files', (select json_agg(name) from pg_ls_waldir()))
-from (select position, pg_walfile_name(position) as file
-      from (select pg_current_wal_lsn() as position) as now) as here
-"""
 # Prints a file that postgres cannot read, which would end a base backup. A file that has vanished was temporary.
 UNREADABLE = """\
 for folder in "$1" "$1"/pg_tblspc/*/PG_*; do
@@ -103,6 +85,7 @@ class RemoteRestorer(Restorer):
         self.streaming_timeout_s = HEALTHY_S + timing_of(self.deployment.topology, self.cluster).start_timeout_s
         await wait_fenced(self.deployment, self.cluster, self.node)
         await self.carry_out(steps)
+        await clear_attempts(self.cluster, self.machine)
         with progress.step("healthy", self.cluster.name) as note:
             if not has_other_failed_nodes(await observe(self.deployment, self.cluster), self.node):
                 is_done = partial(only_counts_failures, cluster=self.cluster, node=self.node)
@@ -132,22 +115,7 @@ class RemoteRestorer(Restorer):
         source, paths, what = self.deployment.machine(primary), kept.paths, "the inspection of the primary"
         await refuse_other_server(source, paths, kept.port)
         done = await psql_long(source, kept.port, SQL, what=what, programs=paths.programs, sockets=paths.sockets)
-        answer, size = json.loads(done.stdout), copy.data.segment_bytes if copy.data else SEGMENT_BYTES
-        seen = PrimarySeen(
-            timeline=int(answer["timeline"], 16),
-            position=answer["position"],
-            history=parse_history(answer["history"]),
-            system=answer["system"],
-            segments=segments(answer["files"], size),
-            bytes=int(answer["bytes"]),
-            tablespaces=answer.get("tablespaces", {}),
-            began={int(name[:8], 16): when for name, when in answer.get("began", {}).items()},
-        )
-        if not self._is_archived(kept):
-            return seen
-        first, last = lsn(copy.data.position) // size if copy.data else None, lsn(seen.position) // size
-        lineage = Lineage(seen.timeline, seen.history)
-        return replace(seen, archive=await look_at_archive(self.machine, kept.name, lineage, first, last, size=size))
+        return await read_primary(self.machine, kept, copy, done.stdout, archived=self._is_archived(kept))
 
     def _is_archived(self, kept: KeptInstance) -> bool:
         return self.deployment.topology.archive is not None and self.cluster.instance(kept.name).archive
@@ -181,16 +149,12 @@ class RemoteRestorer(Restorer):
         await self.deployment.machine(await self.locate_primary(kept)).run(command)
 
     async def change_data(self, kept: KeptInstance, step: RestoreStep, note: Note) -> None:
-        """Also rewind, restore from the archive, and drop the role that an interrupted rewind has left."""
+        """Also rewind, and drop the role that an interrupted rewind has left."""
         machine, paths, port = self.machine, kept.paths, kept.port
         if step.action == "rewind":
             source, archived = self.deployment.machine(await self.locate_primary(kept)), self._is_archived(kept)
             address = kept.others[source.name]
             await rewind(machine, source, paths, address=address, port=port, archived=archived, note=note)
-        elif step.action == "delta":
-            address = kept.others[await self.locate_primary(kept)]
-            await handle(machine, paths, "prepare", await replicator.tablespaces(machine, address, port))
-            await delta_restore(machine, paths, note)
         else:
             await super().change_data(kept, step, note)
         if step.action in {"restart", "base-backup"}:

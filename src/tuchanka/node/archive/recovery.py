@@ -6,14 +6,17 @@ its backup and target, so that the same command continues with the replay after 
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Completed, Runner
 from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive.contents import info, way_to
+from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.postgres import data_files, pg_ctl, psql, storage
 from tuchanka.node.postgres.long_work import STILL_S, run_long
-from tuchanka.node.postgres.work_state import Note
+from tuchanka.node.postgres.work_state import Note, ignore_note
 from tuchanka.node.postgres.work_unit import Command, Work, make_key, run_work, wait_for_work
 
 RESTORED = "tuchanka.restored"
@@ -116,6 +119,28 @@ async def restore_backup(
     commands += afterwards
     work = Work("restore", target, commands, options, program="pgbackrest", total_bytes=total_bytes, throttled=True)
     await run_work(machine, work, note)
+
+
+def select_backup(backup: pgbackrest.Backup, way: Lineage) -> list[str]:
+    """Return pgBackRest's options; by itself it may choose a backup of a timeline that was given up."""
+    return [f"--set={backup.label}", f"--target-timeline={way.timeline}"]
+
+
+async def delta_restore(machine: Runner, paths: InstancePaths, note: Note = ignore_note) -> None:
+    """Make the data a standby's copy of the newest backup; until the end, the data is marked as half changed.
+
+    Raises:
+        CommandFailed, DeadlineExceeded: the restore failed.
+    """
+    options, total = [], 0
+    with suppress(pgbackrest.Unavailable):  # pgBackRest's restore then says why it has no backup
+        found = await info(machine, paths.instance)
+        way = await way_to(machine, paths.instance, found, at=None, timeline=None)
+        if backup := way.last(found):
+            options, total = select_backup(backup, way), backup.size
+    await mark_half_changed(machine, paths)
+    finish = strip_command(paths), unmark_command(paths)
+    await restore_backup(machine, paths, [*options, "--type=standby"], note, total_bytes=total, afterwards=finish)
 
 
 async def replay_wal(

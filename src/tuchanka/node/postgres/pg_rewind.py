@@ -1,0 +1,42 @@
+"""Runs pg_rewind on a stopped copy, as a unit that marks the data as half changed until its end."""
+
+from collections.abc import Sequence
+
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.node.postgres import data_files
+from tuchanka.node.postgres.discarded_wal import drop_later_timelines_command
+from tuchanka.node.postgres.work_state import Note
+from tuchanka.node.postgres.work_unit import Command, Work, run_work
+
+# pg_rewind gives up at the first file that its restore_command doesn't get (node/archive/fetch.pl).
+PATIENT = "ARCHIVE_FETCH=patient"
+FUNCTIONS = (
+    "pg_ls_dir(text, boolean, boolean)",
+    "pg_stat_file(text, boolean)",
+    "pg_read_binary_file(text)",
+    "pg_read_binary_file(text, bigint, bigint, boolean)",
+)
+
+
+async def run_rewind(
+    machine: Runner, paths: InstancePaths, server: str, locations: Sequence[str], note: Note, *, archived: bool
+) -> None:
+    """Rewind to the primary that ``server`` connects to, and remove the password file ``paths.rewinder``."""
+    mark, signal = paths.rewinding, f"{paths.data}/standby.signal"
+    await data_files.make_directories(machine, paths, locations, replacing=False)
+    command = [f"{paths.programs}/pg_rewind", "--target-pgdata", paths.data, "--source-server", server]
+    command += ["--config-file", f"{paths.config}/postgresql.conf", "--progress"]
+    if archived:
+        command = ["env", PATIENT, *command, "--restore-target-wal"]
+    commands = (
+        # Data that crashed is recovered first, by a single-user server, which can't be a standby.
+        Command(["sh", "-c", f"touch {mark} && sync -f {mark} && rm -f {signal}"]),
+        data_files.as_command(paths, "part", locations),
+        Command(command),
+        data_files.as_command(paths, "join"),
+        Command(drop_later_timelines_command(paths)),
+        Command(["sh", "-c", f"touch {signal} && sync -f {signal} && rm -f {mark} && sync {paths.data}/.."]),
+        Command(["rm", "-f", paths.rewinder], cleanup=True),
+    )
+    await run_work(machine, Work("rewind", paths, commands, program="pg_rewind", throttled=True), note)

@@ -1,0 +1,108 @@
+"""Reads and writes the files of the automatic rejoin. A healthy node loads this module every minute."""
+
+import fcntl
+import json
+import os
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Literal
+
+from tuchanka.node.rejoin import files
+from tuchanka.node.rejoin.limits import Record
+
+LAB_PAUSE_S = 1800.0
+"""A lab's lock is not visible on its nodes, so the pause of a killed command ends after this time."""
+STORAGE_FORGOTTEN_S = 300.0
+
+
+def read_text(path: str) -> str:
+    """Return a file's text; empty if the file, or its process, is gone."""
+    with suppress(FileNotFoundError, ProcessLookupError):
+        return Path(path).read_text(encoding="utf-8", errors="replace")
+    return ""
+
+
+def replace_text(path: str, text: str) -> None:
+    """Replace a file atomically and durably."""
+    target, new = Path(path), Path(f"{path}.new")
+    target.parent.mkdir(parents=True, exist_ok=True)
+    with new.open("w", encoding="utf-8") as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())
+    new.replace(target)
+    directory = os.open(target.parent, os.O_RDONLY)
+    try:
+        os.fsync(directory)
+    finally:
+        os.close(directory)
+
+
+def read_record() -> Record:
+    """Return the record; fields of a later release are ignored."""
+    try:
+        fields = json.loads(read_text(files.RECORD) or "{}")
+    except ValueError:
+        return Record(refusal=f"{files.RECORD} is damaged; run 'restore' on the node")
+    return Record(**{name: fields[name] for name in Record._fields if name in fields})
+
+
+def write_record(record: Record) -> None:
+    """Store the record if it has changed."""
+    if record != read_record():
+        replace_text(files.RECORD, json.dumps(record._asdict()))
+
+
+def publish(state: Literal["working", "waiting"], reason: str) -> None:
+    """Tell ``tuchanka status`` and the journal what the node is doing, or why it waits for an administrator."""
+    if (text := f"{state} {reason}\n") != read_text(files.REPORT):
+        sys.stderr.write(f"<3>waiting for an administrator: {reason}\n" if state == "waiting" else f"{reason}\n")
+        replace_text(files.REPORT, text)
+
+
+def record_health() -> None:
+    """Record that all copies work, and forget the attempts that are long enough ago."""
+    if not read_text(files.HEALTHY_SINCE):
+        replace_text(files.HEALTHY_SINCE, str(time.monotonic()))
+    record, healthy_s = read_record(), time.monotonic() - float(read_text(files.HEALTHY_SINCE))
+    if record.failures:
+        sys.stderr.write("the node has rejoined its cluster\n")
+    write_record(record.forget(healthy_s))
+    Path(files.REPORT).unlink(missing_ok=True)
+    with suppress(FileNotFoundError):
+        os.utime(files.WANTED)
+    if measure_age(files.STORAGE_FAILED) > STORAGE_FORGOTTEN_S:
+        Path(files.STORAGE_FAILED).unlink(missing_ok=True)
+
+
+def measure_age(path: str) -> float:
+    """Return the seconds since a file was written; infinite if the file is missing."""
+    with suppress(FileNotFoundError):
+        return time.time() - Path(path).stat().st_mtime
+    return float("inf")
+
+
+def is_paused() -> bool:
+    """Say whether a command of tuchanka is working on the cluster. On servers, that is the holder of the lock."""
+    holder = read_text(files.PAUSED)
+    if not holder:
+        return measure_age(files.PAUSED) < LAB_PAUSE_S
+    arguments = (read_text(f"/proc/{pid}/cmdline").split("\0") for pid in list_pids())
+    return holder == read_text(files.LOCK_HOLDER) and any(holder.split()[0] in words for words in arguments)
+
+
+def list_pids() -> list[str]:
+    """Return the IDs of all processes."""
+    return [entry.name for entry in os.scandir("/proc") if entry.name.isdigit()]
+
+
+def take_lock() -> bool:
+    """Become the only restore that the node runs, until this process ends; false if another restore is running."""
+    Path(files.RUNTIME).mkdir(exist_ok=True)
+    try:
+        fcntl.flock(os.open(files.LOCK, os.O_WRONLY | os.O_CREAT, 0o600), fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
