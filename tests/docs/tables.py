@@ -181,7 +181,7 @@ def faults(family: str) -> str:
                 f'<a id="{one.name}"></a>`{one.name}`',
                 one.scope.replace("service", "service machine"),
                 one.does,
-                one.expect,
+                one.expect + " ([needs a command](README.md#healing))" * one.needs_command,
             ]
             for one in CATALOGUE.values()
             if one.family == family

@@ -5,24 +5,30 @@ from contextlib import suppress
 
 from tuchanka.base.waiting import apart, paced
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.node.rejoin.files import PAUSE, RESUME
+from tuchanka.node.rejoin.files import CLEAR, PAUSE, RESUME
+from tuchanka.topology.types import Cluster
 
 ANSWER_S = 5.0
 
 
-async def pause_rejoin(deployment: Deployment) -> None:
+async def pause_rejoin(deployment: Deployment, only: Cluster | None = None) -> None:
     """Pause until ``resume_rejoin``, a reboot, or on servers the end of the lock. A running attempt continues."""
-    await _tell_nodes(deployment, PAUSE)
+    await _tell_nodes(deployment, PAUSE, only)
 
 
-async def resume_rejoin(deployment: Deployment) -> None:
+async def resume_rejoin(deployment: Deployment, only: Cluster | None = None) -> None:
     """Let the nodes rejoin again, also while the command still holds the lock."""
-    await _tell_nodes(deployment, RESUME)
+    await _tell_nodes(deployment, RESUME, only)
 
 
-async def _tell_nodes(deployment: Deployment, script: str) -> None:
+async def reset_rejoin(deployment: Deployment, cluster: Cluster) -> None:
+    """Resume, and forget a healthy cluster's attempts: a series of injected faults is no reboot loop."""
+    await _tell_nodes(deployment, f"{CLEAR}; {RESUME}", cluster)
+
+
+async def _tell_nodes(deployment: Deployment, script: str, only: Cluster | None) -> None:
     """A node that does not answer is left out: a command that restores that node pauses it then."""
-    healing = [cluster for cluster in deployment.topology.clusters if cluster.heals_itself]
+    healing = [cluster for cluster in ((only,) if only else deployment.topology.clusters) if cluster.heals_itself]
     nodes = [node.name for cluster in healing if not cluster.traits.always_starts_on_boot for node in cluster.nodes]
     machines = [deployment.machine(name) for name in nodes if deployment.made(name)]
     with suppress(TimeoutError):

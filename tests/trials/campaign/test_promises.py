@@ -75,6 +75,7 @@ def test_every_check_is_promised_somewhere_and_in_order() -> None:
             "lag",
             "keys",
             "RPO",
+            "unattended",
         }
     ]
     four = promises(FOUR, FOUR.instances[0], POWER_OFF, broken=[A], primary=A)

@@ -68,6 +68,7 @@ class World:
         self.cut: float | None = None
         self.trouble: dict[str, Exception] = {}
         self.repaired = False
+        self.cluster = CLUSTER
         self.fault = CATALOGUE["power-off"]
         for name in (A, B):
             self.provider.machine(name).on = True
@@ -117,7 +118,8 @@ class World:
         return CommitsCounted(time.monotonic(), 1, INSTANCE.name, primary, up_to, [[1, up_to]])
 
     async def keep_evidence(self, _lab: Lab, _cluster: object, _folder: Path, trial: int, moment: str) -> str:
-        assert not self.provider.machine(A).on  # nothing is healed yet
+        assert self.provider.machine(A).on == (moment == "unrepaired")
+        assert not self.repaired
         return f"evidence/trial-{trial}/{moment}"
 
     async def begin_audit(self, *_: object) -> FinishAudit:
@@ -133,9 +135,9 @@ class World:
 
     def run(self, folder: Path, target: str = A) -> list[Event]:
         with History(folder / "history.jsonl") as history:
-            hit = Target(self.lab, target, (self.provider.machine(target),), CLUSTER, INSTANCE, A)
+            hit = Target(self.lab, target, (self.provider.machine(target),), self.cluster, INSTANCE, A)
             role = "primary" if target == A else "standby"
-            trial = Trial(1, CLUSTER, INSTANCE, self.fault, hit, role, QUICK, QUICK)
+            trial = Trial(1, self.cluster, INSTANCE, self.fault, hit, role, QUICK, QUICK)
             self.healthy = clock.run(run_trial(self.lab, trial, history, Silent()))
             assert history.watchers == []
             return history.events

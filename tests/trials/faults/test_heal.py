@@ -67,7 +67,7 @@ def test_every_fault_is_healed_by_its_own_rank_or_another_s():
     # Those are made of others, whose verbs do as well: machines are switched on at once like everything else, and
     # then their disks can be emptied.
     made_of_others = {one.name for one in CATALOGUE.values() if one.name.endswith("-then-primary")}
-    switched_on = {"blackout", "reboots-in-turn", "site-power-off", "standby-away", "stale-primary"}
+    switched_on = {"blackout", "full-blackout", "reboots-in-turn", "site-power-off", "standby-away", "stale-primary"}
     emptied = {"data-disk-replaced", "data-disk-full", "root-disk-full", "store-full"}
     moved = {"source-lost-during-move", "target-lost-during-move"}
     emptied |= {"etcd-data-lost"}  # the restore makes it a new member

@@ -70,6 +70,7 @@ INJECTED = (
         ("split-sites", "tuchanka4", "4a>4c 4c>4a 4d>4b", "4a>4b 4c>4d 4a>witness witness>4c client>4a"),
         ("one-way-deaf", "tuchanka2a", "2b>2a witness>2a client>2a", "2a>2b 2a>witness 2a>client 2b>witness"),
         ("one-way-mute", "tuchanka2a", "2a>2b 2a>witness 2a>client", "2b>2a witness>2a client>2a 2b>witness"),
+        ("network-outage", "tuchanka2", "2a>2b 2b>2a 2a>witness witness>2b client>2a", "4a>witness client>4a"),
         ("cut-witness", "tuchanka2", "2a>witness witness>2a 2b>witness", "2a>2b 2b>2a client>2a 4a>witness"),
         ("partial-partition", "tuchanka4a", "4a>4d 4d>4a", "4a>4b 4a>4c 4d>4b 4a>witness client>4a"),
     ],

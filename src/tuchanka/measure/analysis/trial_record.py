@@ -41,6 +41,7 @@ from tuchanka.measure.events.kinds import (
     PointRestored,
     Read,
     RecorderLate,
+    RejoinAwaited,
     RestoreStarted,
     RoleProbe,
     RunStarted,
@@ -123,6 +124,7 @@ class TrialRecord:
     connections: ConnectionsObserved | None = None
     keys: KeysCompared | None = None
     application_log: tuple[str, ...] = ()
+    rejoin: RejoinAwaited | None = None
 
     @property
     def own(self) -> Watched:
@@ -260,6 +262,7 @@ def _record(every: _Beats, own: _Numbered, losses: tuple[Loss, ...] | None) -> T
         losses = find_losses(ours.writes, ours.served, ours.counted)
     return TrialRecord(
         started=started,
+        rejoin=next(iter(own.of(RejoinAwaited)), None),
         writes=ours.writes,
         reads=ours.reads,
         probes=ours.probes,

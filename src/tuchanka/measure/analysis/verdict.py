@@ -103,11 +103,12 @@ class Safety:
 
 @dataclass(frozen=True, slots=True)
 class Restoration:
-    """How long until all was as before; ``began``: there was a restore."""
+    """How long until all was as before; ``began``: there was a restore; ``unattended``: it took no command."""
 
     began: bool
     restored_s: float | None
     redundancy_s: float | None
+    unattended: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -284,6 +285,7 @@ def _restoration(trial: TrialRecord, again: Redundancy | None) -> Restoration:
         began=restore is not None,
         restored_s=_since(restore.t if restore else None, healthy),
         redundancy_s=_since(trial.injected, again.back if again else None),
+        unattended=trial.rejoin is not None and not trial.rejoin.problem,
     )
 
 

@@ -516,11 +516,20 @@ class TransactionsJudged(Event):
 
 @dataclass(frozen=True, slots=True)
 class RestoreStarted(Event):
-    """A restore of the node started."""
+    """A restore of the node started, or the wait for its automatic rejoin."""
 
     kind: ClassVar[str] = "restore-started"
     trial: int
     node: str
+
+
+@dataclass(frozen=True, slots=True)
+class RejoinAwaited(Event):
+    """The wait for a cluster that heals itself ended; ``problem`` is why it needed a command, or is empty."""
+
+    kind: ClassVar[str] = "rejoin-awaited"
+    trial: int
+    problem: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress, Silent
+from tuchanka.cluster.rejoin import reset_rejoin
 from tuchanka.machines.base import DiskHang, Machine, PowerLog
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.operations.up import bring_up
@@ -25,6 +26,7 @@ from tuchanka.measure.load.config import Load
 from tuchanka.topology.prediction import Reaction
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.campaign.loaded import loaded
+from tuchanka.trials.campaign.unattended import wait_for_rejoin
 
 FILE = "interruptions.jsonl"
 LEAST_S = EDGES[0]
@@ -105,6 +107,7 @@ async def interrupt_all(
 
 async def interrupt(lab: Lab, cluster: Cluster, instance: Instance, kind: Kind, seconds: float) -> Interruption:
     """Interrupt the primary once, wait until the cluster is healthy, and say what has become of it."""
+    await reset_rejoin(lab, cluster)
     before = await _primary(lab, cluster, instance)
     machine = lab.machine(before)
     stops = _stops(machine)
@@ -112,6 +115,8 @@ async def interrupt(lab: Lab, cluster: Cluster, instance: Instance, kind: Kind, 
     expected: Reaction = "stuck stop" if kind == "storage" else "failover"
     reaction = stack_of(cluster).predict(lab.topology, cluster, expected)
     await asyncio.sleep((reaction.seconds if reaction else 0.0) + MARGIN_S)
+    if cluster.heals_itself:
+        await wait_for_rejoin(lab, cluster)
     await bring_up(lab, cluster, Silent())
     after = await _primary(lab, cluster, instance)
     return Interruption(kind, round(lasted, 3), failover=after != before, reset=_stops(machine) > stops)

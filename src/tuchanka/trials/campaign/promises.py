@@ -64,10 +64,19 @@ def promises(
             found["reads stay"] = f"{BY_NAME['reads stay']}: {why}"
     if fault.scope == "service":
         found["unhindered"] = BY_NAME["unhindered"]
-    found |= {name: BY_NAME[name] for name in fault.promises}
+    unattended = ("unattended",) if must_heal_itself(cluster, fault) else ()
+    found |= {name: BY_NAME[name] for name in (*fault.promises, *unattended)}
     found |= services
     gone = not_promised(cluster, instance).union(fault.exempt)
     return {name: found[name] for name in dict.fromkeys((*BY_NAME, *services)) if name in found and name not in gone}
+
+
+def must_heal_itself(cluster: Cluster, fault: Fault) -> bool:
+    """Say whether a command after the fault is a failure. Under Pacemaker, asynchronous commits keep a node out."""
+    if not cluster.heals_itself or fault.needs_command:
+        return False
+    may_discard = all(instance.synchronous or instance.accept_loss for instance in cluster.instances)
+    return may_discard or cluster.traits.always_starts_on_boot
 
 
 def not_promised(cluster: Cluster, instance: Instance) -> frozenset[str]:

@@ -126,7 +126,8 @@ class _Campaign:
         for planned in [one for one in self.todo.trials if one.cluster == cluster.name]:
             fault = find(CATALOGUE, planned.fault)
             # The witness and the services serve all clusters: what is done to them, is done to all of those.
-            async with self.slots.take(alone=fault.family == "services" or fault.scope == "witness"):
+            is_shared = fault.family == "services" or fault.scope == "witness" or fault.stops_witness
+            async with self.slots.take(alone=is_shared):
                 if self.is_over:
                     return
                 try:
@@ -262,7 +263,9 @@ def outcome(verdict: Verdict) -> str:
         if verdict.application and (outage_s := verdict.application.outage_s)
         else ""
     )
+    redundancy_s = verdict.restoration.redundancy_s if verdict.restoration.unattended else None
+    rejoin = f"; redundant after {redundancy_s:.0f} s without a command" if redundancy_s else ""
     if service.reaction_s is None:
-        return f"recovered, no write outage{application}"
+        return f"recovered, no write outage{application}{rejoin}"
     late = f" ({service.noticed_late})" if service.noticed_late else ""
-    return f"recovered, write outage {service.reaction_s:.1f} s{late}{application}"
+    return f"recovered, write outage {service.reaction_s:.1f} s{late}{application}{rejoin}"

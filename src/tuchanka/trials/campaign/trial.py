@@ -13,6 +13,7 @@ from tuchanka.base.waiting import together, truth, wait_until, within
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.cluster.rejoin import pause_rejoin, reset_rejoin
 from tuchanka.machines.base import Node, OwnClock, Pause
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.operations.outage import ServiceWatch, are_stable, are_steady, count_commits, describe_missing
@@ -29,6 +30,7 @@ from tuchanka.measure.events.kinds import (
     FaultHealed,
     FaultInjected,
     Healthy,
+    RejoinAwaited,
     RestoreStarted,
     ServiceHeld,
     ServiceStable,
@@ -56,6 +58,7 @@ from tuchanka.trials.campaign.pinned import pin_writer, run_cancelling_client
 from tuchanka.trials.campaign.plan import INTERRUPTED
 from tuchanka.trials.campaign.promises import BY_NAME, instances_of, promises
 from tuchanka.trials.campaign.transacting import transacting
+from tuchanka.trials.campaign.unattended import wait_for_failures_to_expire, wait_for_rejoin
 from tuchanka.trials.faults.fault import Fault, Spot, Target
 from tuchanka.trials.faults.injection import inject, take_back
 
@@ -190,6 +193,9 @@ async def _break_and_repair(
     deployment: Deployment, trial: Trial, state: _TrialState, history: History, progress: Progress
 ) -> None:
     number, cluster = trial.number, trial.cluster
+    await reset_rejoin(deployment, cluster)
+    if trial.fault.family == "operations":  # as the operation's own command does
+        await pause_rejoin(deployment, cluster)
     await _compare_clocks(deployment.nodes(cluster), state)
     audit = await stack_of(cluster).begin_audit(deployment, cluster)
     await alarms_closed(deployment, cluster, number, history.add)
@@ -232,9 +238,7 @@ async def _break_and_repair(
                 state.healed = True
                 history.add(FaultHealed(time.monotonic(), number, trial.fault.name, trial.target.name))
             history.add(RestoreStarted(time.monotonic(), number, trial.target.name))
-            repair = within(REPAIR_S, bring_up(deployment, cluster, progress), what=f"a repaired {cluster.name}")
-            service = [] if returned else [_service_returns(number, watches, history, lambda _: None)]
-            await together(repair, *service)
+            await _recover(deployment, trial, () if returned else watches, history, progress)
             history.add(Healthy(time.monotonic(), number, cluster.name))
             await alarms_closed(deployment, cluster, number, history.add)
             settled = time.monotonic() + AFTERMATH_S
@@ -243,12 +247,33 @@ async def _break_and_repair(
     finally:
         for watch in watches:
             history.watchers.remove(watch.feed)
+    if cluster.heals_itself:
+        await wait_for_failures_to_expire(deployment, cluster)
     # The writer has ended, so this count covers every beat.
     for instance in cluster.instances:
         await _count(deployment, trial, instance, history, config.run, watches)
     for event in await audit(number, unsettled):
         history.add(event)
     state.healthy = True
+
+
+async def _recover(
+    deployment: Deployment, trial: Trial, awaited: Sequence[ServiceWatch], history: History, progress: Progress
+) -> None:
+    """Repair the cluster unless it heals itself, and wait for the services that are still ``awaited``."""
+    cluster, needs_repair = trial.cluster, True
+    if cluster.heals_itself and not trial.fault.needs_command:
+        with progress.step("rejoin", cluster.name) as note:
+            problem = await wait_for_rejoin(deployment, cluster, note)
+        history.add(RejoinAwaited(time.monotonic(), trial.number, problem))
+        needs_repair = bool(problem)
+        if problem:
+            kept = await keep_evidence(deployment, cluster, history.folder, trial.number, "unrepaired")
+            history.add(EvidenceKept(time.monotonic(), trial.number, kept))
+    what = f"a repaired {cluster.name}"
+    repair = [within(REPAIR_S, bring_up(deployment, cluster, progress), what=what)] if needs_repair else []
+    service = [_service_returns(trial.number, awaited, history, lambda _: None)] if awaited else []
+    await together(*repair, *service)
 
 
 async def _compare_clocks(machines: Sequence[Node], state: _TrialState) -> None:
@@ -276,9 +301,10 @@ async def _break(
         for one in (state.clocks[machine.name] for machine in target.machines):
             one += [carried(last, took_effect) for last in one[-1:]]
     if isinstance(target, Target) and not fault.returns(target):
-        note(f"held for {HOLD_S:g} s")
-        await asyncio.sleep(HOLD_S)
-        history.add(ServiceHeld(time.monotonic(), number, HOLD_S))
+        hold_s = max(HOLD_S, fault.hold_s)
+        note(f"held for {hold_s:g} s")
+        await asyncio.sleep(hold_s)
+        history.add(ServiceHeld(time.monotonic(), number, hold_s))
         return False
     predicted = trial.prediction if trial.prediction and trial.prediction.phases else trial.failover
     try:

@@ -88,6 +88,7 @@ FAULTS = (
         returns=others_serve,
         unfit=needs_standby,
         gives_up="in turn",
+        needs_command=True,
     ),
     Fault(
         name="standby-then-primary",

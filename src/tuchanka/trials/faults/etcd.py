@@ -120,4 +120,5 @@ DATA_LOST = Fault(
     heal_rank=None,
     predicts="unnoticed",
     stack="patroni",
+    needs_command=True,
 )

@@ -139,6 +139,9 @@ class Fault:
     ``stack``: the only one on whose clusters it can be tried; ``None``: any. ``predicts`` is what is predicted where
     it hits the primary's node, ``None`` where that can't be said. ``gives_up`` and ``exempt`` say what a trial of it
     doesn't promise: commits, and the checks of these names; ``promises`` names the checks that are about this fault.
+
+    ``needs_command``: even a cluster that heals itself needs a restore afterwards. ``stops_witness``: the fault also
+    affects other clusters. ``hold_s`` is the least time for which a trial keeps a fault that stops the service.
     """
 
     name: str
@@ -159,6 +162,9 @@ class Fault:
     exempt: tuple[str, ...] = ()
     promises: tuple[str, ...] = ()
     stack: StackName | None = None
+    needs_command: bool = False
+    stops_witness: bool = False
+    hold_s: float = 0.0
 
 
 def find(catalogue: dict[str, Fault], name: str) -> Fault:

@@ -37,6 +37,7 @@ LOSS_PERCENT = 10
 HEAVY_LOSS_PERCENT = 30
 FLAPS = 5
 FLAP_S = 1.0
+SWITCH_REBOOT_S = 20.0
 
 
 def label(fault: str, target: Target) -> str:
@@ -125,6 +126,12 @@ def hit_nodes(target: Target) -> list[tuple[Cluster, str]]:
 def packet_loss(percent: int) -> Cuts:
     """Return the cuts that lose a share of everything from and to the machines of a target."""
     return lambda target: both_ways(target.machine_names, outside(target), loss_percent=percent)
+
+
+def around_each(target: Target) -> tuple[Cut, ...]:
+    """Cut each machine of the target off from everything, the target's other machines included."""
+    names = target.machine_names
+    return (*(Cut(a, b) for a in names for b in names if a != b), *both_ways(names, outside(target)))
 
 
 def around_site(target: Target) -> tuple[Cut, ...]:
@@ -386,6 +393,21 @@ FAULTS = (
         heal=reconnect,
         heal_rank=HealRank.NETWORK,
         gives_up="by vote",
+    ),
+    Fault(
+        name="network-outage",
+        family="network",
+        scope="cluster",
+        needs=(Traffic,),
+        does=f"drops all packets to and from every node, like a rebooting switch; {SWITCH_REBOOT_S:g} s in a trial",
+        expect="every node loses quorum and stops serving; with automatic rejoin, the cluster then starts by itself",
+        proves="An outage of the whole network loses no guaranteed commit, and leaves one primary.",
+        apply=block_with("network-outage", around_each),
+        heal=reconnect,
+        heal_rank=HealRank.NETWORK,
+        returns=waits_for_healing,
+        gives_up="by vote",
+        hold_s=SWITCH_REBOOT_S,
     ),
     cut_fault(
         "one-way-deaf",

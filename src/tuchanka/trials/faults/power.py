@@ -2,10 +2,11 @@
 
 import asyncio
 import time
+from dataclasses import replace
 
 from tuchanka.base.waiting import together
 from tuchanka.machines.base import Machine, Power, make_ready
-from tuchanka.trials.faults.conditions import survives, survives_without_device
+from tuchanka.trials.faults.conditions import needs_witness, survives, survives_without_device
 from tuchanka.trials.faults.fault import Fault, HealRank, Target, waits_for_healing
 
 # In a blackout: how long the primary outlives its standbys, and how long a machine waits for the one before it.
@@ -83,6 +84,14 @@ async def power_on_staggered(target: Target) -> None:
         await make_ready(machine)
 
 
+def add_witness(target: Target) -> Target:
+    """Return the target with the witness among its machines."""
+    lab, witness = target.deployment, target.deployment.topology.witness
+    if witness is None or not lab.made(witness.name):
+        return target
+    return replace(target, machines=(*target.machines, lab.machine(witness.name)))
+
+
 async def reboot_in_turn(target: Target) -> float:
     """Reboot the standbys one after another, and the primary as soon as the last of them takes commands."""
     began = time.monotonic()
@@ -111,6 +120,21 @@ FAULTS = (
         heal=power_on_staggered,
         heal_rank=None,
         returns=waits_for_healing,
+    ),
+    Fault(
+        name="full-blackout",
+        family="power",
+        scope="cluster",
+        needs=(Power,),
+        does="cuts the power of all nodes, their BMCs and the witness at once; all machines boot together",
+        expect="the service is down until the cluster is started, which the nodes do with automatic rejoin",
+        proves="The cluster starts with every guaranteed commit, although the witness has restarted too.",
+        apply=lambda target: site_power_off(add_witness(target)),
+        heal=lambda target: site_power_on(add_witness(target)),
+        heal_rank=None,
+        returns=waits_for_healing,
+        unfit=needs_witness,
+        stops_witness=True,
     ),
     Fault(
         name="power-off",
@@ -148,7 +172,7 @@ FAULTS = (
         scope="node",
         needs=(Power,),
         does="cuts a node's power, and powers the node on again immediately",
-        expect="a standby is promoted as after a power loss; the rebooted node waits for a restore",
+        expect="a standby is promoted as after a power loss; the rebooted node rejoins or waits for a restore",
         proves="A node that reboots during the failover does not disturb the failover.",
         apply=reset,
         heal=power_on,

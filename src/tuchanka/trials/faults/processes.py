@@ -315,6 +315,7 @@ def _fault(program: Program, verb: Literal["kill", "freeze"]) -> Fault:
         role=program.role,
         stack=program.stack,
         predicts=expected.predicts,
+        needs_command=(verb, program.name) == ("kill", "patroni"),  # its unit has Restart=no
     )
 
 

@@ -186,6 +186,7 @@ FAULTS = (
         heal=empty_disks,
         heal_rank=None,
         predicts="move",
+        needs_command=True,
     ),
     Fault(
         name="fork-bomb",

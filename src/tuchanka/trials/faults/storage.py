@@ -205,6 +205,7 @@ FAULTS = (
         heal_rank=HealRank.DISK,
         returns=survives,
         predicts="stuck stop",
+        needs_command=True,
     ),
     Fault(
         name="disk-errors",
@@ -218,6 +219,7 @@ FAULTS = (
         heal=heal_disks,
         heal_rank=HealRank.DISK,
         returns=survives,
+        needs_command=True,
     ),
     Fault(
         name="disk-slow",
@@ -243,6 +245,7 @@ FAULTS = (
         heal=heal,
         heal_rank=HealRank.DATA,
         predicts="move",
+        needs_command=True,
     ),
     Fault(
         name="pgdata-read-only",
@@ -256,6 +259,7 @@ FAULTS = (
         heal=heal,
         heal_rank=HealRank.DATA,
         predicts="move",
+        needs_command=True,
     ),
     Fault(
         name="table-corrupted",

@@ -47,7 +47,7 @@ def fault_list(context: typer.Context) -> None:
 
 
 def _fields(fault: Fault, reasons: Mapping[str, str], provider: str) -> dict[str, Any]:
-    words = ("name", "family", "scope", "needs", "does", "expect", "proves")
+    words = ("name", "family", "scope", "needs", "does", "expect", "proves", "needs_command")
     absent = reasons[provider]
     return {
         **{word: getattr(fault, word) for word in words},
@@ -78,5 +78,5 @@ def fault_heal(
         str | None, typer.Argument(help="A node, a site, a cluster or the witness.", show_default="everything")
     ] = None,
 ) -> None:
-    """Undo the injected faults; a node that has failed still needs [bold]tuchanka restore[/]."""
+    """Undo the injected faults; without automatic rejoin, a failed node still needs [bold]tuchanka restore[/]."""
     open_for_command(call_of(context), Output()).heal(target)

@@ -232,7 +232,8 @@ def key_figures(verdicts: Sequence[Verdict], totals: dict[str, Any]) -> list[Fig
         Figure(
             "recovered",
             ("yes" if single.recovered else "no") if single else f"{len(verdicts) - failed} of {len(verdicts)}",
-            f"healthy {seconds(single.restoration.restored_s)} after the restore began"
+            f"healthy {seconds(single.restoration.restored_s)} after the "
+            + ("fault ended, without a command" if single.restoration.unattended else "restore began")
             if single and single.restoration.restored_s is not None
             else "",
             tone="bad" if failed or not verdicts else "good",

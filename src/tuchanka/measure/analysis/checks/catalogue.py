@@ -64,6 +64,7 @@ EXAMINERS: tuple[Examiner, ...] = (
     Examiner("redundancy", "every standby streams again", service.redundant),
     Examiner("replication", "every standby has replayed the primary's WAL", audit.replication),
     Examiner("healthy", "the cluster is healthy after the repair", service.healthy),
+    Examiner("unattended", "the cluster becomes healthy without a command", service.check_unattended, always=False),
     Examiner("fail counts", "no fail count remains", audit.fail_counts),
     Examiner("constraints", "no constraint or setting is left behind", audit.settings),
     Examiner("scores", "the promotion scores match the roles", audit.scores),

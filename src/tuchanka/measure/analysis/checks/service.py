@@ -76,6 +76,13 @@ def healthy(trial: TrialRecord) -> Judgement:
     return Judgement("violated", "the cluster did not become healthy again")
 
 
+def check_unattended(trial: TrialRecord) -> Judgement:
+    """Check that the cluster became healthy without a command."""
+    if trial.rejoin is None:
+        return Judgement("not checked", "the trial did not wait for the automatic rejoin")
+    return judged([f"a command was needed: {trial.rejoin.problem}"] if trial.rejoin.problem else [])
+
+
 def alarms(trial: TrialRecord) -> Judgement:
     """Find problems without an alarm, false alarms, and alarms that stay on after the repair."""
     harm: list[str] = []

@@ -12,6 +12,7 @@ from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.machines.base import Power, make_ready
 from tuchanka.manage.operations.restore import RestoreRequest, plan_restore, restore_copies
 from tuchanka.measure.events.kinds import RestoreStarted
+from tuchanka.node.rejoin.files import FORBID
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.faults.conditions import needs_standby, survives
 from tuchanka.trials.faults.fault import Fault, HealRank, Target, waits_for_healing
@@ -44,6 +45,12 @@ STOP = """\
 """
 
 
+async def keep_out(target: Target, node: str) -> None:
+    """Keep a node from rejoining at its next boot, where the node would be faster than the simulated person."""
+    if any(cluster.heals_itself for cluster in target.clusters):
+        await target.deployment.machine(node).run(["sh", "-c", FORBID, "rejoin"])
+
+
 async def fail_over(target: Target, cluster: Cluster, instance: Instance) -> tuple[str, str]:
     """Cut the power of the instance's primary, and wait for the next one; return the nodes of both.
 
@@ -55,6 +62,7 @@ async def fail_over(target: Target, cluster: Cluster, instance: Instance) -> tup
     if old is None:
         hint = "run 'tuchanka status' for details"
         raise DeploymentError(f"{instance.name} has no primary", where=cluster.name, hint=hint, code="no-primary")
+    await keep_out(target, old)
     await target.deployment.machine(old).power_off()
     new: str | None = None
 
@@ -129,6 +137,7 @@ async def leave_old_primary_alone(target: Target) -> float:
 
 async def replace_disk(target: Target) -> float:
     """Cut the power, and give the machines back with nothing on their data disks; returns when the power went."""
+    await together(*(keep_out(target, name) for name in target.machine_names))
     went = await power_off(target)
     await power_on(target)
     await together(*(machine.run(["sh", "-c", EMPTY]) for machine in target.machines))
@@ -158,6 +167,7 @@ FAULTS = (
         unfit=needs_standby,
         exempt=("one primary", "margin"),
         promises=("told",),
+        needs_command=True,
     ),
     Fault(
         name=PROMOTED,
@@ -174,6 +184,7 @@ FAULTS = (
         unfit=needs_standby,
         exempt=("one primary", "margin"),
         promises=("told",),
+        needs_command=True,
     ),
     Fault(
         name="stale-primary",
@@ -205,5 +216,6 @@ FAULTS = (
         heal_rank=None,
         returns=survives,
         predicts="failover",
+        needs_command=True,
     ),
 )

@@ -42,7 +42,7 @@ class Mistake:
     take over before it is taken back. ``stale``: until then the standby's readers see old data, or none. ``halts``:
     until then no commit ends. ``told``: an alarm has to be on while it lasts. ``switches``: a switchover follows.
     ``outlasts``: the lost primary is restored before it is taken back. ``stack`` is the one whose commands the
-    scripts use.
+    scripts use. ``needs_command``: the lost primary is too damaged to rejoin by itself.
     """
 
     name: str
@@ -59,6 +59,7 @@ class Mistake:
     switches: bool = False
     outlasts: bool = False
     stack: StackName | None = None
+    needs_command: bool = False
 
 
 async def _do(target: Target, cluster: Cluster, instance: Instance, mistake: Mistake) -> float:
@@ -184,6 +185,7 @@ def _then_primary(mistake: Mistake) -> Fault:
         unfit=needs_standby,
         role="primary",
         predicts=None if mistake.blocks else "failover",
+        needs_command=mistake.needs_command or mistake.outlasts,
     )
 
 
@@ -375,6 +377,7 @@ MISTAKES = (
         then_primary="a standby is promoted; the restore replaces the lost node's data with a base backup",
         stack="pacemaker",
         proves="A data directory with missing WAL is reported, and a restore does not reuse it.",
+        needs_command=True,
     ),
     Mistake(
         name="settings-unequal",

@@ -394,6 +394,7 @@ FAULTS = (
     ),
     Fault(
         name=TOTAL_LOSS,
+        needs_command=True,
         family="services",
         scope="cluster",
         needs=NEEDS,
