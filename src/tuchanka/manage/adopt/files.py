@@ -14,7 +14,7 @@ from tuchanka.base.files import read_text
 from tuchanka.base.sections import read_sections, side_by_side
 from tuchanka.manage.adopt.document import Adoption, adoption_of
 from tuchanka.node.postgres.this_machine import ThisMachine
-from tuchanka.stacks.common.survey import ASK_S, FILES
+from tuchanka.stacks.common.survey import ASK_S, FILES, USED, Risk
 from tuchanka.stacks.reader import readers
 
 IN_BUNDLES = re.compile(r"cib\.xml(\.live)?|corosync\.conf|sbd|hosts|patroni[^/]*\.ya?ml")
@@ -76,4 +76,14 @@ async def survey_files(paths: Sequence[Path]) -> Adoption:
     if local := {key: text for key, text in reader.more_sections([host]).items() if key in reader.LOCAL}:
         done = await ThisMachine("this computer").run(["sh"], stdin=side_by_side(local).encode(), timeout=2 * ASK_S)
         host = replace(host, shown={**host.shown, **read_sections(done.stdout)})
-    return adoption_of(name, reader.account_of([host]), None, reached=True)
+    account = reader.account_of([host])
+    for file in files:
+        if file in host[USED].splitlines() or Path(file).name == "hosts":
+            continue
+        if Path(file) in paths:
+            account.risks.append(
+                Risk(f"the file {file} was not used", "leave it out, or check its contents", "warning")
+            )
+        else:  # a bundle has a CIB of each node
+            account.notes.append(f"the file {file} was not used")
+    return adoption_of(name, account, None, reached=True)

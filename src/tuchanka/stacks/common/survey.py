@@ -37,6 +37,8 @@ OLDEST, NEWEST = 13, 18
 """The major versions of PostgreSQL that a topology can have."""
 FILES = "files"
 """The section that only a host has which stands for files, not for a server."""
+USED, DIFFERING = "used files", "differing files"
+"""Sections of such a host: the files that were read, and those that contradict another node's file."""
 PLACEHOLDERS = IPv4Address("192.0.2.0")
 """The addresses after this one, which are reserved for documentation, stand for those that files don't have."""
 SYNCHRONOUS = re.compile(r"\s*(?:(first|any)\s+)?(\d+)\s*\(", re.IGNORECASE)
@@ -133,6 +135,8 @@ def begin_account(places: Mapping[str, str], hosts: Sequence[Host]) -> Account:
     account = Account(members_of(places, hosts), files=files)
     if lacking := [place for place in places.values() if files and not address_of(place, hosts)]:
         account.notes.append(f"the files have no address of {', '.join(lacking)}; the addresses are placeholders")
+    for name in files[DIFFERING].splitlines() if files else ():
+        account.unknown.append(f"{name} differs from the same file of another node")
     return account
 
 

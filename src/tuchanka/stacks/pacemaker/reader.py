@@ -13,7 +13,7 @@ from tuchanka.base.sections import limited
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.node.crm import CIB
 from tuchanka.stacks.common import survey
-from tuchanka.stacks.common.survey import ASK_S, FILES, Account, Host, Table, plain_name
+from tuchanka.stacks.common.survey import ASK_S, DIFFERING, FILES, USED, Account, Host, Table, plain_name
 from tuchanka.stacks.pacemaker.adopt import fencing, installed, simulation
 from tuchanka.stacks.pacemaker.adopt.addresses import address_of, find_addresses
 from tuchanka.stacks.pacemaker.adopt.cib import (
@@ -28,7 +28,7 @@ from tuchanka.stacks.pacemaker.adopt.cib import (
     seconds,
 )
 from tuchanka.stacks.pacemaker.adopt.corosync import MEMBERS, Corosync, read_corosync
-from tuchanka.stacks.pacemaker.adopt.risks import STACK, judge_outcomes, risks
+from tuchanka.stacks.pacemaker.adopt.risks import STACK, judge_holds, judge_outcomes, risks
 from tuchanka.stacks.pacemaker.adopt.unknowns import find_unknowns
 from tuchanka.stacks.pacemaker.observe.journal import RULES
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
@@ -84,17 +84,23 @@ def read_files(files: Mapping[str, str]) -> list[Host]:
     if not cibs:
         return []
     name = max(cibs, key=lambda name: [seconds(cibs[name].get(key)) for key in ("admin_epoch", "epoch")])
-    corosync = next((text for text in files.values() if re.search(r"^\s*totem\s*\{", text, re.MULTILINE)), "")
-    if not corosync:
+    corosyncs = {file: text for file, text in files.items() if re.search(r"^\s*totem\s*\{", text, re.MULTILINE)}
+    if not corosyncs:
         raise InputError("a CIB needs its corosync.conf", where=name, hint=f"add a copy of {COROSYNC}")
     configuration = next(cibs[name].iter("configuration"), ElementTree.Element("configuration"))
     for pair in configuration.iter("nvpair"):
         if re.search(SECRET_NAME, pair.get("name", ""), re.IGNORECASE):
             pair.set("value", "")
-    sbd = [line for text in files.values() for line in re.findall(r"^SBD_\w+=.*", text, re.MULTILINE)]
+    sbds = {file: lines for file, text in files.items() if (lines := re.findall(r"^SBD_\w+=.*", text, re.MULTILINE))}
+    sbd = [line for lines in sbds.values() for line in lines]
+    corosync = next(iter(corosyncs.values()))
+    differing = [file for file, text in corosyncs.items() if read_corosync(text).keys != read_corosync(corosync).keys]
+    timeouts = {file: {line for line in lines if "TIMEOUT" in line} for file, lines in sbds.items()}
+    differing += [file for file, lines in timeouts.items() if lines != next(iter(timeouts.values()))]
+    sources = {USED: "\n".join((name, *corosyncs, *sbds)), DIFFERING: "\n".join(differing)}
     has_sbd = is_true(read_cib(configuration).properties.get("have-watchdog", ""))
     cib = ElementTree.tostring(configuration, encoding="unicode", short_empty_elements=False).strip()
-    return [Host(name, {"corosync": corosync, "cib": cib, "sbd": "\n".join(sbd) or "on" * has_sbd})]
+    return [Host(name, {"corosync": corosync, "cib": cib, "sbd": "\n".join(sbd) or "on" * has_sbd} | sources)]
 
 
 def cluster_name(host: Host) -> str:
@@ -207,6 +213,7 @@ def _instance(
     account: Account, cib: Cib, database: Database, outcomes: Sequence[simulation.Outcome], taken: list[str]
 ) -> Table:
     judge_outcomes(account, cib, database, outcomes)
+    judge_holds(account, cib, database)
     placed = {node for outcome in outcomes for node in outcome.nodes_of(database.name)}
     nodes = [
         member.name

@@ -18,6 +18,7 @@ from tuchanka.stacks.patroni.api import ask_api, read_api
 from tuchanka.stacks.patroni.names import InstanceNames
 from tuchanka.stacks.patroni.settings import KEYS, Settings
 from tuchanka.topology.types import Instance
+from tuchanka.topology.values import is_setting
 
 NEEDS = "a running Patroni"
 LOCAL = ()
@@ -76,6 +77,10 @@ def _places(hosts: Sequence[Host]) -> tuple[dict[str, str], list[int]]:
     members = [member for scope in _scopes(hosts) for member in _view(hosts, scope).get("members", ())]
     ports = {port for member in members for port in (member.get("port"), urlsplit(member.get("api_url", "")).port)}
     places = {member["name"]: member["host"] for member in members if "host" in member}
+    for name, place in dict(places).items():
+        is_shared = any(member.get("host") == place and member["name"] != name for member in members)
+        if judging.NOT_ROUTED.fullmatch(place) or (is_shared and name in judging.find_address_faults(members)):
+            places[name] = name
     return dict(sorted(places.items())), sorted(filter(None, ports))
 
 
@@ -156,18 +161,24 @@ def _instance(account: Account, name: str, patroni: Table, view: Table) -> Table
     found |= {key: patroni.get(key) for key in ("user", "log")}
     found["never_promoted"] = judging.judge_tags(account, scope, members) or None
     found["restarts_in_place"] = None if read_settings(patroni, view)["primary_start_timeout"] else False
-    account.unknown += judging.find_unknowns(patroni, view)
-    account.notes += _notes(patroni, view)
+    running = [_patronis(host)[scope] for host in account.hosts.values() if scope in _patronis(host)]
+    patronis = view.get("summaries") or running or [patroni]
+    judging.judge_members(account, patronis, view)
+    for config in patronis:
+        account.unknown += judging.find_unknowns(config, view)
+        account.notes += _notes(config, view)
+        place = f"{scope} on {account.node(config['name']) or config['name']}"
+        account.notes += (f"{place} has {key} = {config[key]}" for key in PATHS if config[key] != found[key])
     for node, member in members.items():
         account.notes += (
             f"{scope} on {node} has the tag {tag} = {is_}" for tag, is_ in member.get("tags", {}).items()
         )
     for node, host in account.hosts.items():
         if own := _patronis(host).get(scope):
-            account.notes += (f"{scope} on {node} has {key} = {own[key]}" for key in PATHS if own[key] != found[key])
             account.risks += _of_vip(node, own, _vip_manager(host, own), manager.get("ip"))
-            account.unknown += judging.find_unknowns(own, view)
     table = survey.instance_table(account, scope, sorted(members), found)
+    if account.files:
+        table |= _read_parameters(account, patronis, view)
     synchronous = judging.read_synchronous(view["config"])
     is_own = table["synchronous"] and not synchronous
     if is_own:
@@ -177,6 +188,24 @@ def _instance(account: Account, name: str, patroni: Table, view: Table) -> Table
         "port": next(iter(members.values())).get("port", 5432),
         "primary_vip": {"name": plain_name(f"{name}-vip"), "address": manager["ip"]} if "ip" in manager else None,
     } | table
+
+
+def _read_parameters(account: Account, patronis: Sequence[Table], view: Table) -> Table:
+    """Return the keys of an instance that follow from PostgreSQL's parameters in the files of all its nodes."""
+    scope = patronis[0]["scope"]
+    by_member = {patroni["name"]: view["parameters"] | patroni["parameters"] for patroni in patronis}
+    # One node's own value is judged, rather than the shared value.
+    merged = view["parameters"] | {
+        key: text for node in reversed(patronis) for key, text in node["parameters"].items()
+    }
+    for member, parameters in by_member.items():
+        for key in (key for key in merged if parameters.get(key) != merged[key]):
+            account.notes.append(f"{scope} on {member} has a different {key}: {parameters.get(key, 'the default')}")
+    settings = {key: text for key, text in merged.items() if is_setting(key, text)}
+    if others := sorted(merged.keys() - settings.keys()):
+        account.notes.append(f"{scope} also sets {', '.join(others)}")
+    names = max(parameters.get("synchronous_standby_names", "") for parameters in by_member.values())
+    return {"settings": settings or None, "synchronous": survey.synchronous(names)}
 
 
 def _notes(patroni: Table, view: Table) -> Iterator[str]:

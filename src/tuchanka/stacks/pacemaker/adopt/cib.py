@@ -168,11 +168,18 @@ class Cib:
                 return interval, seconds(op.get("timeout")) or usual
         return 0, usual
 
+    def list_operations(self, primitive: Element) -> list[dict[str, str]]:
+        """Return the options of each enabled operation with the defaults, which also hold for unlisted actions."""
+        defaults = pairs(self.root, "op_defaults/meta_attributes")
+        listed = [defaults | pairs(op, "meta_attributes") | op.attrib for op in primitive.iterfind("operations/op")]
+        enabled = [op for op in listed if is_true(op.get("enabled", "1"))]
+        unlisted = sorted({"start", "stop"} - {op.get("name", "") for op in enabled})
+        return enabled + [defaults | {"name": action} for action in unlisted]
+
     def restarts_in_place(self, database: Database) -> bool:
         """Say whether a failed primary is restarted on its node; the agent pgsql keeps it stopped by a lock file."""
-        default = pairs(self.root, "op_defaults/meta_attributes").get("on-fail", "restart")
-        monitors = database.primitive.iterfind("operations/op[@name='monitor']")
-        restarts = all(op.get("on-fail", default) == "restart" for op in monitors)
+        monitors = (op for op in self.list_operations(database.primitive) if op.get("name") == "monitor")
+        restarts = all(op.get("on-fail", "restart") == "restart" for op in monitors)
         return database.is_paf and restarts and self.meta(database).get("migration-threshold") != "1"
 
 

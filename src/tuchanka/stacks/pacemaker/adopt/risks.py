@@ -11,6 +11,12 @@ from tuchanka.stacks.pacemaker.adopt.simulation import HOLDS, Outcome
 
 STACK = ("corosync", "corosync-qdevice", "pacemaker")
 """Units; each starts the first."""
+WITHOUT_RECOVERY = {
+    "ignore": "treats the failure as a success",
+    "block": "takes no further action",
+    "stop": "stops the resource and starts it nowhere else",
+}
+"""A value of ``on-fail`` → what Pacemaker then does. Source: Pacemaker Explained, "Operation Properties"."""
 
 
 def risks(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Risk]:
@@ -23,6 +29,7 @@ def risks(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Risk]:
     yield from _of_holds(cib) if account.files else ()  # on servers, status reports them
     for database in cib.databases:
         yield from _of_database(account, cib, database)
+        yield from _judge_on_fail(cib, database)
 
 
 def _of_names(account: Account, corosync: Corosync) -> Iterator[Risk]:
@@ -126,6 +133,30 @@ def _of_database(account: Account, cib: Cib, database: Database) -> Iterator[Ris
                 continue
             what = f"no standby of {name} streams as {member.known_as}, so {member.name} is never promoted"
             yield Risk(what, f"make the standby stream with application_name={member.known_as} in primary_conninfo")
+
+
+def _judge_on_fail(cib: Cib, database: Database) -> Iterator[Risk]:
+    """Yield the operations of an instance and of its VIPs whose failure ends the service."""
+    for primitive in (database.primitive, *find_addresses(cib, database).primary):
+        for op in cib.list_operations(primitive):
+            action, reaction = op.get("name"), op.get("on-fail", "")
+            # A copy that cannot be demoted is stopped, and another copy is promoted.
+            if reaction not in WITHOUT_RECOVERY or action == "notify" or (action, reaction) == ("demote", "stop"):
+                continue
+            what = (
+                f"the {action} operation of {primitive.get('id')} has on-fail={reaction}: if it fails, Pacemaker "
+                f"{WITHOUT_RECOVERY[reaction]}, which can prevent a failover"
+            )
+            is_usual = (action, reaction) == ("stop", "block")  # in the published examples for the agent pgsql
+            yield Risk(what, "remove on-fail from the operation and its defaults", "warning" if is_usual else "error")
+
+
+def judge_holds(account: Account, cib: Cib, database: Database) -> None:
+    """Add to an account of files that an unmanaged instance has no failover; on servers, status reports that."""
+    for name, value in (cib.properties | cib.meta(database)).items():
+        if account.files and name in HOLDS and is_true(value) != (name == "is-managed"):
+            why = f"Pacemaker does not recover {database.name} while {name} is {value}"
+            account.no_failover |= {member.name: why for member in account.members}
 
 
 def _of_holds(cib: Cib) -> Iterator[Risk]:

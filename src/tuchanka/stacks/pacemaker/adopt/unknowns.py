@@ -32,6 +32,24 @@ QUORUM = re.compile(
     r"|device\.(votes|timeout|sync_timeout|net\..*|heuristics\.(timeout|sync_timeout|interval|exec_.*)))"
 )
 """The keys that the topology has, or that don't decide about the loss of one node."""
+META = re.compile(
+    r"(promotable|notify|interleave|ordered|priority|critical|description|requires|resource-stickiness"
+    r"|migration-threshold|failure-timeout|(promoted|master|clone)(-node)?-max)=.*"
+    r"|target-role=(started|promoted|master)|globally-unique=false|multiple-active=stop_(start|unexpected)"
+    r"|clone-min=[01]|allow-migrate=false",
+    re.IGNORECASE,
+)
+OPERATION = re.compile(
+    r"(id|name|interval|timeout|role|enabled|description|record-pending|interval-origin)=.*|start-delay=0\D*"
+    r"|on-fail=(restart|fence|standby|demote|ignore|block|stop)"
+)
+PARAMETERS = re.compile(
+    r"(bindir|pgdata|datadir|pghost|pgport|system_user|start_opts?|recovery_template|pgctl|psql|pgdba|pglibs|pgdb"
+    r"|config|logfile|socketdir|tmpdir|rep_mode|node_list|master_ip|repuser|primary_conninfo_opt|monitor_\w+"
+    r"|(restore|archive_cleanup)_command|replication_slot_name|check_wal_receiver|stop_escalate\w*|maxlag"
+    r"|restart_on_promote|crm_attr_timeout)=.*|xlog_check_count=3",
+    re.DOTALL,
+)
 
 
 def find_unknowns(corosync: Corosync, cib: Cib, helpers: Mapping[str, str]) -> Iterator[str]:
@@ -47,6 +65,26 @@ def find_unknowns(corosync: Corosync, cib: Cib, helpers: Mapping[str, str]) -> I
     for database in cib.databases:
         yield from _of_agent(cib, database, helpers)
         yield from _of_surroundings(cib, database)
+        yield from _find_unknown_options(cib, database)
+
+
+def _find_unknown_options(cib: Cib, database: Database) -> Iterator[str]:
+    """Yield the agent's parameters, and the meta-attributes and operations' options of an instance and its VIPs."""
+    for key, value in pairs(database.primitive).items():
+        if not PARAMETERS.fullmatch(f"{key}={value}"):
+            yield f"{database.name} has the parameter {key}"
+    for primitive in (database.primitive, *find_addresses(cib, database).primary):
+        name, meta = primitive.get("id"), pairs(cib.root, "rsc_defaults/meta_attributes")
+        for holder in cib.root.iterfind("resources//*"):
+            if primitive in holder.iter("primitive"):
+                meta |= pairs(holder, "meta_attributes")
+        for key, value in meta.items():
+            if key not in HOLDS and not META.fullmatch(f"{key}={value}"):
+                yield f"{name} has the meta-attribute {key}={value}"
+        for op in cib.list_operations(primitive):
+            for key, value in op.items():
+                if not OPERATION.fullmatch(f"{key}={value}"):
+                    yield f"the {op.get('name')} operation of {name} has {key}={value}"
 
 
 def _of_quorum(corosync: Corosync) -> Iterator[str]:

@@ -5,13 +5,14 @@ Sources: Patroni, "Dynamic Configuration Settings", "YAML Configuration Settings
 
 import re
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.sections import limited
-from tuchanka.node.guard.values import barring, is_synchronous
+from tuchanka.node.guard.values import barring, is_on, is_synchronous
 from tuchanka.stacks.common.survey import Account, Risk, Table
+from tuchanka.stacks.patroni.adopt.summary import HOOKS, STORES
 from tuchanka.stacks.patroni.lint import LEAST_MEMBERS
 from tuchanka.stacks.patroni.settings import KEYS
 from tuchanka.topology.remarks import counted
@@ -22,6 +23,23 @@ UNDERSTOOD = frozenset(KEYS) | {
     *("standby_cluster", "log"),
 }
 """The keys of the dynamic configuration that the topology has, or that don't change a failover."""
+LOCAL_KEYS = frozenset(
+    {"scope", "namespace", "name", "restapi", "ctl", "bootstrap", "watchdog", "tags", "citus", *STORES}
+)
+SERVER_KEYS = re.compile(
+    rf"postgresql\.({'|'.join(HOOKS)}|name|scope|retry_timeout|citus|listen|(connect|proxy)_address|(data|config|bin)_dir"
+    r"|bin_name|authentication|superuser|replication|rewind|pg_rewind|pgpass|database|parameters|recovery_conf|pg_hba"
+    r"|pg_ident|use_(slots|pg_rewind|unix_socket(_repl)?)|remove_data_directory_on_\w+|pg_ctl_timeout|krbsrvname"
+    r"|create_replica_methods?|basebackup)"
+)
+TAGS = frozenset({"nofailover", "failover_priority", "noloadbalance", "clonefrom", "replicatefrom"})
+NOT_ROUTED = re.compile(r"localhost|127\.[\d.]+|::1?|0\.0\.0\.0|\*")
+LOOPBACK_ONLY = re.compile(r"((localhost|127\.[\d.]+|\[?::1\]?),? *)+(:\d+)?")
+
+
+def is_understood(key: str) -> bool:
+    """Say whether a key of the dynamic configuration is known, also by its name before Patroni 3."""
+    return key.replace("master_", "primary_") in UNDERSTOOD
 
 
 def refuse_unsupported(patroni: Table, view: Table) -> None:
@@ -45,8 +63,53 @@ def find_unknowns(patroni: Table, view: Table) -> Iterator[str]:
     scope, config = patroni["scope"], view["config"]
     if has_hook(patroni, view, "pre_promote"):
         yield f"a promotion of {scope} waits for the script pre_promote, and is cancelled if the script fails"
-    for key in sorted(key for key in config if key.replace("master_", "primary_") not in UNDERSTOOD):
+    for key in sorted(key for key in config if not is_understood(key)):
         yield f"the dynamic configuration of {scope} has the key {key}"
+    # A running Patroni has merged the dynamic configuration into its own keys; files have not.
+    for key in (*patroni.get("keys", ()), *view.get("keys", ())):
+        is_dynamic = key in config or is_understood(key.removeprefix("postgresql."))  # Patroni copies some there
+        if not (key in LOCAL_KEYS or is_dynamic or SERVER_KEYS.fullmatch(key)):
+            yield f"the configuration of {scope} has the key {key}"
+    for member in view["members"]:
+        for tag, value in member.get("tags", {}).items():
+            is_idle = tag in {"nosync", "sync_priority"} and not is_synchronous(config)
+            if tag not in TAGS and value is not False and not is_idle:
+                yield f"{member['name']} of {scope} has the tag {tag}"
+
+
+def find_address_faults(members: Sequence[Table]) -> dict[str, str]:
+    """Return member → why the other members can't reach it at an address that it advertises."""
+    servers = {member["name"]: f"{member['host']}:{member.get('port')}" for member in members if "host" in member}
+    apis = {member["name"]: member["api_url"].split("/")[2] for member in members if member.get("api_url")}
+    faults = {}
+    for section, addresses in (("restapi", apis), ("postgresql", servers)):
+        for name, address in addresses.items():
+            advertises = f"{name} advertises {address} ({section}.connect_address)"
+            if NOT_ROUTED.fullmatch(re.sub(r":\d+$", "", address).strip("[]")):
+                faults[name] = f"{advertises}, which no other member can reach"
+            elif [*addresses.values()].count(address) > 1:
+                faults[name] = f"{advertises}, and so does another member"
+    return faults
+
+
+def judge_members(account: Account, patronis: Sequence[Table], view: Table) -> None:
+    """Add to the account the members that can't be reached or can't find each other, and a pause in files."""
+    first, faults = patronis[0], find_address_faults(view["members"])
+    for patroni in patronis:
+        name, listens = patroni["name"], patroni.get("listens", {})
+        if LOOPBACK_ONLY.fullmatch(listens.get("postgresql", "")):
+            faults.setdefault(name, f"PostgreSQL of {name} listens only on {listens['postgresql']}")
+        if LOOPBACK_ONLY.fullmatch(listens.get("restapi", "")) and account.files:  # on servers, the port is tested
+            account.unknown.append(f"the REST API of {name} listens only on {listens['restapi']}")
+        for key in ("dcs", "namespace", "watchdog"):
+            if str(patroni[key]).strip("/") != str(first[key]).strip("/"):
+                account.unknown.append(f"{key} is {first[key]} on {first['name']}, but {patroni[key]} on {name}")
+    for name, fault in faults.items():
+        account.risks.append(Risk(fault, "use the node's own address in its patroni.yml"))
+        # Patroni may promote that member, whichever other member is lost.
+        account.no_failover |= {member.name: fault for member in account.members if member.known_as != name}
+    if account.files and is_on(view["config"].get("pause")):  # on servers, status reports a pause
+        account.no_failover |= {member.name: f"{first['scope']} is paused" for member in account.members}
 
 
 def read_synchronous(config: Table) -> Table | None:

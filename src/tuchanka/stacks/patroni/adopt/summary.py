@@ -18,6 +18,14 @@ STORES = ("etcd3", "etcd", "consul", "zookeeper", "exhibitor", "kubernetes", "ra
 HOOKS = ("callbacks", "pre_promote", "before_stop")
 
 
+def list_server_keys(server: Any) -> Any:
+    """Return the dotted names in the section ``postgresql``, and those of its parameters that change a recovery."""
+    parameters = [*(server.get("parameters") or ()), *(server.get("recovery_conf") or ())]
+    recovery = [name for name in parameters if re.match(r"recovery_(min|end|target(?!_timeline))", str(name))]
+    methods = server.get("create_replica_methods") or server.get("create_replica_method") or ()  # each has a section
+    return [f"postgresql.{key}" for key in (*server, *recovery) if key not in methods]
+
+
 def summarize(config: Any) -> Any:
     """Return the summary of a configuration."""
     server, api = config.get("postgresql") or {}, config.get("restapi") or {}
@@ -43,6 +51,8 @@ def summarize(config: Any) -> Any:
         "tls": {key: store[key] for key in ("protocol", "cacert", "cert", "key") if store.get(key)},
         "hooks": [name for name in HOOKS if server.get(name)],
         "citus": bool(config.get("citus")),
+        "keys": [str(key) for key in config.copy()] + list_server_keys(server),
+        "listens": {"postgresql": str(server.get("listen") or ""), "restapi": str(api.get("listen") or "")},
     }
 
 
