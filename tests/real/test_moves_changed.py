@@ -458,3 +458,31 @@ sed -i 's/^host    all .*/host shop app 10.9.8.0\\/24 scram-sha-256\\n&/' {old.p
         assert lines.index("host shop app 10.9.8.0/24 scram-sha-256") < lines.index(everybody)
 
     asyncio.run(go())
+
+
+def test_the_plan_names_the_definitions_that_fail_on_the_target(lab: Lab) -> None:
+    schema = """
+create table docs (body tsvector primary key);
+insert into docs values ('word');
+create policy mine on docs to app using (true);
+grant select on docs to replicator;
+create materialized view words as select * from ts_stat('select body from docs');
+alter materialized view words owner to app;
+create materialized view needs_rows as select 1 / count(*) from docs;
+create view checkpoints as select checkpoints_timed from pg_stat_bgwriter;
+"""
+
+    async def go() -> None:
+        async with world(lab, "create role app", inside=schema):
+            request = await find_request(lab, "v15.shop", "v17")
+            first, *others, last = (point.what for point in await examine(request) if point.weight == "no")
+            assert "CREATE VIEW public.checkpoints: column" in first
+            assert all("public.checkpoints" in error for error in others)
+            assert 'public.words cannot be refreshed: relation "docs" does not exist' in last
+            await ask(lab, "v15", "drop view checkpoints;")
+            with pytest.raises(DeploymentError, match="words cannot be refreshed"):
+                await begin_move(lab, request)
+            assert await ask(lab, "v17", "select count(*) from pg_roles where rolname = 'app';", "postgres") == ["0"]
+            assert "rehearsal" not in (await lab.machine(NODE).run(["ls", "/var/tmp"])).stdout  # noqa: S108
+
+    asyncio.run(go())

@@ -25,7 +25,15 @@ async def make_database(source: Side, target: Side, database: str, of_source: Gl
     await psql_long(
         target.machine, target.port, create_database(database, of_source.databases[database]), what="CREATE DATABASE"
     )
-    dumping = [f"{source.paths.programs}/pg_dump", "--schema-only", "-p", str(source.port), "--", dbname(database)]
+    text = await dump_schema(source, target, database)
+    making = ["env", "PGOPTIONS=-c session_replication_role=replica", *command(target.port, database)]
+    await run_long(target.machine, making, stdin=text, user="postgres", port=target.port, what="the schema's restore")
+
+
+async def dump_schema(source: Side, target: Side, database: str, *options: str) -> bytes:
+    """Return the database's definitions as the target needs them; ``options`` are for pg_dump."""
+    dumping = [f"{source.paths.programs}/pg_dump", "--schema-only", *options]
+    dumping += ["-p", str(source.port), "--", dbname(database)]
     dump = await run_long(source.machine, [*AS_BYTES, *dumping], user="postgres", port=source.port, what="pg_dump")
     text = base64.b64decode(dump.stdout)
     children = (
@@ -33,9 +41,7 @@ async def make_database(source: Side, target: Side, database: str, of_source: Gl
             source.machine, source.port, OURS + CHILDREN, database=database, what="the listing of the partitions"
         )
     ).stdout
-    text = adapted(text, json.loads(children), older=target.paths.version < source.paths.version)
-    making = ["env", "PGOPTIONS=-c session_replication_role=replica", *command(target.port, database)]
-    await run_long(target.machine, making, stdin=text, user="postgres", port=target.port, what="the schema's restore")
+    return adapted(text, json.loads(children), older=target.paths.version < source.paths.version)
 
 
 # --- A dump as the target needs it. Pure

@@ -15,6 +15,7 @@ from tuchanka.manage.moves.copying import COMPARABLE, GENERATED_SINCE, poor, rea
 from tuchanka.manage.moves.global_objects import Globals, Known, alike
 from tuchanka.manage.moves.guards import OWN_DATABASES, rival
 from tuchanka.manage.moves.record import Move
+from tuchanka.manage.moves.rehearsal import rehearse_schemas
 from tuchanka.manage.moves.side import Side, databases_of, side_of
 from tuchanka.manage.moves.statements import NAME, OURS, TABLES_OF_USERS
 from tuchanka.node.postgres.long_work import psql_long
@@ -465,10 +466,27 @@ def _must_have_no_rival(deployment: Deployment, request: Request) -> None:
         raise InputError(what, where=request.name, hint=hint, code="move-in-progress")
 
 
-async def examine(request: Request) -> tuple[Point, ...]:
-    """Return everything that there is to say about the move."""
+async def examine(request: Request, *, is_starting: bool = False) -> tuple[Point, ...]:
+    """Return everything that there is to say about the move.
+
+    A move that ``is_starting`` restores its schemas at once, so only materialized views, which would fail after the
+    whole copy, need a rehearsal.
+    """
     names = tuple(request.limits)
-    return plan(*await together(ask_server(request.source, names), ask_server(request.target, ())))
+    source, target = await together(ask_server(request.source, names), ask_server(request.target, ()))
+    points = plan(source, target)
+    refused = {point.where for point in points if point.weight == "no"}
+    chosen = [name for name in names if name not in refused and (source.databases[name]["views"] or not is_starting)]
+    if not chosen:
+        return points
+    errors = await rehearse_schemas(request.source, request.target, chosen, source.beside)
+    todo = "correct that definition on the source; names in function bodies and in strings need their schema"
+    failures = (
+        Point("no", name, f"has a definition that fails on {target.name}: {error}", todo)
+        for name in chosen
+        for error in errors[name][:SHOWN]
+    )
+    return (*failures, *points)
 
 
 async def begin_move(deployment: Deployment, request: Request) -> Move:
@@ -478,7 +496,7 @@ async def begin_move(deployment: Deployment, request: Request) -> Move:
         DeploymentError: it can't be done without a loss.
     """
     _must_have_no_rival(deployment, request)
-    for point in await examine(request):
+    for point in await examine(request, is_starting=True):
         if point.weight == "no":
             raise DeploymentError(f"{point.where} {point.what}", where=request.name, hint=point.todo)
     record.write(deployment.path, request.move)
