@@ -30,6 +30,8 @@ MORE = {
     "services": "services.md",
     "services.NAME.runs": "services.md#the-store",
     "archive": "../how-to/archive.md",
+    "notify": "../how-to/notify.md",
+    "metrics": "../how-to/monitoring.md#prometheus-and-grafana",
     "accounts": "../how-to/accounts.md",
     "clusters.CLUSTER.fencing.levels": "../how-to/fencing.md",
     "clusters.CLUSTER.instances.INSTANCE.failback": "cluster.md#home-and-failback",

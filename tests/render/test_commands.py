@@ -10,7 +10,7 @@ from tests.render.test_default import TOPOLOGY
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.node.restore.node_command import SETTINGS
 from tuchanka.node.restore.node_state import read_settings
-from tuchanka.services.zabbix.bundle import list_imports
+from tuchanka.services.bundle import list_imports
 from tuchanka.topology.types import Cluster
 
 NODES = [(cluster, node.name) for cluster in TOPOLOGY.clusters for node in cluster.nodes]

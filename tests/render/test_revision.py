@@ -7,6 +7,8 @@ from pathlib import Path
 from tests.golden import updating
 from tests.render.recorded import SOURCE
 from tests.render.test_golden import EXAMPLES
+from tuchanka.services.bundle import program
+from tuchanka.topology.traits import NAMES
 from tuchanka.cluster.deployment.revision import REVISION
 from tuchanka.manage.install.machines import tree
 from tuchanka.topology.load import load
@@ -18,6 +20,7 @@ SHIPPED = {".py", ".pl", ".pm", ".sh", ".service", ".conf", ".nft"}
 def hash_files() -> str:
     """Return a hash of the examples' files, and of the programs in ``node``, some of which no example installs."""
     trees = [tree(load(example)) for example in (None, *EXAMPLES)]
+    trees += [program(f"tuchanka.stacks.{stack}.monitor") for stack in NAMES]
     files = (file for file in SOURCE.glob("node/**/*") if file.suffix in SHIPPED)
     programs = sorted(file.read_text(encoding="utf-8") for file in files)
     return hashlib.sha256(json.dumps([trees, programs], sort_keys=True).encode()).hexdigest()

@@ -52,7 +52,7 @@ FROM_FILES = frozenset({"topology", "check", "timing"})
 MANAGED = ADOPTED | {"apply", "switchover", "standby", "unstandby", "maintenance", "restore", "test", "exec", "logs"}
 """The commands that accept an adopted cluster with ``managed = true``."""
 DEPLOYED = MANAGED | {
-    *("forget", "up", "cluster", "fence", "update", "upgrade", "move", "jobs", "heartbeat", "psql", "uri"),
+    *("forget", "up", "cluster", "fence", "update", "upgrade", "move", "jobs", "notify", "heartbeat", "psql", "uri"),
     *("render", "archive", "roles", "watchdog", "reboot", "hand-back"),
 }
 """The commands that accept servers that ``apply`` has deployed. Other commands fail when they load the topology."""

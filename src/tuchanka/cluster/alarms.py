@@ -127,7 +127,8 @@ def figures(
     away = {node.name for node in state.nodes if not node.online}
     for machine, found in services.items():
         if machine not in away:
-            yield Figure("tuchanka_machine_problems", {"cluster": state.name, "machine": machine}, len(found))
+            labels = {"cluster": state.name, "machine": machine}
+            yield Figure("tuchanka_machine_problems", labels, len(found), (f"{machine}: ",))
     for instance in state.instances:
         labels = {"cluster": state.name, "instance": instance.name}
         yield from (Figure(f"tuchanka_instance_{name}", labels, value) for name, value in _of(instance))

@@ -55,10 +55,12 @@ class Service:
     ``on_machines``: whether it runs on machines of its own, named in ``runs`` of ``[services.NAME]``; then it is used
     where a machine runs it. ``faults`` are the names of the faults (``faults.catalogue``) that need the service.
     ``consumes`` are the secret files that ``prepare`` deletes when it has read them.
+    ``removable``: ``apply`` can take the service away again.
     """
 
     name: ClassVar[str]
     on_machines: ClassVar[bool] = True
+    removable: ClassVar[bool] = False
     faults: ClassVar[tuple[str, ...]] = ()
     consumes: ClassVar[tuple[str, ...]] = ()
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 
+from tuchanka.services.monitor import MonitorService
 from tuchanka.base.errors import TopologyError
 from tuchanka.base.files import File
 from tuchanka.services.accounts.nodes import AccountsService
@@ -21,7 +22,7 @@ SERVICES: tuple[Service, ...] = (
     *(Extensions(), Heartbeat(), TlsService()),
     *(StoreService(), RepositoryService(), ArchiveService()),
     *(KdcService(), DirectoryService(), AccountsService()),
-    *(ZabbixService(), ZabbixAgents()),
+    *(ZabbixService(), ZabbixAgents(), MonitorService()),
     *(ProxyService(), Jobs()),
 )
 

@@ -201,6 +201,10 @@ def _contradictions(model: Table) -> Iterator[Problem]:
                 )
     for machine, its_own in model.services.items():
         yield from _site(model, its_own.site, dotted(("services", machine, "site")))
+    if model.notify and len(model.notify.model_fields_set) != 1:
+        yield Problem("notify", "needs exactly one receiver", "set either command or url_file")
+    elif model.notify and (model.notify.url_file or model.notify.command).startswith(("http://", "https://")):
+        yield Problem("notify", "has a URL, which is a secret", "put the URL in a file, and set url_file to its path")
     yield from _archive_contradictions(model)
     yield from _accounts_contradictions(model)
     for name, cluster in model.clusters.items():
@@ -251,7 +255,7 @@ def _of_servers(model: Table) -> Iterator[Problem]:
             yield Problem("archive.passphrase_file", "this key is missing", hint)
     else:
         yield from _of_keys(model, NOT_ADOPTED, {})
-        for key in sorted(model.model_fields_set & {"archive", "accounts"}):
+        for key in sorted(model.model_fields_set & {"archive", "accounts", "notify", "metrics"}):
             yield Problem(key, "is not valid for an adopted cluster, which is only monitored", "remove it")
     nodes = [node for cluster in model.clusters.values() for node in cluster.nodes]
     named = {f"ssh.hosts.{node}": node for node in model.ssh.hosts}
@@ -472,6 +476,7 @@ def _topology(model: Table, source: str, folder: Path) -> Topology:
         clusters=tuple(_cluster(name, cluster, model, folder) for name, cluster in model.clusters.items()),
         helpers=STOCK if model.helpers.stock else Helpers(**model.helpers.model_dump(exclude={"stock"})),
         archive=_archive(model, folder),
+        notify=model.notify and _build(model.notify, url_file=_file(folder, model.notify.url_file)),
         accounts=Accounts(
             people={name: tuple(groups) for name, groups in model.accounts.people.items()},
             groups={name: tuple(roles) for name, roles in model.accounts.groups.items()},

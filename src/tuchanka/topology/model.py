@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, get_args, get_origin
 
 from pydantic import BaseModel, ConfigDict, Field, create_model
 
-from tuchanka.topology import failover, found, machines, network, services, types, values
+from tuchanka.topology import failover, found, machines, monitoring, network, services, types, values
 from tuchanka.topology.key import Key, default_of, key_of
 
 TABLES: Mapping[type, str] = {
@@ -38,6 +38,8 @@ TABLES: Mapping[type, str] = {
     services.Directory: "``[accounts.directory]``.",
     services.Realm: "``[accounts.kerberos]``.",
     services.Accounts: "``[accounts]``.",
+    monitoring.Notify: "``[notify]``.",
+    monitoring.Metrics: "``[metrics]``.",
     types.Topology: "The whole file.",
 }
 """What editors show of each table."""

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network
 from typing import Annotated, Literal, Protocol, TypeAlias, TypeVar
 
+from tuchanka.topology.monitoring import METRICS, NOTIFY, Metrics, Notify
 from tuchanka.base.errors import UnknownName
 from tuchanka.base.instance_paths import InstancePaths, for_version
 from tuchanka.topology.failover import Fencing, Helpers, Patroni
@@ -534,6 +535,8 @@ class Topology:
     ] = True
     derived_settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     measures_disks: bool = False
+    notify: Annotated[Notify | None, NOTIFY] = None
+    metrics: Annotated[Metrics | None, METRICS] = None
 
     @property
     def on_servers(self) -> bool:

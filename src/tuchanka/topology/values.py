@@ -540,6 +540,7 @@ HbaRule = Annotated[
         'use a value such as "host shop clerk 10.1.0.0/16 scram-sha-256"',
     ),
 ]
+ShellCommand = Annotated[str, Matching(_STATEMENT, "isn't a command", "use up to 1000 characters")]
 Statement = Annotated[str, Matching(_STATEMENT, "isn't a statement", "use up to 1000 characters")]
 Extension = Literal["pg_cron", "pg_stat_statements", "pgaudit"]
 WholeNumber = int

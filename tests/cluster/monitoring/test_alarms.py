@@ -17,7 +17,8 @@ from tuchanka.api.watching import ClusterWatch
 from tuchanka.cluster.alarms import ALARMS, HELP, figures, figures_of, judged
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.monitoring.dashboard import dashboard
-from tuchanka.cluster.monitoring.prometheus import as_figures, registry, rules
+from tuchanka.cluster.monitoring.exposition import as_figures
+from tuchanka.cluster.monitoring.prometheus import registry, rules
 from tuchanka.cluster.state import ClusterState, Copy, DeviceState, PairState
 from tuchanka.postgres.readiness import Reason
 from tuchanka.services.zabbix.service import template

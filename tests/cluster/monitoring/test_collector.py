@@ -10,7 +10,7 @@ import pytest
 
 from tests.imports import imports
 from tuchanka.cluster.state import ClusterState
-from tuchanka.services.zabbix.bundle import program
+from tuchanka.services.bundle import program
 from tuchanka.services.zabbix.monitored import monitored, read_monitored, write_monitored
 from tuchanka.stacks.pacemaker import collector
 from tuchanka.stacks.pacemaker.observe import reports as looks_of

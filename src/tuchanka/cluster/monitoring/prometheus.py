@@ -13,10 +13,6 @@ from prometheus_client.registry import Collector
 from tuchanka.base.errors import TuchankaError
 from tuchanka.cluster.alarms import ALARMS, HELP, Alarm, Figure, Judged, judged
 
-UNREADABLE = (TuchankaError, OSError, ValueError, LookupError, TypeError, AttributeError, ParseError)
-"""The exceptions raised when a cluster can't be queried, or its answer can't be parsed."""
-
-
 class Told(Collector):
     """Figures as ``prometheus_client`` writes and serves them."""
 
@@ -41,30 +37,6 @@ def registry(found: Iterable[Figure]) -> CollectorRegistry:
     return made
 
 
-def as_figures(found: Iterable[Judged]) -> tuple[Figure, ...]:
-    """Return the alarms as figures, so that what monitors need not know what is behind them."""
-    return tuple(
-        Figure(
-            "tuchanka_alarm",
-            {
-                "cluster": one.cluster,
-                "about": one.about,
-                "alarm": one.alarm.name,
-                "severity": one.alarm.severity,
-                "after": str(one.alarm.seconds),
-                "says": one.alarm.says,
-            },
-            float(one.on),
-        )
-        for one in found
-    )
-
-
-def with_alarms(found: Sequence[Figure]) -> tuple[Figure, ...]:
-    """Return the figures, and behind them the alarms that they are cause for."""
-    return (*found, *as_figures(judged(found)))
-
-
 SILENT = {
     "alert": "NothingTold",
     "expr": "absent(tuchanka_alarm)",
@@ -72,7 +44,7 @@ SILENT = {
     "labels": {"severity": "critical"},
     "annotations": {
         "summary": "no cluster is being monitored: a fault would go unnoticed",
-        "description": "check that 'tuchanka metrics --listen' is running, and that Prometheus can reach it",
+        "description": "check that Prometheus can reach the nodes' /metrics, or 'tuchanka metrics --listen'",
     },
 }
 """The alert that no figure can raise: there is none."""

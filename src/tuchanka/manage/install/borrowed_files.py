@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from tuchanka.services import monitor
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.contract.blueprint import blueprint_of
 from tuchanka.cluster.deployment.model import Deployment
@@ -58,6 +59,7 @@ def sources_of(topology: Topology) -> Iterator[Source]:
         (archive and archive.key_file, SECRETS, ("repo1-s3-key", "repo1-s3-key-secret")),
         (archive and archive.passphrase_file, SECRETS, ("repo1-cipher-pass",)),
         (archive and archive.ca_file, STORE_CA, ()),
+        (topology.notify and topology.notify.url_file, monitor.URL, ()),
     )
     yield from (Source(local, remote, options) for local, remote, options in others if local)
 

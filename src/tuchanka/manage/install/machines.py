@@ -3,6 +3,8 @@
 import base64
 from pathlib import Path
 
+from tuchanka.services import monitor
+from tuchanka.manage.install.own_files import read_url
 from tuchanka.base import directories
 from tuchanka.base.files import File
 from tuchanka.cluster.contract.blueprint import blueprint_of
@@ -195,8 +197,15 @@ def given_secrets(deployment: Deployment, node: str) -> dict[str, File]:
     return (
         blueprint_of(cluster.stack).fencing_files(cluster, node, device_passwords(deployment, cluster))
         | account_files(deployment.topology.accounts)
+        | _read_webhook(deployment.topology)
         | (archive_secrets(deployment, archive) if archive and archived_here(cluster, node) else {})
     )
+
+
+def _read_webhook(topology: Topology) -> dict[str, File]:
+    if not (topology.notify and topology.notify.url_file):
+        return {}
+    return {monitor.URL: File(f"{read_url(Path(topology.notify.url_file))}\n", mode=0o640, group="postgres")}
 
 
 def device_passwords(deployment: Deployment, cluster: Cluster) -> dict[str, str]:

@@ -1,5 +1,6 @@
 """The instances that a machine holds, and the packages and ports that it needs. Pure."""
 
+from tuchanka.services.monitor import PEER_PORT, has_monitor
 from tuchanka.cluster.contract.configuration import Needs, Port, configuration_of
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.machines.systems import SYSTEM
@@ -45,5 +46,9 @@ def needs_of(topology: Topology, machine: str) -> Needs:
             packages += (with_version(topology, name) for name in names)
     if SERVER in registry.units(topology, machine):
         ports.append(Port("tcp", SERVER_PORT, tuple(node.name for node in topology.cluster_of(machine).nodes)))
+    if has_monitor(topology, machine):
+        ports.append(Port("tcp", PEER_PORT, tuple(node.name for node in topology.cluster_of(machine).nodes)))
+        ports += [Port("tcp", topology.metrics.port, ())] if topology.metrics else []
+        packages += [SYSTEM.packages.certificate_authorities] if topology.on_servers else []
     taken = "".join(dict.fromkeys(needs.taken for needs in every))
     return Needs(tuple(dict.fromkeys(packages)), tuple(ports), taken, any(needs.watchdog for needs in every))

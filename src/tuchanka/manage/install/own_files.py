@@ -24,6 +24,7 @@ ASSIGNED = re.compile(r"(?:export +|set +)?([A-Za-z][\w.-]*) *= *(.*)")
 """A line of a .env file, of an AWS credentials file, or of a configuration."""
 NAMES = ((re.compile(r"secret", re.IGNORECASE), 1), (re.compile(r"access.?key|key.?id|s3.key", re.IGNORECASE), 0))
 """What the name of a key has in it → which of the two it is."""
+URL = re.compile(r"https?://([^/?#@\[\] ]+@)?([\w.-]+|\[[0-9A-Fa-f:]+\])(:\d{1,5})?([/?]\S*)?")
 _BORROWED: dict[Path, bytes] = {}
 
 
@@ -51,6 +52,16 @@ def password_in(file: Path) -> str:
     if lines[0] != lines[0].strip():
         raise InputError("has a space before or after the password", where=str(file), hint="remove the space")
     return lines[0]
+
+
+def read_url(file: Path) -> str:
+    """Return the URL of a webhook, or raise ``InputError`` if the file has anything else."""
+    hint = "put the webhook's http:// or https:// URL in the file, on a single line"
+    url = as_text(_read(file, hint), file).strip()
+    if not (url.isascii() and url.isprintable() and URL.fullmatch(url)):
+        raise InputError("does not contain a URL", where=str(file), hint=hint, code="invalid-url")
+    hide([url])
+    return url
 
 
 def certificates_in(file: Path) -> str:
@@ -158,6 +169,8 @@ def named_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path],
         files.append(("archive.key_file", archive.key_file, keys_in))
         files.append(("archive.passphrase_file", archive.passphrase_file, password_in))
         files.append(("archive.ca_file", archive.ca_file, certificates_in))
+    if topology.notify:
+        files.append(("notify.url_file", topology.notify.url_file, read_url))
     yield from ((key, path, read) for key, path, read in files if path is not None)
 
 

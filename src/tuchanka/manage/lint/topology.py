@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 
+from tuchanka.manage.lint.monitoring import check_monitoring
 from tuchanka.base.errors import Finding
 from tuchanka.cluster.contract.blueprint import group_clusters_by_stack, require_complete_stack
 from tuchanka.manage.lint.clusters import (
@@ -54,6 +55,7 @@ CHECKS: tuple[Callable[[Topology], Iterator[Remark]], ...] = (
     schedules_are_known,
     archive_is_of_use,
     zabbix_can_read_clusters,
+    check_monitoring,
     timing_rules_hold,
 )
 OF_LABS = (time_zone_is_there, locale_is_there, addresses_are_inside, subnets_fit, settings_of_services_are_theirs)

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import count
+from typing import Protocol
 from urllib.parse import urlsplit
 
 from tuchanka.base.system_paths import PATHS
@@ -110,7 +111,15 @@ class InstanceNames:
         return self.instance.port + ROLE_CHECK_OFFSET
 
 
-def members(topology: Topology, cluster: Cluster) -> tuple[Member, ...]:
+class HasWitness(Protocol):
+    """A topology, or the part of it that a node's monitor has."""
+
+    @property
+    def witness(self) -> Witness | None:
+        """The deployment's witness."""
+
+
+def members(topology: HasWitness, cluster: Cluster) -> tuple[Member, ...]:
     """Return the machines that are in the cluster's etcd: an odd number, spread over the sites.
 
     All of them, if they are odd; of an even number the last one of the site that has the most stays outside.
@@ -128,7 +137,7 @@ def members(topology: Topology, cluster: Cluster) -> tuple[Member, ...]:
     return tuple(found)
 
 
-def voters(topology: Topology, cluster: Cluster) -> dict[str, str]:
+def voters(topology: HasWitness, cluster: Cluster) -> dict[str, str]:
     """Return name → endpoint without its port, of each member of etcd that is known."""
     if cluster.found is None:
         return {member.name: str(member.address) for member in members(topology, cluster)}

@@ -33,6 +33,7 @@ from tuchanka.stacks.patroni.names import (
     NAMESPACE,
     PEER_PORT,
     STANDBY_DROP_IN,
+    HasWitness,
     InstanceNames,
     endpoints,
     instances_on,
@@ -301,7 +302,7 @@ def fullness(stores: Mapping[str, Store], quota: int) -> str:
     return ""
 
 
-def join_reports(topology: Topology, cluster: Cluster, reports: Mapping[str, NodeReport]) -> PatroniState:
+def join_reports(topology: HasWitness, cluster: Cluster, reports: Mapping[str, NodeReport]) -> PatroniState:
     """Make one state of what the nodes showed."""
     known = _keys(cluster, reports)
     keys, etcds = known or {}, voters(topology, cluster)

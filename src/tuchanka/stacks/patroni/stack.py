@@ -4,6 +4,9 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Literal
 
+from tuchanka.services.monitor import has_monitor
+from tuchanka.stacks.common.monitor_files import render_monitor_files
+from tuchanka.stacks.patroni.reports import report_script
 from tuchanka.base.files import File
 from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
 from tuchanka.cluster.contract.operate import Absence, Operation, Switch, Unfinished
@@ -38,7 +41,12 @@ class Patroni:
     def render_files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Render the files of a node, or of another member of etcd."""
         if topology.is_node(machine) and topology.cluster_of(machine).stack == "patroni":
-            return render.node_files(topology, topology.cluster_of(machine), machine)
+            cluster = topology.cluster_of(machine)
+            files = render.node_files(topology, cluster, machine)
+            if has_monitor(topology, machine):
+                script = report_script(topology, cluster, machine, thorough=True)
+                files |= render_monitor_files(topology, machine, "tuchanka.stacks.patroni.monitor", script)
+            return files
         return render.etcd_files(topology, machine)
 
     def render_scripts(self, topology: Topology, cluster: Cluster) -> Mapping[str, str]:

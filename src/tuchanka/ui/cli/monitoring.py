@@ -1,4 +1,4 @@
-"""``tuchanka alarms`` and ``tuchanka metrics``: the live clusters for people on duty, and for monitoring systems."""
+"""The commands ``alarms``, ``metrics`` and ``notify``, for people on duty and for monitoring systems."""
 
 import asyncio
 from collections.abc import Iterable
@@ -20,7 +20,9 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.alarms import Figure, figures_of, judged
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.monitoring.dashboard import dashboard
-from tuchanka.cluster.monitoring.prometheus import UNREADABLE, registry, rules, serve, with_alarms
+from tuchanka.cluster.monitoring.prometheus import registry, rules, serve
+from tuchanka.cluster.monitoring.exposition import UNREADABLE, with_alarms
+from tuchanka.manage.operations.notify import send_test_messages
 from tuchanka.cluster.state import ClusterState
 from tuchanka.node.postgres.psql import NOT_CONNECTED
 from tuchanka.postgres.jobs import jobs, stuck
@@ -37,7 +39,7 @@ COLOURS = {"critical": "bold red", "warning": "yellow"}
 
 def add_to(app: typer.Typer) -> None:
     """Add the commands of this module."""
-    for command in (alarms, metrics):
+    for command in (alarms, metrics, notify):
         app.command()(command)
 
 
@@ -152,3 +154,19 @@ def metrics(
         thread.join()
     finally:
         server.shutdown()
+
+
+def notify(context: typer.Context, clusters: Clusters = None) -> None:
+    """Send a test notification from each node.
+
+    The exit status is 1 if a message was not delivered.
+    """
+    watching = _watch(context, clusters)
+    failures = run(send_test_messages(watching.deployment, watching.chosen))
+    if settings(context).json:
+        show_json([{"node": node, "delivered": not why, "why": why} for node, why in failures.items()])
+    else:
+        for node, why in failures.items():
+            show(Text(f"{node}: not delivered: {why}" if why else f"{node}: delivered"))
+    if any(failures.values()):
+        raise typer.Exit(1)

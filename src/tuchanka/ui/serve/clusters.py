@@ -17,7 +17,7 @@ from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.health import with_findings_of
-from tuchanka.cluster.monitoring.prometheus import UNREADABLE
+from tuchanka.cluster.monitoring.exposition import UNREADABLE
 from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import Login, Node
 from tuchanka.measure.events.kinds import Journal

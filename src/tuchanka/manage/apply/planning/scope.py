@@ -108,7 +108,7 @@ def _judge_members(key: str, was: Topology, now: Topology) -> Iterator[str]:
 
 
 def _judge_services(key: str, was: Topology, now: Topology) -> Iterator[str]:
-    if not _used(was) <= _used(now):
+    if not {service.name for service in registry.used(was) if not service.removable} <= _used(now):
         yield "apply can add services, but not remove them"
     if not {*was.services} <= {*now.services}:
         yield "apply can't remove a machine for services"

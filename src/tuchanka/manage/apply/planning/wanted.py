@@ -4,6 +4,7 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
+from tuchanka.services import monitor
 from tuchanka.base.files import File
 from tuchanka.cluster.contract.configuration import ChangeImpact, configuration_of
 from tuchanka.cluster.contract.stack import machine_files
@@ -75,6 +76,12 @@ def find_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:
     for instance in instances_on(topology, machine):
         if folder == instance.paths.config:
             return ChangeImpact("reload" if name in SERVER_FILES else "nothing", instance.name)
+    return _find_service_impact(path)
+
+
+def _find_service_impact(path: str) -> ChangeImpact:
+    if monitor.is_monitor_file(path):
+        return ChangeImpact("nothing", activation=monitor.RESTART)
     if path == CHRONY or path.startswith(proxy.PROXY_PATHS):
         return ChangeImpact("service", activation="systemctl try-restart chrony" if path == CHRONY else proxy.RELOAD)
     # The collector reads none of the keys that apply changes. ``activate_files`` restarts the package's programs.

@@ -4,6 +4,9 @@ import math
 import shlex
 from dataclasses import replace
 
+from tuchanka.services.monitor import has_monitor
+from tuchanka.stacks.common.monitor_files import JOBS_S, render_monitor_files, render_service_checks
+from tuchanka.stacks.pacemaker.observe.nodes import report_script
 from tuchanka.base.files import File
 from tuchanka.base.sections import limited, side_by_side
 from tuchanka.base.system_paths import PATHS
@@ -179,16 +182,11 @@ def witness_files(topology: Topology) -> dict[str, File]:
     return files
 
 
-SERVICES_S = 8
-JOBS_S = 3
-
-
 def look_files(topology: Topology, machine: str) -> dict[str, File]:
     """Return path → file of the program, if the topology asks for it."""
     if not ZabbixAgents().used(topology):
         return {}
-    checks = "\n".join(f"sh <<'CHECK'\n{script}\nCHECK" for script in registry.checks(topology, machine))
-    sections = {SERVICES: limited(SERVICES_S, f"sh <<'CHECKS'\n{checks}\nCHECKS")}
+    sections = render_service_checks(topology, machine)
     if topology.is_node(machine):
         cluster = topology.cluster_of(machine)
         sections |= report_sections(cluster, machine) | readiness.sections(cluster, machine) | _jobs(cluster, machine)
@@ -222,6 +220,9 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     if cluster.heals_itself:
         settings = add_rejoin_settings(node_settings(cluster, machine), topology, cluster, timing)
         files[node_command.SETTINGS] = File(write_settings(settings))
+    if has_monitor(topology, machine):
+        script = report_script(cluster, machine, thorough=True)
+        files |= render_monitor_files(topology, machine, "tuchanka.stacks.pacemaker.monitor", script)
     if topology.helpers.first_aid:
         files |= guard_files(cluster, machine, "pacemaker.service", slot_name)
     for instance in cluster.instances:

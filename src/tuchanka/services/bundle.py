@@ -1,4 +1,4 @@
-"""The collector's program: a module and all that it imports. It needs more than the nodes' package has."""
+"""A program that needs more than the nodes' package has: a module and all that it imports."""
 
 import ast
 from functools import cache

@@ -1,0 +1,48 @@
+"""Metrics and alarms for a monitoring system, with the standard library alone. Pure."""
+
+import json
+from collections.abc import Iterable, Sequence
+from xml.etree.ElementTree import ParseError
+
+from tuchanka.base.errors import TuchankaError
+from tuchanka.cluster.alarms import HELP, Figure, Judged, judged
+
+UNREADABLE = (TuchankaError, OSError, ValueError, LookupError, TypeError, AttributeError, ParseError)
+"""The exceptions raised when a cluster can't be queried, or its answer can't be parsed."""
+
+
+def as_figures(found: Iterable[Judged]) -> tuple[Figure, ...]:
+    """Return the alarms as figures, so that what monitors need not know what is behind them."""
+    return tuple(
+        Figure(
+            "tuchanka_alarm",
+            {
+                "cluster": one.cluster,
+                "about": one.about,
+                "alarm": one.alarm.name,
+                "severity": one.alarm.severity,
+                "after": str(one.alarm.seconds),
+                "says": one.alarm.says,
+            },
+            float(one.on),
+        )
+        for one in found
+    )
+
+
+def with_alarms(found: Sequence[Figure]) -> tuple[Figure, ...]:
+    """Return the figures, and behind them the alarms that they are cause for."""
+    return (*found, *as_figures(judged(found)))
+
+
+def format_metrics(figures: Sequence[Figure], node: str) -> str:
+    """Return Prometheus's text format. The label ``seen_by`` keeps the series of two nodes apart."""
+    lines = []
+    for name, meaning in HELP.items():
+        if family := [figure for figure in figures if figure.name == name]:
+            lines += (f"# HELP {name} {meaning}", f"# TYPE {name} gauge")
+        for figure in family:
+            pairs = (figure.labels | {"seen_by": node}).items()
+            labels = ",".join(f"{label}={json.dumps(value, ensure_ascii=False)}" for label, value in pairs)
+            lines.append(f"{name}{{{labels}}} {float(figure.value)}")
+    return "".join(f"{line}\n" for line in lines)

@@ -1,0 +1,63 @@
+"""What a node's monitor knows of the topology, in a file that the standard library can read. Pure."""
+
+import json
+from dataclasses import dataclass, fields, replace
+from importlib import import_module
+from ipaddress import IPv4Address
+from typing import Any
+
+from tuchanka.topology.monitoring import Metrics
+from tuchanka.topology.types import Cluster, Topology, Witness
+
+
+@dataclass(frozen=True, slots=True)
+class MonitorSettings:
+    """The settings of one node. The networks of ``metrics`` are in CIDR notation."""
+
+    deployment: str
+    node: str
+    cluster: Cluster
+    witness: Witness | None
+    notifies: bool
+    metrics: Metrics | None
+
+
+def make_settings(topology: Topology, node: str) -> MonitorSettings:
+    """Return a node's settings, without the keys that may hold a secret or an administrator's own path."""
+    cluster, metrics = topology.cluster_of(node), topology.metrics
+    devices = tuple(replace(device, parameters={}, password_file=None) for device in cluster.fencing.devices)
+    instances = tuple(
+        replace(instance, settings={}, hba=(), jobs=(), inherited=None) for instance in cluster.instances
+    )
+    # A measured watchdog changes the factor without a change of the topology.
+    cluster = replace(cluster, instances=instances, fencing=replace(cluster.fencing, devices=devices), reset_factor=1)
+    if metrics:
+        named = (topology.subnets if name == "subnet" else (name,) for name in metrics.client_networks)
+        metrics = replace(metrics, client_networks=tuple(str(network) for networks in named for network in networks))
+    return MonitorSettings(topology.name, node, cluster, topology.witness, bool(topology.notify), metrics)
+
+
+def write_settings(settings: MonitorSettings) -> str:
+    """Return the text of the file, in which each object names its class."""
+    return json.dumps(settings, default=_encode, indent=1) + "\n"
+
+
+def read_settings(text: str) -> MonitorSettings:
+    """Read what ``write_settings`` wrote."""
+    settings: MonitorSettings = json.loads(text, object_hook=_decode)
+    return settings
+
+
+def _encode(value: Any) -> dict[str, Any]:
+    kind = f"{type(value).__module__}:{type(value).__name__}"
+    if isinstance(value, IPv4Address):
+        return {"@": kind, "address": str(value)}
+    return {"@": kind, **{field.name: getattr(value, field.name) for field in fields(value)}}
+
+
+def _decode(members: dict[str, Any]) -> Any:
+    members = {name: tuple(value) if isinstance(value, list) else value for name, value in members.items()}
+    if "@" not in members:
+        return members
+    module, _, name = members.pop("@").partition(":")
+    return getattr(import_module(module), name)(**members)

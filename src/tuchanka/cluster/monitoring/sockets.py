@@ -1,0 +1,99 @@
+"""The connections of a node's monitor: its own report, its peers' reports over mutual TLS, and ``/metrics``."""
+
+import logging
+import socket
+import ssl
+import threading
+import time
+from collections.abc import Callable, Collection
+from ipaddress import IPv4Address, IPv4Network
+
+from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
+from tuchanka.services.monitor import PEER_PORT, SOCKET
+
+LOG = logging.getLogger(__name__)
+CONNECT_S, REPORT_S = 3.0, 15.0
+MOST_BYTES, MOST_CLIENTS = 4 << 20, 32
+IP_FREEBIND = 15
+"""Lets a server bind an address that the node gets only later in its boot. Source: ip(7)."""
+
+
+def _receive(connection: socket.socket, seconds: float, *, until: bytes = b"") -> str:
+    end, received = time.monotonic() + seconds, b""
+    while len(received) < MOST_BYTES and (left_s := end - time.monotonic()) > 0:
+        connection.settimeout(left_s)
+        received += (part := connection.recv(1 << 16))
+        if not part or (until and until in received):
+            return received.decode(errors="replace")
+    raise TimeoutError("the data did not end")
+
+
+def read_own_report() -> str:
+    """Return the output of the node's report script, or raise ``OSError``."""
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(CONNECT_S)
+        connection.connect(SOCKET)
+        return _receive(connection, REPORT_S)
+
+
+def _make_context(*, is_server: bool) -> ssl.SSLContext:
+    """Read the certificates for each connection, so that their renewal needs no restart."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
+    context.verify_mode = ssl.CERT_REQUIRED
+    context.load_verify_locations(LAB_CA)
+    context.load_cert_chain(TLS_CERTIFICATE, TLS_KEY)
+    return context
+
+
+def read_peer_report(own_address: str, address: str) -> str:
+    """Return the report of another node, or raise ``OSError``."""
+    with (
+        socket.create_connection((address, PEER_PORT), CONNECT_S, (own_address, 0)) as plain,
+        _make_context(is_server=False).wrap_socket(plain, server_hostname=address) as connection,
+    ):
+        return _receive(connection, REPORT_S + CONNECT_S)
+
+
+def answer_peer(read_report: Callable[[], str], plain: socket.socket) -> None:
+    """Send the report to a client that has a certificate of the deployment. No request is read."""
+    with _make_context(is_server=True).wrap_socket(plain, server_side=True) as connection:
+        connection.sendall(read_report().encode())
+
+
+def answer_scrape(read_metrics: Callable[[], str], connection: socket.socket) -> None:
+    """Answer one HTTP request; ``read_metrics`` returns nothing if there are no recent metrics."""
+    request = _receive(connection, CONNECT_S, until=b"\r\n\r\n")
+    status, body = "404 Not Found", b""
+    if request.startswith(("GET /metrics ", "GET /metrics?")):
+        body = read_metrics().encode()
+        status = "200 OK" if body else "503 Service Unavailable"
+    headers = f"Content-Type: text/plain; version=0.0.4; charset=utf-8\r\nContent-Length: {len(body)}"
+    connection.sendall(f"HTTP/1.0 {status}\r\n{headers}\r\n\r\n".encode() + body)
+
+
+def serve_clients(address: str, port: int, networks: Collection[str], answer: Callable[[socket.socket], None]) -> None:
+    """Answer the clients of these networks forever, and disconnect all others. Raises ``OSError``."""
+    allowed = [IPv4Network(network, strict=False) for network in networks]
+    places = threading.Semaphore(MOST_CLIENTS)
+
+    def handle(connection: socket.socket, client: str) -> None:
+        try:
+            with connection:
+                connection.settimeout(CONNECT_S)
+                answer(connection)
+        except OSError as error:
+            LOG.info("%s got no answer on port %d: %s", client, port, error)
+        finally:
+            places.release()
+
+    with socket.socket() as listener:
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, 1)
+        listener.bind((address, port))
+        listener.listen()
+        while True:
+            connection, (client, _) = listener.accept()
+            if any(IPv4Address(client) in network for network in allowed) and places.acquire(blocking=False):
+                threading.Thread(target=handle, args=(connection, client), daemon=True).start()
+            else:
+                connection.close()

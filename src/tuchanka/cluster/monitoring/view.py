@@ -1,0 +1,48 @@
+"""Joins the reports of a cluster's nodes to its metrics, as one node's monitor sees them. Pure."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from tuchanka.base.sections import read_sections
+from tuchanka.cluster.alarms import Figure, figures_of
+from tuchanka.cluster.health import list_reported_problems
+from tuchanka.cluster.monitoring.settings import MonitorSettings
+from tuchanka.cluster.state import ClusterState
+from tuchanka.services.zabbix.names import SERVICES
+
+UNDELIVERABLE = "notifications can't be delivered"
+FAILED_JOBS = "failed-jobs"
+Join = Callable[[MonitorSettings, Mapping[str, str], Mapping[str, str]], ClusterState]
+"""A stack's function from node → report, and node → why it has none, to the state of the cluster."""
+
+
+@dataclass(frozen=True, slots=True)
+class View:
+    """``sends``: this node raises the cluster's alarms. ``complete``: every node has reported."""
+
+    figures: tuple[Figure, ...]
+    problems: tuple[str, ...] = ()
+    sends: bool = True
+    complete: bool = False
+    is_running: bool = False
+
+
+def make_view(settings: MonitorSettings, join: Join, reports: Mapping[str, str], silent: Mapping[str, str]) -> View:
+    """Return the view. The first node that reports, and that reaches the receiver, raises the alarms."""
+    cluster, state = settings.cluster, join(settings, reports, silent)
+    sections = {name: read_sections(text) for name, text in reports.items()}
+    services = {name: shown.get(SERVICES, "").splitlines() for name, shown in sections.items()}
+    jobs = {
+        instance.name: int(count)
+        for instance in state.instances
+        if (count := sections.get(instance.primary or "", {}).get(f"{FAILED_JOBS} {instance.name}", "")).isdecimal()
+    }
+    able = (node.name for node in cluster.nodes if UNDELIVERABLE not in reports.get(node.name, UNDELIVERABLE))
+    of_services = (f"{name}: {line}" for name, lines in services.items() for line in lines)
+    return View(
+        figures_of([(cluster, state)], services, jobs),
+        (*list_reported_problems(state, cluster), *of_services),
+        sends=next(able, settings.node) == settings.node,
+        complete=not silent,
+        is_running=state.running,
+    )

@@ -1,0 +1,112 @@
+"""The units of the monitor, which nodes run for ``[notify]`` and ``[metrics]``. Each stack renders the program."""
+
+import json
+from collections.abc import Mapping
+from pathlib import PurePath
+
+from tuchanka.base.files import File
+from tuchanka.services.base import Service
+from tuchanka.topology.types import Topology
+
+PROGRAM, REPORT = "/usr/lib/tuchanka/monitor", "/usr/lib/tuchanka/report"
+SETTINGS, RECEIVER, URL = "/etc/tuchanka/monitor.json", "/etc/tuchanka/notify.json", "/etc/tuchanka/notify.url"
+STATE, UNDELIVERED = "/var/lib/tuchanka-monitor/state.json", "/run/tuchanka-monitor/undelivered"
+SOCKET = "/run/tuchanka-report.socket"
+PEER_PORT = 9751
+UNIT, SOCKET_UNIT = "tuchanka-monitor.service", "tuchanka-report.socket"
+COMMAND = ("/usr/bin/python3", "-ISB", PROGRAM)
+RESTART = f"! systemctl is-active --quiet {UNIT} || systemctl restart {UNIT}"
+UNITS = {
+    UNIT: f"""\
+[Unit]
+Description=Sends the cluster's notifications, and serves its metrics
+Wants={SOCKET_UNIT}
+After={SOCKET_UNIT} network.target
+StartLimitIntervalSec=0
+
+[Service]
+User=postgres
+ExecStart={" ".join(COMMAND)}
+SyslogIdentifier=tuchanka-monitor
+StateDirectory=tuchanka-monitor
+RuntimeDirectory=tuchanka-monitor
+Restart=always
+RestartSec=5s
+TimeoutStopSec=5s
+Nice=10
+
+[Install]
+WantedBy=multi-user.target
+""",
+    SOCKET_UNIT: f"""\
+[Unit]
+Description=Lets the monitor read the node's state without being root
+
+[Socket]
+ListenStream={SOCKET}
+SocketMode=0660
+SocketGroup=postgres
+Accept=yes
+
+[Install]
+WantedBy=sockets.target
+""",
+    "tuchanka-report@.service": f"""\
+[Unit]
+Description=Reports the node's state to the monitor
+CollectMode=inactive-or-failed
+
+[Service]
+ExecStart={REPORT}
+StandardInput=null
+StandardOutput=socket
+StandardError=journal
+RuntimeMaxSec=30s
+TimeoutStopSec=2s
+LogLevelMax=notice
+""",
+}
+CHECK = f"""\
+systemctl is-active --quiet {UNIT} || echo "the monitor is not running: see 'journalctl -u {UNIT}'"
+[ ! -e {UNDELIVERED} ] || runuser -u postgres -- cat {UNDELIVERED}
+"""
+
+
+def has_monitor(topology: Topology, machine: str) -> bool:
+    """Say whether the machine runs the monitor."""
+    return bool(topology.notify or topology.metrics) and topology.is_node(machine)
+
+
+def is_monitor_file(path: str) -> bool:
+    """Say whether the path is a file that follows the cluster, and that ``RESTART`` puts in force."""
+    return path in {SETTINGS, REPORT} or path.startswith(f"{PROGRAM}/")
+
+
+class MonitorService(Service):
+    """Starts the monitor at boot, whether or not the cluster runs."""
+
+    name = "monitor"
+    on_machines = False
+    removable = True
+
+    def used(self, topology: Topology) -> bool:
+        """Say whether the topology has one of the two tables."""
+        return bool(topology.notify or topology.metrics)
+
+    def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
+        """Return the units and the receiver. Another ``url_file`` changes a file, so ``apply`` installs its URL."""
+        if not has_monitor(topology, machine):
+            return {}
+        files = {f"/etc/systemd/system/{name}": File(text) for name, text in UNITS.items()}
+        if notify := topology.notify:
+            receiver = {"command": notify.command, "url_file": notify.url_file and PurePath(notify.url_file).name}
+            files[RECEIVER] = File(json.dumps(receiver) + "\n", mode=0o640, group="postgres")
+        return files
+
+    def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
+        """Return the units of a node."""
+        return (SOCKET_UNIT, UNIT) if has_monitor(topology, machine) else ()
+
+    def check(self, topology: Topology, machine: str) -> str:
+        """Return a script that reports a stopped monitor, and messages that can't be delivered."""
+        return CHECK if has_monitor(topology, machine) else ""

@@ -1,0 +1,232 @@
+"""What a node's monitor notifies, how it delivers, and how a topology asks for it."""
+
+import json
+import socket
+import subprocess
+import sys
+import threading
+from dataclasses import replace
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+
+from tests.cluster.monitoring.test_alarms import GONE, HEALTHY, NO_QUORUM, copies
+from tests.conftest import ROOT
+from tests.refusals import raises_code
+from tests.stacks.pacemaker.views import A, B
+from tuchanka.base.errors import InputError, TopologyError
+from tuchanka.cluster.alarms import figures_of
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.monitoring import delivery, sockets
+from tuchanka.cluster.monitoring.events import Sample, find_copy_events
+from tuchanka.cluster.monitoring.monitor import ALERT_S, QUIET_S, WATCHED_S, Monitor
+from tuchanka.cluster.monitoring.outbox import TURN, Outbox
+from tuchanka.cluster.monitoring.settings import make_settings, read_settings, write_settings
+from tuchanka.cluster.monitoring.view import UNDELIVERABLE, View, make_view
+from tuchanka.cluster.state import ClusterState
+from tuchanka.manage.apply.planning.scope import find_refused_keys
+from tuchanka.manage.install.own_files import read_url
+from tuchanka.manage.lint.monitoring import check_monitoring
+from tuchanka.services.bundle import program
+from tuchanka.stacks.pacemaker.monitor import join_texts
+from tuchanka.topology.load import load, parse
+from tuchanka.topology.traits import NAMES
+from tuchanka.topology.types import Topology
+
+SETTINGS = replace(make_settings(load(None), A), notifies=True)
+STANDBY, PRIMARY = Sample("1", receiver=7), Sample("1", timeline=2, standbys=1, epoch=4)
+ALONE = replace(PRIMARY, is_alone=True)
+NOTIFY = '[notify]\ncommand = "true"\n'
+
+
+def make_servers(tables: str = "") -> Topology:
+    return parse((ROOT / "tests/servers.toml").read_text() + tables, "servers.toml")
+
+
+def boot(folder: Path) -> Monitor:
+    return Monitor(SETTINGS, join_texts, Outbox(str(folder / "state.json")))
+
+
+def see(state: ClusterState) -> View:
+    return make_view(SETTINGS, lambda *_: state, {A: "", B: ""}, {})
+
+
+def list_waiting(monitor: Monitor) -> list[str]:
+    return [f"{message['event']} {message['alarm']}".strip() for message in monitor.outbox.messages]
+
+
+@pytest.mark.parametrize(
+    ("was", "now", "events"),
+    [
+        (PRIMARY, PRIMARY, []),
+        (STANDBY, STANDBY, []),
+        (STANDBY, PRIMARY, ["promoted"]),
+        (STANDBY, ALONE, ["promoted", "running-alone"]),
+        (PRIMARY, replace(PRIMARY, started="2"), []),
+        (PRIMARY, replace(PRIMARY, timeline=4), ["promoted"]),
+        (PRIMARY, replace(PRIMARY, epoch=5), ["running-alone", "synchronous"]),
+        (ALONE, replace(ALONE, epoch=5), []),
+        (ALONE, replace(PRIMARY, epoch=5), ["synchronous"]),
+        (ALONE, Sample("2"), []),
+        (PRIMARY, STANDBY, ["rejoined"]),
+        (STANDBY, replace(STANDBY, started="2"), ["rejoined"]),
+    ],
+)
+def test_events_are_found_even_between_two_samples(was: Sample, now: Sample, events: list[str]):
+    assert [event.event for event in find_copy_events("shop", A, was, now)] == events
+
+
+def test_a_reboot_neither_loses_nor_repeats_a_message(tmp_path: Path):
+    for sample in (STANDBY, PRIMARY, PRIMARY):
+        boot(tmp_path).note_sample("shop", sample)
+    for report in ("working on it", "waiting no disk", "waiting still no disk", ""):
+        boot(tmp_path).note_rejoin(report)
+    assert boot(tmp_path).outbox.deliver_next(lambda _: "refused") == "refused"
+    assert list_waiting(boot(tmp_path)) == ["promoted", "needs-administrator"]
+    boot(tmp_path).outbox.deliver_next(lambda _: "")
+    assert list_waiting(boot(tmp_path)) == ["needs-administrator"]
+
+
+def test_a_cluster_that_is_being_created_is_silent(tmp_path: Path):
+    monitor = boot(tmp_path)
+    for step in (1, 2):
+        monitor.note_sample("shop", Sample("1", timeline=step, is_alone=True))
+        monitor.note_view(replace(see(NO_QUORUM), is_running=False), 1000 * step, 1)
+    assert list_waiting(monitor) == []
+
+
+def test_neither_a_broken_disk_nor_a_rejected_message_blocks_delivery(tmp_path: Path):
+    (tmp_path / "file").touch()
+    monitor = boot(tmp_path / "file")
+    for sample in (STANDBY, ALONE):
+        monitor.note_sample("shop", sample)
+    for _ in range(TURN + 1):
+        monitor.outbox.deliver_next(lambda message: "rejected" * (message["event"] == "promoted"))
+    assert list_waiting(monitor) == ["promoted"]
+
+
+def test_an_alarm_waits_for_its_delay_and_is_cleared_only_when_it_has_ended(tmp_path: Path):
+    monitor, missing = boot(tmp_path), see(copies(**{B: GONE}))
+    for now, view in ((0, missing), (200, see(HEALTHY)), (300, missing), (599, missing)):
+        monitor.note_view(view, now, 1)
+    monitor.note_view(replace(missing, sends=False), 600, 1)
+    assert list_waiting(monitor) == ["alive"]
+    for view in (missing, missing, see(NO_QUORUM), View(figures_of((), {}, {}, unread=["tuchanka2"]))):
+        monitor.note_view(view, 600, 1)
+    assert list_waiting(monitor) == ["alive", "alarm StandbyMissing"]
+    boot(tmp_path).note_view(see(HEALTHY), 0, 2)
+    assert list_waiting(boot(tmp_path))[2:] == ["alarm-cleared StandbyMissing", "alive"]
+
+
+@pytest.mark.parametrize(("first", "sends"), [({A: ""}, False), ({}, True), ({A: UNDELIVERABLE}, True)])
+def test_the_second_node_raises_alarms_if_the_first_cannot(first: dict[str, str], sends: bool):
+    assert make_view(replace(SETTINGS, node=B), lambda *_: HEALTHY, {**first, B: ""}, {}).sends == sends
+
+
+def test_a_quiet_cluster_gets_few_looks(tmp_path: Path):
+    monitor = boot(tmp_path)
+    assert [monitor.choose_interval(monitor.changed_at + later) for later in (1, 100)] == [ALERT_S, QUIET_S]
+    monitor.note_view(see(NO_QUORUM), 0, 1)
+    assert monitor.choose_interval(monitor.changed_at + 100) == WATCHED_S
+
+
+def test_only_recent_metrics_are_served(tmp_path: Path):
+    monitor = boot(tmp_path)
+
+    def scrape(path: str) -> str:
+        client, server = socket.socketpair()
+        with client, server:
+            client.sendall(f"GET {path} HTTP/1.1\r\n\r\n".encode())
+            sockets.answer_scrape(monitor.read_metrics, server)
+            return client.recv(1 << 20).decode()
+
+    monitor.note_view(see(HEALTHY), monitor.changed_at - 2 * QUIET_S, 1)
+    assert (scrape("/metrics").split()[1], scrape("/").split()[1]) == ("503", "404")
+    monitor.note_view(see(HEALTHY), monitor.changed_at, 1)
+    families = text_string_to_metric_families(scrape("/metrics").partition("\r\n\r\n")[2])
+    (healthy,) = {family.name: family.samples for family in families}["tuchanka_cluster_healthy"]
+    assert (healthy.labels, healthy.value) == ({"cluster": "tuchanka2", "seen_by": A}, 1)
+
+
+def send(folder: Path, monkeypatch: pytest.MonkeyPatch, command: str = "", url: str = "") -> str:
+    for name, text in (("RECEIVER", json.dumps({"command": command})), ("URL", url)):
+        (folder / name).write_text(text)
+        monkeypatch.setattr(delivery, name, str(folder / name))
+    return delivery.send_message({"text": "it's $HOME"})
+
+
+def test_a_command_gets_json_and_variables_and_has_a_deadline(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    assert send(tmp_path, monkeypatch, f'{{ cat; echo "$TUCHANKA_TEXT"; }} > {tmp_path}/got') == ""
+    assert (tmp_path / "got").read_text() == '{"text": "it\'s $HOME"}\nit\'s $HOME\n'
+    assert send(tmp_path, monkeypatch, "echo no mailer >&2; exit 1") == "no mailer"
+    assert "status 4" in send(tmp_path, monkeypatch, "exit 4")
+    monkeypatch.setattr(delivery, "SEND_S", 0.1)
+    assert "did not finish" in send(tmp_path, monkeypatch, "sleep 1000")
+
+
+@pytest.mark.parametrize("status", [204, 302, 500])
+def test_a_webhook_must_answer_with_success(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int):
+    requests = []
+
+    class Receiver(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+            requests.append((self.path, self.headers["Authorization"], body))
+            self.send_response(status)
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", 0), Receiver) as server:
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        failure = send(tmp_path, monkeypatch, url=f"http://a:b@127.0.0.1:{server.server_port}/token?x=1")
+    assert requests == [("/token?x=1", "Basic YTpi", {"text": "it's $HOME"})]
+    assert failure == ("" if status == 204 else f"the webhook answered with HTTP status {status}")
+
+
+@pytest.mark.parametrize("text", ["", "chat.example/token", "https://a/token\nhttps://b", "https://a:token/"])
+def test_a_wrong_url_is_refused(tmp_path: Path, text: str):
+    (tmp_path / "url").write_text(text)
+    with raises_code(InputError, "invalid-url"):
+        read_url(tmp_path / "url")
+
+
+@pytest.mark.parametrize("keys", ["", 'command = "a"\nurl_file = "b"', 'url_file = "https://chat.example/token"'])
+def test_notify_needs_one_receiver_and_no_secret(keys: str):
+    with pytest.raises(TopologyError, match="url_file") as raised:
+        make_servers(f"[notify]\n{keys}")
+    assert "token" not in str(raised.value)
+
+
+def test_check_warns_about_silent_servers_and_taken_ports():
+    assert [remark.key for remark in check_monitoring(make_servers())] == ["notify"]
+    assert [*check_monitoring(make_servers(NOTIFY)), *check_monitoring(load(None))] == []
+    for port in (5432, 9751):
+        (remark,) = check_monitoring(make_servers(f"{NOTIFY}[metrics]\nport = {port}"))
+        assert remark.severity == "error"
+
+
+def test_apply_adds_and_removes_the_monitor_and_nothing_runs_without_it():
+    plain, monitored = make_servers(), make_servers(f"{NOTIFY}[metrics]")
+    assert find_refused_keys(plain, monitored) == find_refused_keys(monitored, plain) == []
+    assert not [path for path in machine_files(plain, "pg1") if "monitor" in path]
+
+
+def test_the_settings_of_every_example_can_be_read_back():
+    for topology in map(load, ROOT.glob("examples/*.toml")):
+        settings = make_settings(topology, topology.clusters[0].nodes[0].name)
+        assert read_settings(write_settings(settings)) == settings
+
+
+@pytest.mark.parametrize("stack", NAMES)
+def test_the_program_needs_only_the_standard_library(tmp_path: Path, stack: str):
+    for path, text in program(f"tuchanka.stacks.{stack}.monitor").items():
+        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / path).write_text(text)
+    script = (
+        f"from tuchanka.stacks.{stack}.monitor import join_texts\n"
+        "from tuchanka.cluster.monitoring import settings, view\n"
+        f"view.make_view(settings.read_settings(open(0).read()), join_texts, {{'{A}': ''}}, {{'{B}': 'off'}})"
+    )
+    argv = [sys.executable, "-ESB", "-c", script]
+    subprocess.run(argv, input=write_settings(SETTINGS), text=True, cwd=tmp_path, check=True)

@@ -1,0 +1,93 @@
+"""Notifications and the nodes' metrics, from their installation to their removal. The receiver is in the lab."""
+
+import json
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import ROOT
+from tests.real.lab import CLUSTER, NODES, UP_S, RealLab, Running, new_lab, wait_for
+
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+
+PAIR = (ROOT / "examples/pair.toml").read_text()
+PATRONI = PAIR.replace("fencing = { commit_fence = true }", 'stack = "patroni"\npatroni.profile = "tight"')
+HOST, TOKEN = "192.168.88.254", "d41d8cd98f00"
+TABLES = f'[notify]\nurl_file = "hook.url"\n[metrics]\nclient_networks = ["{HOST}/32"]\n'
+RECEIVER = f"""
+import http.server, os, sys
+class Receiver(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        is_up = self.path == "/{TOKEN}" and not os.path.exists(sys.argv[1])
+        os.write(1, body * is_up)
+        self.send_response_only(200 if is_up else 503)
+        self.end_headers()
+server = http.server.HTTPServer(("{HOST}", 8080), Receiver)
+print("listening", flush=True)
+server.serve_forever()
+"""
+SCRAPE = """
+import http.client
+connection = http.client.HTTPConnection("192.168.88.11", 9750, timeout=10)
+connection.request("GET", "/metrics")
+print(connection.getresponse().read().decode())
+"""
+
+
+def run_with(lab: RealLab, folder: Path, text: str, *words: str) -> None:
+    (folder / "pair.toml").write_text(text)
+    lab.run("--topology", str(folder / "pair.toml"), *words, seconds=UP_S)
+
+
+def expect(receiver: Running, **members: str) -> dict[str, str]:
+    def find() -> dict[str, str]:
+        messages = (json.loads(line) for line in receiver.lines if line.startswith("{"))
+        return next((message for message in messages if members.items() <= message.items()), {})
+
+    return wait_for(find, f"the message {members}", seconds=240, every=0.5)
+
+
+@pytest.mark.parametrize(("plain", "at_first"), [(PAIR, ""), (PATRONI, TABLES)], ids=["pacemaker", "patroni"])
+def test_a_failover_and_an_alarm_are_notified(plain: str, at_first: str, tmp_path: Path) -> None:
+    (first, second), down = NODES, tmp_path / "down"
+    (tmp_path / "hook.url").write_text(f"http://{HOST}:8080/{TOKEN}\n")
+    with new_lab() as lab:
+        run_with(lab, tmp_path, plain + at_first, "up")
+        lab.started.append(receiver := Running(lab.argv_inside(sys.executable, "-c", RECEIVER, str(down))))
+        wait_for(lambda: receiver.says("listening"), "the receiver")
+        if not at_first:
+            lab.refuse("notify", code="no-notify")
+            run_with(lab, tmp_path, plain + TABLES, "apply", "--yes", CLUSTER)
+        lab.run("notify")
+        for node in NODES:
+            expect(receiver, event="test", node=node)
+            expect(receiver, event="alive", node=node)
+        healthy = f'tuchanka_cluster_healthy{{cluster="{CLUSTER}",seen_by="{first}"}} 1'
+        wait_for(lambda: healthy in lab.inside(sys.executable, "-c", SCRAPE).stdout, "healthy metrics", every=3)
+        assert "tuchanka_" not in lab.execute(second, "python3", "-c", SCRAPE, status=1)
+
+        down.touch()
+        assert "503" in lab.run("notify", status=1).stdout
+        lab.sql(first, "create role careless; alter role careless set synchronous_commit = off")
+        receiver.lines.clear()
+        lab.run("power-off", first)
+        journal = ("journalctl", "--identifier=tuchanka-monitor")
+        wait_for(lambda: "running-alone" in lab.execute(second, *journal), "the failover", every=1)
+        waiting = json.loads(lab.execute(second, "cat", "/var/lib/tuchanka-monitor/state.json"))["messages"]
+        assert TOKEN not in lab.execute(second, "journalctl")
+        lab.run("power-off", second)
+        down.unlink()
+        lab.run("power-on", *NODES)
+        assert {expect(receiver, id=message["id"])["event"] for message in waiting} >= {"promoted", "running-alone"}
+        expect(receiver, event="rejoined", node=first)
+        expect(receiver, event="synchronous", node=second)
+        assert "careless" in expect(receiver, event="alarm", alarm="CommitsAtRisk")["text"]
+        lab.sql(second, "drop role careless")
+        expect(receiver, event="alarm-cleared", alarm="CommitsAtRisk")
+
+        run_with(lab, tmp_path, plain, "apply", "--yes", CLUSTER)
+        assert ":975" not in lab.execute(first, "ss", "-ltn")
+        lab.execute(first, "test", "!", "-e", "/etc/tuchanka/notify.url")
+        assert TOKEN not in "".join(lab.output)
