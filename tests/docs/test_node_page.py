@@ -24,7 +24,11 @@ def test_every_program_and_unit_of_the_examples_is_listed():
         for path, file in machine_files(topology, topology.clusters[0].nodes[0].name).items():
             is_unit = path.startswith(UNITS) and ".d/" not in path
             if is_unit or file.mode & 0o100 or (path.startswith(HOME) and not path.startswith(LINK)):
-                names.add(path.removeprefix(f"{HOME}/").removesuffix("/__main__.py").partition("/tuchanka/")[0] if path.startswith(HOME) else path.removeprefix(UNITS))
+                names.add(
+                    path.removeprefix(f"{HOME}/").removesuffix("/__main__.py").partition("/tuchanka/")[0]
+                    if path.startswith(HOME)
+                    else path.removeprefix(UNITS)
+                )
     assert {"pair", "slot-guard.service"} < names
     assert sorted(name for name in names if not is_listed(name)) == []
 

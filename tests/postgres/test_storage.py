@@ -16,13 +16,13 @@ from tuchanka.base import directories
 from tuchanka.base.errors import CommandFailed, DeploymentError, InputError
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
-from tuchanka.cluster.archive import apart
 from tuchanka.machines.providers.machine import Executor
 from tuchanka.manage.apply.acting import copies, kept
 from tuchanka.manage.apply.acting.files import write_files
 from tuchanka.manage.apply.planning.trial import try_configuration
 from tuchanka.manage.apply.planning.wanted import render_wanted
 from tuchanka.manage.install.machines import finish
+from tuchanka.node.archive import apart
 from tuchanka.node.postgres import data_files, pg_ctl, replicator, storage
 from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.stacks.common.instance import initdb, refuse_data

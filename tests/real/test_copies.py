@@ -14,11 +14,11 @@ from tests.real import servers
 from tests.real.conftest import Watched
 from tuchanka.base.files import File
 from tuchanka.base.quoting import literal
-from tuchanka.cluster.archive import restore
 from tuchanka.cluster.archive.backup import make_backup, push_all
-from tuchanka.cluster.archive.restore import LATEST, Aside, Target
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Note
+from tuchanka.node.archive import restore
+from tuchanka.node.archive.restore import LATEST, Aside, Target
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.psql import psql
 

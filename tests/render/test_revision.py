@@ -7,11 +7,11 @@ from pathlib import Path
 from tests.golden import updating
 from tests.render.recorded import SOURCE
 from tests.render.test_golden import EXAMPLES
-from tuchanka.services.bundle import program
-from tuchanka.topology.traits import NAMES
 from tuchanka.cluster.deployment.revision import REVISION
 from tuchanka.manage.install.machines import tree
+from tuchanka.services.bundle import program
 from tuchanka.topology.load import load
+from tuchanka.topology.traits import NAMES
 
 RECORD = Path(__file__).with_name("revision.txt")
 SHIPPED = {".py", ".pl", ".pm", ".sh", ".service", ".conf", ".nft"}

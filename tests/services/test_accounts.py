@@ -16,7 +16,8 @@ from tuchanka.node.roles import directory
 from tuchanka.node.roles.settings import DIRECTORY_PASSWORD
 from tuchanka.services import registry
 from tuchanka.services.accounts.names import server_principals
-from tuchanka.services.accounts.nodes import DIRECTORY_CA, KEYTABS
+from tuchanka.services.accounts.nodes import KEYTABS
+from tuchanka.services.base import DIRECTORY_CA
 from tuchanka.services.node_package import render_package
 from tuchanka.topology.load import default_text, load, parse
 from tuchanka.topology.types import Topology

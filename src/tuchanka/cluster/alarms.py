@@ -47,6 +47,14 @@ HELP = {
     "tuchanka_instance_primaries": "Nodes that accept writes; should be 1.",
     "tuchanka_instance_commits_blocked": "1 while commits wait for a synchronous standby that does not confirm them.",
     "tuchanka_instance_unsafe_settings": "Settings that let a synchronous instance lose acknowledged commits.",
+    "tuchanka_instance_damaged_databases": "Databases with a checksum failure in the last 28 days, on all copies.",
+    "tuchanka_instance_backup_problems": "Faulty backups, and failures of the archive or of its scheduled checks.",
+    "tuchanka_instance_certificates_expiring": "Certificates that have expired, or soon will, on all copies.",
+    "tuchanka_instance_slots_holding_vacuum": "Replication slots that hold back VACUUM, on all copies.",
+    "tuchanka_archive_verify_passed_seconds": "When the archive last passed its verification, in seconds since 1970.",
+    "tuchanka_archive_verify_duration_seconds": "The duration of the last successful verification.",
+    "tuchanka_archive_restore_passed_seconds": "When a test restore last succeeded, in seconds since 1970.",
+    "tuchanka_archive_restore_duration_seconds": "The duration of the last successful test restore.",
     "tuchanka_instance_standbys_missing": "Standbys in the topology that are not streaming.",
     "tuchanka_copy_ready": "1 if the standby could be promoted now, and would start after a restart.",
     "tuchanka_instance_standbys_ahead": "Standbys with WAL that the primary lacks.",
@@ -64,6 +72,14 @@ HELP = {
     "tuchanka_machine_problems": "Number of problems with the services of a running machine.",
     "tuchanka_alarm": "1 while the condition holds; the label 'after' has the seconds until the alert fires.",
 }
+COUNTED: Mapping[Kind, str] = {
+    "durability": "tuchanka_instance_unsafe_settings",
+    "checksum": "tuchanka_instance_damaged_databases",
+    "backup": "tuchanka_instance_backup_problems",
+    "expiry": "tuchanka_instance_certificates_expiring",
+    "vacuum": "tuchanka_instance_slots_holding_vacuum",
+}
+"""The kind of a finding → the metric that counts such findings."""
 
 
 def figures_of(
@@ -134,8 +150,7 @@ def figures(
         yield from (Figure(f"tuchanka_instance_{name}", labels, value) for name, value in _of(instance))
         blocks = _find_blocks(instance)
         yield Figure("tuchanka_instance_commits_blocked", labels, float(bool(blocks)), blocks)
-        risks = _list_findings(instance, "durability")
-        yield Figure("tuchanka_instance_unsafe_settings", labels, len(risks), risks)
+        yield from _count_findings(instance, labels)
         if instance.pair:
             yield from _of_pair(instance, instance.pair, state.name)
         for copy in instance.copies:
@@ -144,6 +159,14 @@ def figures(
         yield Figure(f"tuchanka_cluster_{name}", {"cluster": state.name}, count)
     for vip in (vip for vip in state.vips if not state.is_vip_unknown(vip)):
         yield Figure("tuchanka_vip_nodes", {"cluster": state.name, "vip": vip.name}, len(vip.nodes))
+
+
+def _count_findings(instance: InstanceState, labels: dict[str, str]) -> Iterator[Figure]:
+    for kind, name in COUNTED.items():
+        findings = _list_findings(instance, kind)
+        yield Figure(name, labels, len(findings), findings)
+    gauges = {name: value for copy in instance.copies for name, value in copy.gauges.items()}
+    yield from (Figure(f"tuchanka_{name}", labels, value) for name, value in gauges.items())
 
 
 def _measure_copy(state: ClusterState, instance: str, copy: Copy) -> Iterator[Figure]:
@@ -313,6 +336,26 @@ ALARMS = (
         *("SlotFailing", "warning", "tuchanka_copy_slots_failing", ">", 0, 60),
         says="has a replication slot that has lost required WAL, or soon will",
         todo="run 'tuchanka status' to identify the slot, then reconnect its client or drop the slot",
+    ),
+    Alarm(
+        *("ChecksumFailure", "critical", "tuchanka_instance_damaged_databases", ">", 0, 30),
+        says="has read pages with wrong checksums: data is damaged",
+        todo="run 'tuchanka status' to identify the copy, check its disk, and replace that copy",
+    ),
+    Alarm(
+        *("BackupFaulty", "critical", "tuchanka_instance_backup_problems", ">", 0, 60),
+        says="may not be recoverable: a backup, the archive's verification or a test restore has failed",
+        todo="run 'tuchanka status' for the cause and the remedy",
+    ),
+    Alarm(
+        *("CertificateExpiring", "warning", "tuchanka_instance_certificates_expiring", ">", 0, 60),
+        says="has a certificate that has expired, or soon will: standbys and clients then can't connect",
+        todo="run 'tuchanka status' to identify the certificate, renew it, and reload the servers",
+    ),
+    Alarm(
+        *("VacuumHeldBack", "warning", "tuchanka_instance_slots_holding_vacuum", ">", 0, 600),
+        says="has a replication slot that holds back VACUUM: dead rows accumulate",
+        todo="run 'tuchanka status' to identify the slot, then let its client catch up or drop the slot",
     ),
     Alarm(
         *("ConstraintLeft", "warning", "tuchanka_cluster_constraints", ">", 0, 30),

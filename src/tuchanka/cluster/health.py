@@ -15,8 +15,10 @@ CAUGHT_UP_BYTES = 16 << 20
 BUSY_LAG_S, BUSY_LAG_BYTES = 2.0, 256 << 20
 # What a switchover waits for, or what doesn't concern it.
 NOT_PLANNED = frozenset({"query", "behind", "file", "certificate", "slot", "boot"})
+# What is reported, but stops no operation.
+ADVISORY = frozenset({"durability", "checksum", "backup", "expiry", "vacuum"})
 # What keeps no copy from taking over, nor from starting again.
-NO_HINDRANCE = frozenset({"closed", "durability"})
+NO_HINDRANCE = frozenset({"closed", *ADVISORY})
 KEEP_IT = "it may have the only copy of commits, which 'tuchanka restore {}' saves before it discards them"
 
 
@@ -40,13 +42,13 @@ def problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
 
 
 def list_reported_problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
-    """Return ``problems``, and the settings that put commits at risk: those are reported, but stop no operation."""
+    """Return ``problems``, the state of each rejoin, and the ``ADVISORY`` findings."""
     risks = (
         f"{instance.name} on {copy.node} {reason.says}: {reason.todo}"
         for instance in state.instances
         for copy in instance.copies
         for reason in copy.found
-        if reason.kind == "durability"
+        if reason.kind in ADVISORY
     )
     found = problems(state, cluster)
     rejoins = (
@@ -151,9 +153,9 @@ def _of_instances(state: ClusterState) -> Iterator[str]:
             reason = "" if unseen and copy.role != "stopped" else _of_copy(copy, instance)
             if reason:
                 yield f"{instance.name} on {copy.node} {reason}"
-            # A constraint is named above, for all that it concerns. For durability, see ``list_reported_problems``.
+            # A constraint is named above, for all that it concerns. For the others, see ``list_reported_problems``.
             for found in copy.found:
-                if found.kind not in {"constraint", "durability"}:
+                if found.kind not in {"constraint", *ADVISORY}:
                     yield f"{instance.name} on {copy.node} {found.says}: {found.todo}"
         if instance.pair and instance.pair.is_unhealthy:
             todo = instance.pair.todo.replace("CLUSTER", state.name)
@@ -301,11 +303,11 @@ def with_findings_of(before: ClusterState | None, now: ClusterState) -> ClusterS
     """Return a state that was seen in passing, with what the last thorough look has found."""
     if before is None:
         return now
-    known = {(one.name, copy.node): (copy.found, copy.pending) for one in before.instances for copy in one.copies}
+    known = {(one.name, copy.node): copy for one in before.instances for copy in one.copies}
 
     def with_them(instance: str, copy: Copy) -> Copy:
-        found, pending = known.get((instance, copy.node), ((), ()))
-        return replace(copy, found=found, pending=pending)
+        last = known.get((instance, copy.node), copy)
+        return replace(copy, found=last.found, pending=last.pending, gauges=last.gauges)
 
     doubts = {(one.name, one.primary): one.doubts for one in before.instances}
     instances = tuple(

@@ -76,6 +76,7 @@ class Copy:
     restart. ``closed``: it streams, and refuses connections. ``other_server`` is the data directory of another server
     that has the instance's port. ``diverged`` says what a standby has that the primary has not. ``replaying``
     is the WAL segment of a server that recovers, and takes no connections yet.
+    ``gauges`` are the instance's metrics that a thorough look has found on this node, without their prefix.
     """
 
     node: str
@@ -97,6 +98,7 @@ class Copy:
     diverged: str = ""
     replaying: str = ""
     silent: bool = False
+    gauges: Mapping[str, float] = field(default_factory=dict, hash=False)
 
     @property
     def may_be_primary(self) -> bool:

@@ -5,6 +5,7 @@ import os
 import sys
 
 PROGRAMS = {
+    "archive-check": "tuchanka.node.archive.checker",
     "archive-keeper": "tuchanka.node.archive.keeper",
     "pair": "tuchanka.node.pair.keeper",
     "patroni-guard": "tuchanka.node.guard.main",

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 
-from tuchanka.services.monitor import MonitorService
 from tuchanka.base.errors import TopologyError
 from tuchanka.base.files import File
 from tuchanka.services.accounts.nodes import AccountsService
@@ -12,6 +11,7 @@ from tuchanka.services.archive.service import ArchiveService
 from tuchanka.services.base import TLS_CERTIFICATE, Service, Sql
 from tuchanka.services.extensions import Extensions, Jobs
 from tuchanka.services.heartbeat import Heartbeat
+from tuchanka.services.monitor import MonitorService
 from tuchanka.services.proxy.service import ProxyService
 from tuchanka.services.store.service import StoreService
 from tuchanka.services.tls import TlsService

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Annotated, Literal
 
+from tuchanka.node.archive.paths import VERIFY_S
 from tuchanka.topology.key import Key
 
 
@@ -156,6 +157,18 @@ class Archive:
         bool,
         Key("archive all waiting WAL files in parallel, ahead of PostgreSQL's `archive_command`", change="services"),
     ] = False
+    verify_s: Annotated[
+        int, Key("the interval between verifications of all files", "Duration", called="verify", change="services")
+    ] = VERIFY_S
+    test_restore_s: Annotated[
+        int | None,
+        Key(
+            "the interval between test restores on a standby, which needs disk space for a second copy",
+            "Duration",
+            called="test_restore",
+            change="services",
+        ),
+    ] = None
     path: str = ""
 
 

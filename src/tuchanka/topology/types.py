@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network
 from typing import Annotated, Literal, Protocol, TypeAlias, TypeVar
 
-from tuchanka.topology.monitoring import METRICS, NOTIFY, Metrics, Notify
 from tuchanka.base.errors import UnknownName
 from tuchanka.base.instance_paths import InstancePaths, for_version
 from tuchanka.topology.failover import Fencing, Helpers, Patroni
@@ -16,6 +15,7 @@ from tuchanka.topology.found import SERVERS, Drills, FoundCluster, FoundInstance
 from tuchanka.topology.inheritance import Inheritance
 from tuchanka.topology.key import Key
 from tuchanka.topology.machines import Libvirt, Limits, Ssh
+from tuchanka.topology.monitoring import METRICS, NOTIFY, Metrics, Notify
 from tuchanka.topology.network import ANYWHERE, Network, Proxy, Site
 from tuchanka.topology.services import Accounts, Archive, Heartbeat, Job
 from tuchanka.topology.traits import DEFAULT, StackName, Traits, traits_of

@@ -11,12 +11,13 @@ from tests.refusals import raises_code
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Completed
-from tuchanka.cluster.archive import restore
-from tuchanka.cluster.archive.backup import make_backup, push_all, verify_files
-from tuchanka.cluster.archive.restore import LATEST, Aside, Target, delta_restore, refill
+from tuchanka.cluster.archive.backup import make_backup, push_all
+from tuchanka.node.archive import restore
 from tuchanka.node.archive.contents import info, look_at_archive, push_histories
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.pgbackrest import Unavailable
+from tuchanka.node.archive.restore import LATEST, Aside, Target, delta_restore, refill
+from tuchanka.node.archive.verify import verify_files
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
 
 INFO = Path(__file__).with_name("info.json").read_text(encoding="utf-8")

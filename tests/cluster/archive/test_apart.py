@@ -1,7 +1,7 @@
 """What keeps a copy to itself, as far as it is text; tests/real/test_copies.py sees it at work."""
 
 from tuchanka.base.instance_paths import InstancePaths
-from tuchanka.cluster.archive import apart
+from tuchanka.node.archive import apart
 
 ASIDE = InstancePaths(17, "krogan2.aside")
 LOG = """\

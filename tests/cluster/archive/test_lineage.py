@@ -3,9 +3,9 @@
 from dataclasses import replace
 from pathlib import Path
 
-from tuchanka.cluster.archive.restore import LATEST, Start, Target, check_target, way_through
 from tuchanka.node.archive.lineage import Lineage, read_lineage, way_at
 from tuchanka.node.archive.pgbackrest import parse_info
+from tuchanka.node.archive.restore import LATEST, Start, Target, check_target, way_through
 from tuchanka.node.postgres.wal import Segment
 
 INFO = parse_info(Path(__file__).with_name("info.json").read_text(encoding="utf-8"))

@@ -16,11 +16,11 @@ import pytest
 
 from tests.cluster.archive.plain import NEEDS_PGBACKREST, STANZA, Archived, archived
 from tests.patience import HANGS_S, until
-from tuchanka.cluster.archive.restore import Target, find_start
 from tuchanka.manage.apply.planning.archive_place import inspect_place
 from tuchanka.node.archive import contents, keeper
 from tuchanka.node.archive.paths import KeptInstance
 from tuchanka.node.archive.pgbackrest import Unavailable, push_command
+from tuchanka.node.archive.restore import Target, find_start
 from tuchanka.services.archive.service import LEAST_VERSION_WITH_HOST
 
 pytestmark = [pytest.mark.slow, NEEDS_PGBACKREST]

@@ -3,9 +3,9 @@
 from dataclasses import replace
 from pathlib import Path
 
-from tuchanka.cluster.archive.backup import damaged
 from tuchanka.node.archive.contents import ArchiveStatus, Gap, group_gaps
 from tuchanka.node.archive.pgbackrest import parse_info
+from tuchanka.node.archive.verify import damaged
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
 
 BACKUPS = parse_info(Path(__file__).with_name("info.json").read_text(encoding="utf-8")).backups

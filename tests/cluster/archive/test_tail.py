@@ -8,9 +8,9 @@ from tests import clock
 from tests.cluster.archive.test_acts import INFO, machine, says
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
-from tuchanka.cluster.archive.restore import LATEST, Target, find_start
-from tuchanka.cluster.archive.tail import find_open_hole
 from tuchanka.node.archive.pgbackrest import parse_list
+from tuchanka.node.archive.restore import LATEST, Target, find_start
+from tuchanka.node.archive.tail import find_open_hole
 from tuchanka.node.postgres.wal import Segment
 
 

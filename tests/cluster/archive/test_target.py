@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
-from tuchanka.cluster.archive.restore import LATEST, Target, check_target, make_target
 from tuchanka.node.archive.pgbackrest import NOTHING, parse_info
+from tuchanka.node.archive.restore import LATEST, Target, check_target, make_target
 
 INFO = parse_info(Path(__file__).with_name("info.json").read_text(encoding="utf-8"))
 FIRST = INFO.backups[0].ended

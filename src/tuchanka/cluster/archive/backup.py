@@ -1,20 +1,21 @@
 """Backups on request, and what is refused or checked before: pgBackRest on the primary's node."""
 
-import re
+import time
 
 from tuchanka.base.errors import CommandFailed, DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.quoting import literal
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import UNLIMITED_S, wait_until
-from tuchanka.cluster.archive.restore import Start, Target, find_start
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import must_answer, push_histories
+from tuchanka.node.archive.outcomes import decide_expiry
 from tuchanka.node.archive.paths import keeper_unit
 from tuchanka.node.archive.pgbackrest import Backup, Kind
 from tuchanka.node.archive.recovery import REPORTING
-from tuchanka.node.postgres.long_work import STILL_S, Meter, psql_long, run_long
+from tuchanka.node.archive.restore import Start, Target, find_start
+from tuchanka.node.postgres.long_work import STILL_S, Meter, psql_long
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.work_state import Note, ignore_note
 from tuchanka.node.postgres.work_unit import Command, Work, find_work, run_work, wait_for_work
@@ -48,7 +49,7 @@ async def must_reach(
     return await find_start(deployment.machine(node), node, instance.name, target, now, whole=whole)
 
 
-# --- Backups on request, and the check of what the store has: pgBackRest on the primary's node
+# --- Backups on request: pgBackRest on the primary's node
 
 PUSH_S = 60.0
 """Without a file that arrives in the archive."""
@@ -115,7 +116,8 @@ async def make_backup(
         await wait_for_work(machine, paths, note, lane=LANE)
     await psql_long(machine, port, pgbackrest.BEFORE, what="the checkpoint")
     total = int((await psql_long(machine, port, SIZE, what="the size")).stdout or 0) if kind == "full" else 0
-    program, *arguments = pgbackrest.backup_command(instance, kind)
+    expires = await decide_expiry(machine, instance, found, time.time())
+    program, *arguments = pgbackrest.backup_command(instance, kind, expires=expires)
     backup = [Command([program, REPORTING, *arguments])]
     work = Work(
         name, paths, backup, lane=LANE, program="pgbackrest", counter="rchar", total_bytes=total, throttled=True
@@ -153,34 +155,3 @@ async def push_all(machine: Runner, node: str, instance: str, port: int) -> None
         what=f"the archiving of the WAL of {instance} from {node}",
         hint="run 'tuchanka archive status' for details",
     )
-
-
-async def verify_files(machine: Runner, node: str, instance: str) -> tuple[str, ...]:
-    """Have every file in the store read and compared with its hash; return a line for each thing that is wrong.
-
-    Raises:
-        DeploymentError: it could not be done.
-    """
-    if not (await must_answer(machine, node, instance)).exists:
-        return ()
-    command = pgbackrest.command(instance, "--output=text", "--verbose", "verify")
-    done = await run_long(machine, command, user="postgres", what="the verification", check=False)
-    if not done.stdout.strip():
-        raise DeploymentError(
-            f"the archive of {instance} can't be verified: {pgbackrest.reason(done.stderr)}",
-            hint="run 'tuchanka archive status' for details",
-        )
-    return damaged(done.stdout)
-
-
-def damaged(text: str) -> tuple[str, ...]:
-    """Return what a report of ``verify`` finds wrong, a line each: counts other than 0 belong to the line before."""
-    found, about = [], ""
-    for line in map(str.strip, text.splitlines()):
-        if re.search(r": [1-9]\d*(,|$)", line) and line.startswith("missing:"):
-            found.append(f"{about}: {line}")
-        elif line.startswith(("archiveId:", "backup:")):
-            about = line.partition(",")[0]
-    if not found and not re.search(r"^\s*status: ok$", text, re.MULTILINE):
-        found.append(f"pgbackrest verify: {' '.join(text.split())[:200]}")
-    return tuple(found)

@@ -9,11 +9,11 @@ from tuchanka.base.runner import Runner
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import together
 from tuchanka.cluster.archive.backup import must_reach
-from tuchanka.cluster.archive.restore import LATEST, RESERVE_BYTES, Target, refill
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node, make_ready
+from tuchanka.node.archive.restore import LATEST, RESERVE_BYTES, Target, refill
 from tuchanka.node.postgres import storage, trial_start
 from tuchanka.node.postgres.controldata import lsn, parse_controldata
 from tuchanka.node.postgres.data_files import handle

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
-from tuchanka.cluster.alarms import Judged
+from tuchanka.cluster.alarms import COUNTED, Judged
 
 EventName = Literal[
     "promoted", "running-alone", "synchronous", "rejoined", "needs-administrator",
@@ -94,6 +94,8 @@ def advance_alarms(
     def has_ended(key: str) -> bool:
         if key not in known:
             return complete and "Unread" not in active
+        if known[key].alarm.figure in COUNTED.values() and not complete:  # the finding may be on the silent node
+            return False
         return key not in since and active.isdisjoint(known[key].alarm.unless)
 
     due = [key for key in since if sends and key not in state.raised and now - since[key] >= known[key].alarm.seconds]

@@ -1,6 +1,6 @@
 """The monitor of a node: ``monitor`` runs the daemon, and ``monitor test`` sends a test message.
 
-It only reads, as the user postgres, and no part of the cluster waits for it. Each duty has its own thread. A full look
+It only reads, as the user postgres, and the cluster never waits for it. Each duty has its own thread. A full look
 at the cluster is expensive, so a quiet cluster gets few, and a cheap sample of the local servers asks for more.
 """
 
@@ -19,7 +19,14 @@ from pathlib import Path
 from tuchanka.cluster.alarms import figures_of, judged
 from tuchanka.cluster.monitoring import sockets
 from tuchanka.cluster.monitoring.delivery import send_message
-from tuchanka.cluster.monitoring.events import AlarmState, Event, Sample, advance_alarms, describe_day, find_copy_events
+from tuchanka.cluster.monitoring.events import (
+    AlarmState,
+    Event,
+    Sample,
+    advance_alarms,
+    describe_day,
+    find_copy_events,
+)
 from tuchanka.cluster.monitoring.exposition import UNREADABLE, format_metrics, with_alarms
 from tuchanka.cluster.monitoring.outbox import Outbox, make_message
 from tuchanka.cluster.monitoring.settings import MonitorSettings, read_settings

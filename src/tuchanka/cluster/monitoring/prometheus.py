@@ -4,14 +4,13 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 from wsgiref.simple_server import WSGIServer
-from xml.etree.ElementTree import ParseError
 
 from prometheus_client import CollectorRegistry, start_http_server
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from tuchanka.base.errors import TuchankaError
-from tuchanka.cluster.alarms import ALARMS, HELP, Alarm, Figure, Judged, judged
+from tuchanka.cluster.alarms import ALARMS, HELP, Alarm, Figure
+
 
 class Told(Collector):
     """Figures as ``prometheus_client`` writes and serves them."""

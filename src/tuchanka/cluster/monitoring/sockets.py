@@ -71,7 +71,9 @@ def answer_scrape(read_metrics: Callable[[], str], connection: socket.socket) ->
     connection.sendall(f"HTTP/1.0 {status}\r\n{headers}\r\n\r\n".encode() + body)
 
 
-def serve_clients(address: str, port: int, networks: Collection[str], answer: Callable[[socket.socket], None]) -> None:
+def serve_clients(
+    address: str, port: int, networks: Collection[str], answer: Callable[[socket.socket], None]
+) -> None:
     """Answer the clients of these networks forever, and disconnect all others. Raises ``OSError``."""
     allowed = [IPv4Network(network, strict=False) for network in networks]
     places = threading.Semaphore(MOST_CLIENTS)

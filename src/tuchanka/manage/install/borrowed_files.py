@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from tuchanka.services import monitor
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.contract.blueprint import blueprint_of
 from tuchanka.cluster.deployment.model import Deployment
@@ -19,7 +18,9 @@ from tuchanka.machines.providers.machine import GET_S, Executor
 from tuchanka.manage.install import own_files
 from tuchanka.node.archive.paths import SECRETS, STORE_CA
 from tuchanka.node.roles.settings import DIRECTORY_PASSWORD
-from tuchanka.services.accounts.nodes import DIRECTORY_CA, SERVER_KEYTAB
+from tuchanka.services import monitor
+from tuchanka.services.accounts.nodes import SERVER_KEYTAB
+from tuchanka.services.base import DIRECTORY_CA
 from tuchanka.topology.types import Topology
 
 # Arguments: paths. For each that exists it prints the path, the time of its last change, and its content.

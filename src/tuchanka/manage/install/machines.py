@@ -3,8 +3,6 @@
 import base64
 from pathlib import Path
 
-from tuchanka.services import monitor
-from tuchanka.manage.install.own_files import read_url
 from tuchanka.base import directories
 from tuchanka.base.files import File
 from tuchanka.cluster.contract.blueprint import blueprint_of
@@ -17,13 +15,14 @@ from tuchanka.cluster.deployment.system import ENABLE, system_files
 from tuchanka.machines.base import Bmc, LiveSnapshots, Machine, Node, come_to_rest, make_ready
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.install.needs import needs_of
-from tuchanka.manage.install.own_files import certificates_in, keys_in, keytab_in, password_in
+from tuchanka.manage.install.own_files import certificates_in, keys_in, keytab_in, password_in, read_url
 from tuchanka.manage.install.package import stage_package
 from tuchanka.node.archive.paths import STORE_CA
 from tuchanka.node.roles.settings import DIRECTORY_PASSWORD
-from tuchanka.services import registry, store
-from tuchanka.services.accounts.nodes import DIRECTORY_CA, KEYTABS
+from tuchanka.services import monitor, registry, store
+from tuchanka.services.accounts.nodes import KEYTABS
 from tuchanka.services.archive.service import PASSPHRASE, archived_here, secrets_conf
+from tuchanka.services.base import DIRECTORY_CA
 from tuchanka.services.node_package import LINK, render_package
 from tuchanka.stacks.common.instance import replicator_files
 from tuchanka.stacks.common.replication_tls import prepare_node

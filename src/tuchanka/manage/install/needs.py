@@ -1,12 +1,12 @@
 """The instances that a machine holds, and the packages and ports that it needs. Pure."""
 
-from tuchanka.services.monitor import PEER_PORT, has_monitor
 from tuchanka.cluster.contract.configuration import Needs, Port, configuration_of
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.services import registry
 from tuchanka.services.archive.repository import RepositoryService, is_repository_host
 from tuchanka.services.archive.service import SERVER, SERVER_PORT, with_version
+from tuchanka.services.monitor import PEER_PORT, has_monitor
 from tuchanka.services.proxy.service import ProxyService, is_pooled
 from tuchanka.topology.endpoint import list_callers, list_proxied
 from tuchanka.topology.types import Instance, Topology

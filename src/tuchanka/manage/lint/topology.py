@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterator
 
-from tuchanka.manage.lint.monitoring import check_monitoring
 from tuchanka.base.errors import Finding
 from tuchanka.cluster.contract.blueprint import group_clusters_by_stack, require_complete_stack
 from tuchanka.manage.lint.clusters import (
@@ -31,6 +30,7 @@ from tuchanka.manage.lint.machines import (
     names_are_unique,
     time_zone_is_there,
 )
+from tuchanka.manage.lint.monitoring import check_monitoring
 from tuchanka.topology.remarks import Remark
 from tuchanka.topology.types import Topology
 

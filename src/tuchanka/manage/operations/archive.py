@@ -5,10 +5,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tuchanka.base.errors import DeploymentError, TuchankaError
-from tuchanka.cluster.archive import refill, restore
-from tuchanka.cluster.archive.backup import make_backup, must_be_archived, must_reach, push_all, verify_files
+from tuchanka.cluster.archive import refill
+from tuchanka.cluster.archive.backup import make_backup, must_be_archived, must_reach, push_all
 from tuchanka.cluster.archive.refill import stays_behind
-from tuchanka.cluster.archive.restore import Aside, Target
 from tuchanka.cluster.contract.restore import PlannedStep, Refill
 from tuchanka.cluster.contract.stack import find_primary_node, observe_for_decision, stack_of
 from tuchanka.cluster.deployment.model import Deployment
@@ -17,9 +16,11 @@ from tuchanka.manage.moves import record
 from tuchanka.manage.moves.engine import end_revived
 from tuchanka.manage.moves.guards import must_not_undo_hand_over
 from tuchanka.manage.operations.up import prepare_boot
-from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive import pgbackrest, restore
 from tuchanka.node.archive.contents import ArchiveStatus, archive_status
 from tuchanka.node.archive.pgbackrest import Backup
+from tuchanka.node.archive.restore import Aside, Target
+from tuchanka.node.archive.verify import verify_files
 from tuchanka.topology.types import Cluster, Instance
 
 

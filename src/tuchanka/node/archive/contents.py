@@ -156,10 +156,10 @@ async def list_folder(machine: Runner, command: Sequence[str]) -> dict[str, Any]
         raise Unavailable(f"the output of 'pgbackrest repo-ls' can't be parsed ({error!r})") from error
 
 
-async def ask(machine: Runner, command: Sequence[str]) -> str:
+async def ask(machine: Runner, command: Sequence[str], stdin: bytes = b"") -> str:
     """Return the output of a pgBackRest command, within ``ASK_S``."""
     try:
-        return (await machine.run(command, user="postgres", timeout=ASK_S)).stdout
+        return (await machine.run(command, stdin=stdin, user="postgres", timeout=ASK_S)).stdout
     except DeadlineExceeded as error:
         raise Unavailable(f"the archive's storage did not answer within {ASK_S:g} s") from error
     except CommandFailed as error:

@@ -18,6 +18,7 @@ from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import WrittenLog, find_missing_wal, info, read_written_wal
 from tuchanka.node.archive.lineage import Lineage, since_set_back
+from tuchanka.node.archive.outcomes import decide_expiry, find_faulty_backup
 from tuchanka.node.archive.paths import KEPT, KeptInstance
 from tuchanka.node.archive.pgbackrest import Backup, Info, Kind, Unavailable
 from tuchanka.node.postgres.long_work import psql_long, run_long
@@ -85,13 +86,21 @@ def run(machine: Runner, kept: KeptInstance) -> int:
     try:
         asyncio.run(maintain_archive(machine, kept))
     except Unavailable as error:
-        return report_exit(f"{kept.instance}: the archive's storage can't be read: {error}", 1)
+        return _report_failure(kept.instance, f"the archive's storage can't be read: {error}")
     except TuchankaError as error:
         # A server that is starting or stopping is no problem of the archive.
         if isinstance(error, CommandFailed) and error.status == NOT_CONNECTED:
             return report_exit(f"{kept.instance}: PostgreSQL does not accept connections now", 0)
-        return report_exit(f"{kept.instance}: {error}", 1)
+        return _report_failure(kept.instance, str(error))
+    _publish(kept.instance, "failed", "")
     return 0
+
+
+def _report_failure(instance: str, why: str) -> int:
+    """Keep the first failure until a run succeeds, since the unit does not count as failed while it tries again."""
+    if not Path(SOCKETS, f"{instance}.archive-failed").exists():
+        _publish(instance, "failed", " ".join(why.split()))
+    return report_exit(f"{instance}: {why}", 1)
 
 
 async def maintain_archive(machine: Runner, kept: KeptInstance) -> None:
@@ -105,6 +114,7 @@ async def maintain_archive(machine: Runner, kept: KeptInstance) -> None:
         await _run_pgbackrest(machine, pgbackrest.upgrade_command(kept.instance), ASK_S)
         _note(f"{kept.instance}: the archive is for PostgreSQL {kept.postgresql} from now on")
         found = await info(machine, kept.instance)
+    _publish(kept.instance, "faulty", find_faulty_backup(found))
     await wake_archiver(machine, kept)
     log = await read_written_wal(machine, kept.port)
     way = Lineage(log.current.timeline, log.history)
@@ -113,12 +123,12 @@ async def maintain_archive(machine: Runner, kept: KeptInstance) -> None:
         found, time.time(), full_s=kept.full_s, differential_s=kept.differential_s, gap=gap, way=way
     )
     window = since_set_back(found, way)
-    _record_window(kept.instance, window)
+    _publish(kept.instance, "window", window and f"{kept.instance}: {window}")
     if wanted is not None:
         _note(f"{kept.instance}: a {wanted.kind} backup is due: {wanted.why}")
         await psql_long(machine, kept.port, pgbackrest.BEFORE, what="the checkpoint")
-        await _back_up(machine, kept.instance, wanted.kind)
-        _record_window(kept.instance, "")
+        await _back_up(machine, kept.instance, wanted.kind, found)
+        _publish(kept.instance, "window", "")
 
 
 async def wake_archiver(machine: Runner, kept: KeptInstance) -> None:
@@ -163,10 +173,11 @@ async def complete_histories(
             await _push(machine, instance, wal / name)
 
 
-async def _back_up(machine: Runner, instance: str, kind: Kind) -> None:
+async def _back_up(machine: Runner, instance: str, kind: Kind, found: Info) -> None:
     """Make a backup, for as long as it makes progress."""
+    expires = await decide_expiry(machine, instance, found, time.time())
     try:
-        await run_long(machine, pgbackrest.backup_command(instance, kind), what="the backup")
+        await run_long(machine, pgbackrest.backup_command(instance, kind, expires=expires), what="the backup")
     except CommandFailed as error:
         what = f"'pgbackrest backup' failed: {pgbackrest.reason(error.output)}"
         raise DeploymentError(what, code="backup-failed") from error
@@ -208,11 +219,11 @@ def _record_checked(instance: str, last: Backup, name: str) -> None:
     new.replace(_find_checked_file(instance))
 
 
-def _record_window(instance: str, window: str) -> None:
-    """Leave what ``status`` says of the archive until a backup is made (templates/check.sh.j2)."""
-    file = Path(SOCKETS, f"{instance}.archive-window")
-    if window:
-        file.write_text(f"{instance}: {window}\n", encoding="utf-8")
+def _publish(instance: str, subject: str, text: str) -> None:
+    """Leave a line for ``status``, which check.sh.j2 or hazards.sh reads; an empty text removes the line."""
+    file = Path(SOCKETS, f"{instance}.archive-{subject}")
+    if text:
+        file.write_text(f"{text}\n", encoding="utf-8")
     else:
         file.unlink(missing_ok=True)
 

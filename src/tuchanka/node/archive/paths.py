@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, fields
 
 from tuchanka.base.instance_paths import InstancePaths
 
@@ -22,6 +22,8 @@ MARKER = "tuchanka-archive"
 """The file that distinguishes such an archive from an empty mount point."""
 REPOSITORY_CONF = "/etc/tuchanka/archive-repository.conf"
 KEEPER = f"{PROGRAMS}/archive-keeper"
+CHECKER = f"{PROGRAMS}/archive-check"
+VERIFY_S = 7 * 86400
 SETTINGS = "/etc/tuchanka/archive.conf"
 KEPT = "/etc/tuchanka/archive-keeper.json"
 REFUSED = "/etc/tuchanka/archive.refused"
@@ -50,6 +52,8 @@ class KeptInstance:
     full_s: int
     differential_s: int
     data_directory: str = ""
+    verify_s: int = VERIFY_S
+    test_restore_s: int = 0
 
     @property
     def paths(self) -> InstancePaths:
@@ -62,5 +66,8 @@ class KeptInstance:
 def keeper_json(kept: Sequence[KeptInstance]) -> str:
     """Return what the keeper reads: instance → what it has to know."""
     # The keeper of an earlier version takes no key that it doesn't know.
-    told = {one.instance: {key: value for key, value in asdict(one).items() if value != ""} for one in kept}
+    defaults = {field.name: field.default for field in fields(KeptInstance)}
+    told = {
+        one.instance: {key: value for key, value in asdict(one).items() if value != defaults[key]} for one in kept
+    }
     return json.dumps(told, indent=2) + "\n"

@@ -112,9 +112,9 @@ def info_command(stanza: str) -> list[str]:
     return command(stanza, "--output=json", "info")
 
 
-def backup_command(stanza: str, kind: Kind) -> list[str]:
-    """Return the command that makes a backup; old ones expire with it."""
-    return command(stanza, f"--type={kind}", "backup")
+def backup_command(stanza: str, kind: Kind, *, expires: bool) -> list[str]:
+    """Return the command that makes a backup, and then ``expires`` old backups or not."""
+    return command(stanza, *([] if expires else ["--no-expire-auto"]), f"--type={kind}", "backup")
 
 
 BEFORE = "checkpoint;\n"

@@ -23,7 +23,16 @@ from tuchanka.services.accounts.names import (
     server_principals,
 )
 from tuchanka.services.accounts.servers import keytab_text
-from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service, Sql, client_networks, unless_there
+from tuchanka.services.base import (
+    DIRECTORY_CA,
+    LAB_CA,
+    TLS_CERTIFICATE,
+    TLS_KEY,
+    Service,
+    Sql,
+    client_networks,
+    unless_there,
+)
 from tuchanka.services.node_package import render_program
 from tuchanka.services.templating import fill
 from tuchanka.topology.services import Directory
@@ -33,7 +42,6 @@ PACKAGE = "tuchanka.services.accounts"
 SYSTEMD = "/etc/systemd/system"
 KEYTABS = "/etc/tuchanka/keytabs"
 """What a node's keytabs are made from: orders for ktutil(1), or the user's own keytab in Base64."""
-DIRECTORY_CA = "/etc/tuchanka/directory-ca.pem"
 PUBLIC_CAS = "/etc/ssl/certs/ca-certificates.crt"
 SERVER_KEYTAB = "/etc/tuchanka/postgres.keytab"
 STANDBY_KEYTAB = "/etc/tuchanka/replicator.keytab"

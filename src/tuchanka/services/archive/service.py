@@ -9,6 +9,7 @@ from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.node.archive.paths import (
     BOUNDED,
+    CHECKER,
     CONF,
     FETCH,
     KEEPER,
@@ -278,6 +279,8 @@ class ArchiveService(Service):
                 archive.full_s,
                 archive.differential_s,
                 one.paths.found.get("data", ""),
+                archive.verify_s,
+                archive.test_restore_s or 0,
             )
             for one in instances
         ]
@@ -292,8 +295,11 @@ class ArchiveService(Service):
         files |= {KEPT: File(keeper_json(kept))}
         if self.certified(topology, machine):
             files |= {f"{UNITS}/{SERVER}.d/lost-peer.conf": File(read_resource("lost-peer.conf"))}
-        files |= render_program("archive-keeper")
+        files |= render_program("archive-keeper") | render_program("archive-check", CHECKER)
         for one in kept:
+            for kind in ("service", "timer"):
+                text = fill(PACKAGE, f"checker.{kind}.j2", kept=one, program=CHECKER)
+                files[f"{UNITS}/archive-check-{one.instance}.{kind}"] = File(text)
             files |= {
                 f"{UNITS}/{keeper_unit(one.instance)}.{kind}": File(
                     fill(PACKAGE, f"keeper.{kind}.j2", kept=one, program=KEEPER, data=one.paths.data)
@@ -307,10 +313,11 @@ class ArchiveService(Service):
         return f"systemctl disable --quiet {SERVER}\n" if topology.is_node(machine) else ""
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """Return the timers of the keepers, and the server for backups from a standby."""
+        """Return the timers of the keepers and the checks, and the server for backups from a standby."""
         if not topology.is_node(machine):
             return ()
-        timers = [f"{keeper_unit(one.name)}.timer" for one in archived_here(topology.cluster_of(machine), machine)]
+        names = [instance.name for instance in archived_here(topology.cluster_of(machine), machine)]
+        timers = [f"{unit}.timer" for name in names for unit in (keeper_unit(name), f"archive-check-{name}")]
         return (*timers, *((SERVER,) if self.certified(topology, machine) else ()))
 
     def certified(self, topology: Topology, machine: str) -> bool:

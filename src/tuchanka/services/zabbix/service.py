@@ -9,8 +9,8 @@ from typing import Any
 
 from tuchanka.base.files import File
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service, and_then_primary
-from tuchanka.services.templating import fill
 from tuchanka.services.bundle import program
+from tuchanka.services.templating import fill
 from tuchanka.services.zabbix.monitored import MONITORED, monitored, write_monitored
 from tuchanka.services.zabbix.names import AGENT_PORT, FOLDER, IDENTITY, LOOK, PORT, PSK, ZABBIX
 from tuchanka.topology.types import Topology

@@ -7,7 +7,7 @@ by it.
 import json
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.base.sizes import size
@@ -30,6 +30,7 @@ from tuchanka.postgres.readiness import (
 )
 from tuchanka.services.base import TLS_CERTIFICATE
 from tuchanka.stacks.common.copies import streams
+from tuchanka.stacks.common.hazards import Hazards, read_hazards, render_hazards_probe
 from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
 from tuchanka.stacks.common.slot_guard import RESERVE_PERCENT
 from tuchanka.topology.types import Instance
@@ -76,6 +77,7 @@ class Inspected:
     gone: str = ""
     refusal: str = ""
     no_files: str = ""
+    hazards: Hazards = field(default_factory=Hazards)
     claims: tuple[PortClaim, ...] = ()
     wal_room: int | None = None
     timed_out: bool = False
@@ -97,6 +99,7 @@ def sections(one: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
         f"start {one.name}": limited(GLANCE_S, glance(one.paths)),
         f"claims {one.name}": "true" if one.found else claims_command((one.port, *stack_ports), one.paths.config),
         f"gone {one.name}": f"test -e {data}/PG_VERSION || echo {data}",
+        f"hazards {one.name}": render_hazards_probe(one),
         f"disk {one.name}": limited(
             2, f"df --block-size=1 --output=avail,size,itotal,iavail,target {data} {data}/pg_wal/ {data}/pg_tblspc/*/"
         )
@@ -155,6 +158,7 @@ def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
                 last_words=last_words(shown.get(f"last {name}", "")),
                 certificate=_expiry(shown.get(f"certificate {name}", "")),
                 claims=read_claims(shown.get(f"claims {name}", "")),
+                hazards=read_hazards(name, shown.get(f"hazards {name}", "")),
                 gone=shown.get(f"gone {name}", ""),
                 refusal=read_glance(shown.get(f"start {name}", "")),
                 no_files=next((one[4] for one in inodes if len(one) == 5 and _lacks_inodes(one[2], one[3])), ""),
@@ -266,6 +270,7 @@ def of_machine(here: Inspected) -> Iterator[Reason]:
             "room", f"has only {size(here.free)} free on {here.mount or 'its disk'}", "free disk space on that node"
         )
     yield from _of_slots(here)
+    yield from here.hazards.reasons
     if here.no_files:
         todo = "find and delete the many small files ('df --inodes' shows the free inodes)"
         yield Reason("room", f"is running out of inodes on {here.no_files}", todo)

@@ -15,8 +15,8 @@ from zoneinfo import ZoneInfo
 
 from tuchanka.base.sections import read_sections
 from tuchanka.cluster.alarms import Figure, figures_of
-from tuchanka.cluster.monitoring.prometheus import serve
 from tuchanka.cluster.monitoring.exposition import UNREADABLE, with_alarms
+from tuchanka.cluster.monitoring.prometheus import serve
 from tuchanka.postgres.jobs import read_jobs, stuck
 from tuchanka.services.zabbix.monitored import MONITORED, Monitored, read_monitored
 from tuchanka.services.zabbix.names import AGENT_PORT, IDENTITY, LOOK, PSK, SERVICES, jobs_section

@@ -450,7 +450,8 @@ def _instance(
     def looked(one: PatroniCopy) -> PatroniCopy:
         found = (*_of_etcd(one, race, stuck=stuck, whole=whole), *_of_node(one, race, reports[one.node]))
         found += tuple(_findings(one, race, looks, leader))
-        return replace(one, found=found, pending=readiness.pending(looks.get(one.node)))
+        here = looks.get(one.node, readiness.Inspected())
+        return replace(one, found=found, pending=readiness.pending(here), gauges=here.hazards.gauges)
 
     return InstanceState(
         instance.name, tuple(map(looked, seen)), pair=race.judge_pair(leader), doubts=readiness.list_unchecked(looks)

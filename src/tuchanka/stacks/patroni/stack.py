@@ -4,9 +4,6 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Literal
 
-from tuchanka.services.monitor import has_monitor
-from tuchanka.stacks.common.monitor_files import render_monitor_files
-from tuchanka.stacks.patroni.reports import report_script
 from tuchanka.base.files import File
 from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
 from tuchanka.cluster.contract.operate import Absence, Operation, Switch, Unfinished
@@ -19,9 +16,11 @@ from tuchanka.machines.base import Node
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.measure.events.kinds import Event
+from tuchanka.services.monitor import has_monitor
 from tuchanka.stacks.common import audit, on_duty
+from tuchanka.stacks.common.monitor_files import render_monitor_files
 from tuchanka.stacks.patroni import audit_facts, from_archive, journal, operate, planned_work, render, settings
-from tuchanka.stacks.patroni.reports import PatroniState
+from tuchanka.stacks.patroni.reports import PatroniState, report_script
 from tuchanka.topology.prediction import Prediction, Reaction
 from tuchanka.topology.types import Cluster, Instance, Topology
 

@@ -15,13 +15,13 @@ from tuchanka.api.running import run
 from tuchanka.base.errors import InputError, TuchankaError
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import apart
-from tuchanka.cluster.archive.restore import Aside, Target, make_target
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.operations import archive
 from tuchanka.manage.operations.archive import select_archived_instances
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import ArchiveStatus
+from tuchanka.node.archive.restore import Aside, Target, make_target
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.ui.cli.context import call_of, tell
 from tuchanka.ui.cli.options import settings

@@ -57,7 +57,12 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
         "fence": "fence",
         "watchdog": "watchdog",
     },
-    "Around the clusters": {"archive": "archive", "monitoring": "alarms metrics notify", "jobs": "jobs", "roles": "roles"},
+    "Around the clusters": {
+        "archive": "archive",
+        "monitoring": "alarms metrics notify",
+        "jobs": "jobs",
+        "roles": "roles",
+    },
     "Machines and shell": {
         "connect": "psql uri",
         "access": "exec ssh logs hosts ssh-config",

@@ -20,10 +20,10 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.alarms import Figure, figures_of, judged
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.monitoring.dashboard import dashboard
-from tuchanka.cluster.monitoring.prometheus import registry, rules, serve
 from tuchanka.cluster.monitoring.exposition import UNREADABLE, with_alarms
-from tuchanka.manage.operations.notify import send_test_messages
+from tuchanka.cluster.monitoring.prometheus import registry, rules, serve
 from tuchanka.cluster.state import ClusterState
+from tuchanka.manage.operations.notify import send_test_messages
 from tuchanka.node.postgres.psql import NOT_CONNECTED
 from tuchanka.postgres.jobs import jobs, stuck
 from tuchanka.services.extensions import CRON

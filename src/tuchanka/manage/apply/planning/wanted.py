@@ -4,13 +4,13 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
-from tuchanka.services import monitor
 from tuchanka.base.files import File
 from tuchanka.cluster.contract.configuration import ChangeImpact, configuration_of
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.system import CHRONY
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.node.archive.paths import SETTINGS as ARCHIVE_SETTINGS
+from tuchanka.services import monitor
 from tuchanka.services.node_package import LINK
 from tuchanka.services.proxy import service as proxy
 from tuchanka.services.zabbix.monitored import MONITORED

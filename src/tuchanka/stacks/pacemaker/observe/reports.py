@@ -241,6 +241,7 @@ def _instance(
                     *check_durability(instance, inspected.get(one.node)),
                 ),
                 pending=pending(inspected.get(one.node)),
+                gauges=inspected.get(one.node, Inspected()).hazards.gauges,
             )
             for one in seen
         ),

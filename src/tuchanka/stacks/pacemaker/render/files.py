@@ -4,9 +4,6 @@ import math
 import shlex
 from dataclasses import replace
 
-from tuchanka.services.monitor import has_monitor
-from tuchanka.stacks.common.monitor_files import JOBS_S, render_monitor_files, render_service_checks
-from tuchanka.stacks.pacemaker.observe.nodes import report_script
 from tuchanka.base.files import File
 from tuchanka.base.sections import limited, side_by_side
 from tuchanka.base.system_paths import PATHS
@@ -19,17 +16,18 @@ from tuchanka.node.restore import node_command, on_boot
 from tuchanka.node.restore.node_state import KeptInstance, NodeSettings, write_settings
 from tuchanka.postgres.config import instance_files
 from tuchanka.postgres.jobs import QUERY
-from tuchanka.services import registry
 from tuchanka.services.archive import service
 from tuchanka.services.extensions import CRON
+from tuchanka.services.monitor import has_monitor
 from tuchanka.services.node_package import render_program
 from tuchanka.services.templating import fill
-from tuchanka.services.zabbix.names import SERVICES, jobs_section
+from tuchanka.services.zabbix.names import jobs_section
 from tuchanka.services.zabbix.service import LOOK_PROGRAM, ZabbixAgents
+from tuchanka.stacks.common.monitor_files import JOBS_S, render_monitor_files, render_service_checks
 from tuchanka.stacks.common.slot_guard import guard_files
 from tuchanka.stacks.common.storage import storage_files
 from tuchanka.stacks.pacemaker.observe import readiness
-from tuchanka.stacks.pacemaker.observe.nodes import report_sections
+from tuchanka.stacks.pacemaker.observe.nodes import report_script, report_sections
 from tuchanka.stacks.pacemaker.render import pcs
 from tuchanka.stacks.pacemaker.render.fencing import fencing_files
 from tuchanka.stacks.pacemaker.render.helpers import FOLLOWING, UNITS, is_told_primary, slot_name, wrapped

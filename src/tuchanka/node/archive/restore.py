@@ -14,11 +14,7 @@ from tuchanka.base.files import File
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Completed, Runner
 from tuchanka.base.waiting import wait_until
-from tuchanka.cluster.archive import apart
-from tuchanka.cluster.archive.tail import find_end
-from tuchanka.cluster.deployment.progress import Note
-from tuchanka.machines.base import Copier
-from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive import apart, pgbackrest
 from tuchanka.node.archive.contents import (
     MOST_FOLDERS,
     cannot_ask,
@@ -42,12 +38,14 @@ from tuchanka.node.archive.recovery import (
     strip_command,
     unmark_command,
 )
+from tuchanka.node.archive.tail import find_end
 from tuchanka.node.postgres import pg_ctl, storage
 from tuchanka.node.postgres.complaints import last_complaint
 from tuchanka.node.postgres.controldata import lsn, position_text
 from tuchanka.node.postgres.long_work import STILL_S, run_long, wait_for_servers
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment, parse_segment, segment_name
+from tuchanka.node.postgres.work_state import Note
 from tuchanka.node.postgres.work_unit import Command, stop_work
 
 # --- Up to where log is replayed: what a user asks for, and whether the archive can have it. Pure
@@ -389,19 +387,23 @@ host    all   all   {subnet}   scram-sha-256
 """
 
 
-class AsideHost(Runner, Copier, Protocol):
+class AsideHost(Runner, Protocol):
     """The machine where it runs."""
+
+    async def put(self, files: Mapping[str, File]) -> None:
+        """Write the files."""
 
 
 @dataclass(frozen=True, slots=True)
 class Aside:
-    """Which server, and where."""
+    """Which server, and where. The ``kind`` keeps a test restore apart from an administrator's server."""
 
     instance: str
     postgresql: int
     node: str
     port: int
     directories: Mapping[str, str] = field(default_factory=dict, hash=False)
+    kind: Literal["aside", "check"] = "aside"
 
     @property
     def original(self) -> InstancePaths:
@@ -411,12 +413,12 @@ class Aside:
     @property
     def paths(self) -> InstancePaths:
         """Its own folders."""
-        return self.original.beside(".aside")
+        return self.original.beside(f".{self.kind}")
 
     @property
     def unit(self) -> str:
         """Its unit of systemd."""
-        return f"postgres-{self.instance}-aside"
+        return f"postgres-{self.instance}-{self.kind}"
 
     @property
     def making(self) -> str:

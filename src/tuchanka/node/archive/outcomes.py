@@ -1,0 +1,95 @@
+"""The outcomes of an archive's scheduled checks, and the decisions that follow from them.
+
+An outcome is stored in the archive itself, so a failover neither repeats a check nor forgets what it has found.
+"""
+
+import json
+from collections.abc import Iterable
+from dataclasses import asdict, dataclass, fields
+from typing import Literal, get_args
+
+from tuchanka.base.runner import Runner
+from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive.contents import ask, list_folder
+from tuchanka.node.archive.pgbackrest import Info, Unavailable
+
+Check = Literal["verify", "restore"]
+CHECKS: tuple[Check, ...] = get_args(Check)
+DAY_S, WEEK_S = 86400, 7 * 86400
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """The latest run of a check; times are in seconds since 1970.
+
+    The next interval counts from ``ended``. ``began`` is later while a node runs the check, or after that node was
+    lost. ``passed`` and ``seconds`` are the end and the duration of the last successful run, or 0.
+    ``doubts_newest``: the ``problem`` may concern the newest backup.
+    """
+
+    ended: float
+    began: float = 0
+    passed: float = 0
+    seconds: float = 0
+    problem: str = ""
+    doubts_newest: bool = False
+
+    def is_due(self, interval_s: int, now: float) -> bool:
+        """Say whether to run the check. A check that has failed, or has not ended, is repeated after a day."""
+        is_repeated = bool(self.problem) or self.began > self.ended
+        return abs(now - max(self.began, self.ended)) >= (min(interval_s, DAY_S) if is_repeated else interval_s)
+
+
+def find_faulty_backup(found: Info) -> str:
+    """Return the label of the newest backup, or of its full backup, if that backup has damaged pages."""
+    return next((backup.label for backup in (found.last_full, found.last) if backup and backup.failed), "")
+
+
+def can_expire(found: Info, outcomes: Iterable[Outcome], now: float) -> bool:
+    """Say whether the next backup may expire older backups; pgBackRest then still keeps the present full backup.
+
+    Nothing expires while that backup is in doubt or a check reads the archive, unless the check was turned off.
+    """
+    are_faulty = [backup.failed for backup in found.backups if backup.kind == "full"]
+    if not all(are_faulty) and are_faulty[-1]:
+        return False
+    recent = (outcome for outcome in outcomes if now - outcome.began < WEEK_S)
+    return not any(outcome.doubts_newest or outcome.began > outcome.ended for outcome in recent)
+
+
+async def decide_expiry(machine: Runner, instance: str, found: Info, now: float) -> bool:
+    """Return ``can_expire`` with the archive's outcomes; false if they can't be read."""
+    if sum(backup.kind == "full" for backup in found.backups) <= 1:
+        return True
+    try:
+        return can_expire(found, (await read_outcomes(machine, instance)).values(), now)
+    except Unavailable:
+        return False
+
+
+def parse_outcome(text: str) -> Outcome:
+    """Read a stored outcome. A damaged one makes its check due."""
+    try:
+        stored = json.loads(text)
+        return Outcome(**{field.name: stored[field.name] for field in fields(Outcome)})
+    except (ValueError, KeyError, TypeError):
+        return Outcome(ended=0)
+
+
+async def read_outcomes(machine: Runner, instance: str) -> dict[Check, Outcome]:
+    """Return the outcomes that the archive has, or raise ``Unavailable``."""
+    folder = f"checks/{instance}"
+    names = await list_folder(machine, pgbackrest.command(instance, "--output=json", "repo-ls", folder))
+    return {
+        check: parse_outcome(
+            await ask(machine, pgbackrest.command(instance, "--raw", "repo-get", f"{folder}/{check}"))
+        )
+        for check in CHECKS
+        if check in names
+    }
+
+
+async def store_outcome(machine: Runner, instance: str, check: Check, outcome: Outcome) -> None:
+    """Store an outcome unencrypted, or raise ``Unavailable``."""
+    command = pgbackrest.command(instance, "--raw", "repo-put", f"checks/{instance}/{check}")
+    await ask(machine, command, json.dumps(asdict(outcome)).encode())

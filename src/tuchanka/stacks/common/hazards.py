@@ -1,0 +1,121 @@
+"""Slow dangers that a failover would not cure: damaged pages and backups, certificates, and slots. Pure."""
+
+import json
+import shlex
+import ssl
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from tuchanka.base.sections import limited
+from tuchanka.node.archive.paths import CHECKER, STORE_CA
+from tuchanka.node.postgres.psql import as_owner, command
+from tuchanka.postgres.readiness import Reason
+from tuchanka.services.base import DIRECTORY_CA, TLS_CERTIFICATE
+from tuchanka.topology.types import DAY_S, Instance
+
+SCRIPT = Path(__file__).with_name("hazards.sh").read_text(encoding="utf-8")
+HOUR_S, EXPIRY_S = 3600, 28 * DAY_S
+INACTIVE_AGE, ACTIVE_AGE = 1_000_000, 50_000_000
+"""The age in transactions from which a slot is reported."""
+UNUSED_S = 15
+# Only PostgreSQL 17 and later know since when a slot is inactive. The primary reports the original of a synced slot.
+# A certificate that was replaced after the last reload is not the certificate that the server presents.
+QUERIES = f"""
+select 'server ' || jsonb_build_object(
+ 'damaged', (select coalesce(jsonb_agg(coalesce(datname, 'the shared catalogs')), '[]') from pg_stat_database
+   where checksum_last_failure > now() - interval '28 days'),
+ 'slots', (select coalesce(jsonb_agg(jsonb_build_object('name', slot_name, 'active', active,
+     'age', greatest(age(xmin), age(catalog_xmin)), 'idle_s', extract(epoch from now() - since),
+     'left', pg_is_in_recovery() and slot_type = 'logical' and since < pg_postmaster_start_time() + '5 s')), '[]')
+   from pg_replication_slots slot, to_jsonb(slot) more, cast(more ->> 'inactive_since' as timestamptz) since
+   where coalesce(xmin, catalog_xmin) is not null and more ->> 'invalidation_reason' is null
+     and (not pg_is_in_recovery() or current_setting('hot_standby_feedback')::bool
+       and (more ->> 'synced' = 'true' and current_setting('sync_replication_slots', true) = 'on') is not true)))::text;
+select unnest(array['chain ' || current_setting('ssl_cert_file'), 'authority ' || current_setting('ssl_ca_file')])
+  where current_setting('ssl')::bool
+  union values ('chain {TLS_CERTIFICATE}'), ('authority {STORE_CA}'), ('authority {DIRECTORY_CA}');
+select 'served ' || file from current_setting('ssl_cert_file') file
+  where current_setting('ssl')::bool and (pg_stat_file(file, true)).change > pg_conf_load_time();
+"""  # noqa: S608
+TITLES = {"verify": "verification", "restore": "test restore"}
+
+
+@dataclass(frozen=True, slots=True)
+class Hazards:
+    """What was found on one copy; ``gauges`` are those of ``Copy``."""
+
+    reasons: tuple[Reason, ...] = ()
+    gauges: Mapping[str, float] = field(default_factory=dict)
+
+
+def render_hazards_probe(instance: Instance) -> str:
+    """Return the shell command whose output ``read_hazards`` reads."""
+    paths = instance.paths
+    psql = command(instance.port, programs=paths.programs, sockets=paths.sockets)
+    arguments = [paths.data, str(instance.port), f"{paths.sockets}/{instance.name}.archive", *psql]
+    script = shlex.join(["sh", "-c", SCRIPT, "hazards", *arguments])
+    return limited(3, f"{as_owner(paths)} {script} <<'END'{QUERIES}END")
+
+
+def read_hazards(instance: str, output: str) -> Hazards:
+    """Judge the probe's output, by the node's own clock."""
+    reasons, gauges, now = list[Reason](), dict[str, float](), 0
+    for keyword, _, text in (line.partition(" ") for line in output.splitlines()):
+        if keyword == "now" and text.isdecimal():
+            now = int(text)
+        elif keyword == "server" and text.endswith("}"):
+            reasons += _judge_server(json.loads(text))
+        elif keyword in {"chain", "authority", "served"}:
+            reasons += _judge_certificates(keyword, text, now)
+        elif keyword == "faulty":
+            todo = f"repair the data, then run 'tuchanka archive backup {instance} --full'; good backups are kept"
+            reasons.append(Reason("backup", f"has pages with wrong checksums in the backup {text}", todo))
+        elif keyword == "failed":
+            reasons.append(Reason("backup", f"has a failing archive ({text})", "run 'tuchanka archive status'"))
+        elif keyword in TITLES and text.endswith("}"):
+            outcome = json.loads(text)
+            if outcome["passed"]:
+                gauges[f"archive_{keyword}_duration_seconds"] = outcome["seconds"]
+                gauges[f"archive_{keyword}_passed_seconds"] = outcome["passed"]
+            if outcome["problem"]:
+                todo = f"correct the cause or take a full backup, then run '{CHECKER} {instance} --now' on that node"
+                says = f"has an archive whose {TITLES[keyword]} has failed ({outcome['problem']})"
+                reasons.append(Reason("backup", says, todo))
+    return Hazards(tuple(reasons), gauges)
+
+
+def _judge_server(server: Mapping[str, Any]) -> Iterator[Reason]:
+    for database in server["damaged"]:
+        todo = "check the disk, and replace this copy; the server's log names the file"
+        yield Reason("checksum", f"has read pages with wrong checksums in {database}", todo)
+    for slot in server["slots"]:
+        is_abandoned = (slot["idle_s"] or 0) >= (UNUSED_S if slot["left"] else HOUR_S) and slot["age"] > 0
+        if is_abandoned or slot["age"] >= (ACTIVE_AGE if slot["active"] else INACTIVE_AGE):
+            says = f"has the slot {slot['name']}, which holds back VACUUM by {slot['age']:,} transactions"
+            todo = f"let the slot's client catch up, or run 'select pg_drop_replication_slot('{slot['name']}')' there"
+            yield Reason("vacuum", says, todo)
+
+
+def _judge_certificates(keyword: str, text: str, now: int) -> Iterator[Reason]:
+    """A chain ends with its first certificate to expire, and a file of authorities with its last.
+
+    A short-lived certificate is reported only in the last quarter of its life, when its renewal is overdue.
+    """
+    dates, _, file = text.partition("|")
+    times = [ssl.cert_time_to_seconds(date) for date in dates.split(",") if date.endswith(" GMT")]
+    periods = [*zip(times[::2], times[1::2], strict=False)]
+    ends = [end for begin, end in periods if end - now < min(EXPIRY_S, max(HOUR_S, (end - begin) / 4))]
+    if not ends or (keyword == "authority" and len(ends) < len(periods)):
+        return
+    end = max(ends) if keyword == "authority" else min(ends)
+    when = f"{'expires' if end > now else 'expired'} at {datetime.fromtimestamp(end, UTC):%Y-%m-%d %H:%M} UTC"
+    if keyword == "served":
+        yield Reason("expiry", f"still presents a certificate that {when}", f"reload the server to use {file}")
+        return
+    todo = (
+        "run 'tuchanka apply --renew certificates'" if file == TLS_CERTIFICATE else "renew it, and reload the server"
+    )
+    yield Reason("expiry", f"has a certificate in {file} that {when}", todo)

@@ -1,0 +1,30 @@
+#!/bin/sh
+# Prints what hazards.py reads: a keyword and its text on each line. Runs as the instance's owner.
+# Arguments: the data directory, the port, the prefix of the archive's reports, and psql's command. Input: the queries.
+data=$1 port=$2 archive=$3
+shift 3
+export LC_ALL=C
+echo "now $(date +%s)"
+if [ -e "$data/standby.signal" ]; then reports=restore; else reports="verify faulty"; fi
+for report in $reports; do
+    [ ! -e "$archive-$report" ] || sed "s/^/$report /" "$archive-$report"
+done
+if [ -e "$archive-failed" ] && [ ! -e "$data/standby.signal" ]; then
+    find "$archive-failed" -mmin +5 -exec sed 's/^/failed /' {} +
+fi
+
+read_served() { timeout 2 openssl s_client -starttls postgres -showcerts -connect "127.0.0.1:$port" < /dev/null; }
+print_dates() {
+    openssl crl2pkcs7 -nocrl -certfile /dev/stdin | openssl pkcs7 -print_certs -text -noout |
+        sed -En 's/^ *Not (Before|After) *: //p' | tr '\n' ,
+}
+"$@" | while read -r keyword text; do
+    case $keyword in
+        server) printf 'server %s\n' "$text" ;;
+        served) echo "served $(read_served | print_dates)|$text" ;;
+        *)
+            [ "$text" != "${text#/}" ] || text=$data/$text
+            [ ! -f "$text" ] || echo "$keyword $(print_dates < "$text")|$text"
+            ;;
+    esac
+done
