@@ -16,7 +16,8 @@ from tuchanka.node.archive import restore
 from tuchanka.node.archive.contents import info, look_at_archive, push_histories
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.pgbackrest import Unavailable
-from tuchanka.node.archive.restore import LATEST, Aside, Target, delta_restore, refill
+from tuchanka.node.archive.recovery import delta_restore
+from tuchanka.node.archive.restore import LATEST, Aside, Target, refill
 from tuchanka.node.archive.verify import verify_files
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
 

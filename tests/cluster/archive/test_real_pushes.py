@@ -18,6 +18,7 @@ from tests.cluster.archive.plain import NEEDS_PGBACKREST, STANZA, Archived, arch
 from tests.patience import HANGS_S, until
 from tuchanka.manage.apply.planning.archive_place import inspect_place
 from tuchanka.node.archive import contents, keeper
+from tuchanka.node.archive.outcomes import Outcome, read_outcomes, store_outcome
 from tuchanka.node.archive.paths import KeptInstance
 from tuchanka.node.archive.pgbackrest import Unavailable, push_command
 from tuchanka.node.archive.restore import Target, find_start
@@ -232,3 +233,10 @@ def test_the_keeper_makes_a_backup_from_which_a_point_in_time_is_recovered(
         node.server.start()
         until(lambda: node.sql("select pg_is_wal_replay_paused()") == [(True,)], "the end of the replay")
         assert node.sql("select n from kept") == [(42,)]
+
+
+def test_the_outcome_of_a_check_is_stored_in_the_archive(on_host: Archived):
+    assert asyncio.run(read_outcomes(on_host, STANZA)) == {}
+    for outcome in (Outcome(1, problem="a file is damaged"), Outcome(2)):
+        asyncio.run(store_outcome(on_host, STANZA, "verify", outcome))
+        assert asyncio.run(read_outcomes(on_host, STANZA)) == {"verify": outcome}

@@ -22,6 +22,7 @@ from tuchanka.cluster.monitoring.prometheus import registry, rules
 from tuchanka.cluster.state import ClusterState, Copy, DeviceState, PairState
 from tuchanka.postgres.readiness import Reason
 from tuchanka.services.zabbix.service import template
+from tuchanka.stacks.common.hazards import read_hazards
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.topology.load import load
 
@@ -101,6 +102,8 @@ def test_every_figure_is_told_and_explained() -> None:
         (CLUSTER, replace(HEALTHY, devices=(device,), instances=pairs)),
         (test_reports.CLUSTER, test_reports.seen()),
     ]
+    checks = "".join(f'{name} {{"passed": 1, "seconds": 2, "problem": ""}}\n' for name in ("verify", "restore"))
+    seen.append((CLUSTER, copies(**{B: {"gauges": read_hazards("krogan2", checks).gauges}})))
     found = figures_of(seen, {"depot": ()}, {"krogan2": 0})
     text = generate_latest(registry((*found, *as_figures(judged(found))))).decode()
     for name in HELP:

@@ -2,9 +2,11 @@
 
 import json
 import socket
+import ssl
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -19,6 +21,7 @@ from tests.stacks.pacemaker.views import A, B
 from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.cluster.alarms import figures_of
 from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment import secrets
 from tuchanka.cluster.monitoring import delivery, sockets
 from tuchanka.cluster.monitoring.events import Sample, find_copy_events
 from tuchanka.cluster.monitoring.monitor import ALERT_S, QUIET_S, WATCHED_S, Monitor
@@ -230,3 +233,28 @@ def test_the_program_needs_only_the_standard_library(tmp_path: Path, stack: str)
     )
     argv = [sys.executable, "-ESB", "-c", script]
     subprocess.run(argv, input=write_settings(SETTINGS), text=True, cwd=tmp_path, check=True)
+
+
+def test_only_a_client_with_a_certificate_gets_the_report(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    ca, certificate, key = (
+        secrets._ensure_authority(tmp_path / "ca.pem", "ca"),
+        tmp_path / "a.pem",
+        tmp_path / "a.key",
+    )
+    secrets._make_certificate(certificate, key, "a", (*secrets.OF_MACHINE, "subjectAltName=IP:127.0.0.1"), by=ca)
+    report = "@@stack\n" * 50_000
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as pool:
+        values = {
+            "LAB_CA": ca,
+            "TLS_CERTIFICATE": certificate,
+            "TLS_KEY": key,
+            "PEER_PORT": listener.getsockname()[1],
+        }
+        for name, value in (values | {"CONNECT_S": 60}).items():
+            monkeypatch.setattr(sockets, name, value)
+        pool.submit(lambda: sockets.answer_peer(lambda: report, listener.accept()[0]))
+        assert sockets.read_peer_report("127.0.0.1", "127.0.0.1") == report
+        refusal = pool.submit(lambda: sockets.answer_peer(lambda: report, listener.accept()[0]))
+        plain = socket.create_connection(listener.getsockname())
+        with ssl.create_default_context(cafile=ca).wrap_socket(plain, server_hostname="127.0.0.1"):
+            assert "PEER_DID_NOT_RETURN_A_CERTIFICATE" in str(refusal.exception())

@@ -37,7 +37,7 @@ def with_alarms(found: Sequence[Figure]) -> tuple[Figure, ...]:
 
 def format_metrics(figures: Sequence[Figure], node: str) -> str:
     """Return Prometheus's text format. The label ``seen_by`` keeps the series of two nodes apart."""
-    lines = []
+    lines: list[str] = []
     for name, meaning in HELP.items():
         if family := [figure for figure in figures if figure.name == name]:
             lines += (f"# HELP {name} {meaning}", f"# TYPE {name} gauge")

@@ -33,7 +33,8 @@ select 'server ' || jsonb_build_object(
    from pg_replication_slots slot, to_jsonb(slot) more, cast(more ->> 'inactive_since' as timestamptz) since
    where coalesce(xmin, catalog_xmin) is not null and more ->> 'invalidation_reason' is null
      and (not pg_is_in_recovery() or current_setting('hot_standby_feedback')::bool
-       and (more ->> 'synced' = 'true' and current_setting('sync_replication_slots', true) = 'on') is not true)))::text;
+       and (more ->> 'synced' = 'true' and current_setting('sync_replication_slots', true) = 'on') is not true))
+)::text;
 select unnest(array['chain ' || current_setting('ssl_cert_file'), 'authority ' || current_setting('ssl_ca_file')])
   where current_setting('ssl')::bool
   union values ('chain {TLS_CERTIFICATE}'), ('authority {STORE_CA}'), ('authority {DIRECTORY_CA}');
