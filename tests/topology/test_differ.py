@@ -100,6 +100,8 @@ def test_it_is_empty_exactly_if_nothing_differs(taken: set[str]):
 
 OTHER = """
 drills.allow = []
+notify.command = "true"
+metrics = {}
 name = "other"
 domain = "example"
 provider = "libvirt"

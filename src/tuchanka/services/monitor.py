@@ -15,7 +15,7 @@ SOCKET = "/run/tuchanka-report.socket"
 PEER_PORT = 9751
 UNIT, SOCKET_UNIT = "tuchanka-monitor.service", "tuchanka-report.socket"
 COMMAND = ("/usr/bin/python3", "-ISB", PROGRAM)
-RESTART = f"! systemctl is-active --quiet {UNIT} || systemctl restart {UNIT}"
+RESTART = f"if [ -e /etc/systemd/system/{UNIT} ]; then systemctl try-restart {UNIT}; else rm -f {STATE}; fi"
 UNITS = {
     UNIT: f"""\
 [Unit]

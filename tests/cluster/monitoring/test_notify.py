@@ -94,6 +94,7 @@ def test_a_reboot_neither_loses_nor_repeats_a_message(tmp_path: Path):
 
 def test_a_cluster_that_is_being_created_is_silent(tmp_path: Path):
     monitor = boot(tmp_path)
+    monitor.note_rejoin("waiting for the first start")
     for step in (1, 2):
         monitor.note_sample("shop", Sample("1", timeline=step, is_alone=True))
         monitor.note_view(replace(see(NO_QUORUM), is_running=False), 1000 * step, 1)

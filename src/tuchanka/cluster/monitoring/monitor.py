@@ -93,11 +93,12 @@ class Monitor:
             self.record("has run", value=True)
 
     def note_rejoin(self, report: str) -> None:
-        """Notify that the automatic rejoin has begun to wait for an administrator."""
+        """Notify that the automatic rejoin has begun to wait for an administrator, other than for the first start."""
         state, _, reason = report.strip().partition(" ")
         node, is_waiting = self.settings.node, state == "waiting"
-        event = Event("needs-administrator", "critical", node, f"{node} waits for an administrator: {reason}")
-        self.record("waiting", is_waiting, [event] if is_waiting and not self.outbox.memory.get("waiting") else [])
+        event = Event("needs-administrator", "warning", node, f"{node} waits for an administrator: {reason}")
+        is_news = is_waiting and self.outbox.memory.get("has run") and not self.outbox.memory.get("waiting")
+        self.record("waiting", is_waiting, [event] if is_news else [])
 
     def note_view(self, view: View, now: float, day: int) -> None:
         """Publish the metrics, and notify alarms and the sign of life unless the cluster is still being created."""
