@@ -269,3 +269,11 @@ def test_a_server_that_starts_is_no_problem_of_the_archive(
 def test_its_settings_are_read_as_they_were_written(tmp_path: Path):
     (file := tmp_path / "settings").write_text(keeper_json([KEPT]))
     assert read_entry(str(file), "k", KeptInstance) == KEPT
+
+
+def test_a_failure_stays_published_until_a_run_succeeds(node: Node):
+    failed, whole = node.sockets / "k.archive-failed", node.info
+    node.info = [{}]
+    assert (keeper.run(node.machine, KEPT), failed.exists()) == (1, True)
+    node.info = whole
+    assert (keeper.run(node.machine, KEPT), failed.exists()) == (0, False)

@@ -1,10 +1,16 @@
 """When the archive's checks are due, and when old backups may expire."""
 
+import asyncio
+import shutil
 from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
-from tests.cluster.archive.test_keeper import BACKED_UP, DIFF, FULL
+from tests.cluster.archive.test_keeper import BACKED_UP, DIFF, FULL, KEPT
+from tuchanka.node.archive import checker
 from tuchanka.node.archive.outcomes import DAY_S, WEEK_S, Outcome, can_expire, find_faulty_backup, parse_outcome
 from tuchanka.node.archive.pgbackrest import Backup
 
@@ -43,3 +49,19 @@ def test_a_check_that_has_not_passed_is_repeated_sooner(outcome: Outcome, after_
 
 def test_a_damaged_outcome_makes_its_check_due():
     assert parse_outcome("\0").is_due(WEEK_S, 1.8e9)
+
+
+@pytest.mark.parametrize(("free", "why"), [(14, "nearly full"), (50, "no longer a standby")])
+def test_a_test_restore_gives_way_to_the_cluster(
+    free: int, why: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    discard = AsyncMock()
+    for name, value in {"check_aside": AsyncMock(), "store_outcome": AsyncMock(), "discard_aside": discard}.items():
+        monkeypatch.setattr(checker, name, value)
+    monkeypatch.setattr(checker, "make_aside", lambda *_: asyncio.sleep(60))
+    monkeypatch.setattr(checker, "WATCH_S", 0)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=100, free=free))
+    kept = replace(KEPT, data_directory=str(tmp_path))
+    outcome = asyncio.run(checker.run_check(checker.CheckHost("a"), kept, "restore", BACKED_UP, Outcome(0)))
+    assert why in outcome.problem
+    assert (outcome.doubts_newest, discard.await_count) == (False, 1)

@@ -103,7 +103,9 @@ def test_every_figure_is_told_and_explained() -> None:
         (test_reports.CLUSTER, test_reports.seen()),
     ]
     checks = "".join(f'{name} {{"passed": 1, "seconds": 2, "problem": ""}}\n' for name in ("verify", "restore"))
-    seen.append((CLUSTER, copies(**{B: {"gauges": read_hazards("krogan2", checks).gauges}})))
+    seen.append(
+        (replace(CLUSTER, rejoin="automatic"), copies(**{B: {"gauges": read_hazards("krogan2", checks).gauges}}))
+    )
     found = figures_of(seen, {"depot": ()}, {"krogan2": 0})
     text = generate_latest(registry((*found, *as_figures(judged(found))))).decode()
     for name in HELP:
