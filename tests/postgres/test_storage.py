@@ -129,9 +129,9 @@ def test_a_link_in_the_data_deletes_nothing_of_root(node: Namespace) -> None:
 
 def test_a_link_in_place_of_the_password_file_reads_nothing_of_root(node: Namespace) -> None:
     node.sh(f"echo password > {PGPASS}", "postgres")
-    assert asyncio.run(replicator.has_password(node))
+    assert asyncio.run(replicator.has_password(node, USUAL))
     node.sh(f"ln -sf /var/lib/of-root/file {PGPASS}", "postgres")
-    assert asyncio.run(replicator.has_password(node))
+    assert asyncio.run(replicator.has_password(node, USUAL))
     assert node.sh(f"cat {SPARE_PGPASS} {PGPASS}; stat -c '%U %a' {PGPASS}") == "password\npassword\npostgres 600\n"
 
 

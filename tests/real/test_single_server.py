@@ -25,7 +25,7 @@ from tuchanka.topology.load import load
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
 KINDS = {"patroni": ("13", "--data-checksums"), "pacemaker": ("12",)}
-"""The stack → the servers' release of Debian, and the options of initdb. Patroni's instance is synchronous."""
+"""The stack → the servers' release of Debian, and the options of initdb."""
 SIZE_MB = int(os.environ.get("SINGLE_MB", "2048"))
 DATA, OWN = "/var/lib/postgresql/1[57]/store", "/etc/postgresql/1[57]/store"
 SUBSCRIBE = (
@@ -141,10 +141,8 @@ def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
             ask(made, "pg1", "select pg_drop_replication_slot('reader')")  # it would keep all WAL of the filling
             ask(made, "pg1", FILL)
             ask(made, "pg1", "select pg_create_logical_replication_slot('reader', 'pgoutput')")
-        text = complete_topology(made.tuchanka("adopt", "--ssh-config", str(made.config), "pg1").stdout)
-        if request.param == "patroni":
-            text = text.replace('max_lag = "16MiB"', "synchronous = { count = 1 }")
-        made.file.write_text(text.replace('stack = "pacemaker"', f'stack = "{request.param}"'))
+        printed = made.tuchanka("adopt", "--ssh-config", str(made.config), "pg1").stdout
+        made.file.write_text(complete_topology(printed, request.param))
         yield made
     finally:
         if not keep:

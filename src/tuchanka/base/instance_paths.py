@@ -8,11 +8,19 @@ from tuchanka.base.system_paths import PATHS
 PGPASS = f"{PATHS.home}/.pgpass"
 SPARE_PGPASS = "/etc/tuchanka/pgpass"
 """The same for root, on another disk than the data: a new data disk gets it from there."""
+REPLICATOR, REWINDER = "replicator", "rewinder"
+ROLE_PREFIX = "tuchanka_"
+"""Precedes these names in a cluster that was made of a single server, whose owner may use the plain names."""
 PG_SOCKETS = PATHS.sockets
 HELPERS_RUN = "/run/tuchanka"
 """What the helpers on a node tell each other, until it reboots."""
 START_AGREED = f"{HELPERS_RUN}/start-agreed"
 """Newer than corosync where the copies were compared before the start (``wait_for_others`` in ``pgsqlms.pl``)."""
+
+
+def locate_pgpass(role_prefix: str) -> str:
+    """Return the password file of a cluster whose roles have this prefix."""
+    return f"{PATHS.home}/.{role_prefix}pgpass"
 
 
 def for_version(directory: str | Mapping[str, str], version: int) -> str:
@@ -43,6 +51,26 @@ class InstancePaths:
     def user(self) -> str:
         """The system account that owns the folders."""
         return self.found.get("user", "postgres")
+
+    @property
+    def role_prefix(self) -> str:
+        """What precedes the names of the cluster's roles and of its password file."""
+        return self.found.get("role_prefix", "")
+
+    @property
+    def replicator(self) -> str:
+        """The role by which the nodes copy and follow each other."""
+        return self.role_prefix + REPLICATOR
+
+    @property
+    def rewind_role(self) -> str:
+        """The role by which a stack runs pg_rewind itself."""
+        return self.role_prefix + REWINDER
+
+    @property
+    def pgpass(self) -> str:
+        """The file with the password of ``replicator``; all instances of a cluster share it."""
+        return locate_pgpass(self.role_prefix)
 
     @property
     def sockets(self) -> str:

@@ -1,20 +1,28 @@
 """The configuration of PostgreSQL instances, outside the data directory, so that a base backup leaves it alone."""
 
+import re
+from dataclasses import replace
 from typing import Literal, Protocol
 
 from tuchanka.base.files import File
-from tuchanka.base.instance_paths import PG_SOCKETS, PGPASS
+from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.node.postgres.replicator import verifying
-from tuchanka.postgres import log_files, tls
+from tuchanka.postgres import log_files, rewind, tls
+from tuchanka.postgres.hba import split_local_rules
 from tuchanka.postgres.sizing import sized_settings
 from tuchanka.services import registry
 from tuchanka.services.base import client_networks
 from tuchanka.services.templating import fill
 from tuchanka.topology.types import Cluster, Instance, Node, Topology
+from tuchanka.topology.values import SECRET_NAME
 
 NONLOCAL_BIND = "/etc/sysctl.d/60-tuchanka-vips.conf"
 BIND_VIPS = "# PostgreSQL listens on VIPs that this node gets only later.\nnet.ipv4.ip_nonlocal_bind = 1\n"
 APPLY_NONLOCAL_BIND = f"[ ! -e {NONLOCAL_BIND} ] || echo 1 > /proc/sys/net/ipv4/ip_nonlocal_bind"
+SECRET_PARAMETER = re.compile(rf"passphrase_command$|\..*({SECRET_NAME})")
+SECRET_VALUE = re.compile(
+    r"pass(?!wordcheck)|secret|token|key\w*=|://[^/\s]*:\S*@|\s(-u|--user)\W+\w+:", re.IGNORECASE
+)
 
 
 class Timeouts(Protocol):
@@ -63,6 +71,7 @@ def instance_files(
     of_services = registry.settings(topology, cluster, instance, node)
     networks = client_networks(topology, instance)
     hba, ident = (instance.inherited.hba, instance.inherited.ident) if instance.inherited else ((), ())
+    leading, trailing = split_local_rules(hba, ident)
     contents = {
         "postgresql.conf": fill(
             "tuchanka.postgres",
@@ -71,7 +80,6 @@ def instance_files(
             node=node,
             paths=paths,
             sockets=PG_SOCKETS,
-            pgpass=PGPASS,
             topology=topology,
             synchronous=synchronous_standby_names(cluster, instance, node),
             timing=timing,
@@ -101,6 +109,11 @@ def instance_files(
             subnets=topology.subnets,
             networks=networks,
             inherited=hba,
+            leading=leading,
+            trailing=trailing,
+            replicator=paths.replicator,
+            node_roles={name: ",".join(list_node_roles(instance, name)) for name in instance.nodes},
+            admits_nodes=not instance.role_prefix,  # clients of an earlier release's takeover may rely on that
             restricted=bool(instance.hba or hba) or not {*map(str, topology.subnets)} <= {*networks},
             proxies=[topology.machine(name) for name in instance.proxy.machines] if instance.proxy else [],
             requires_tls=instance.ssl == "required",
@@ -115,9 +128,27 @@ def instance_files(
         f"{paths.config}/{name}": File(text, mode=0o640, owner="postgres", group="postgres")
         for name, text in contents.items()
     }
+    if instance.inherited and not list_secret_settings(instance):
+        # Debian's psql reads the port from this file, as the user who runs it.
+        path = f"{paths.config}/postgresql.conf"
+        files[path] = replace(files[path], mode=0o644)
     if not tls.listens_everywhere(instance):
         files[NONLOCAL_BIND] = File(BIND_VIPS)
     return files
+
+
+def list_node_roles(instance: Instance, node: str) -> tuple[str, ...]:
+    """Return the roles as which the cluster's programs on a node log in at the other nodes."""
+    return instance.paths.replicator, instance.paths.rewind_role, rewind.role(node)
+
+
+def list_secret_settings(instance: Instance) -> list[str]:
+    """Return the instance's parameters that seem to hold a secret, which other system users must not read."""
+    return [
+        name
+        for name, value in instance.settings.items()
+        if value and (SECRET_PARAMETER.search(name) or SECRET_VALUE.search(value))
+    ]
 
 
 def locate_primary(cluster: Cluster, instance: Instance, node: str) -> str:

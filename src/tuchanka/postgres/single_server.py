@@ -6,7 +6,7 @@ Its configuration may contain secrets, so the answers bypass the log.
 import json
 import re
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -23,7 +23,7 @@ from tuchanka.node.postgres.replicator import why_not_in
 from tuchanka.topology.inheritance import split_list
 
 MARK = "tuchanka"
-"""The comment on the role ``replicator``, and at the end of the lines in pg_hba.conf, that ``apply`` adds."""
+"""The comment on the cluster's roles, and at the end of the lines in pg_hba.conf, that ``apply`` adds."""
 OF_SERVER = f"""\
 select json_build_object(
  'in_recovery', pg_is_in_recovery(),
@@ -43,7 +43,12 @@ select json_build_object(
  'has_icu', exists (select from pg_database found where to_jsonb(found) ->> 'datlocprovider' = 'i'),
  'roles', array(select rolname from pg_roles where shobj_description(oid, 'pg_authid') is distinct from '{MARK}'),
  'tablespaces', array(select pg_tablespace_location(oid) from pg_tablespace order by 1),
- 'senders', (select count(*) from pg_stat_replication where usename <> 'replicator'),
+ 'senders', (select count(*) from pg_stat_replication
+   where shobj_description(usesysid, 'pg_authid') is distinct from '{MARK}'),
+ 'system', (select system_identifier::text from pg_control_system()),
+ 'is_streaming', exists (select from pg_stat_wal_receiver where status = 'streaming'),
+ 'rows', (select json_object_agg(lower(name), json_build_array(coalesce(reset_val, ''), vartype, coalesce(unit, ''),
+   context, source, coalesce(boot_val, ''))) from pg_settings),
  'slots', array(select json_build_array(slot_name, coalesce(plugin, ''), coalesce(pg_wal_lsn_diff(
      case when not pg_is_in_recovery() then pg_current_wal_lsn() end, restart_lsn), 0)::bigint)
    from pg_replication_slots where not temporary order by slot_name));
@@ -81,6 +86,7 @@ class SingleServer:
     ``altered`` those of ``ALTER SYSTEM``. ``needs`` maps each other file that the data or the configuration uses to
     its package, or to an empty string. ``roles`` lacks those that ``apply`` has created.
     ``wal`` is the target of ``pg_wal`` if that is a link; ``is_fixed``: postgres can't rename the data directory.
+    ``rows`` are those of pg_settings. ``dependents`` are the units and files that use Debian's name for the server.
     """
 
     in_recovery: bool
@@ -102,6 +108,10 @@ class SingleServer:
     wal: str
     is_fixed: bool
     environment: tuple[str, ...]
+    system: str
+    is_streaming: bool
+    rows: Mapping[str, Sequence[str]]
+    dependents: tuple[str, ...]
 
     @property
     def version(self) -> int:
@@ -112,6 +122,12 @@ class SingleServer:
     def data(self) -> str:
         """The data directory."""
         return self.running["data_directory"].rstrip("/")
+
+    @property
+    def application_name(self) -> str:
+        """The name under which the server streams as a replica."""
+        found = re.search(r"\bapplication_name\s*=\s*'?([^\s'&]+)", self.running["primary_conninfo"])
+        return found[1] if found else self.running["cluster_name"] or "walreceiver"
 
     @property
     def name(self) -> str:
@@ -168,6 +184,10 @@ async def read_single_server(machine: Executor, port: int) -> SingleServer:
         wal=shown["wal"].rstrip("/"),
         is_fixed=bool(shown["fixed"]),
         environment=tuple(shown["environment"].split()),
+        system=told["system"],
+        is_streaming=told["is_streaming"],
+        rows=told["rows"],
+        dependents=tuple(sorted({*shown["dependents"].splitlines()})),
     )
 
 
@@ -206,6 +226,9 @@ async def _look_at_files(machine: Executor, running: Mapping[str, str], files: l
         "wal": f"test -L {data}/pg_wal && readlink {data}/pg_wal",
         "fixed": f"{{ test -L {data} || mountpoint -q {data} || ! {may_rename}; }} && echo fixed",
         "environment": rf"sed -n 's/^\s*\(\w\+\)\s*=.*/\1/p' {config}/environment",
+        "dependents": shlex.join(
+            ["sh", "-c", SYSTEM.commands.find_dependents, "find", "", *running["config_file"].split("/")[-3:-1]]
+        ),
     }
     done = await machine.run(["sh"], stdin=side_by_side(sections).encode(), timeout=ANSWER_S)
     return dict.fromkeys(sections, "") | read_sections(done.stdout)

@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
+from tuchanka.base.instance_paths import ROLE_PREFIX, InstancePaths
+
 if TYPE_CHECKING:
     from tuchanka.topology.types import Instance, Topology
 
@@ -17,12 +19,21 @@ FOR_REWIND = "wal_log_hints"
 
 
 @dataclass(frozen=True, slots=True)
+class NodeReplica:
+    """A node's hand-made replica, which Debian knew as the cluster ``name``, and its ``slot`` on the primary."""
+
+    name: str
+    slot: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Inheritance:
     """The configuration of a single server, which Debian knew as the cluster ``name`` of this major ``version``.
 
     ``hba`` and ``ident`` are the lines of its files, ``slots`` its physical replication slots, and ``packages`` those
     of its extensions and libraries, in which ``{}`` stands for the major version. ``hba_file`` and ``wal_level`` are
-    what the server has with its own files.
+    what the server has with its own files. ``replicas`` has the nodes that needed no copy. The roles of the
+    ``prefixed_cluster`` begin with ``ROLE_PREFIX``; the record of an earlier release names no such cluster.
     """
 
     name: str
@@ -34,14 +45,20 @@ class Inheritance:
     packages: tuple[str, ...] = ()
     hba_file: str = ""
     wal_level: str = ""
+    replicas: Mapping[str, NodeReplica] = field(default_factory=dict)
+    prefixed_cluster: str = ""
 
 
 def with_inheritance(topology: "Topology", records: Mapping[str, Inheritance]) -> "Topology":
     """Return the topology in which each instance has the settings of its record beside its own, and no others."""
-    clusters = (
-        replace(cluster, instances=tuple(_inherit(topology, one, records.get(one.name)) for one in cluster.instances))
-        for cluster in topology.clusters
-    )
+    prefixed, clusters = {record.prefixed_cluster for record in records.values()}, []
+    for cluster in topology.clusters:
+        prefix = ROLE_PREFIX if cluster.name in prefixed else ""
+        instances = (
+            _inherit(topology, replace(instance, role_prefix=prefix), records.get(instance.name))
+            for instance in cluster.instances
+        )
+        clusters.append(replace(cluster, instances=tuple(instances)))
     return replace(topology, clusters=tuple(clusters))
 
 
@@ -49,6 +66,15 @@ def list_own_settings(instance: "Instance") -> dict[str, str]:
     """Return the settings that the topology file gives an instance."""
     inherited = instance.inherited.settings if instance.inherited else {}
     return {name: value for name, value in instance.settings.items() if name not in inherited}
+
+
+def locate_own_configs(instance: "Instance") -> dict[str, str]:
+    """Return each node that had a server before the cluster → the directory of that server's own configuration."""
+    record = instance.inherited
+    if record is None or instance.data_from is None:
+        return {}
+    names = {instance.data_from: record.name} | {node: replica.name for node, replica in record.replicas.items()}
+    return {node: InstancePaths(record.version, name).config for node, name in names.items()}
 
 
 def split_list(value: str) -> list[str]:

@@ -294,6 +294,16 @@ class Instance:
         str | None,
         Key("servers only: the node whose single server, on this port, has the data", "HostName", change="in place"),
     ] = None
+    replica_settings: Annotated[
+        Mapping[str, str] | None,
+        Key(
+            "the values of `max_connections` and similar limits on replicas outside the topology; while such a "
+            "replica exists, `apply` raises a limit only up to its value here",
+            "ParameterValue",
+            names="Parameter",
+            change="in place",
+        ),
+    ] = None
     proxy: Annotated[Proxy | None, Key("HAProxy and PgBouncer in front of the instance", all_keys="proxy")] = None
     role_check: Annotated[
         bool, Key("answer HTTP role checks under Pacemaker, even with a VIP and no proxy", change="in place")
@@ -306,6 +316,7 @@ class Instance:
         ),
     ] = False
     inherited: Inheritance | None = None
+    role_prefix: str = ""
 
     @property
     def has_vip(self) -> bool:
@@ -332,6 +343,8 @@ class Instance:
         """Where it is on each of its nodes."""
         named = {"data": self.data_directory, "wal": self.wal_directory}
         own = {kind: for_version(directory, self.postgresql) for kind, directory in named.items() if directory}
+        if self.role_prefix:
+            own["role_prefix"] = self.role_prefix
         return InstancePaths(self.postgresql, self.name, found=self.found.folders if self.found else own)
 
 

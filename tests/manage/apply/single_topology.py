@@ -11,6 +11,8 @@ CHOSEN = {
 }
 
 
-def complete_topology(text: str) -> str:
+def complete_topology(text: str, stack: str = "pacemaker") -> str:
+    if stack != "pacemaker":
+        text = re.sub(r"^fencing = .*", "", text.replace('"pacemaker"', f'"{stack}"'), flags=re.MULTILINE)
     text = re.sub(r"^# (\[witness\]|[\w.]+ = )", r"\1", text, flags=re.MULTILINE)
     return re.sub("|".join(CHOSEN), lambda found: CHOSEN[found[0]], text)

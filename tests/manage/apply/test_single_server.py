@@ -147,9 +147,10 @@ def test_the_cluster_raises_what_it_needs_and_says_so(told: SingleServer):
     topology, instance = inherit(told, make_topology(told, 'settings.work_mem = "5MB"'))
     changed = list_changes(told, instance, parse_settings(machine_files(topology, "pg1"), instance))
     becomes = {change.name: change.becomes for change in changed}
-    wanted = {"max_wal_senders": "23", "max_worker_processes": "32", "work_mem": "5MB", "wal_log_hints": "on"}
+    wanted = {"max_wal_senders": "19", "max_replication_slots": "20", "work_mem": "5MB", "wal_log_hints": "on"}
+    wanted |= {"hot_standby_feedback": "on", "tcp_keepalives_idle": "10", "wal_keep_size": "256MB"}
     assert wanted.items() <= becomes.items()
-    assert becomes.keys().isdisjoint({"search_path", "timezone", "shared_buffers"})
+    assert becomes.keys().isdisjoint({"search_path", "timezone", "shared_buffers", "datestyle", "hot_standby"})
     assert list_overruled(told, instance) == ["work_mem", "wal_sender_timeout"]
 
 
@@ -242,6 +243,14 @@ def test_adopt_prints_a_topology_that_lacks_only_the_marked_places(told: SingleS
     topology = parse(complete_topology(text), "my.toml")
     instance = topology.clusters[0].instances[0]
     assert (instance.data_from, instance.paths.data, instance.nodes) == ("pg1", told.data, ("pg1", "pg2"))
+    cluster = topology.clusters[0]
+    assert (instance.is_pair, cluster.fencing.commit_fence, cluster.heals_itself) == (True, True, True)
+    for release, count in ((150012, 1), (150013, 0)):
+        server = replace(told, running={**told.running, "server_version_num": str(release)})
+        found = conflicts.find_server_obstacles(
+            topology, replace(instance, postgresql=15, data_directory=told.data), server
+        )
+        assert ["too old" in obstacle.what for obstacle in found] == [True] * count
     assert topology.ssh.hosts == {"pg1": "admin@pg1.example.com"}
 
 
@@ -346,7 +355,7 @@ class Restarted:
             f"unix_socket_directories = '{folder}'\nlisten_addresses = ''\ncluster_name = {name}\n{settings}\n"
         )
 
-    def restart_as(self, role: str) -> int:
+    def restart_as(self, role: str, overruled: str = "wal_sender_timeout") -> int:
         folder, programs = self.server.folder, self.server.programs
         for name, text in SYSTEMD.items():
             (folder / name).write_text(f"#!/bin/sh\nexec 9<&-\n{text}\n")
@@ -362,7 +371,7 @@ class Restarted:
             suffix=exchange.SUFFIX,
             options="",
             vips="",
-            overruled=exchange.join_names(["wal_sender_timeout"]),
+            overruled=overruled,
             of_cluster=exchange.join_names(exchange.OF_CLUSTER),
         )
         environment = {"PATH": f"{folder}:/usr/sbin:/usr/bin", "PROGRAMS": str(programs), "OWN": f"{folder}/own"}
@@ -400,3 +409,14 @@ def test_a_server_that_does_not_start_goes_back_and_a_repetition_restarts_nothin
         assert (restarted.restart_as(role), restarted.show(), own_file.exists()) == (0, shown, role == "single")
         started = server.sql("select pg_postmaster_start_time()")
         assert (restarted.restart_as(role), server.sql("select pg_postmaster_start_time()")) == (0, started)
+
+
+def test_a_replica_gets_all_its_settings_back(restarted: Restarted):
+    server = restarted.server
+    server.sql("alter system set primary_slot_name = 'spare'")
+    server.stop()
+    restarted.configure("own", "")
+    restarted.configure("ours", "")
+    for role, shown, slot in (("cluster", ("ours", "1min", "4MB"), ""), ("single", ("own", "2min", "12MB"), "spare")):
+        assert (restarted.restart_as(role, exchange.ANY_PARAMETER), restarted.show()) == (0, shown)
+        assert server.sql("show primary_slot_name") == [(slot,)]

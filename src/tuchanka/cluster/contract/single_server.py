@@ -10,6 +10,7 @@ from typing import Any, Protocol
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
+from tuchanka.machines.base import Node
 from tuchanka.topology.types import Cluster, Instance
 
 
@@ -19,11 +20,20 @@ class Handover(Protocol):
     def start_options(self, instance: Instance) -> str:
         """Return the options of postgres with which the stack finds no reason to restart a server."""
 
-    def render_roles(self, deployment: Deployment) -> str:
+    def render_roles(self, deployment: Deployment, instance: Instance) -> str:
         """Return the statements that create the stack's own roles."""
 
     def name_slot(self, node: str) -> str:
         """Return the name of the replication slot that the stack keeps for a node."""
+
+    def is_release_too_old(self, instance: Instance, version_number: int) -> bool:
+        """Say whether the instance needs a later minor release of PostgreSQL under this stack."""
+
+    async def prepare_restart(self, deployment: Deployment, instance: Instance) -> None:
+        """Prepare the nodes for the time in which the servers have the cluster's files, but no stack runs."""
+
+    async def clear_node(self, node: Node, instance: Instance) -> None:
+        """Stop the stack's timers on a node that is handed back, and remove what it has recorded there."""
 
     async def take_over(self, deployment: Deployment, cluster: Cluster, note: Note) -> None:
         """Start the stack for the first time, and wait until the standbys can find the primaries by its means."""

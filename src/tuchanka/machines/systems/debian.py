@@ -74,6 +74,7 @@ DEBIAN = System(
         find_icu='{ dpkg-query --show --showformat=\'${Depends}\' "$1"; apt-cache depends "$1"; } | '
         "grep -o 'libicu[0-9]*' | head -n 1 | tr -cd 0-9",
         list_files="dpkg --listfiles",
+        find_dependents=Path(__file__).with_name("debian_dependents.sh").read_text(encoding="utf-8"),
         find_port_claims=Path(__file__).with_name("debian_port_claims.sh").read_text(encoding="utf-8"),
         install_by_hand="apt-get install",
         make_locale="dpkg-reconfigure locales",

@@ -71,6 +71,8 @@ class Commands:
     """Prints the version of the ICU library that the package ``$1`` uses, or would use."""
     list_files: str
     """Prints the files of the package that follows."""
+    find_dependents: str
+    """Prints the jobs that use the distribution's name for a server, given a root directory, version and name."""
     find_port_claims: str
     """Prints what would take a port at the next boot; see ``stacks.common.port_claims``."""
     install_by_hand: str

@@ -28,6 +28,7 @@ from tuchanka.manage.apply.planning.rehearsal import is_tried_late, try_step
 from tuchanka.manage.apply.planning.steps import Step, Work, find_new_sql, is_below_primary
 from tuchanka.manage.apply.planning.update_order import RELOAD_UNITS, find_outdated_paths
 from tuchanka.manage.apply.planning.wanted import render_wanted
+from tuchanka.manage.apply.single_server.credentials import copy_from_primaries
 from tuchanka.manage.apply.transition import Transition, make_transition
 from tuchanka.manage.install import renewal
 from tuchanka.manage.operations import standby, up, update
@@ -139,7 +140,7 @@ async def apply_topology(
                 act = partial(measure, cluster, instance, act)
     try:
         for step in first:
-            await _make_machines(transition, step.subjects, work, progress)
+            await _make_machines(transition, step.subjects, plan, work, progress)
         await act()
     except TuchankaError as error:
         changes.record_outcome(deployment.path, change, f"failed: {error.where and f'{error.where}: '}{error.what}")
@@ -179,11 +180,14 @@ async def _end_change(deployment: Deployment, work: Work, change: changes.Change
         pending.record_pending(deployment.path, {})
 
 
-async def _make_machines(transition: Transition, names: Sequence[str], work: Work, progress: Progress) -> None:
+async def _make_machines(
+    transition: Transition, names: Sequence[str], plan: Plan, work: Work, progress: Progress
+) -> None:
     deployment = transition.deployment
     await machines.install_machines(deployment, names, progress)
     founded, replaced = ({step.where for step in work.steps if step.action == one} for one in ("found", "replace"))
     for name in names:
+        await copy_from_primaries(deployment, name, plan.primaries)
         if deployment.topology.is_node(name) and deployment.topology.cluster_of(name).name not in founded:
             deployment.keep_stages(name, STAGES)  # or ``up`` would make its cluster anew
         if name not in replaced:

@@ -19,14 +19,14 @@ from tuchanka.cluster.deployment.watchdogs import (
     with_factors,
 )
 from tuchanka.cluster.health import problems
-from tuchanka.manage.apply import changes
+from tuchanka.manage.apply import changes, outside_replicas
 from tuchanka.manage.apply.planning import watchdog_rules as rules
 from tuchanka.manage.apply.planning.model import Obstacle, Plan
 from tuchanka.manage.apply.planning.plan import plan_deployment
 from tuchanka.manage.apply.planning.watchdog_rules import NodeWatchdog
 from tuchanka.manage.apply.single_server.inspection import add_takeovers, read_sources
 from tuchanka.manage.operations import watchdog
-from tuchanka.topology.inheritance import with_inheritance
+from tuchanka.topology.inheritance import locate_own_configs, with_inheritance
 from tuchanka.topology.types import Topology
 
 
@@ -45,7 +45,8 @@ class Survey:
     @property
     def measurable(self) -> tuple[str, ...]:
         """The servers that have no data yet, and a watchdog that is worth measuring."""
-        sources = {instance.data_from for cluster in self.topology.clusters for instance in cluster.instances}
+        instances = (instance for cluster in self.topology.clusters for instance in cluster.instances)
+        sources = {node for instance in instances for node in (instance.data_from, *locate_own_configs(instance))}
         empty = {*self.plan.bare} - sources
         return tuple(rated.node for rated in self.watchdogs if rated.needs_measuring and rated.node in empty)
 
@@ -75,7 +76,8 @@ async def plan_with_watchdogs(
     ``measure``: new servers are about to be measured, so an earlier failure is no obstacle.
     """
     if isinstance(deployment, Lab):
-        return Survey(topology, await plan_deployment(deployment, topology))
+        plan = await plan_deployment(deployment, topology)
+        return Survey(topology, await outside_replicas.add_obstacles(deployment, topology, plan, take_over=take_over))
     sources = await read_sources(deployment.at(topology), changes.list_existing_instances(deployment))
     topology = with_inheritance(topology, sources.records)
     topology, sizings = await size_instances(deployment.at(topology), changes.list_existing_instances(deployment))
@@ -104,6 +106,7 @@ async def plan_with_watchdogs(
     if refusal:
         warnings.append(replace(refusal, what=f"the watchdog timeouts can't be changed yet: {refusal.what}"))
     plan = replace(plan, obstacles=(*plan.obstacles, *obstacles), warnings=(*plan.warnings, *warnings))
+    plan = await outside_replicas.add_obstacles(deployment, wanted, plan, take_over=take_over)
     plan = await add_takeovers(deployment.at(wanted), sources, plan)
     return Survey(wanted, replace(plan, sizings=sizings), watchdogs, is_postponed=postponed and not refusal)
 

@@ -187,7 +187,7 @@ def service_files(deployment: Deployment, name: str) -> dict[str, File]:
 
 def secret_files(deployment: Deployment, node: str) -> dict[str, File]:
     """Return path → file of a node's secrets."""
-    return replicator_files(deployment.secrets().replication) | given_secrets(deployment, node)
+    return replicator_files(deployment, node) | given_secrets(deployment, node)
 
 
 def given_secrets(deployment: Deployment, node: str) -> dict[str, File]:

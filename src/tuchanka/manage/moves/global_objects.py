@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, TypeAlias
 
 from tuchanka.base.errors import DeploymentError
+from tuchanka.base.instance_paths import REPLICATOR, ROLE_PREFIX
 from tuchanka.base.quoting import identifier, literal
 from tuchanka.services.heartbeat import USER
 
@@ -72,13 +73,17 @@ lock table pg_authid, pg_auth_members, pg_db_role_setting, pg_parameter_acl in s
 Settings: TypeAlias = Mapping[str, str]
 ALL = ""
 """Instead of the name of a database or a role: all of them."""
-OWN_ROLES = ("postgres", "replicator")
-"""Every server of ours has them, with a password of its own."""
+OWN_REPLICATOR = f"coalesce(to_regrole('{ROLE_PREFIX}{REPLICATOR}'), to_regrole('{REPLICATOR}'))"
 
 
-def of_users(role: str) -> bool:
+def list_own_roles(side: "Globals") -> tuple[str, str]:
+    """Return the superuser and the replication role, which every server of ours has with its own password."""
+    return "postgres", ROLE_PREFIX + REPLICATOR if ROLE_PREFIX + REPLICATOR in side.roles else REPLICATOR
+
+
+def of_users(role: str, side: "Globals") -> bool:
     """Whether a role is neither PostgreSQL's, nor one that every server of ours has, or has for a moment."""
-    return not role.startswith("pg_") and role not in OWN_ROLES and not re.match(r"rewinder(_|$)", role)
+    return role not in list_own_roles(side) and not re.match(rf"pg_|({ROLE_PREFIX})?rewinder(_|$)", role)
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,14 +218,14 @@ def alike(
         (f"role {new}", f"alter role {identifier(old)} rename to {identifier(new)}") for old, new in renamed.items()
     ]
     following, known = _with_names(following, known, renamed)
-    ours, wanted = following.roles, {name for name in serving.roles if of_users(name)}
+    ours, wanted = following.roles, {name for name in serving.roles if of_users(name, serving)}
     needed = _referenced(serving, databases)
     made = {*known.made, *(name for name in wanted - ours.keys() if _key(name) not in known.apart or name in needed)}
     dropped = sorted((made - serving.roles.keys()) & ours.keys())
     made &= wanted
     for name in sorted(made):
         steps += _role(name, serving.roles[name], ours.get(name))
-    for name in sorted({*made, *((ALL, *OWN_ROLES) if whole else ())}):
+    for name in sorted({*made, *((ALL, *list_own_roles(following)) if whole else ())}):
         steps += _settings(following, (ALL, name), serving.settings.get((ALL, name), {}))
     there = {*ours, *made}
     grants = {
@@ -237,7 +242,7 @@ def alike(
         given.append(key)
     overlaid = list[str]()
     for database in databases:
-        steps += _database(database, serving.databases[database], following.databases[database])
+        steps += _database(database, serving, following)
         roles = {role for _, role in serving.settings if role in there or role == ALL}
         roles |= {role for place, role in following.settings if place == database}
         for role in sorted(roles):
@@ -269,7 +274,7 @@ def _fits(one: Grant, following: Globals, roles: Collection[str]) -> bool:
     names = {name for name in (one.role, one.group) if name}
     only_on = bool(one.group) and following.version < MEMBERSHIPS_SINCE and one.options[1:] == (False, False)
     there = names <= {*roles} and (not one.tablespace or one.tablespace in following.tablespaces)
-    return there and one.role not in OWN_ROLES and not only_on
+    return there and one.role not in list_own_roles(following) and not only_on
 
 
 def _renamed(serving: Globals, following: Globals, known: Known) -> dict[str, str]:
@@ -338,7 +343,7 @@ def _kept(serving: Globals, ours: Mapping[str, Mapping[str, Any]], made: Collect
     """Return in words what roles have on both sides, and not the same."""
     found = list[str]()
     for name, role in sorted(serving.roles.items()):
-        if not of_users(name) or name == USER or name in made or name not in ours:
+        if not of_users(name, serving) or name == USER or name in made or name not in ours:
             continue
         there = ours[name]
         differs = [word for word, on in role["attributes"].items() if there["attributes"][word] != on]
@@ -381,12 +386,13 @@ def _text(text: str | None) -> str:
     return "null" if text is None else literal(text).strip()
 
 
-def _database(name: str, facts: Mapping[str, Any], there: Mapping[str, Any]) -> Iterator[Step]:
+def _database(name: str, serving: Globals, following: Globals) -> Iterator[Step]:
     """Make owner, privileges and comment the same."""
-    what = f"database {identifier(name)}"
+    what, facts, there = f"database {identifier(name)}", serving.databases[name], following.databases[name]
+    replicators = {list_own_roles(side)[1] for side in (serving, following)}
     if facts["owner"] != there["owner"]:
         yield f"owner of {what}", f"alter {what} owner to {identifier(facts['owner'])}"
-    wanted, found = ([one for one in side["acl"] if one[0] not in OWN_ROLES[1:]] for side in (facts, there))
+    wanted, found = ([one for one in side["acl"] if one[0] not in replicators] for side in (facts, there))
     if facts["owner"] != there["owner"] or sorted(wanted) != sorted(found):
         roles = {role for role, _, _ in (*wanted, *found)} | {facts["owner"]}
         gone = ", ".join(_to(role) for role in sorted(roles - {there["owner"]} | {facts["owner"]}))
@@ -409,7 +415,7 @@ def _of_database(
     wanted = {name: value for name, value in own.items() if _laid(database, role, name, value) not in known.apart}
     wanted.pop(FOLLOWS, None)
     laid = list[str]()
-    if not follows and role not in OWN_ROLES:
+    if not follows and role not in list_own_roles(following):
         there = following.settings.get((ALL, role), {})
         for name, value in serving.settings.get((ALL, role), {}).items():
             if name not in own and there.get(name) != value:
@@ -519,17 +525,17 @@ def let_replicate(database: str) -> str:
     """Return the statement that lets the other side read a database to which PUBLIC may not connect."""
     name = literal(database)
     return (
-        f"select format('grant connect on database %I to replicator',{name})\n"
-        f" where not has_database_privilege('replicator',{name}, 'connect') \\gexec\n"
+        f"select format('grant connect on database %I to %s',{name}, {OWN_REPLICATOR})\n"
+        f" where not has_database_privilege({OWN_REPLICATOR}::oid,{name}, 'connect') \\gexec\n"
     )
 
 
 def replicate_no_more(database: str) -> str:
     """Return the statement that takes back what ``let_replicate`` has granted."""
     return (
-        "select format('revoke connect on database %I from replicator', datname) from pg_database\n"
+        f"select format('revoke connect on database %I from %s', datname, {OWN_REPLICATOR}) from pg_database\n"
         f" where datname ={literal(database)} and exists (select from aclexplode(datacl)"
-        " where grantee = 'replicator'::regrole) \\gexec\n"
+        f" where grantee = {OWN_REPLICATOR}) \\gexec\n"
     )
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.files import File
-from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.instance_paths import REPLICATOR, ROLE_PREFIX, InstancePaths
 from tuchanka.base.system_paths import PATHS
 from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.model import Deployment
@@ -54,7 +54,7 @@ class Side:
         """
         quoted = "'" + database.replace("\\", "\\\\").replace("'", "\\'") + "'"
         return (
-            f"host={','.join(self.addresses)} port={self.port} dbname={quoted} user=replicator"
+            f"host={','.join(self.addresses)} port={self.port} dbname={quoted} user={self.paths.replicator}"
             f" passfile={PASSWORD_FILE} target_session_attrs=primary connect_timeout={CONNECT_S}"
         )
 
@@ -119,7 +119,8 @@ async def databases_of(side: Side) -> dict[str, int]:
 async def let_in(deployment: Deployment, publisher: Side, subscriber: Side) -> None:
     """Let the subscriber's nodes read everything of the publisher, by the role that its standbys have."""
     password = deployment.secrets().replication
-    line = f"*:*:*:replicator:{password}\n"
+    role = publisher.paths.replicator
+    line = "".join(f"*:*:*:{prefix}{REPLICATOR}:{password}\n" for prefix in ("", ROLE_PREFIX))
     file = File(line, mode=0o600, owner="postgres", group="postgres")
     await subscriber.machine.put({PASSWORD_FILE: file})
     for machine in subscriber.others:
@@ -127,14 +128,14 @@ async def let_in(deployment: Deployment, publisher: Side, subscriber: Side) -> N
         with contextlib.suppress(MachineError):
             await machine.put({PASSWORD_FILE: file})
     limits = TIMEOUTS if publisher.paths.version >= TRANSACTIONS_SINCE else TIMEOUTS[:-1]
-    rights = ["grant pg_read_all_data to replicator", "alter role replicator bypassrls"]
-    rights += [f"alter role replicator set {limit} to 0" for limit in limits]
+    rights = [f"grant pg_read_all_data to {role}", f"alter role {role} bypassrls"]
+    rights += [f"alter role {role} set {limit} to 0" for limit in limits]
     told = (await psql(publisher.machine, publisher.port, carry_out([("rights", one) for one in rights]))).stdout
     if failed := failures(told):
         raise DeploymentError(
-            f"can't be read by replicator: {failed[0]}",
+            f"can't be read by {role}: {failed[0]}",
             where=publisher.name,
-            hint="check the privileges of the role replicator",
+            hint=f"check the privileges of the role {role}",
         )
 
 

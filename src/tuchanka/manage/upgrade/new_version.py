@@ -130,7 +130,11 @@ async def make_servers(deployment: Deployment, new: Instance, primary: str) -> N
     await make_empty(deployment, new, primary)
     await start_servers(deployment, new, primary, (primary,))
     secrets = deployment.secrets()
-    await psql(machine, new.port, replicator_sql(secrets.replication) + render_lookup(new, secrets.services))
+    await psql(
+        machine,
+        new.port,
+        replicator_sql(secrets.replication, new.paths.replicator) + render_lookup(new, secrets.services),
+    )
     # Its jobs come with the databases.
     for extension in created(new):
         await psql(machine, new.port, extension.statements, database=extension.database)
@@ -168,7 +172,7 @@ async def make_standbys(deployment: Deployment, new: Instance, primary: str, not
 async def start_servers(deployment: Deployment, new: Instance, primary: str, names: tuple[str, ...]) -> None:
     """Start the servers on these nodes; all but that on ``primary`` are its standbys."""
     address = deployment.topology.machine(primary).address
-    source = f"host={address} port={new.port} user=replicator passfile={PASSWORD_FILE}"
+    source = f"host={address} port={new.port} user={new.paths.replicator} passfile={PASSWORD_FILE}"
 
     async def on_machine(name: str) -> None:
         tls = await tls_options(deployment.machine(name), new.paths)

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Sequence
 
-from tuchanka.base.instance_paths import PGPASS, InstancePaths
+from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres import data_files
 from tuchanka.node.postgres.replicator import tablespaces, tls_options
@@ -28,7 +28,7 @@ async def base_backup(
     primary: str,
     port: int,
     *,
-    user: str = "replicator",
+    user: str = "",
     note: Note = ignore_note,
     afterwards: Sequence[Command] = (),
 ) -> None:
@@ -42,8 +42,8 @@ async def base_backup(
         CommandFailed, DeadlineExceeded: the copy failed; the machine's data is unchanged.
     """
     tls = await tls_options(machine, paths)
-    source = f"host={primary} port={port} user={user} passfile={PGPASS}{tls} {PATIENT}"
-    locations = await tablespaces(machine, primary, port, user=user, tls=tls)
+    source = f"host={primary} port={port} user={user or paths.replicator} passfile={paths.pgpass}{tls} {PATIENT}"
+    locations = await tablespaces(machine, paths, primary, port, user=user, tls=tls)
     await data_files.make_directories(machine, paths, locations)
     wal = await data_files.handle(machine, paths, "name-wal-copy")
     command = [f"{paths.programs}/pg_basebackup", "-d", source, "-D", paths.copying, "--progress"]

@@ -4,7 +4,7 @@ import re
 
 from tuchanka.base.directories import parent_of
 from tuchanka.base.errors import DeadlineExceeded
-from tuchanka.base.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
+from tuchanka.base.instance_paths import SPARE_PGPASS, InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres import storage
 from tuchanka.node.postgres.complaints import said
@@ -16,11 +16,12 @@ ASK_S = 15.0
 COMPARE_S = 30.0
 GIVE_BACK = f"""\
 umask 077
-own() {{ {AS_POSTGRES} cat {PGPASS}; }}
+file=$1
+own() {{ {AS_POSTGRES} cat "$file"; }}
 if [ -n "$(own)" ]; then
     own | cmp -s - {SPARE_PGPASS} || {{ install -D -m 600 /dev/null {SPARE_PGPASS} && own > {SPARE_PGPASS}; }}
 elif [ -s {SPARE_PGPASS} ]; then
-    {AS_POSTGRES} sh -c 'rm -f "$0"; cat > "$0"' {PGPASS} < {SPARE_PGPASS}
+    {AS_POSTGRES} sh -c 'rm -f "$0"; cat > "$0"' "$file" < {SPARE_PGPASS}
 fi
 """
 # The file has a line for replication alone, and the password is never an argument.
@@ -44,11 +45,11 @@ for file in "$6/$7" "$folder/$7"*; do tail -c "+$(($8 + 1))" "$file" | head -c "
 COMPARED_BYTES = 8192
 
 
-async def has_password(machine: Runner) -> bool:
+async def has_password(machine: Runner, paths: InstancePaths) -> bool:
     """Say whether the node has its password; a new data disk gets it from root's copy, which is kept right here."""
-    await storage.run_as_root(machine, "give", (parent_of(PGPASS),))
-    await machine.run(["sh", "-c", GIVE_BACK, "pgpass"], check=False)
-    return (await machine.run(["test", "-s", PGPASS], check=False)).status == 0
+    await storage.run_as_root(machine, "give", (parent_of(paths.pgpass),))
+    await machine.run(["sh", "-c", GIVE_BACK, "pgpass", paths.pgpass], check=False)
+    return (await machine.run(["test", "-s", paths.pgpass], check=False)).status == 0
 
 
 def trust_file(instance: str) -> str:
@@ -73,11 +74,11 @@ async def tls_options(machine: Runner, paths: InstancePaths) -> str:
     return "" if missing else verifying(paths.instance)
 
 
-async def refusal(machine: Runner, address: str, port: int, paths: InstancePaths | None = None) -> str:
+async def refusal(machine: Runner, address: str, port: int, paths: InstancePaths, *, verifies: bool = False) -> str:
     """Log in at the primary at this address, as a standby does; return its words if it refuses."""
-    server = f"host={address} port={port} user=replicator dbname=replication replication=true"
-    server += await tls_options(machine, paths) if paths else ""
-    argv = ["psql", "-XAtqw", "-d", f"{server} passfile={PGPASS} connect_timeout=5", "-c", "IDENTIFY_SYSTEM"]
+    server = f"host={address} port={port} user={paths.replicator} dbname=replication replication=true"
+    server += await tls_options(machine, paths) if verifies else ""
+    argv = ["psql", "-XAtqw", "-d", f"{server} passfile={paths.pgpass} connect_timeout=5", "-c", "IDENTIFY_SYSTEM"]
     try:
         done = await machine.run(argv, user="postgres", timeout=ASK_S, check=False)
     except DeadlineExceeded:
@@ -96,12 +97,15 @@ def why_not_in(stderr: str) -> str:
 
 
 async def tablespaces(
-    machine: Runner, address: str, port: int, *, user: str = "replicator", tls: str = ""
+    machine: Runner, paths: InstancePaths, address: str, port: int, *, user: str = "", tls: str = ""
 ) -> tuple[str, ...]:
     """Return the primary's tablespace directories; none if it refuses. A timeout raises ``DeadlineExceeded``."""
-    server = f"host={address} port={port} user={user} dbname=postgres connect_timeout=5{tls}"
+    server = f"host={address} port={port} user={user or paths.replicator} dbname=postgres connect_timeout=5{tls}"
     done = await machine.run(
-        ["sh", "-c", QUERY, "tablespaces", server, PGPASS, LOCATIONS], user="postgres", timeout=ASK_S, check=False
+        ["sh", "-c", QUERY, "tablespaces", server, paths.pgpass, LOCATIONS],
+        user="postgres",
+        timeout=ASK_S,
+        check=False,
     )
     return tuple(line for line in done.stdout.splitlines() if line.startswith("/"))
 
@@ -115,8 +119,8 @@ async def differs(
     """
     begin = max(end % size - COMPARED_BYTES, 0)
     before, file = (segment_name(Segment(segment.timeline, segment.number - back), size) for back in (1, 0))
-    server = f"host={address} port={port} user=replicator dbname=replication passfile={PGPASS} connect_timeout=5"
-    server += await tls_options(machine, paths)
+    server = f"host={address} port={port} user={paths.replicator} dbname=replication connect_timeout=5"
+    server += f" passfile={paths.pgpass}{await tls_options(machine, paths)}"
     told = [paths.programs, server, str(size), before, position_text(end), f"{paths.data}/pg_wal", file]
     argv = ["sh", "-c", DIFFERS, "compare", *told, str(begin), str(end % size - begin)]
     try:

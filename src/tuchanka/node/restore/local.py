@@ -6,7 +6,6 @@ from dataclasses import replace
 
 from tuchanka.base.directories import parent_of
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError
-from tuchanka.base.instance_paths import PGPASS
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import wait_until
 from tuchanka.node.postgres import replicator
@@ -45,7 +44,8 @@ class LocalRestorer(Restorer):
 
     async def survey(self) -> NodeSeen:
         """Find the primaries over the replication protocol."""
-        await replicator.has_password(self.machine)
+        for kept in self.instances[:1]:
+            await replicator.has_password(self.machine, kept.paths)
         node = await self.observe()
         servers = dict(node.servers)
         for kept in self.instances:
@@ -152,5 +152,5 @@ class LocalRestorer(Restorer):
     async def carry_out(self, steps: Steps) -> None:
         """Carry out the steps, and flush the password file and the marks in and beside the data directories."""
         await super().carry_out(steps)
-        paths = [PGPASS, *(kept.paths.data for kept in self.instances)]
+        paths = [path for kept in self.instances for path in (kept.paths.pgpass, kept.paths.data)]
         await self.machine.run(flush_command(*paths, *map(parent_of, paths)), user="postgres")

@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, UnknownName
-from tuchanka.base.instance_paths import PGPASS, InstancePaths
+from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections, side_by_side
 from tuchanka.node.crm import CrmView, parse, read_quorum
@@ -182,15 +182,16 @@ async def inspect_peer(machine: Runner, kept: KeptInstance, primary: str) -> Pri
         history=parse_history(history.partition("|")[2]),
         system=system,
         segments=None,
-        tablespaces=dict.fromkeys(await tablespaces(machine, kept.others[primary], kept.port), 0),
+        tablespaces=dict.fromkeys(await tablespaces(machine, kept.paths, kept.others[primary], kept.port), 0),
     )
 
 
 async def ask(machine: Runner, kept: KeptInstance, node: str, *questions: str, name: str = "") -> str:
     """Ask another node's server over its replication protocol; empty where it doesn't answer."""
-    server = f"host={kept.others[node]} port={kept.port} user=replicator dbname=replication replication=true"
+    server = f"host={kept.others[node]} port={kept.port} user={kept.paths.replicator}"
+    server += " dbname=replication replication=true"
     server += name and f" application_name={name}"
-    argv = ["psql", "-XAtqw", "-d", f"{server} passfile={PGPASS} connect_timeout=3"]
+    argv = ["psql", "-XAtqw", "-d", f"{server} passfile={kept.paths.pgpass} connect_timeout=3"]
     argv += [word for question in questions for word in ("-c", question)]
     try:
         return (await machine.run(argv, user="postgres", timeout=ASK_S, check=False)).stdout.strip()

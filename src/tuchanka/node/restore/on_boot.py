@@ -111,7 +111,7 @@ class BootRestorer(LocalRestorer):
         return copy
 
     async def _is_peer_booting(self) -> bool:
-        peers = [(address, kept.port) for kept in self.instances for address in kept.others.values()]
+        peers = [(address, kept.port, kept.paths) for kept in self.instances for address in kept.others.values()]
         refusals = await together(*(replicator.refusal(self.machine, *peer) for peer in peers))
         return any(re.search("Connection refused|the database system is", refusal) for refusal in refusals)
 
@@ -159,7 +159,7 @@ class BootRestorer(LocalRestorer):
 
     async def _wait_until_seen(self) -> None:
         """Keep showing the copies until each peer has ranked them, which a peer says by holding a session here."""
-        machine, query = self.machine, "select application_name from pg_stat_activity where usename = 'replicator'"
+        machine, query = self.machine, "select application_name from pg_stat_activity where usename ~ 'replicator$'"
 
         async def is_seen() -> bool:
             for kept in self.instances:

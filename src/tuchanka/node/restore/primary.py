@@ -7,7 +7,6 @@ import json
 from dataclasses import replace
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.base.instance_paths import PGPASS
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive.contents import look_at_archive
 from tuchanka.node.archive.lineage import Lineage
@@ -47,13 +46,13 @@ LACKS_CHECKPOINT = """current_setting('server_version_num')::int < 160000
 PREPARE = f"""\
 set synchronous_commit = local;
 set default_transaction_read_only = off;
-select format('grant execute on function pg_catalog.%s to replicator', name)
+select format('grant execute on function pg_catalog.%s to %I', name, :'role')
  from unnest(array{[*FUNCTIONS, "pg_ls_waldir()"]}) as name
- where not has_function_privilege('replicator', name, 'execute') \\gexec
-select 'grant pg_read_all_stats to replicator'
- where not pg_has_role('replicator', 'pg_read_all_stats', 'usage') \\gexec
-select 'grant connect on database postgres to replicator'
- where not has_database_privilege('replicator', 'postgres', 'connect') \\gexec
+ where not has_function_privilege(:'role', name, 'execute') \\gexec
+select 'grant pg_read_all_stats to ' || :'role'
+ where not pg_has_role(:'role', 'pg_read_all_stats', 'usage') \\gexec
+select 'grant connect on database postgres to ' || :'role'
+ where not has_database_privilege(:'role', 'postgres', 'connect') \\gexec
 select 'checkpoint' where {LACKS_CHECKPOINT} \\gexec
 """  # noqa: S608 - constants
 PATIENT = "options='-c statement_timeout=0' connect_timeout=5 keepalives_idle=10 keepalives_interval=2"
@@ -62,7 +61,8 @@ PATIENT = "options='-c statement_timeout=0' connect_timeout=5 keepalives_idle=10
 async def prepare_primary(machine: Runner, kept: KeptInstance) -> None:
     """On the primary's node, do what is still missing for a rewind by another node."""
     what = "the preparation for pg_rewind"
-    await psql_long(machine, kept.port, PREPARE, what=what, programs=kept.paths.programs)
+    statements = f"\\set role {kept.paths.replicator}\n{PREPARE}"
+    await psql_long(machine, kept.port, statements, what=what, programs=kept.paths.programs)
 
 
 async def read_primary(
@@ -94,7 +94,7 @@ async def query_primary(machine: Runner, kept: KeptInstance, primary: str, query
     Raises:
         DeploymentError: the primary does not answer, or has not granted the privileges yet.
     """
-    argv = ["sh", "-c", replicator.QUERY, "query", await _locate(machine, kept, primary), PGPASS, query]
+    argv = ["sh", "-c", replicator.QUERY, "query", await _locate(machine, kept, primary), kept.paths.pgpass, query]
     done = await run_long(machine, argv, user="postgres", what="the inspection of the primary", check=False)
     if done.status:
         what = f"{kept.name}: {primary} can't be inspected: {replicator.why_not_in(done.stderr) or done.stderr}"
@@ -110,11 +110,11 @@ async def rewind_as_replicator(machine: Runner, kept: KeptInstance, primary: str
         raise DeploymentError(what, where=machine.name, hint="try again in a minute", code="not-yet")
     locations = (await query_primary(machine, kept, primary, replicator.LOCATIONS)).splitlines()
     paths, write = kept.paths, f'umask 077; rm -f "$1"; {replicator.WIDEN} "$0" > "$1"'
-    await machine.run(["sh", "-c", write, PGPASS, paths.rewinder], user="postgres")
+    await machine.run(["sh", "-c", write, kept.paths.pgpass, paths.rewinder], user="postgres")
     server = f"{await _locate(machine, kept, primary)} passfile={paths.rewinder}"
     await run_rewind(machine, paths, server, [*filter(None, locations)], note, archived=kept.is_archived)
 
 
 async def _locate(machine: Runner, kept: KeptInstance, primary: str) -> str:
     tls = await replicator.tls_options(machine, kept.paths)
-    return f"host={kept.others[primary]} port={kept.port} user=replicator dbname=postgres {PATIENT}{tls}"
+    return f"host={kept.others[primary]} port={kept.port} user={kept.paths.replicator} dbname=postgres {PATIENT}{tls}"

@@ -11,7 +11,6 @@ from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, field, replace
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError
-from tuchanka.base.instance_paths import PGPASS
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import wait_until
 from tuchanka.node.archive.recovery import delta_restore
@@ -139,11 +138,12 @@ class Restorer(ABC):
 
     async def check_login(self, kept: KeptInstance, peer: str, pattern: str = ".") -> None:
         """Log in at a peer as a standby, and raise ``DeploymentError`` for a refusal that matches the pattern."""
-        refusal = await replicator.refusal(self.machine, kept.others[peer], kept.port)
+        refusal = await replicator.refusal(self.machine, kept.others[peer], kept.port, kept.paths)
         if re.search(pattern, refusal):
             hint = f"check the network path to {peer} and its pg_hba.conf"
             if "password" in refusal:
-                hint = f"set the password of 'replicator' on the primary to that in {PGPASS}, or correct that file"
+                role, file = kept.paths.replicator, kept.paths.pgpass
+                hint = f"set the password of '{role}' on the primary to that in {file}, or correct that file"
             raise DeploymentError(f"{kept.name}: {peer} rejects the login: {refusal}", where=self.node, hint=hint)
 
     def _explain_failed_start(self, instance: str, complaint: str) -> DeploymentError:
@@ -234,7 +234,9 @@ class Restorer(ABC):
                 await handle(machine, paths, "delete")
             case "delta":
                 address = kept.others[await self.locate_primary(kept)]
-                await handle(machine, paths, "prepare", await replicator.tablespaces(machine, address, kept.port))
+                await handle(
+                    machine, paths, "prepare", await replicator.tablespaces(machine, paths, address, kept.port)
+                )
                 await delta_restore(machine, paths, note)
             case "base-backup":
                 await self.copy_data(kept, await self.locate_primary(kept), note)

@@ -4,7 +4,7 @@ import os
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import File
-from tuchanka.base.instance_paths import PGPASS, SPARE_PGPASS, InstancePaths
+from tuchanka.base.instance_paths import REPLICATOR, SPARE_PGPASS, InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.configuration import configuration_of
@@ -39,7 +39,9 @@ async def setup(deployment: Deployment, instance: Instance, roles: str = "") -> 
     # For the setup alone: commits wait for no standby.
     await pg_ctl.start(home, paths, settings="-c synchronous_standby_names=")
     secrets = deployment.secrets()
-    await psql(home, instance.port, replicator_sql(secrets.replication) + roles, programs=paths.programs)
+    await psql(
+        home, instance.port, replicator_sql(secrets.replication, paths.replicator) + roles, programs=paths.programs
+    )
     for one in registry.sql(deployment.topology, instance, secrets.services):
         await psql(home, instance.port, one.statements, database=one.database, programs=paths.programs)
     await trust_new_instance(deployment, instance)
@@ -49,15 +51,15 @@ async def setup(deployment: Deployment, instance: Instance, roles: str = "") -> 
     await pg_ctl.stop(home, paths)
 
 
-def replicator_sql(password: str) -> str:
+def replicator_sql(password: str, role: str = REPLICATOR) -> str:
     """Return the statement that makes the role by which standbys replicate."""
-    return f"create role replicator with login replication password '{password}';\n"
+    return f"create role {role} with login replication password '{password}';\n"
 
 
 def password_files(deployment: Deployment, node: str) -> dict[str, File]:
     """Return path → file of all by which a node is let in by the others."""
     of_stack = configuration_of(deployment.topology.cluster_of(node)).secret_files(deployment)
-    return {**replicator_files(deployment.secrets().replication), **of_stack}
+    return {**replicator_files(deployment, node), **of_stack}
 
 
 async def set_passwords(deployment: Deployment, instance: Instance, primary: str) -> None:
@@ -73,18 +75,20 @@ async def set_passwords(deployment: Deployment, instance: Instance, primary: str
     )
     if not any(done.status for done in await together(*compared)):
         of_stack = configuration_of(deployment.topology.cluster_of(primary)).roles
-        roles |= {"replicator": secrets.replication} | {role: secrets.services[of_stack[role]] for role in of_stack}
+        roles[instance.paths.replicator] = secrets.replication
+        roles |= {instance.role_prefix + role: secrets.services[secret] for role, secret in of_stack.items()}
     statements = "".join(ALTER.format(role, verifier(password, os.urandom(16))) for role, password in roles.items())
     statements += render_lookup(instance, secrets.services)  # data from the archive may be older than the proxy
     local = f"begin read write;\nset local synchronous_commit = local;\n{statements}commit;\n"
     await psql(machine, instance.port, local, programs=instance.paths.programs)
 
 
-def replicator_files(password: str) -> dict[str, File]:
+def replicator_files(deployment: Deployment, node: str) -> dict[str, File]:
     """Return path → file with that role's password, on every node."""
-    line = f"*:*:replication:replicator:{password}\n"
+    paths = deployment.topology.cluster_of(node).instances[0].paths
+    line = f"*:*:replication:{paths.replicator}:{deployment.secrets().replication}\n"
     mine = File(line, mode=0o600, owner="postgres", group="postgres")
-    return {PGPASS: mine, SPARE_PGPASS: File(line, mode=0o600)}
+    return {paths.pgpass: mine, SPARE_PGPASS: File(line, mode=0o600)}
 
 
 async def refuse_data(machine: Runner, paths: InstancePaths) -> None:

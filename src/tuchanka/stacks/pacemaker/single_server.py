@@ -3,9 +3,14 @@
 Pacemaker's first probe finds each server in its role, and PAF's probe gives a running primary the highest score.
 """
 
+from tuchanka.base.files import File
 from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
+from tuchanka.machines.base import Node
+from tuchanka.node.pair.commits import is_too_old
+from tuchanka.node.pair.settings import PairFiles
+from tuchanka.node.rejoin import files as rejoin
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.render import helpers
@@ -25,10 +30,40 @@ def start_options(instance: Instance) -> str:
     return ""
 
 
-def render_roles(deployment: Deployment) -> str:
+def render_roles(deployment: Deployment, instance: Instance) -> str:
     """Return none: a restore creates the role for its rewind."""
-    del deployment
+    del deployment, instance
     return ""
+
+
+def is_release_too_old(instance: Instance, version_number: int) -> bool:
+    """Say whether a pair's keeper would never make commits wait with this release."""
+    return instance.is_pair and is_too_old(version_number)
+
+
+async def prepare_restart(deployment: Deployment, instance: Instance) -> None:
+    """Let a pair's primary commit alone until its keeper starts.
+
+    The standby has no marks, so it can't be promoted before the keepers have confirmed that it has every commit.
+    """
+    if instance.is_pair:
+        await together(*(_remove_marks(deployment.machine(node), instance) for node in instance.nodes))
+        alone = File("synchronous_standby_names = ''\n")
+        await deployment.machine(str(instance.data_from)).put({PairFiles(instance.name).names: alone})
+
+
+async def clear_node(node: Node, instance: Instance) -> None:
+    """End the automatic rejoin, and remove its records and the pair's marks."""
+    await node.run(["sh", "-ec", STOP_HELPERS, "systemctl", rejoin.TIMER, rejoin.UNIT])
+    await node.run(["systemctl", "reset-failed", rejoin.UNIT], check=False)  # it fails unless the unit is loaded
+    await node.run(["rm", "-rf", rejoin.KEPT, rejoin.RUNTIME, PairFiles(instance.name).names])
+    await _remove_marks(node, instance)
+
+
+async def _remove_marks(node: Node, instance: Instance) -> None:
+    files = PairFiles(instance.name)
+    script = 'rm -f "$1/$2".* "$3"; [ ! -d "$1" ] || sync "$1"'
+    await node.run(["sh", "-ec", script, "marks", files.kept, instance.name, files.preferred])
 
 
 async def take_over(deployment: Deployment, cluster: Cluster, note: Note) -> None:
@@ -46,4 +81,5 @@ async def let_go(deployment: Deployment, cluster: Cluster) -> None:
     """Stop Pacemaker, Corosync and the helpers."""
     nodes = deployment.nodes(cluster)
     await control.stop_nodes(cluster, nodes)
-    await together(*(node.run(["sh", "-ec", STOP_HELPERS, "systemctl", *helpers.SERVICES]) for node in nodes))
+    units = (*helpers.SERVICES, rejoin.TIMER, rejoin.UNIT)
+    await together(*(node.run(["sh", "-ec", STOP_HELPERS, "systemctl", *units]) for node in nodes))

@@ -12,6 +12,7 @@ from types import MappingProxyType
 from typing import Any
 
 from tuchanka.base.files import File
+from tuchanka.base.instance_paths import REWINDER
 from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Migration, Needs, Part, Port
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.record import REPLACED
@@ -93,7 +94,7 @@ class PatroniConfiguration:
 
     shared_name = "DCS"
     members: Members = membership
-    roles: Mapping[str, str] = MappingProxyType({render.REWINDER: render.REWIND})
+    roles: Mapping[str, str] = MappingProxyType({REWINDER: render.REWIND})
     take_secrets = staticmethod(planned_work.start_anew)
 
     def needs(self, topology: Topology, cluster: Cluster, machine: str) -> Needs:

@@ -19,6 +19,7 @@ from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.cluster.health import problems
 from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.node.postgres import pg_ctl
+from tuchanka.node.postgres.pg_rewind import FUNCTIONS
 from tuchanka.node.postgres.trial_start import NOT_THE_DATA
 from tuchanka.node.postgres.work_state import Measurement
 from tuchanka.stacks.common import instance as instances
@@ -38,7 +39,7 @@ from tuchanka.stacks.patroni.names import (
     peers,
     units,
 )
-from tuchanka.stacks.patroni.render import REWIND, REWINDER
+from tuchanka.stacks.patroni.render import REWIND
 from tuchanka.stacks.patroni.reports import NodeReport, PatroniState, join_reports, read_report, report_script
 from tuchanka.topology.types import Cluster, Instance
 
@@ -92,16 +93,6 @@ for address; do
         while read -r _ card _ own _; do ip address del "$own" dev "$card"; done
 done
 """
-MAY_REWIND = "".join(
-    f"grant execute on function pg_catalog.{function} to {REWINDER};\n"
-    for function in (
-        "pg_ls_dir(text, boolean, boolean)",
-        "pg_stat_file(text, boolean)",
-        "pg_read_binary_file(text)",
-        "pg_read_binary_file(text, bigint, bigint, boolean)",
-    )
-)
-"""Source: Patroni, "Convert a Standalone to a Patroni Cluster"."""
 
 
 async def name_card(deployment: Deployment, node: Node) -> None:
@@ -120,8 +111,14 @@ async def setup(deployment: Lab | Bare, cluster: Cluster) -> None:
 
 async def make_instance(deployment: Deployment, instance: Instance) -> None:
     """Make all its copies, with the role by which Patroni rewinds."""
-    role = f"create role {REWINDER} with login password '{deployment.secrets().services[REWIND]}';\n{MAY_REWIND}"
-    await instances.setup(deployment, instance, role)
+    await instances.setup(deployment, instance, render_roles(deployment, instance))
+
+
+def render_roles(deployment: Deployment, instance: Instance) -> str:
+    """Return the statements that create the role by which Patroni rewinds."""
+    role = instance.paths.rewind_role
+    grants = "".join(f"grant execute on function pg_catalog.{function} to {role};\n" for function in FUNCTIONS)
+    return f"create role {role} with login password '{deployment.secrets().services[REWIND]}';\n{grants}"
 
 
 async def observe(deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PatroniState:

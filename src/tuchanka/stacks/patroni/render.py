@@ -39,7 +39,6 @@ from tuchanka.topology.types import Cluster, Instance, Node, Topology
 PACKAGE = "tuchanka.stacks.patroni"
 FETCH_S = 5
 """How long a promotion waits for the store of an archive that doesn't answer."""
-REWINDER = "rewinder"
 REWIND, API = PATRONI.secrets
 """The names of the secrets: the password of that role, and what changes something through the REST API."""
 API_USER = "patroni"
@@ -145,7 +144,6 @@ def patroni_config(
         settings=settings_of(cluster),
         namespace=NAMESPACE,
         secrets=SECRETS,
-        rewinder=REWINDER,
         parameters=dcs_parameters(instance),
         listen=listen_addresses(instance, here),
         tls=tls,

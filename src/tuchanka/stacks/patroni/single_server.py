@@ -10,7 +10,6 @@ from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
 from tuchanka.stacks.patroni import operate
 from tuchanka.stacks.patroni.names import ETCD, ETCD_DATA, InstanceNames, instances_on, members
-from tuchanka.stacks.patroni.render import REWIND, REWINDER
 from tuchanka.topology.types import Cluster, Instance
 
 # Arguments: units, of which some may be missing.
@@ -18,11 +17,23 @@ DISABLE = """\
 export SYSTEMCTL_SKIP_SYSV=1
 for unit; do ! systemctl cat "$unit" > /dev/null 2>&1 || systemctl disable --quiet --now "$unit"; done
 """
+render_roles = operate.render_roles
 
 
-def render_roles(deployment: Deployment) -> str:
-    """Return the role by which Patroni rewinds."""
-    return f"create role {REWINDER} login password '{deployment.secrets().services[REWIND]}';\n{operate.MAY_REWIND}"
+def is_release_too_old(instance: Instance, version_number: int) -> bool:
+    """Patroni accepts any minor release."""
+    del instance, version_number
+    return False
+
+
+async def prepare_restart(deployment: Deployment, instance: Instance) -> None:
+    """Do nothing: commits wait for no standby until Patroni names one."""
+    del deployment, instance
+
+
+async def clear_node(node: Node, instance: Instance) -> None:
+    """Do nothing: Patroni's records end with etcd's data."""
+    del node, instance
 
 
 def start_options(instance: Instance) -> str:

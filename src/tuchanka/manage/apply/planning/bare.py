@@ -10,7 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
-from tuchanka.base.instance_paths import PGPASS
 from tuchanka.base.sections import limited, read_sections, side_by_side
 from tuchanka.base.waiting import paced, together
 from tuchanka.cluster.contract.configuration import Port
@@ -20,9 +19,9 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.apply.planning.model import Obstacle
-from tuchanka.manage.apply.single_server.exchange import locate_own_config
 from tuchanka.manage.install.needs import instances_on, needs_of
 from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
+from tuchanka.topology.inheritance import locate_own_configs
 from tuchanka.topology.types import Topology, Vip
 
 LOOK_S, KNOCK_S = 60, 10
@@ -37,9 +36,9 @@ KNOCK = Path(__file__).with_name("knock.pl").read_text(encoding="utf-8")
 
 def list_checks(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[str, str]:
     """Return the name of each check of a server → the shell command that performs it. Pure."""
-    paths = shlex.join([*machine_files(topology, machine), *([PGPASS] if topology.is_node(machine) else [])])
-    inherited = (one.inherited for one in instances_on(topology, machine) if one.data_from == machine)
-    own_config = next((locate_own_config(record) for record in inherited if record), "-")
+    paths = shlex.join([*machine_files(topology, machine), *_list_password_files(topology, machine)])
+    own_configs = (locate_own_configs(instance).get(machine) for instance in instances_on(topology, machine))
+    own_config = next(filter(None, own_configs), "-")
     return {
         "system": f"test -d /run/systemd/system && {SYSTEM.commands.detect}",
         "addresses": "ip -4 -oneline address show | awk '{ print $4 }' | cut -d / -f 1",
@@ -51,6 +50,10 @@ def list_checks(topology: Topology, machine: str, vips: Collection[Vip]) -> dict
         "taken": needs_of(topology, machine).taken or "true",
         "files": f"set -- {paths}\n{SYSTEM.commands.find_modified}",
     } | _list_vip_checks(vips)
+
+
+def _list_password_files(topology: Topology, machine: str) -> list[str]:
+    return [topology.cluster_of(machine).instances[0].paths.pgpass] if topology.is_node(machine) else []
 
 
 def _list_vip_checks(vips: Iterable[Vip]) -> dict[str, str]:
@@ -108,7 +111,11 @@ def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *
             machine, f"is already in use: {taken[0]}", "run 'tuchanka adopt' to monitor an existing cluster"
         )
         return
-    serving = {instance.port for instance in instances_on(topology, machine) if instance.data_from == machine}
+    serving = {
+        instance.port
+        for instance in instances_on(topology, machine)
+        if machine in {instance.data_from, *locate_own_configs(instance)}
+    }
     tcp_ports = (port.number for port in needs.ports if port.protocol == "tcp" and port.number not in serving)
     yield from _report_used_ports(machine, tcp_ports, shown["listening"])
     yield from _report_foreign_files(machine, shown["files"])
@@ -161,8 +168,8 @@ async def inspect_bare_server(
         return [Obstacle(machine, error.what, error.hint)]
     if shown.keys() != asked.keys():
         return [Obstacle(machine, "cannot be inspected", "check the free space in the server's /tmp")]
-    if known:
-        shown["files"] = shown["files"].replace(PGPASS, "").strip()
+    for path in _list_password_files(deployment.topology, machine) if known else ():
+        shown["files"] = shown["files"].replace(path, "").strip()
     return list(find_obstacles(deployment.topology, machine, shown, ours=ours))
 
 

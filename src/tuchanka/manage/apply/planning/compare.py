@@ -28,6 +28,8 @@ Each file has its own way of quoting, so the rest of the line goes with it. Coro
 
 
 UNWANTED = "is no longer wanted"
+FORMER_RIGHTS = {"postgresql.conf": "640 postgres:postgres"}
+"""What earlier versions always gave a file of this name."""
 
 
 def mask_secrets(line: str) -> str:
@@ -132,7 +134,7 @@ def _origin(wanted: Wanted, observed: Observed, path: str) -> Origin:
         return "topology"  # what a package has brought
     if not observed.record or (found and path not in observed.record):
         return "unknown"
-    if file and found and found.rights != _rights(file):
+    if file and found and found.rights not in {_rights(file), FORMER_RIGHTS.get(path.rpartition("/")[2])}:
         return "hand"
     return "version" if observed.record.get(path) == (found.digest if found else None) else "hand"
 

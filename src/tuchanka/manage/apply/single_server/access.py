@@ -48,17 +48,16 @@ async def admit_standbys(deployment: Deployment, instance: Instance, hba_file: s
     topology, machine = deployment.topology, deployment.machine(str(instance.data_from))
     own, *others = (str(topology.machine(node).address) for node in (machine.name, *list_standbys(instance)))
     password = verifier(deployment.secrets().replication, os.urandom(16))
+    name = instance.paths.replicator
     role = (
-        f"{OWN_SESSION}begin;\n{unless_there('role', 'replicator')}comment on role replicator is '{MARK}';\n"
-        f"alter role replicator with login replication password '{password}';\ncommit;\n"
+        f"{OWN_SESSION}begin;\n{unless_there('role', name)}comment on role {name} is '{MARK}';\n"
+        f"alter role {name} with login replication password '{password}';\ncommit;\n"
     )
     await psql(machine, instance.port, role)
     closed = await machine.run(["sh", "-c", knock(own, instance.port)], check=False)
     if closed.stdout:
         await _start_unit(machine, instance, "relay", RELAY, "python3", own, str(instance.port), *others)
-    rules = (
-        f"host replication,postgres replicator {address}/32 scram-sha-256 # {MARK}\n" for address in (own, *others)
-    )
+    rules = (f"host replication,postgres {name} {address}/32 scram-sha-256 # {MARK}\n" for address in (own, *others))
     await machine.run(["sh", "-ec", SET_RULES, "pg_hba", hba_file], stdin="".join(rules).encode(), user="postgres")
     await psql(machine, instance.port, "select pg_reload_conf();\n")
 

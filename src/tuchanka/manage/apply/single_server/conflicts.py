@@ -6,12 +6,17 @@ from collections.abc import Iterator, Mapping
 
 from tuchanka.base.sizes import size
 from tuchanka.cluster.contract.configuration import configuration_of
+from tuchanka.cluster.contract.single_server import handover_of
+from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.machines.systems import SYSTEM
+from tuchanka.manage.apply.planning.compare import mask_secrets
 from tuchanka.manage.apply.planning.model import Obstacle
 from tuchanka.manage.apply.planning.steps import AT_LEAST
+from tuchanka.postgres.config import list_node_roles, list_secret_settings
 from tuchanka.postgres.effective import weaknesses
+from tuchanka.postgres.hba import find_hidden_rules
 from tuchanka.postgres.known import amount
-from tuchanka.postgres.single_server import SingleServer
+from tuchanka.postgres.single_server import SingleServer, Slot, read_rules
 from tuchanka.postgres.sizing import SLOT_BOUND
 from tuchanka.postgres.tls import listens_everywhere
 from tuchanka.services import heartbeat
@@ -19,6 +24,7 @@ from tuchanka.topology.inheritance import list_own_settings, split_list
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 EVERYWHERE = frozenset({"*", "0.0.0.0"})  # noqa: S104 - compared, not opened
+AWAITED_SLOTS = "synchronized_standby_slots"
 READS_FILE = re.compile(r"include|[^#]*[\s,]@")
 """A rule of pg_hba.conf or pg_ident.conf that reads another file."""
 Finding = tuple[str, str]
@@ -43,6 +49,10 @@ def _check_identity(instance: Instance, server: SingleServer) -> Iterator[Findin
         yield f"the server on port {instance.port} is a standby", "set data_from to its primary's node"
     if server.version != instance.postgresql:
         yield f"the server runs PostgreSQL {server.version}", f"set postgresql = {server.version}; upgrade afterwards"
+    yield from _check_registration(instance, server)
+
+
+def _check_registration(instance: Instance, server: SingleServer) -> Iterator[Finding]:
     if not server.name:
         what = f"Debian's postgresql-common doesn't manage the server of {server.running['config_file']}"
         yield what, "register it with 'pg_createcluster --datadir', and start it with Debian's unit"
@@ -67,7 +77,8 @@ def _check_layout(instance: Instance, server: SingleServer) -> Iterator[Finding]
 
 def list_own_roles(cluster: Cluster) -> tuple[str, ...]:
     """Return the roles that the cluster creates in the server."""
-    return ("replicator", heartbeat.USER, *configuration_of(cluster).roles)
+    paths = cluster.instances[0].paths
+    return (paths.replicator, heartbeat.USER, *(paths.role_prefix + role for role in configuration_of(cluster).roles))
 
 
 def _check_names(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
@@ -100,9 +111,10 @@ def _check_replication(instance: Instance, server: SingleServer) -> Iterator[Fin
 
 
 def _check_settings(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
-    is_fenced_by_commits = topology.cluster_with_instance(instance.name).fencing.commit_fence
-    if is_fenced_by_commits or (instance.synchronous and instance.synchronous.fallback):
-        yield "the hand-over can't begin with fallback or commit_fence", "add these keys with a second apply"
+    handover = handover_of(topology.cluster_with_instance(instance.name))
+    if handover.is_release_too_old(instance, int(server.running["server_version_num"])):
+        what = f"PostgreSQL {server.running['server_version']} is too old for a synchronous pair"
+        yield what, "install the current minor release, and restart the server"
     for place in server.errors:
         yield f"{place} has an error", "correct the line, and reload the server"
     for name, value in (("default_transaction_isolation", "serializable"), ("default_transaction_read_only", "on")):
@@ -129,11 +141,17 @@ def find_slot_obstacles(node: str, server: SingleServer, rendered: Mapping[str, 
             yield Obstacle(node, what, f"let its client catch up, drop the slot, or raise settings.{SLOT_BOUND}")
 
 
+def list_kept_slots(instance: Instance, server: SingleServer) -> list[Slot]:
+    """Return the server's slots, except those of the replicas that become nodes."""
+    replicas = instance.inherited.replicas.values() if instance.inherited else ()
+    return [slot for slot in server.slots if all(slot.name != replica.slot for replica in replicas)]
+
+
 def list_warnings(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Obstacle]:
     """Yield what works on the server's own node, but needs its owner's attention before a failover."""
     node, cluster = str(instance.data_from), topology.cluster_with_instance(instance.name)
     findings: list[Finding] = []
-    if slots := ", ".join(slot.name for slot in server.slots):
+    if slots := ", ".join(slot.name for slot in list_kept_slots(instance, server)):
         findings.append((f"a failover does not move these slots: {slots}", "plan to set up their clients again"))
     if server.running["archive_mode"] != "off":
         findings.append(("the server's own archiving runs on whichever node is primary", "test it on every node"))
@@ -143,15 +161,77 @@ def list_warnings(topology: Topology, instance: Instance, server: SingleServer) 
     if server.environment:
         what = f"the cluster does not set these environment variables: {', '.join(server.environment)}"
         findings.append((what, "make sure that the server and its commands work without them"))
-    if any(re.match(r"local\s+\S+\s+(all|postgres)\s+trust", rule) for rule in server.hba):
-        what = "local logins as postgres will require the system user postgres, because the cluster uses peer"
-        findings.append((what, "give local programs another role"))
+    findings += (*_check_dependents(server), *_check_logins(topology, instance, server))
     if instance.client_networks:
         what = f"every role with a password will be able to log in from {', '.join(instance.client_networks)}"
         findings.append((what, "set client_networks = [] to allow only what pg_hba.conf allows now"))
     if not cluster.starts_itself:
         findings.append(("PostgreSQL will no longer start at boot", 'set rejoin = "automatic" for the cluster'))
     yield from (Obstacle(node, *finding) for finding in findings)
+
+
+def _check_dependents(server: SingleServer) -> Iterator[Finding]:
+    for dependent in server.dependents:
+        what = f"{dependent} will fail, because Debian will no longer know the cluster {server.version}/{server.name}"
+        yield what, "replace it with a job that connects by host and port, or with [archive] for backups"
+
+
+def _check_logins(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
+    own_roles = {heartbeat.USER, *(role for node in instance.nodes for role in list_node_roles(instance, node))}
+    hidden: dict[str, str] = {}
+    for node in instance.nodes:
+        text = machine_files(topology, node)[f"{instance.paths.config}/pg_hba.conf"].content
+        hidden.update(find_hidden_rules(read_rules(text), server.hba, own_roles))
+    for rule, first in hidden.items():
+        what = f"in pg_hba.conf, '{_format_rule(first)}' will hide '{_format_rule(rule)}' where both match"
+        yield what, "make sure that those clients can log in by the first rule, or give them another role"
+    if secrets := ", ".join(list_secret_settings(instance)):
+        what = f"only postgres will read postgresql.conf, because of {secrets}; psql of other users then needs a host"
+        yield what, f"move the secret into a file, or set PGHOST={instance.paths.sockets} and PGPORT for those users"
+
+
+def _format_rule(line: str) -> str:
+    return mask_secrets(" ".join(line.split()))
+
+
+# --- A hand-made replica on another node
+
+
+def find_replica_obstacles(
+    instance: Instance, server: SingleServer, node: str, replica: SingleServer
+) -> Iterator[Obstacle]:
+    """Yield what keeps the server that runs on another node from becoming that node's standby."""
+    if not replica.in_recovery or replica.system != server.system:
+        what = f"the server on port {instance.port} is no replica of {instance.data_from}"
+        yield Obstacle(node, what, "stop that server, and move its data away")
+        return
+    findings = [*_check_registration(instance, replica)]
+    if not replica.is_streaming:
+        findings.append(("the replica is not streaming", "repair it, or stop it and move its data away"))
+    if replica.running["recovery_min_apply_delay"] != "0":
+        findings.append(("the replica is delayed", "keep it outside the topology, or reset recovery_min_apply_delay"))
+    places = [(found.data, found.wal, *found.tablespaces) for found in (replica, server)]
+    if replica.is_fixed or places[0] != places[1]:
+        what = f"the replica needs the server's paths, as plain directories: {', '.join(filter(None, places[1]))}"
+        findings.append((what, "stop the replica, move its directories there, and start it again"))
+    if (slot := replica.running["primary_slot_name"]) in split_list(instance.settings.get(AWAITED_SLOTS, "")):
+        what = f"logical consumers would wait for the replica's slot {slot}, which the cluster drops"
+        findings.append((what, f"set failover_slots = true, or remove the slot from {AWAITED_SLOTS}"))
+    awaited = {*re.findall(r"[\w*-]+", server.running["synchronous_standby_names"].lower())}
+    if awaited and not awaited & {node, "*"}:
+        what = f"commits may wait for the replica, which will connect under the name {node}"
+        findings.append((what, f'add "{node}" to synchronous_standby_names on {instance.data_from}, and reload'))
+    yield from (Obstacle(node, *finding) for finding in findings)
+
+
+def list_replica_warnings(server: SingleServer, node: str, replica: SingleServer) -> Iterator[Obstacle]:
+    """Yield what the clients of a replica lose when it gets the cluster's configuration."""
+    kept = {tuple(line.split()) for line in (*server.hba, *server.ident)}
+    for line in (*replica.hba, *replica.ident):
+        if tuple(line.split()) not in kept:
+            what = f"the replica will lose the rule '{_format_rule(line)}'"
+            yield Obstacle(node, what, "add the rule on the primary if clients need it")
+    yield from (Obstacle(node, *finding) for finding in _check_dependents(replica))
 
 
 # --- The other nodes

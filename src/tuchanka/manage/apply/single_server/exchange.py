@@ -20,12 +20,17 @@ SCRIPT = Path(__file__).with_name("exchange.sh").read_text(encoding="utf-8")
 SUFFIX = ".before-cluster"
 OF_CLUSTER = ("primary_conninfo", "primary_slot_name", "synchronous_standby_names")
 """What a cluster may have written into postgresql.auto.conf, and a single server must not keep."""
+ANY_PARAMETER = "[^#=]+"
 WAIT_S = 120
 
 
-def locate_own_config(record: Inheritance) -> str:
-    """Return the directory of the single server's own configuration. Pure."""
-    return InstancePaths(record.version, record.name).config
+def locate_own_config(record: Inheritance, node: str) -> str:
+    """Return the directory of the own configuration of the single server, or of its replica on a node. Pure."""
+    return InstancePaths(record.version, _name_server(record, node)).config
+
+
+def _name_server(record: Inheritance, node: str) -> str:
+    return record.replicas[node].name if node in record.replicas else record.name
 
 
 def join_names(names: Collection[str]) -> str:
@@ -35,7 +40,7 @@ def join_names(names: Collection[str]) -> str:
 
 async def is_handed_over(machine: Node, record: Inheritance) -> bool:
     """Say whether the server has the cluster's configuration, once a restart that is under way has ended."""
-    own = locate_own_config(record)
+    own = locate_own_config(record, machine.name)
     script = f'[ ! -d "$0" ] || flock --shared "$0" find "$0/" -maxdepth 1 -name postgresql.conf{SUFFIX}'
     return bool((await machine.run(["sh", "-ec", script, own], timeout=WAIT_S)).stdout)
 
@@ -46,26 +51,29 @@ async def restart_as(
     record: Inheritance,
     role: Literal["cluster", "single"],
     overruled: Collection[str] = (),
+    *,
+    replica: str = "",
 ) -> None:
     """Restart the server unless it runs so already; the node completes this even if the caller is killed.
 
-    The ``overruled`` parameters leave postgresql.auto.conf while the cluster has the server.
+    The ``overruled`` parameters leave postgresql.auto.conf while the cluster has the server. With the node of a
+    ``replica``, that replica is restarted, and all its parameters leave.
 
     Raises:
         CommandFailed: the server did not start, and runs as before.
     """
-    paths, machine = instance.paths, deployment.machine(str(instance.data_from))
+    paths, machine = instance.paths, deployment.machine(replica or str(instance.data_from))
     script = with_variables(
         SCRIPT,
-        own=locate_own_config(record),
+        own=locate_own_config(record, machine.name),
         config=paths.config,
-        unit=f"postgresql@{record.version}-{record.name}.service",
+        unit=f"postgresql@{record.version}-{_name_server(record, machine.name)}.service",
         data=paths.data,
         programs=paths.programs,
         log=paths.log,
         suffix=SUFFIX,
         options=handover_of(deployment.topology.cluster_with_instance(instance.name)).start_options(instance),
-        overruled=join_names(overruled),
+        overruled=ANY_PARAMETER if replica else join_names(overruled),
         of_cluster=join_names(OF_CLUSTER),
         vips=" ".join(str(vip.address) for vip in instance.vips),
     )

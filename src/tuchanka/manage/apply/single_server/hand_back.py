@@ -16,6 +16,7 @@ from tuchanka.cluster.contract.stack import observe_for_decision, stack_of
 from tuchanka.cluster.deployment.inherited import read_inheritance, record_inheritance
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.machines.base import Node
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import copies, machines
 from tuchanka.manage.apply.single_server import access, standbys
@@ -39,12 +40,16 @@ CLAIMED = ("create",)
 
 @dataclass(frozen=True, slots=True)
 class HandBack:
-    """What ``hand-back`` is about to do. ``restarts``: the server has the cluster's configuration."""
+    """What ``hand-back`` is about to do. ``restarts``: the server has the cluster's configuration.
+
+    ``replicas`` are the nodes whose standby becomes a hand-made replica again.
+    """
 
     cluster: Cluster
     instance: Instance
     record: Inheritance
     restarts: bool
+    replicas: tuple[str, ...] = ()
 
     @property
     def node(self) -> str:
@@ -53,11 +58,14 @@ class HandBack:
 
     def describe_steps(self) -> Iterator[str]:
         """Yield a line for each step."""
-        others, own = ", ".join(access.list_standbys(self.instance)), f"{self.record.version}/{self.record.name}"
+        own = f"{self.record.version}/{self.record.name}"
         if self.restarts:
             yield f"{self.cluster.name}: stop the cluster software, while the servers keep running"
             yield f"{self.node}: remove the VIPs, and restart PostgreSQL as Debian's cluster {own}"
-        yield f"{others}: stop PostgreSQL, and rename the copy to {self.instance.paths.data}{data_files.KEPT}N"
+        for node in self.replicas:
+            yield f"{node}: run PostgreSQL as the replica {self.record.version}/{self.record.replicas[node].name}"
+        if others := ", ".join(node for node in access.list_standbys(self.instance) if node not in self.replicas):
+            yield f"{others}: stop PostgreSQL, and rename the copy to {self.instance.paths.data}{data_files.KEPT}N"
         yield f"{self.node}: drop the cluster's roles and slots, and the database {heartbeat.DATABASE}"
         yield f"{', '.join(node.name for node in self.cluster.nodes)}: remove the cluster's files; packages stay"
 
@@ -83,14 +91,34 @@ async def plan_hand_back(servers: Servers) -> HandBack:
         what = f"was upgraded, and the single server's files are those of PostgreSQL {record.version}"
         raise DeploymentError(what, where=instance.name, hint="keep the cluster, or move the data with pg_dump")
     await together(*(each.run(["true"]) for each in servers.machines_of((cluster,))))
-    planned = HandBack(cluster, instance, record, await is_handed_over(machine, record))
+    replicas = [node for node in instance.nodes if await _can_be_replica(servers.machine(node), instance, record)]
+    planned = HandBack(cluster, instance, record, await is_handed_over(machine, record), tuple(replicas))
     if changes.is_set_up(servers, cluster):
         if not planned.restarts:
-            what = f"the single server's files are missing from {locate_own_config(record)}"
+            what = f"the single server's files are missing from {locate_own_config(record, machine.name)}"
             raise DeploymentError(what, where=machine.name, hint="restore that directory from a backup")
         await _require_primary(servers, instance)
         await _refuse_logical_slots(servers, planned)
     return planned
+
+
+async def _can_be_replica(machine: Node, instance: Instance, record: Inheritance) -> bool:
+    """Say whether a node still has the files of its hand-made replica, and data that is no second primary."""
+    if machine.name not in record.replicas:
+        return False
+    is_lost = (await machine.run(["test", "-d", locate_own_config(record, machine.name)], check=False)).status
+    return not is_lost and await standbys.is_standby(machine, instance)
+
+
+async def _restore_replica(servers: Servers, planned: HandBack, node: str) -> None:
+    """Give a replica its slot, its own files and its unit back."""
+    if slot := planned.record.replicas[node].slot:
+        statement = (
+            f"select pg_create_physical_replication_slot({literal(slot)}, true)"  # noqa: S608 - quoted
+            f" where not exists (select from pg_replication_slots where slot_name = {literal(slot)});\n"
+        )
+        await psql(servers.machine(planned.node), planned.instance.port, statement)
+    await restart_as(servers, planned.instance, planned.record, "single", replica=node)
 
 
 async def _require_primary(servers: Servers, instance: Instance) -> None:
@@ -171,9 +199,13 @@ async def _clear_node(servers: Servers, planned: HandBack, name: str, change: in
     await machines.stop_services(servers, name)
     if "install" in servers.stages(name):
         # Without its instances, because the stack would stop their servers.
-        bare = replace(planned.cluster, instances=(), start_on_boot=False)
+        bare = replace(planned.cluster, instances=(), start_on_boot=False, rejoin="manual")
         await configuration_of(bare).members.dismiss(bare, machine)
-    if name != planned.node and standbys.is_copy_begun(servers, planned.instance, name):
+        await handover_of(bare).clear_node(machine, planned.instance)
+    has_copy = standbys.is_copy_begun(servers, planned.instance, name)
+    if has_copy and name in planned.replicas:
+        await _restore_replica(servers, planned, name)
+    elif has_copy:
         await stop_work(machine, paths)
         await pg_ctl.stop(machine, paths, check=False)
         await data_files.handle(machine, paths, "drop-copies")
@@ -186,13 +218,14 @@ async def _clear_node(servers: Servers, planned: HandBack, name: str, change: in
 async def _drop_objects(servers: Servers, planned: HandBack) -> None:
     """Drop the cluster's slots, the roles that carry its mark, and the heartbeat's database."""
     cluster, instance = planned.cluster, planned.instance
-    slots = ",".join({*map(handover_of(cluster).name_slot, instance.nodes)} - {*planned.record.slots})
+    kept = {*planned.record.slots, *(planned.record.replicas[node].slot for node in planned.replicas)}
+    slots = ",".join({*map(handover_of(cluster).name_slot, instance.nodes)} - kept)
     roles = ", ".join(map(literal, list_own_roles(cluster)))
     ours = f"shobj_description(oid, 'pg_authid') = '{MARK}' and rolname in ({roles})"
     statements = (
         f"{access.OWN_SESSION}select pg_reload_conf();\n"  # noqa: S608 - names of the topology
-        "select pg_terminate_backend(pid), pg_sleep(0.5) from pg_stat_replication where usename = 'replicator'"
-        f" and usesysid in (select oid from pg_roles where {ours});\n"
+        "select pg_terminate_backend(pid), pg_sleep(0.5) from pg_stat_replication"
+        f" where usesysid in (select oid from pg_roles where {ours});\n"
         "select pg_drop_replication_slot(slot_name) from pg_replication_slots"
         f" where slot_type = 'physical' and slot_name = any ('{{{slots}}}');\n"
         "select format('drop database %I with (force)', datname) from pg_database"

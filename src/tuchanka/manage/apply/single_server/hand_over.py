@@ -13,6 +13,7 @@ from tuchanka.cluster.deployment.inherited import read_inheritance
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.manage.apply.single_server import access, conflicts, standbys
+from tuchanka.manage.apply.single_server.credentials import copy_credentials
 from tuchanka.manage.apply.single_server.exchange import is_handed_over, restart_as
 from tuchanka.manage.apply.single_server.inspection import compare_other_nodes, read_source
 from tuchanka.manage.apply.single_server.settings import list_overruled
@@ -41,6 +42,8 @@ async def hand_over(deployment: Deployment, instance: Instance, progress: Progre
     """
     machine, record = deployment.machine(str(instance.data_from)), read_inheritance(deployment.path)[instance.name]
     others = access.list_standbys(instance)
+    handover = handover_of(deployment.topology.cluster_with_instance(instance.name))
+    await handover.prepare_restart(deployment, instance)
     if await is_handed_over(machine, record):
         with progress.step("hand over", machine.name):
             await restart_as(deployment, instance, record, "cluster")
@@ -55,6 +58,7 @@ async def hand_over(deployment: Deployment, instance: Instance, progress: Progre
         with progress.step("hand over", machine.name) as note:
             await checkpoint(machine, instance.paths, instance.port)
             await together(*(standbys.wait_caught_up(deployment, instance, node, note) for node in others))
+            await standbys.drop_replica_slots(deployment, instance, record)
             server = await _read_unchanged(deployment, instance, record)
             await access.end_units(machine, instance, "relay")
             await restart_as(deployment, instance, record, "cluster", list_overruled(server, instance))
@@ -67,7 +71,7 @@ async def hand_over(deployment: Deployment, instance: Instance, progress: Progre
 
 async def _read_unchanged(deployment: Deployment, instance: Instance, record: Inheritance) -> SingleServer:
     """Read the server again: a copy may take hours, and the cluster's files have what the plan has read."""
-    server, now = await read_source(deployment.topology, instance)
+    server, now = await read_source(deployment.topology, instance, record.replicas, record.prefixed_cluster)
     for obstacle in conflicts.find_server_obstacles(deployment.topology, instance, server):
         raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
     if now != record:
@@ -81,6 +85,7 @@ async def _read_unchanged(deployment: Deployment, instance: Instance, record: In
 async def _prepare(deployment: Deployment, instance: Instance, record: Inheritance) -> SingleServer:
     """Check the installed nodes against the server, and let them in."""
     server, others = await _read_unchanged(deployment, instance, record), access.list_standbys(instance)
+    await together(*(copy_credentials(deployment, str(instance.data_from), node) for node in others))
     for obstacle in await compare_other_nodes(deployment, instance, server, is_installed=True):
         raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
     await together(*(standbys.copy_certificates(deployment, instance, node) for node in others))
@@ -106,7 +111,7 @@ async def _run_sql(deployment: Deployment, instance: Instance) -> None:
     """Create what the stack and the services need in a new instance, unless an earlier run has created it."""
     topology, machine = deployment.topology, deployment.machine(str(instance.data_from))
     cluster = topology.cluster_with_instance(instance.name)
-    roles = handover_of(cluster).render_roles(deployment)
+    roles = handover_of(cluster).render_roles(deployment, instance)
     for sql in (Sql("postgres", roles), *registry.sql(topology, instance, deployment.secrets().services)):
         statements = f"{access.OWN_SESSION}\\set VERBOSITY verbose\n{TOLERANT}{sql.statements}"
         done = await psql(machine, instance.port, statements, database=sql.database, programs=instance.paths.programs)

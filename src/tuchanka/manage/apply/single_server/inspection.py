@@ -8,21 +8,21 @@ from tuchanka.base.sections import read_sections, side_by_side
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.single_server import handover_of
-from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.inherited import read_inheritance
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.shared_state import server_of
 from tuchanka.machines.base import Node
+from tuchanka.manage.apply import outside_replicas
 from tuchanka.manage.apply.planning.model import Obstacle, Plan, Takeover
-from tuchanka.manage.apply.planning.wanted import parse_settings
 from tuchanka.manage.apply.single_server import conflicts
+from tuchanka.manage.apply.single_server.access import list_standbys
 from tuchanka.manage.apply.single_server.exchange import is_handed_over
 from tuchanka.manage.apply.single_server.settings import derive_inheritance, list_changes
-from tuchanka.manage.apply.single_server.standbys import is_copy_begun
+from tuchanka.manage.apply.single_server.standbys import has_replica, is_copy_begun
 from tuchanka.node.postgres.long_work import run_long
-from tuchanka.postgres.single_server import SingleServer, read_single_server
-from tuchanka.topology.inheritance import FOR_REWIND, Inheritance
+from tuchanka.postgres.single_server import SingleServer, find_ports, read_single_server
+from tuchanka.topology.inheritance import FOR_REWIND, Inheritance, NodeReplica
 from tuchanka.topology.types import Instance, Topology
 
 LOOK_S = 60.0
@@ -30,14 +30,20 @@ LOOK_S = 60.0
 
 @dataclass(frozen=True, slots=True)
 class Sources:
-    """The ``servers`` that are to be taken over, and the ``records`` of all instances, by the instance's name."""
+    """The ``servers`` that are to be taken over, and the ``records`` of all instances, by the instance's name.
+
+    ``replicas`` has the servers that still run with their own files on each instance's other nodes.
+    """
 
     servers: Mapping[str, SingleServer]
     records: Mapping[str, Inheritance]
     obstacles: tuple[Obstacle, ...]
+    replicas: Mapping[str, Mapping[str, SingleServer]]
 
 
-async def read_source(topology: Topology, instance: Instance) -> tuple[SingleServer, Inheritance]:
+async def read_source(
+    topology: Topology, instance: Instance, replicas: Mapping[str, NodeReplica], prefixed_cluster: str
+) -> tuple[SingleServer, Inheritance]:
     """Read the server of an instance's ``data_from``, and return it with what the instance would inherit.
 
     Raises:
@@ -47,19 +53,41 @@ async def read_source(topology: Topology, instance: Instance) -> tuple[SingleSer
     handover_of(cluster)  # refuses a stack without it
     server = await read_single_server(server_of(topology, str(instance.data_from)), instance.port)
     of_stack = configuration_of(cluster).server_settings(replace(instance, settings={}))
-    return server, derive_inheritance(server, instance, needs_hints=of_stack.get(FOR_REWIND) == "on")
+    record = derive_inheritance(server, instance, needs_hints=of_stack.get(FOR_REWIND) == "on")
+    slots = tuple(slot for slot in record.slots if all(slot != replica.slot for replica in replicas.values()))
+    return server, replace(record, slots=slots, replicas=replicas, prefixed_cluster=prefixed_cluster)
+
+
+async def _read_replicas(
+    deployment: Deployment, instance: Instance, earlier: Inheritance | None
+) -> tuple[dict[str, SingleServer], dict[str, NodeReplica]]:
+    """Return the servers on the other nodes' port, and the records of these and of those taken over already."""
+    servers, records = {}, {}
+    for node in list_standbys(instance):
+        machine = server_of(deployment.topology, node)
+        if is_copy_begun(deployment, instance, node):
+            if earlier and node in earlier.replicas:
+                records[node] = earlier.replicas[node]
+        elif instance.port in await find_ports(machine):
+            servers[node] = await read_single_server(machine, instance.port)
+            records[node] = NodeReplica(servers[node].name, servers[node].running["primary_slot_name"])
+    return servers, records
 
 
 async def read_sources(deployment: Deployment, existing: Collection[str]) -> Sources:
     """Read the single servers of the instances that are not ``existing``, unless they are handed over already."""
     topology = deployment.topology
     servers, records, obstacles = {}, read_inheritance(deployment.path), []
+    replicas = {}
     for cluster in topology.clusters:
+        is_running = any(instance.name in existing for instance in cluster.instances)
         for instance in (instance for instance in cluster.instances if instance.name not in existing):
             record, source = records.pop(instance.name, None), instance.data_from
+            if record and is_running:  # a removed instance had this name, and its record names the cluster's roles
+                records[f"{instance.name} (removed)"] = record
             if source is None:
                 continue
-            if any(other.name in existing for other in cluster.instances) or source not in instance.nodes:
+            if is_running or source not in instance.nodes:
                 hint = "set data_from only in a new cluster, to a node of the instance"
                 obstacles.append(Obstacle(source, f"{instance.name} can't take over a server there", hint))
                 continue
@@ -67,10 +95,14 @@ async def read_sources(deployment: Deployment, existing: Collection[str]) -> Sou
                 if record and await is_handed_over(deployment.machine(source), record):
                     records[instance.name] = record
                 else:
-                    servers[instance.name], records[instance.name] = await read_source(topology, instance)
+                    replicas[instance.name], known = await _read_replicas(deployment, instance, record)
+                    prefixed = "" if record and not record.prefixed_cluster else cluster.name
+                    servers[instance.name], records[instance.name] = await read_source(
+                        topology, instance, known, prefixed
+                    )
             except (DeploymentError, MachineError, DeadlineExceeded) as error:
-                obstacles.append(Obstacle(source, error.what, error.hint))
-    return Sources(servers, records, tuple(obstacles))
+                obstacles.append(Obstacle(error.where or source, error.what, error.hint))
+    return Sources(servers, records, tuple(obstacles), replicas)
 
 
 async def add_takeovers(deployment: Deployment, sources: Sources, plan: Plan) -> Plan:
@@ -80,20 +112,27 @@ async def add_takeovers(deployment: Deployment, sources: Sources, plan: Plan) ->
     for name, server in sources.servers.items():
         instance = topology.cluster_with_instance(name).instance(name)
         node = str(instance.data_from)
-        rendered = parse_settings(machine_files(topology, node), instance)
+        rendered = outside_replicas.derive_settings(topology, instance, node)
         obstacles += conflicts.find_server_obstacles(topology, instance, server)
         obstacles += conflicts.find_slot_obstacles(node, server, rendered)
         try:
             obstacles += await compare_other_nodes(deployment, instance, server, is_installed=False)
+            joining = {other: replica.application_name for other, replica in sources.replicas[name].items()}
+            outside = await outside_replicas.find_replicas(deployment, instance, [node, *joining], joining=joining)
+            obstacles += outside_replicas.check_limits(instance, outside, server.running, rendered)
+            warnings += outside_replicas.list_warnings(instance, outside)
         except (MachineError, DeadlineExceeded) as error:
             obstacles.append(Obstacle(error.where or node, error.what, error.hint))
         warnings += conflicts.list_warnings(topology, instance, server)
-        changed = (
-            f"{change.name}: {change.was or 'unset'} → {change.becomes or 'unset'} ({change.reason})"
-            for change in list_changes(server, instance, rendered)
-        )
-        kept = _describe_kept(instance, server, sources.records[name])
-        takeovers.append(Takeover(name, node, f"{server.version}/{server.name}", (*kept,), (*changed,)))
+        kept = (*_describe_kept(instance, server, sources.records[name]),)
+        takeovers.append(_describe_takeover(topology, instance, node, server, kept))
+        for other, replica in sources.replicas[name].items():
+            unfit = [*conflicts.find_replica_obstacles(instance, server, other, replica)]
+            obstacles += unfit
+            if not unfit:
+                warnings += conflicts.list_replica_warnings(server, other, replica)
+                kept = (f"data directory: {replica.data}, as the standby, without a new copy",)
+                takeovers.append(_describe_takeover(topology, instance, other, replica, kept))
     return replace(
         plan,
         obstacles=(*dict.fromkeys((*obstacles, *plan.obstacles)),),
@@ -103,6 +142,16 @@ async def add_takeovers(deployment: Deployment, sources: Sources, plan: Plan) ->
     )
 
 
+def _describe_takeover(
+    topology: Topology, instance: Instance, node: str, server: SingleServer, kept: tuple[str, ...]
+) -> Takeover:
+    changed = (
+        f"{change.name}: {change.was or 'unset'} → {change.becomes or 'unset'} ({change.reason})"
+        for change in list_changes(server, instance, outside_replicas.derive_settings(topology, instance, node))
+    )
+    return Takeover(instance.name, node, f"{server.version}/{server.name}", kept, (*changed,))
+
+
 def _describe_kept(instance: Instance, server: SingleServer, record: Inheritance) -> Iterator[str]:
     inherited = instance.inherited.settings if instance.inherited else {}
     lists: dict[str, Iterable[str]] = {
@@ -110,7 +159,7 @@ def _describe_kept(instance: Instance, server: SingleServer, record: Inheritance
         "tablespaces": server.tablespaces,
         "settings": (name for name, value in inherited.items() if server.configured.get(name) == value),
         "rules": (f"{len(server.hba)} of pg_hba.conf", f"{len(server.ident)} of pg_ident.conf"),
-        "slots": (slot.name for slot in server.slots),
+        "slots": (slot.name for slot in conflicts.list_kept_slots(instance, server)),
         "extensions": server.extensions,
         "packages for all nodes": (name.format(record.version) for name in record.packages),
     }
@@ -129,7 +178,7 @@ async def compare_other_nodes(
 
     facts = dict(zip(instance.nodes, await together(*map(read_facts, instance.nodes)), strict=True))
     source = facts.pop(str(instance.data_from))
-    empty = [node for node in facts if not is_copy_begun(deployment, instance, node)]
+    empty = [node for node in facts if not (is_copy_begun(deployment, instance, node) or has_replica(instance, node))]
     obstacles = list[Obstacle]()
     for node, own in facts.items():
         obstacles += conflicts.compare_nodes(server, source, node, own, is_installed=is_installed)

@@ -5,6 +5,8 @@ from dataclasses import dataclass
 
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.manage.apply.planning.compare import mask_secrets
+from tuchanka.manage.apply.planning.server import PERSONAL, Setting
+from tuchanka.postgres.config import SECRET_PARAMETER
 from tuchanka.postgres.known import amount
 from tuchanka.postgres.single_server import SingleServer, list_other_sockets
 from tuchanka.postgres.sizing import SLOT_BOUND, UNSIZED
@@ -22,12 +24,9 @@ MINIMUMS = {
     "max_active_replication_origins": 20,
     "max_logical_replication_workers": 16,
     "max_replication_slots": 20,
-    "max_wal_senders": 20,
-    "max_worker_processes": 32,
     "wal_keep_size": 256,
 }
 """The cluster's own values, which replace lower values; sizes are in MB."""
-FOR_EACH_NODE = frozenset({"max_replication_slots", "max_wal_senders"})
 REASONS = {
     "authentication_timeout": "a silent client must not delay a stop",
     "lc_messages": "the topology's locale applies",
@@ -60,10 +59,14 @@ def derive_inheritance(server: SingleServer, instance: Instance, *, needs_hints:
     settings |= {name: value for name, value in server.configured.items() if _is_kept(server, name)}
     for name, least in MINIMUMS.items():
         own = amount(settings.get(name, "0"), "MB" if name == "wal_keep_size" else "", whole=True)
-        if name in FOR_EACH_NODE and own + 2 * len(instance.nodes) > least:
+        if name == "max_replication_slots" and own + 2 * len(instance.nodes) > least:
             settings[name] = str(int(own) + 2 * len(instance.nodes))
         elif own <= least:
             settings.pop(name, None)
+    # A higher value would stop every replica, also one that is away or reads an archive.
+    for name in ("max_wal_senders", "max_worker_processes"):
+        if amount(settings.get(name, "0"), "", whole=True) <= int(server.running[name]):
+            settings[name] = server.running[name]
     if needs_hints or server.running["data_checksums"] == "off":
         settings[FOR_REWIND] = "on"
     if others := list_other_sockets(server.configured):
@@ -102,24 +105,26 @@ def list_overruled(server: SingleServer, instance: Instance) -> list[str]:
 
 
 def list_changes(server: SingleServer, instance: Instance, rendered: Mapping[str, str]) -> Iterator[SettingChange]:
-    """Yield the parameters that the server's owner has set, or that clients notice, and that get another value."""
+    """Yield every parameter that gets another value than the server runs with, except its files' locations."""
     own = list_own_settings(instance)
-    for name in sorted({*server.configured, *REASONS, *own} - OF_DEBIAN - {"unix_socket_directories"}):
-        was, becomes = server.configured.get(name, server.running.get(name, "")), rendered.get(name)
-        if becomes is None and name not in server.configured:
+    for name in sorted({*server.configured, *rendered} - OF_DEBIAN - {"unix_socket_directories"}):
+        configured, becomes = server.configured.get(name), rendered.get(name)
+        setting = Setting(name, *server.rows.get(name, [""]))
+        is_kept = setting.means_the_same(configured, becomes)
+        is_visible = name in server.rows and setting.source not in PERSONAL
+        if setting.runs_with(becomes) if is_visible else is_kept:
             continue
-        if (
-            becomes
-            and name.endswith("_timeout")
-            and amount(was, "ms", whole=True) == amount(becomes, "ms", whole=True)
-        ):
-            continue
-        if becomes is None or becomes.lower() not in {was.lower(), server.running.get(name, was).lower()}:
-            reason = REASONS.get(name, "the cluster needs this value" if name in MINIMUMS else "the cluster sets it")
-            shown = "*" if name.endswith(("_conninfo", "_command")) else mask_secrets(was)
-            yield SettingChange(
-                name,
-                shown,
-                "the default" if becomes is None else becomes,
-                "the topology sets it" if name in own else reason,
-            )
+        reason = REASONS.get(name, "the cluster needs this value" if name in MINIMUMS else "the cluster sets it")
+        if name in own:
+            reason = "the topology sets it"
+        elif is_kept:
+            reason = "the server's own files have this value already"
+        was = server.running[name] if is_visible else configured or ""
+        yield SettingChange(
+            name, _mask(name, was), "the default" if becomes is None else _mask(name, becomes), reason
+        )
+
+
+def _mask(name: str, value: str) -> str:
+    is_secret = name.endswith(("_conninfo", "_command")) or SECRET_PARAMETER.search(name)
+    return "*" if value and is_secret else mask_secrets(value)

@@ -4,7 +4,7 @@ from pathlib import PurePosixPath
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.base.files import File
-from tuchanka.base.instance_paths import PGPASS
+from tuchanka.base.quoting import literal
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.contract.single_server import handover_of
@@ -15,7 +15,7 @@ from tuchanka.cluster.health import BUSY_LAG_BYTES, BUSY_LAG_S, CAUGHT_UP_BYTES
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import copies
-from tuchanka.manage.apply.single_server.exchange import OF_CLUSTER, join_names
+from tuchanka.manage.apply.single_server.exchange import OF_CLUSTER, join_names, restart_as
 from tuchanka.manage.apply.single_server.settings import CERTIFICATE_FILES
 from tuchanka.node.postgres import data_files, pg_ctl
 from tuchanka.node.postgres.base_backup import base_backup
@@ -26,6 +26,7 @@ from tuchanka.node.postgres.work_unit import wait_for_work
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.single_server import read_as_postgres
 from tuchanka.stacks.common.instance import refuse_data
+from tuchanka.topology.inheritance import Inheritance
 from tuchanka.topology.types import Instance
 
 STILL_S = 60.0
@@ -49,13 +50,23 @@ def is_copy_begun(deployment: Deployment, instance: Instance, node: str) -> bool
     return node != instance.data_from and noted == instance.paths.data
 
 
+def has_replica(instance: Instance, node: str) -> bool:
+    """Say whether the node had a hand-made replica, whose data directory the cluster keeps. Pure."""
+    return instance.inherited is not None and node in instance.inherited.replicas
+
+
+async def is_standby(machine: Node, instance: Instance) -> bool:
+    """Say whether the node's data directory would start as a standby."""
+    return not (await machine.run(["test", "-e", f"{instance.paths.data}/standby.signal"], check=False)).status
+
+
 async def refuse_other_data(deployment: Deployment, instance: Instance, node: str) -> None:
-    """Refuse a node whose directories have anything but a copy that an earlier ``apply`` has begun.
+    """Refuse a node whose directories have anything but a replica, or a copy that an earlier ``apply`` has begun.
 
     Raises:
         DeploymentError: they have other files.
     """
-    if not is_copy_begun(deployment, instance, node):
+    if not (is_copy_begun(deployment, instance, node) or has_replica(instance, node)):
         await refuse_data(deployment.machine(node), instance.paths)
     elif not await _is_half_deleted(deployment.machine(node), instance):
         await copies.refuse_foreign_data(deployment, instance, node, (str(instance.data_from),))
@@ -94,6 +105,15 @@ async def make_standby(
     machine, paths = deployment.machine(node), instance.paths
     with progress.step("copy", node) as note:
         await _copy(deployment, instance, node, note)
+    if instance.inherited and has_replica(instance, node):
+        with progress.step("hand over", node):
+            if not await is_standby(machine, instance):
+                hint = "stop that server, move its data away, and run apply again"
+                raise DeploymentError("its replica has been promoted", where=node, hint=hint, code="foreign-data")
+            record_copy(deployment, instance, node)
+            await restart_as(deployment, instance, instance.inherited, "cluster", replica=node)
+        await _follow(deployment, instance, node, overruled, progress)
+        return
     try:
         await _follow(deployment, instance, node, overruled, progress)
     except DeadlineExceeded:
@@ -114,7 +134,7 @@ async def _copy(deployment: Deployment, instance: Instance, node: str, note: Not
     await refuse_other_data(deployment, instance, node)
     if await _is_half_deleted(machine, instance):
         await data_files.handle(machine, paths, "delete")
-    if why := await refusal(machine, address, instance.port, paths):
+    if why := await refusal(machine, address, instance.port, paths, verifies=True):
         hint = f"see the server's log on {source}"
         raise DeploymentError(f"can't replicate from {source}: {why}", where=node, hint=hint)
     if not await copies.read_system_identifier(machine, paths):
@@ -128,18 +148,30 @@ async def _follow(
 ) -> None:
     machine, paths, topology = deployment.machine(node), instance.paths, deployment.topology
     with progress.step("catch up", node) as note:
-        if await pg_ctl.port(machine, paths) is None:
-            source = (
-                f"host={topology.machine(str(instance.data_from)).address} port={instance.port} user=replicator "
-                f"passfile={PGPASS} application_name={node}{await tls_options(machine, paths)}"
-            )
-            system, names = f"{paths.data}/postgresql.auto.conf", join_names([*overruled, *OF_CLUSTER])
-            argv = ["sh", "-ec", FOLLOW, "follow", system, names, f"primary_conninfo = '{source}'"]
-            await machine.run(argv, user="postgres")
+        source = (
+            f"host={topology.machine(str(instance.data_from)).address} port={instance.port} user={paths.replicator} "
+            f"passfile={paths.pgpass} application_name={node}{await tls_options(machine, paths)}"
+        )
+        system, names = f"{paths.data}/postgresql.auto.conf", join_names([*overruled, *OF_CLUSTER])
+        argv = ["sh", "-ec", FOLLOW, "follow", system, names, f"primary_conninfo = '{source}'"]
+        await machine.run(argv, user="postgres")
+        if await pg_ctl.port(machine, paths):
+            await machine.run([f"{paths.programs}/pg_ctl", "reload", "-s", "-D", paths.data], user="postgres")
+        else:
             await pg_ctl.stop(machine, paths, check=False)  # removes the PID file of a crash
             options = handover_of(topology.cluster_with_instance(instance.name)).start_options(instance)
             await pg_ctl.start_to_stay(machine, paths, settings=options)
         await wait_caught_up(deployment, instance, node, note)
+
+
+async def drop_replica_slots(deployment: Deployment, instance: Instance, record: Inheritance) -> None:
+    """Drop the slots that the replicas used before they became standbys; they would hold back WAL and VACUUM."""
+    for replica in record.replicas.values():
+        statement = (
+            "select pg_drop_replication_slot(slot_name) from pg_replication_slots"  # noqa: S608 - quoted
+            f" where slot_name = {literal(replica.slot)} and slot_type = 'physical' and not active;\n"
+        )
+        await psql(deployment.machine(str(instance.data_from)), instance.port, statement)
 
 
 async def wait_caught_up(deployment: Deployment, instance: Instance, node: str, note: Note) -> None:

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from xml.etree import ElementTree
 
-from tuchanka.base.instance_paths import HELPERS_RUN, PGPASS
+from tuchanka.base.instance_paths import HELPERS_RUN, REPLICATOR, ROLE_PREFIX, SPARE_PGPASS, locate_pgpass
 from tuchanka.base.sections import knock, limited
 from tuchanka.cluster.state import Copy, InstanceState
 from tuchanka.node.crm import CIB, COMMIT_AGENT
@@ -40,13 +40,15 @@ LOGIND = "org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.
 EVERYWHERE = frozenset({"*", "0.0.0.0"})  # noqa: S104 - what is expected, not what is opened
 # What keeps an old primary from coming back after a switchover.
 NEVER_BACK = frozenset({"configuration", "library", "password", "refused", "network"})
+FIND_PREFIX = f"grep -qs :{ROLE_PREFIX}{REPLICATOR}: {SPARE_PGPASS} && echo {ROLE_PREFIX}"
+"""The node has to tell the prefix of its roles, because ``status`` works without the deployment's state."""
 LOGIN: tuple[tuple[str, Kind, str], ...] = (
-    ("no password supplied", "password", f"copy {PGPASS} from another node"),
-    ("not permitted to log in", "password", "run 'alter role replicator login' on the primary"),
+    ("no password supplied", "password", "copy {file} from another node"),
+    ("not permitted to log in", "password", "run 'alter role {role} login' on the primary"),
     (
         "password authentication failed|GSSAPI|does not exist|permission denied|must be",
         "password",
-        f"give the role 'replicator' REPLICATION and the password from {PGPASS} on the nodes, or correct that file",
+        "give the role '{role}' REPLICATION and the password from {file} on the nodes, or correct that file",
     ),
     ("pg_hba.conf", "refused", "correct pg_hba.conf on that server"),
     (
@@ -71,6 +73,7 @@ class Inspected(readiness.Inspected):
     """
 
     logins: Mapping[str, str] = field(default_factory=dict)
+    role_prefix: str = ""
     unseen: str = ""
     corosync: str = ""
     unit: str = ""
@@ -100,14 +103,18 @@ def sections(cluster: Cluster, node: str) -> dict[str, str]:
 
 def _of_instance(cluster: Cluster, one: Instance, node: str) -> dict[str, str]:
     # It connects, and asks nothing: what a standby asks is written to the server's log.
-    login = f"port={one.port} user=replicator dbname=replication replication=true connect_timeout=2 passfile={PGPASS}"
+    login = f"port={one.port} dbname=replication replication=true connect_timeout=2"
+    user = f'" user=${{prefix}}{REPLICATOR} passfile={locate_pgpass("${prefix}")}"'
     ask = f"{AS_POSTGRES} {one.paths.programs}/psql -XAtqw -c '\\q'"
     tls = f'"$([ ! -e {trust_file(one.name)} ] || echo "{verifying(one.name)}")"'
     alone = f"{HELPERS_RUN}/{one.name}.alone"
 
     def way_to(address: str) -> str:
         # How others' standbys log in isn't known, and a wrong try may lock an account.
-        return knock(address, one.port) if one.found else limited(4, f"{ask} -d 'host={address} {login}'{tls} 2>&1")
+        if one.found:
+            return knock(address, one.port)
+        attempt = limited(4, f"{ask} -d 'host={address} {login}'{user}{tls} 2>&1")
+        return f'prefix=$({FIND_PREFIX}); echo "prefix=$prefix"; {attempt}'
 
     return {
         **readiness.sections(one, [COROSYNC_PORT]),
@@ -131,10 +138,12 @@ def _units(one: Instance) -> str:
 
 def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
     """Read what the sections wrote; nothing of an instance that wasn't looked at."""
+    is_prefixed = any(text.startswith(f"prefix={ROLE_PREFIX}") for text in shown.values())
     return {
         name: Inspected(
             **{one.name: getattr(found, one.name) for one in fields(readiness.Inspected)},
             logins=_refusals(shown, name),
+            role_prefix=ROLE_PREFIX if is_prefixed else "",
             unseen=shown.get(f"unseen {name}", "").strip(),
             lacks_last=bool(shown.get(f"lacks {name}")),
             corosync=shown.get("corosync", ""),
@@ -266,7 +275,8 @@ def _of_logins(here: Inspected, inspected: Mapping[str, Inspected]) -> Iterator[
         known = next((one for one in LOGIN if re.search(one[0], said)), None)
         if known:
             if not here.gone:
-                yield Reason(known[1], f"could not stream from {other}: {said}", known[2])
+                remedy = known[2].format(role=here.role_prefix + REPLICATOR, file=locate_pgpass(here.role_prefix))
+                yield Reason(known[1], f"could not stream from {other}: {said}", remedy)
         elif inspected.get(other, Inspected()).facts:
             # A firewall that drops packets and a busy node look alike.
             first = "repeat the command; if there is still no answer, " if "timeout" in said else ""

@@ -126,8 +126,8 @@ class RemoteRestorer(Restorer):
 
     async def check_method(self, kept: KeptInstance, method: str, node: NodeSeen) -> None:
         """Also give the node a lost password, and check that the primary can read its own files."""
-        if not await replicator.has_password(self.machine):
-            await self.machine.put(replicator_files(self.deployment.secrets().replication))
+        if not await replicator.has_password(self.machine, kept.paths):
+            await self.machine.put(replicator_files(self.deployment, self.machine.name))
         await super().check_method(kept, method, node)
         if method in {"rewind", "base-backup"}:
             source = self.deployment.machine(str(node.servers[kept.name].primary))

@@ -87,6 +87,7 @@ async def run_script(target: Target, node: str, instance: Instance, script: str)
         as_postgres=AS_POSTGRES,
         sockets=PG_SOCKETS,
         database=DATABASE,
+        replicator=paths.replicator,
     )
     # The password comes by standard input, with the script. No command of it reads from there: it is read as a whole.
     secret = f"secret='{target.deployment.secrets().replication}'"
@@ -325,7 +326,7 @@ done
 """
 GIVE_BACK = """\
 ! is_primary || sql -f - <<END
-alter role replicator password '$secret';
+alter role $replicator password '$secret';
 END
 """
 
@@ -486,7 +487,7 @@ MISTAKES = (
     Mistake(
         name="password-changed",
         does="changes the password of the replication role",
-        steps=(("primary", "sql -c \"alter role replicator password 'rotated'\""),),
+        steps=(("primary", "sql -c \"alter role $replicator password 'rotated'\""),),
         undo=GIVE_BACK,
         alone="clients are not affected; an alarm warns that the standbys could not reconnect",
         proves="A wrong replication password is reported before a standby has to reconnect.",

@@ -1,0 +1,48 @@
+"""Gives a new node the files with which the server itself logs in: for pg_cron, subscriptions and foreign tables.
+
+The files belong to the server's owner, so no line of them is replaced, and their content bypasses the log.
+"""
+
+from collections.abc import Mapping
+
+from tuchanka.base.files import File
+from tuchanka.base.instance_paths import PGPASS
+from tuchanka.base.system_paths import PATHS
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.shared_state import server_of
+from tuchanka.manage.install.needs import instances_on
+from tuchanka.postgres.single_server import read_as_postgres
+
+OF_TLS = ("postgresql.crt", "postgresql.key", "root.crt", "root.crl")
+LIBPQ_FILES = (PGPASS, f"{PATHS.home}/.pg_service.conf", *(f"{PATHS.home}/.postgresql/{name}" for name in OF_TLS))
+LIST_FILES = 'for file; do [ ! -s "$file" ] || [ ! -r "$file" ] || echo "$file"; done'
+
+
+def merge_passwords(own: str, given: str) -> str:
+    """Return a password file with the ``given`` lines that it lacks at its end. Pure."""
+    lines = own.splitlines()
+    return "".join(f"{line}\n" for line in (*lines, *(line for line in given.splitlines() if line not in lines)))
+
+
+async def copy_credentials(deployment: Deployment, source: str, node: str) -> None:
+    """Give a node what it lacks of libpq's files on ``source``. Safe to repeat."""
+    given, own = [await _read_files(deployment, name) for name in (source, node)]
+    texts = given | own
+    if PGPASS in given:
+        texts[PGPASS] = merge_passwords(own.get(PGPASS, ""), given[PGPASS])
+    for path, text in texts.items():
+        if text != own.get(path):
+            await deployment.machine(node).put({path: File(text, mode=0o600, owner="postgres", group="postgres")})
+
+
+async def copy_from_primaries(deployment: Deployment, node: str, primaries: Mapping[str, str]) -> None:
+    """Give a node that joins a taken-over instance the credentials on the node of that instance's primary."""
+    for instance in instances_on(deployment.topology, node):
+        if instance.inherited and instance.role_prefix and instance.name in primaries:
+            await copy_credentials(deployment, primaries[instance.name], node)
+
+
+async def _read_files(deployment: Deployment, node: str) -> dict[str, str]:
+    machine = server_of(deployment.topology, node)
+    listed = await machine.run(["sh", "-c", LIST_FILES, "files", *LIBPQ_FILES], user="postgres")
+    return {path: await read_as_postgres(machine, path) for path in listed.stdout.splitlines()}
