@@ -1,0 +1,188 @@
+"""Six ordinary events without any command: ``sudo .venv/bin/python benchmarks/unattended.py --out DIR``.
+
+The labs run in turn: the example pair, Patroni's tightest synchronous pair, and the example under ``fast``.
+An event's write outage is the sum of all gaps between acknowledged commits, without the time in which no machine had
+power or a network. Redundancy counts from the return of the power or the network to a lasting synchronous standby.
+Takes about half an hour, and removes its labs. With ``--only`` or ``--event``, nothing is recorded.
+"""
+
+import argparse
+import asyncio
+import sys
+import time
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
+from itertools import pairwise
+from pathlib import Path
+from typing import NamedTuple
+
+import pairs
+from pgbench import changed
+from results import record
+
+from measure import tuchanka
+from tuchanka.api.call import Call
+from tuchanka.api.opening import lock_lab
+from tuchanka.base.errors import DeadlineExceeded
+from tuchanka.base.waiting import truth, wait_until
+from tuchanka.cluster.contract.stack import find_standby_and_primary, stack_of
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.rejoin import resume_rejoin
+from tuchanka.manage.heartbeat import configure, recording
+from tuchanka.measure.events.kinds import Event, Streaming
+from tuchanka.trials.campaign.evidence import keep_evidence
+from tuchanka.trials.campaign.pinned import Writer
+from tuchanka.trials.campaign.unattended import wait_for_rejoin
+from tuchanka.trials.faults.catalogue import CATALOGUE
+from tuchanka.trials.faults.targets import make_target
+
+FAST, POWER_LOSS = "Pacemaker, fast", "power loss of the primary"
+TOPOLOGIES = pairs.TOPOLOGIES | {FAST: changed(pairs.PACEMAKER, [('"steady"', '"fast"')])}
+EVENTS = {
+    POWER_LOSS: ("power-off", "primary", 35),
+    "power loss of the standby": ("power-off", "standby", 35),
+    "reboot of the primary": ("shut-down", "primary", 0),
+    "reboot of the switch": ("network-outage", "all", 20),
+    "blackout": ("full-blackout", "all", 5),
+    "cable of the primary": ("unlink", "primary", 30),
+}
+"""The fault, its target, and its seconds."""
+GAP_S, SILENT_S, LASTING_S, GIVE_UP_S = 0.5, 2.0, 5.0, 180.0
+GOAL_SHARE, GOAL_FAST_S = 1 / 2, 3.0
+
+
+class Figures(NamedTuple):
+    outage_s: float
+    redundancy_s: float
+
+
+class Client:
+    """The heartbeat's commits, and since when the primary has had a synchronous standby without a break."""
+
+    def __init__(self, writer: Writer) -> None:
+        self.writer, self.synchronous_since, self.synchronous_at = writer, 0.0, 0.0
+
+    def note(self, event: Event) -> None:
+        self.writer.note(event)
+        if not isinstance(event, Streaming):
+            return
+        if {"streaming/sync", "streaming/quorum"}.isdisjoint(event.standbys.values()):
+            self.synchronous_at = 0.0
+            return
+        if event.t > self.synchronous_at + SILENT_S:
+            self.synchronous_since = event.t
+        self.synchronous_at = event.t
+
+    async def wait_for_redundancy(self, since: float) -> float:
+        """Return how long after ``since`` the pair became synchronous for good."""
+
+        def is_redundant() -> bool:
+            serves = next(reversed(self.writer.acknowledged.values()), 0) > time.monotonic() - SILENT_S
+            return serves and self.synchronous_at > max(since, self.synchronous_since) + LASTING_S
+
+        await wait_until(truth(is_redundant), deadline_s=GIVE_UP_S, what="a synchronous standby")
+        return max(0.0, self.synchronous_since - since)
+
+    def sum_outages(self, since: float, excused_until: float = 0.0) -> float:
+        """Add up the gaps from ``since`` until now, without their parts before ``excused_until``."""
+        times = [since, *sorted(t for t in self.writer.acknowledged.values() if t > since), time.monotonic()]
+        return sum(max(0.0, b - max(a, excused_until)) for a, b in pairwise(times) if b - a > GAP_S)
+
+
+@contextmanager
+def create_lab(folder: Path, topology: str) -> Iterator[Lab]:
+    """Give a new lab, whose nodes may rejoin although the lab is locked."""
+    folder.mkdir(parents=True)
+    (folder / "topology.toml").write_text(topology, encoding="utf-8")
+    try:
+        tuchanka(folder / "lab", "--topology", str(folder / "topology.toml"), "up")
+        with lock_lab(Call(lab=folder / "lab")) as lab:
+            asyncio.run(resume_rejoin(lab))
+            yield lab
+    finally:
+        if (folder / "lab/lab.json").exists():
+            tuchanka(folder / "lab", "destroy", "--yes")
+
+
+@asynccontextmanager
+async def run_client(lab: Lab) -> AsyncIterator[Client]:
+    (cluster,) = lab.topology.clusters
+    config = configure(lab, [(cluster, cluster.instances[0])])
+    client = Client(Writer(lab, cluster, cluster.instances[0], config.run))
+    async with recording(lab, config, client.note):
+        await client.wait_for_redundancy(time.monotonic())
+        yield client
+
+
+async def find_roles(lab: Lab) -> tuple[str, str]:
+    """Return the standby and the primary."""
+    (cluster,) = lab.topology.clusters
+    roles = await stack_of(cluster).read_roles(lab, cluster, cluster.instances[0])
+    return find_standby_and_primary(cluster, cluster.instances[0], roles)
+
+
+async def measure_event(lab: Lab, client: Client, event: str) -> Figures:
+    (cluster,), (name, role, seconds) = lab.topology.clusters, EVENTS[event]
+    (standby, primary), fault = await find_roles(lab), CATALOGUE[name]
+    hit = {"primary": primary, "standby": standby, "all": cluster.name}[role]
+    target, began = make_target(lab, cluster, cluster.instances[0], fault, hit, primary), time.monotonic()
+    await fault.apply(target)
+    await asyncio.sleep(seconds)
+    back = time.monotonic()
+    await fault.heal(target)
+    await client.wait_for_redundancy(back)
+    if problem := await wait_for_rejoin(lab, cluster):
+        raise DeadlineExceeded(problem)
+    redundancy_s = await client.wait_for_redundancy(back)
+    return Figures(client.sum_outages(began, back if role == "all" else 0.0), redundancy_s)
+
+
+async def measure_events(lab: Lab, events: Sequence[str], folder: Path) -> dict[str, Figures]:
+    """Return event → figures, and their sums. A lost commit, or a pair that needs a command, ends the program."""
+    found = {}
+    async with run_client(lab) as client:
+        for event in events:
+            try:
+                found[event] = await measure_event(lab, client, event)
+            except DeadlineExceeded as error:
+                kept = await keep_evidence(lab, lab.topology.clusters[0], folder, 1)
+                sys.exit(f"{event}: {error}; see {folder / kept}")
+            print(f"{folder.name}, {event}: {describe(found[event])}", flush=True)
+    await keep_evidence(lab, lab.topology.clusters[0], folder, 1)
+    if lost := await client.writer.count_lost():
+        sys.exit(f"{lost} acknowledged commits are lost; see {folder}")
+    return found | {"sum": Figures(*map(sum, zip(*found.values(), strict=True)))}
+
+
+def describe(figures: Figures) -> str:
+    return f"{figures.outage_s:.1f} s, redundant after {figures.redundancy_s:.0f} s"
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--out", type=lambda text: Path(text).resolve(), required=True)
+    parser.add_argument("--only", action="append", choices=TOPOLOGIES)
+    parser.add_argument("--event", action="append", choices=EVENTS)
+    wanted, found = parser.parse_args(), {}
+    for name in wanted.only or TOPOLOGIES:
+        folder = wanted.out / name.replace(", ", "-")
+        with create_lab(folder, TOPOLOGIES[name]) as lab:
+            found[name] = asyncio.run(measure_events(lab, wanted.event or [*EVENTS], folder))
+        print(f"{name}, sum: {describe(found[name]['sum'])}", flush=True)
+    if wanted.only or wanted.event:
+        return 0
+    rows = {event: {name: describe(found[name][event]) for name in found} for event in found[FAST]}
+    record("unattended events", "benchmarks/unattended.py", rows)
+    ours, theirs = found["Pacemaker"]["sum"], found["Patroni"]["sum"]
+    goals = {
+        "the write outage is at most half of Patroni's": ours.outage_s <= GOAL_SHARE * theirs.outage_s,
+        "in sum, redundancy returns no later than under Patroni": ours.redundancy_s <= theirs.redundancy_s,
+        f"a power loss under fast takes at most {GOAL_FAST_S:g} s": found[FAST][POWER_LOSS].outage_s <= GOAL_FAST_S,
+    }
+    for goal, is_met in goals.items():
+        print(f"{'met' if is_met else 'MISSED'}: {goal}")
+    return int(not all(goals.values()))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
