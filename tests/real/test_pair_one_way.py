@@ -1,17 +1,17 @@
 """A pair keeps its primary when the link between its nodes fails in one direction, whichever node has which role."""
 
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.real import client
 from tests.real.conftest import Watched
 from tests.real.lab import ADDRESSES, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
+from tests.real.test_pair import EXAMPLE
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-PAIR = (Path(__file__).parents[2] / "examples/pair.toml").read_text().replace("192.168.88.", "192.168.89.")
+PAIR = EXAMPLE.replace("192.168.88.", "192.168.89.")
 PEERS = dict(zip(NODES, reversed(NODES), strict=True))
 DROP = """\
 add table inet cut

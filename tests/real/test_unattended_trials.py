@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import UP_S, RealLab, new_lab
+from tests.real.lab import NODES, UP_S, RealLab, new_lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -32,3 +32,14 @@ def run_trial(pair: RealLab, fault: str, out: Path) -> None:
 @pytest.mark.parametrize("fault", ["power-off", "full-blackout"])
 def test_redundancy_returns_without_a_command(pair: RealLab, fault: str, tmp_path: Path) -> None:
     run_trial(pair, fault, tmp_path)
+
+
+def count_boots(pair: RealLab) -> int:
+    return sum(pair.supervisor_said(node).count("booted") for node in NODES)
+
+
+@pytest.mark.parametrize(("fault", "resets"), [("network-outage", 0), ("cut-from-cluster", 0), ("kill-sbd", 1)])
+def test_only_a_loss_of_quorum_spares_the_reset(pair: RealLab, fault: str, resets: int, tmp_path: Path) -> None:
+    boots = count_boots(pair)
+    run_trial(pair, fault, tmp_path)
+    assert count_boots(pair) == boots + resets

@@ -34,6 +34,7 @@ from tuchanka.stacks.pacemaker.render.helpers import FOLLOWING, UNITS, is_told_p
 from tuchanka.stacks.pacemaker.render.pairs import render_pair_files
 from tuchanka.stacks.pacemaker.render.rejoin import count_needed_standbys, render_rejoin_files
 from tuchanka.stacks.pacemaker.render.role_checks import render_role_check_files
+from tuchanka.stacks.pacemaker.render.withdrawal import render_withdrawal_files
 from tuchanka.stacks.pacemaker.timing import qdevice
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
@@ -212,7 +213,7 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
         return files
     timing = timing_of(topology, cluster)
     files |= quorum_files(topology, cluster, timing, machine) | pcs.helpers_files(cluster, timing)
-    files |= command_files(cluster, machine) | fencing_files(cluster, machine)
+    files |= command_files(cluster, machine) | fencing_files(cluster, machine) | render_withdrawal_files(cluster)
     files |= archive_files(topology, cluster, machine, timing) | render_pair_files(cluster, machine, timing)
     files |= render_role_check_files(cluster, machine) | render_rejoin_files(cluster, machine)
     if cluster.heals_itself:

@@ -1,0 +1,69 @@
+#!/bin/sh
+# Takes a node of a pair out of service in place of its reset, after Pacemaker has killed sbd for the loss of quorum.
+#
+# The other node relies on that reset. So the watchdog keeps counting, and is disarmed only when nothing is left that
+# Pacemaker has started. After any failure of this script, systemd resets the node at once.
+set -eu
+root=${TUCHANKA_ROOT-}
+cib=$root/var/lib/pacemaker/cib/cib.xml
+keeper=$root/run/tuchanka-pair
+
+refuse() {
+    echo "the node is reset, because $1" >&2
+    exit 1
+}
+
+# Prints a parameter of all resources that have this agent.
+read_parameter() {
+    sed -n "/<primitive .*type=\"$1\"/,/<\/primitive>/ { / name=\"$2\"/ s/.* value=\"\([^\"]*\)\".*/\1/p }" "$cib"
+}
+
+# A server that was started by hand is in none of the units until its first monitor.
+list_processes() {
+    {
+        grep -lsE ':/system.slice/(pacemaker|postgres-watch|postgres-instance@.*)\.service(/|$)' "$root"/proc/[0-9]*/cgroup || :
+        for directory in $directories; do
+            find "$root"/proc/[0-9]*/cwd -maxdepth 0 -lname "$(readlink -m "$directory")" 2>/dev/null || :
+        done
+    } | awk -F / '{ print $(NF - 1) }'
+}
+
+case ${MONITOR_SERVICE_RESULT-} in
+    signal | core-dump) ;;
+    *) exit 0 ;; # sbd could not start, or has left the reset to the watchdog
+esac
+grep -q ':/system.slice/pair-withdraw.service$' "$root/proc/self/cgroup" || refuse "its control groups are unknown"
+timeout 1 corosync-quorumtool -s | grep -q '^Quorate: *No' || refuse "sbd was not killed for a loss of quorum"
+timeout 1 sh -c 'while systemctl is-active --quiet pacemaker; do sleep 0.02; done' || refuse "Pacemaker is running"
+
+systemctl stop --no-block tuchanka-rejoin.service corosync.service
+directories=$(read_parameter pgsqlms datadir)
+[ -n "$directories" ] || refuse "the CIB names no data directory"
+# The unit's timeout ends this loop. Without its permits, postgres-watch starts no server.
+while rm -f "$root"/run/tuchanka/*.permit; processes=$(list_processes); [ -n "$processes" ]; do
+    ! systemctl is-active --quiet postgres-watch || systemctl stop postgres-watch
+    # shellcheck disable=SC2086 # one argument for each process, which may have ended
+    kill -KILL $processes 2>/dev/null || :
+done
+for address in $(read_parameter IPaddr2 ip); do
+    ip address flush to "$address"
+done
+instances=$(basename -a -s .json "$root"/etc/tuchanka/pair/*.json)
+others=$(printf 'action=unprotected\ninstances=%s\n' "$(echo "$instances" | paste -sd ,)" | CIB_file=$cib fence_commits)
+[ -z "$others" ] || refuse "the cluster has other resources: $others"
+
+printf V >"${SBD_WATCHDOG_DEV:?}"
+echo "the node has lost its quorum, and has stopped its servers and VIPs in place of a reset"
+
+# Remove what a reboot would have removed. The keepers end before Corosync.
+systemctl stop corosync.service
+systemctl reset-failed sbd.service
+rm -f "$root/run/tuchanka/start-agreed"
+for instance in $instances; do
+    rm -rf "$root/run/tuchanka/$instance".* "${keeper:?}/$instance".* "${keeper:?}/own-vote-$instance"
+done
+for buffers in "$root"/dev/shm/qb-[0-9]*; do
+    owner=${buffers##*/qb-}
+    [ -e "$root/proc/${owner%%-*}" ] || rm -rf "$buffers"
+done
+systemctl start --no-block tuchanka-rejoin.service

@@ -1,0 +1,50 @@
+"""The units by which a node of a pair that has lost its quorum stops serving without a reset. Pure.
+
+Without quorum, Pacemaker kills sbd's main process, so that nothing feeds the watchdog, and sbd's other processes
+reset the node when they notice. Sources: Pacemaker, lib/common/watchdog.c; sbd, notify_parent in sbd-common.c.
+"""
+
+from tuchanka.base.files import File
+from tuchanka.base.system_paths import PATHS
+from tuchanka.node.rejoin import files as rejoin
+from tuchanka.services.node_package import HOME, read_node_file
+from tuchanka.stacks.pacemaker.render.helpers import UNITS
+from tuchanka.topology.types import Cluster
+
+PROGRAM, UNIT = f"{HOME}/withdraw", "pair-withdraw.service"
+SERVICE = f"""\
+[Unit]
+Description=Stops the servers and VIPs of a node without quorum, or else resets the node
+Before=corosync.service pacemaker.service {rejoin.UNIT}
+FailureAction=reboot-immediate
+StartLimitIntervalSec=0
+
+[Service]
+Type=oneshot
+EnvironmentFile={PATHS.environments}/sbd
+ExecStart={PROGRAM}
+TimeoutStartSec=15
+TimeoutStartFailureMode=kill
+Nice=-15
+"""
+AFTER_SBD = f"""\
+# When sbd is killed, {UNIT} decides on the reset, in place of sbd's remaining processes.
+# No new sbd may feed the watchdog meanwhile.
+[Unit]
+OnFailure={UNIT}
+
+[Service]
+ExecStop=
+KillMode=mixed
+Restart=no
+"""
+TEXTS = {f"{UNITS}/{UNIT}": SERVICE, f"{UNITS}/sbd.service.d/withdraw.conf": AFTER_SBD}
+WITHDRAWAL_PATHS = (PROGRAM, *TEXTS)
+
+
+def render_withdrawal_files(cluster: Cluster) -> dict[str, File]:
+    """Return path → file. With the commit fence, no commit depends on the reset; the rejoin brings the node back."""
+    if not (cluster.heals_itself and cluster.fencing.commit_fence and cluster.fencing.watchdog):
+        return {}
+    program = File(read_node_file("pair/withdraw.sh"), mode=0o755)
+    return {PROGRAM: program} | {path: File(text) for path, text in TEXTS.items()}

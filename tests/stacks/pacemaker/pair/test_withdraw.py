@@ -1,0 +1,87 @@
+"""withdraw.sh disarms the watchdog only after it has ended everything that a reset would have ended."""
+
+import os
+import subprocess
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from tests.patience import HANGS_S
+from tests.stacks.pacemaker.pair.simulation.world import EXAMPLE
+from tuchanka.stacks.pacemaker.render.withdrawal import PROGRAM, render_withdrawal_files
+from tuchanka.topology.load import load
+
+(CLUSTER,) = load(EXAMPLE).clusters
+COMMANDS = """\
+note() { test -e "$SBD_WATCHDOG_DEV" || echo "$*" >>"$TUCHANKA_ROOT/armed"; }
+kill() { shift; for pid; do note kill "$pid"; rm -rf "$TUCHANKA_ROOT/proc/$pid"; done; }
+ip() { note ip "$@"; return "${IP-0}"; }
+systemctl() { note systemctl "$@"; }
+fence_commits() { cat >/dev/null; echo "${OTHERS-}"; return "${FENCE-0}"; }
+timeout() { if [ "$2" = sh ]; then return "${PACEMAKER-0}"; else echo "${QUORUM-Quorate:   No}"; fi; }
+"""
+CIB = """\
+<primitive id="shop" class="ocf" type="pgsqlms" provider="tuchanka">
+  <nvpair id="shop-datadir" name="datadir" value="/shop"/>
+</primitive>
+<primitive id="shop-vip" class="ocf" type="IPaddr2" provider="heartbeat">
+  <nvpair id="shop-vip-ip" value="192.0.2.1" name="ip"/>
+</primitive>
+<primitive id="fence-a" class="stonith" type="fence_ipmilan">
+  <nvpair id="fence-a-ip" name="ip" value="192.0.2.2"/>
+</primitive>
+"""
+UNITS = {"self": "pair-withdraw", "11": "pacemaker", "12": "postgres-instance@shop", "13": "by-hand", "14": "ssh"}
+STALE = ("run/tuchanka/shop.permit", "run/tuchanka/start-agreed", "run/tuchanka-pair/shop.conf", "dev/shm/qb-11-1/a")
+KEPT = ("etc/tuchanka/pair/shop.json", "run/tuchanka/look.socket", "dev/shm/qb-14-1/a")
+
+
+def run_script(root: Path, changes: dict[str, str], **variables: str) -> int:
+    files = {f"proc/{pid}/cgroup": f"0::/system.slice/{unit}.service\n" for pid, unit in UNITS.items()}
+    files |= {"var/lib/pacemaker/cib/cib.xml": CIB, **dict.fromkeys((*STALE, *KEPT), ""), **changes}
+    for path, text in files.items():
+        (root / path).parent.mkdir(parents=True, exist_ok=True)
+        (root / path).write_text(text)
+    (root / "proc/13/cwd").symlink_to("/shop")
+    environment = {"PATH": os.defpath, "TUCHANKA_ROOT": str(root), "SBD_WATCHDOG_DEV": str(root / "watchdog")}
+    environment |= {"MONITOR_SERVICE_RESULT": "signal", **variables}
+    script = f"{COMMANDS}{render_withdrawal_files(CLUSTER)[PROGRAM].content}"
+    return subprocess.run(["sh", "-c", script], env=environment, timeout=HANGS_S, check=False).returncode
+
+
+def test_servers_and_vips_end_while_the_watchdog_counts(tmp_path: Path):
+    assert run_script(tmp_path, {}) == 0
+    while_armed = [line for line in (tmp_path / "armed").read_text().splitlines() if "systemctl" not in line]
+    assert while_armed == ["kill 11", "kill 12", "kill 13", "ip address flush to 192.0.2.1"]
+    assert (tmp_path / "watchdog").read_text() == "V"
+    assert tuple(path for path in (*STALE, *KEPT) if (tmp_path / path).exists()) == KEPT
+
+
+@pytest.mark.parametrize(
+    ("changes", "variables"),
+    [
+        ({}, {"QUORUM": "Quorate:   Yes"}),
+        ({}, {"QUORUM": ""}),
+        ({}, {"PACEMAKER": "124"}),
+        ({}, {"IP": "1"}),
+        ({}, {"OTHERS": "shared-disk"}),
+        ({}, {"FENCE": "1"}),
+        ({"var/lib/pacemaker/cib/cib.xml": ""}, {}),
+        ({"proc/self/cgroup": "0::/elsewhere\n"}, {}),
+    ],
+    ids=str,
+)
+def test_any_doubt_resets_the_node(tmp_path: Path, changes: dict[str, str], variables: dict[str, str]):
+    assert run_script(tmp_path, changes, **variables) != 0
+    assert not (tmp_path / "watchdog").exists()
+
+
+def test_an_sbd_that_cannot_start_causes_no_reboot_loop(tmp_path: Path):
+    assert run_script(tmp_path, {}, MONITOR_SERVICE_RESULT="exit-code") == 0
+    assert not any((tmp_path / name).exists() for name in ("armed", "watchdog"))
+
+
+def test_other_clusters_keep_their_reset():
+    assert not render_withdrawal_files(replace(CLUSTER, rejoin="manual"))
+    assert not render_withdrawal_files(replace(CLUSTER, fencing=replace(CLUSTER.fencing, commit_fence=False)))
