@@ -33,6 +33,7 @@ OF_SOME = {
     "lag",
     "keys",
     "RPO",
+    "unattended",
     "transactions",
     "unhindered",
     "point in time",
