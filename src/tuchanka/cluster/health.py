@@ -309,12 +309,14 @@ def with_findings_of(before: ClusterState | None, now: ClusterState) -> ClusterS
         last = known.get((instance, copy.node), copy)
         return replace(copy, found=last.found, pending=last.pending, gauges=last.gauges)
 
+    slots = {(instance.name, instance.primary): instance.slots for instance in before.instances}
     doubts = {(one.name, one.primary): one.doubts for one in before.instances}
     instances = tuple(
         replace(
             one,
             copies=tuple(with_them(one.name, copy) for copy in one.copies),
             doubts=doubts.get((one.name, one.primary), ()),
+            slots=slots.get((one.name, one.primary), ()),
         )
         for one in now.instances
     )

@@ -13,6 +13,7 @@ from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.work_state import WorkState
+from tuchanka.postgres.logical_slots import SlotState
 from tuchanka.postgres.readiness import Reason
 
 
@@ -173,6 +174,7 @@ class InstanceState:
     copies: tuple[Copy, ...]
     doubts: tuple[Reason, ...] = field(default=(), kw_only=True)
     pair: PairState | None = None
+    slots: tuple[SlotState, ...] = field(default=(), kw_only=True)
 
     @property
     def awaits_node(self) -> bool:

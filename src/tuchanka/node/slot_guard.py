@@ -1,16 +1,21 @@
 """Drops the replication slot of another node before the WAL that it keeps fills the disk.
 
 max_slot_wal_keep_size cannot ensure that: the data or another instance may have taken the space. The cluster creates
-the slot again, and the node then needs a base backup.
+the slot again, and the node then needs a base backup. The package ``slots`` has the work on logical slots.
 """
 
+import json
 import os
 import sys
 import time
 from contextlib import closing, suppress
 from pathlib import Path
+from threading import Thread
 
 from tuchanka.node.session import Session
+from tuchanka.node.slots.leftovers import drop_former_slots, drop_stream_slots, find_data
+from tuchanka.node.slots.rules import SyncSettings
+from tuchanka.node.slots.sync import SlotSync
 
 EVERY_S, QUERY_S = 5, 600
 # A slot is "extended" when it keeps more than max_wal_size.
@@ -21,9 +26,10 @@ AND wal_status = 'extended' ORDER BY restart_lsn LIMIT 1) AS oldest"""
 
 def is_short_of_space(sockets: str, port: str, reserve_percent: int) -> bool:
     """Say whether a server runs on the port, and less than the reserve of its WAL disk is free."""
-    with suppress(OSError, IndexError):
-        disk = os.statvfs(Path(sockets, f".s.PGSQL.{port}.lock").read_bytes().splitlines()[1] + b"/pg_wal/")
-        return 100 * disk.f_bavail < reserve_percent * disk.f_blocks
+    with suppress(OSError):
+        if data := find_data(sockets, int(port)):
+            disk = os.statvfs(data / "pg_wal")
+            return 100 * disk.f_bavail < reserve_percent * disk.f_blocks
     return False
 
 
@@ -46,11 +52,35 @@ def drop_oldest_slot(sockets: str, port: str, slots: str) -> None:
             execute("CHECKPOINT")
 
 
+def drop_leftovers(sockets: str, port: int, *, has_failover_slots: bool) -> None:
+    """Drop the slots of the server's earlier role or configuration."""
+    try:
+        if data := find_data(sockets, port):
+            drop_former_slots(sockets, port, data)
+            if not has_failover_slots:
+                drop_stream_slots(sockets, port, data)
+    except FileNotFoundError:  # a crashed server has left its lock file, and its data is being replaced
+        return
+    except (OSError, ValueError) as error:
+        sys.stderr.write(f"cannot check the slots on port {port}: {error}\n")
+
+
 def main() -> int:
-    """Run forever. Arguments: the reserve in percent, the socket directory, and PORT:SLOT,SLOT of each instance."""
-    reserve_percent, sockets, *instances = sys.argv[1:]
-    while True:
-        for port, slots in (instance.split(":") for instance in instances):
+    """Run until a thread fails.
+
+    Arguments: the reserve in percent, the socket directory, and PORT:SLOT,SLOT of each instance. An instance with
+    failover slots has the file of its ``SyncSettings`` as a third field.
+    """
+    reserve_percent, sockets, *arguments = sys.argv[1:]
+    instances = [argument.split(":") for argument in arguments]
+    settings = [SyncSettings(**json.loads(Path(file).read_bytes())) for fields in instances for file in fields[2:]]
+    threads = [Thread(target=SlotSync(sockets, copy).watch, daemon=True) for copy in settings]
+    for thread in threads:
+        thread.start()
+    while all(thread.is_alive() for thread in threads):
+        for port, slots, *file in instances:
             if is_short_of_space(sockets, port, int(reserve_percent)):
                 drop_oldest_slot(sockets, port, slots)
+            drop_leftovers(sockets, int(port), has_failover_slots=bool(file))
         time.sleep(EVERY_S)
+    return 1

@@ -9,6 +9,7 @@ from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.node.postgres.replicator import verifying
 from tuchanka.postgres import log_files, rewind, tls
 from tuchanka.postgres.hba import split_local_rules
+from tuchanka.postgres.logical_slots import derive_sync_settings
 from tuchanka.postgres.sizing import sized_settings
 from tuchanka.services import registry
 from tuchanka.services.base import client_networks
@@ -87,6 +88,7 @@ def instance_files(
             manager=manager,
             overrides=overrides,
             following=following,
+            slot_sync=derive_sync_settings(instance, node, stack_has_slots=manager == "Patroni"),
             # PostgreSQL takes no less than a second, and has a minute as its default.
             authentication_s=max(1, min(timing.stop_timeout_s // 2, 60)),
             services=of_services,

@@ -80,6 +80,8 @@ LOST = {
 }
 SLOTS = """(select coalesce(json_agg(json_build_object('name', slot_name, 'type', slot_type, 'active', active,
      'status', to_jsonb(slot) ->> 'wal_status', 'safe', (to_jsonb(slot) ->> 'safe_wal_size')::bigint,
+     'failover', to_jsonb(slot) -> 'failover', 'synced', to_jsonb(slot) -> 'synced', 'awaited',
+       slot_name = any (regexp_split_to_array(current_setting('synchronized_standby_slots', true), '[, "]+')),
      'why', to_jsonb(slot) ->> 'invalidation_reason', 'kept', pg_wal_lsn_diff(
        case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_lsn() end, restart_lsn))),
      '[]')

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from tuchanka.base.instance_paths import ROLE_PREFIX, InstancePaths
+from tuchanka.node.slots.rules import SLOT_PARAMETERS
 
 if TYPE_CHECKING:
     from tuchanka.topology.types import Instance, Topology
@@ -92,6 +93,8 @@ def _inherit(topology: "Topology", instance: "Instance", record: Inheritance | N
         record = replace(record, hba=(), ident=())
     if topology.archive and instance.archive:
         settings = {name: value for name, value in settings.items() if name not in OF_ARCHIVE}
+    if instance.failover_slots:
+        settings = {name: value for name, value in settings.items() if name not in SLOT_PARAMETERS}
     if instance.extensions and PRELOADED in settings:
         settings[PRELOADED] = ",".join(dict.fromkeys((*split_list(settings[PRELOADED]), *instance.extensions)))
     return replace(instance, settings=settings | own, inherited=replace(record, settings=settings))

@@ -308,6 +308,9 @@ class Instance:
     role_check: Annotated[
         bool, Key("answer HTTP role checks under Pacemaker, even with a VIP and no proxy", change="in place")
     ] = False
+    failover_slots: Annotated[
+        bool, Key("keep logical slots that have the option `failover` through a failover", change="in place")
+    ] = False
     accept_loss: Annotated[
         bool,
         Key(

@@ -38,6 +38,7 @@ OF_SOME = {
     "unhindered",
     "point in time",
     "lost log",
+    "changes",
     "move",
     "move taken back",
 }

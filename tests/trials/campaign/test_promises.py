@@ -55,7 +55,7 @@ def test_asynchronous_keeps_where_the_primary_is_not_hit_or_nothing_is_by_surpri
 
 def test_every_check_is_promised_somewhere_and_in_order() -> None:
     of_services = {"unhindered", "waiting log", "archive", "point in time", "lost log"}
-    of_pairs = {"one history"}
+    of_pairs = {"one history", "changes"}
     names = [
         one.name
         for one in EXAMINERS

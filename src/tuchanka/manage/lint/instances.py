@@ -3,9 +3,11 @@
 from collections.abc import Iterator
 
 from tuchanka.base.instance_paths import overlap
+from tuchanka.node.slots.rules import SLOT_PARAMETERS
 from tuchanka.postgres import log_files
-from tuchanka.postgres.effective import GUARDED, guarded, weaknesses
+from tuchanka.postgres.effective import GUARDED, boolean, guarded, weaknesses
 from tuchanka.postgres.known import objection
+from tuchanka.postgres.logical_slots import SYNC_SINCE
 from tuchanka.postgres.tls import offers_tls
 from tuchanka.services import registry
 from tuchanka.services.zabbix.names import AGENT_PORT
@@ -73,9 +75,27 @@ def settings_keep_guarantees(topology: Topology) -> Iterator[Remark]:
             if not topology.adopted:  # there they run
                 yield from _values(topology, key, instance)
             yield from _accepted(key, instance)
+            if instance.failover_slots:
+                for what, instead in _find_slot_conflicts(instance):
+                    yield Remark("error", f"{key}.failover_slots", what, instead)
             if instance.ssl == "required" and not offers_tls(instance):
                 what = "requires TLS, which settings.ssl turns off: no client could connect"
                 yield Remark("error", f"{key}.ssl", what, "remove settings.ssl")
+
+
+def _find_slot_conflicts(instance: Instance) -> Iterator[tuple[str, str]]:
+    """Yield what would defeat ``failover_slots``, and the remedy."""
+    if instance.found:
+        yield "tuchanka does not configure the slots of an adopted cluster", "remove the key"
+    if instance.postgresql < SYNC_SINCE:
+        yield f"slot synchronization needs PostgreSQL {SYNC_SINCE}", "run 'tuchanka upgrade' first"
+    if instance.failback == "automatic":
+        yield "an automatic failback does not wait until the slots are synchronized", 'set failback = "wait"'
+    if boolean(instance.settings.get("hot_standby_feedback", "on")) == "off":
+        yield "slot synchronization needs hot_standby_feedback", "remove settings.hot_standby_feedback"
+    for name in SLOT_PARAMETERS:
+        if name in instance.settings:
+            yield f"the cluster sets {name} itself", f"remove settings.{name}"
 
 
 def _weaknesses(key: str, instance: Instance) -> Iterator[Remark]:

@@ -9,6 +9,7 @@ from tuchanka.cluster.contract.operate import Switch
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.logical_slots import find_endangered_slots, wait_for_slots
 from tuchanka.manage.operations.outage import Watched, watch_outage
 from tuchanka.postgres.prewarm import PREWARM_S, prewarm
 from tuchanka.topology.types import Cluster, Instance
@@ -41,6 +42,9 @@ async def switch_over(
     if await _has_unlogged(deployment.machine(switch.source), instance):
         with progress.step("unlogged", instance.name) as note:
             note("has unlogged tables or sequences, which are empty after the switchover")
+    if await find_endangered_slots(deployment, instance, switch.source, [switch.target]):
+        with progress.step("slots", instance.name) as note:
+            await wait_for_slots(deployment, instance, switch.source, [switch.target], note)
     if prewarm_s:
         with progress.step("prewarm", switch.target) as note:
             source, target = deployment.machine(switch.source), deployment.machine(switch.target)

@@ -25,6 +25,7 @@ from tuchanka.measure.events.kinds import (
     AlarmsSeen,
     Audited,
     CancellingWritesCounted,
+    ChangesCaptured,
     CommitsCounted,
     CopiesLost,
     DatabaseMoved,
@@ -117,6 +118,7 @@ class TrialRecord:
     transactions: tuple[TransactionsJudged, ...] = ()
     pinned: tuple[PinnedWritesCounted, ...] = ()
     cancelling: tuple[CancellingWritesCounted, ...] = ()
+    captured: tuple[ChangesCaptured, ...] = ()
     drill: DrillStarted | None = None
     attempts: tuple[Attempt, ...] = ()
     application_timed_out: bool = False
@@ -282,6 +284,7 @@ def _record(every: _Beats, own: _Numbered, losses: tuple[Loss, ...] | None) -> T
         alarms=own.of(AlarmsSeen),
         transactions=own.of(TransactionsJudged),
         pinned=own.of(PinnedWritesCounted),
+        captured=own.of(ChangesCaptured),
         cancelling=own.of(CancellingWritesCounted),
         drill=drills[-1] if drills else None,
         attempts=tuple(sorted(beats(Attempt), key=lambda attempt: attempt.t)),

@@ -299,6 +299,17 @@ class CommitsCounted(Event):
 
 
 @dataclass(frozen=True, slots=True)
+class ChangesCaptured(Event):
+    """The beats that the consumer of a failover slot received, as closed ranges, and why its last read failed."""
+
+    kind: ClassVar[str] = "changes-captured"
+    trial: int
+    instance: str
+    ranges: list[list[int]]
+    problem: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class PinnedWritesCounted(Event):
     """The commits that the old primary, ``node``, ``acknowledged`` at its own address, and how many are ``lost``."""
 

@@ -257,7 +257,7 @@ def main() -> int:
     os.umask(0o022)
     try:
         settings = read_settings(Path(find_settings_file(arguments.instance)).read_text(encoding="utf-8"))
-        copy = LocalCopy(settings.data, PairFiles(settings.instance))
+        copy = LocalCopy(settings.data, PairFiles(settings.instance), has_failover_slots=settings.failover_slots)
         if arguments.verb == "restart":
             restart_keeper(settings, copy, Corosync(f"restart-{settings.instance}"))
         elif arguments.verb:

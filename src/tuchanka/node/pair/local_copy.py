@@ -24,8 +24,11 @@ FIRST_AID = b"tuchanka.first_aid"
 class LocalCopy:
     """A data directory and its server. Nothing here waits for the server."""
 
-    def __init__(self, data: str, files: PairFiles, host: Host | None = None) -> None:
+    def __init__(
+        self, data: str, files: PairFiles, host: Host | None = None, *, has_failover_slots: bool = False
+    ) -> None:
         self.data, self.files, self.host = data, files, host or Host()
+        self._has_failover_slots = has_failover_slots
         self._signalled: tuple[int, str | None] = (0, None)
         self._was_sole, self._epoch, self._record = False, 0, ""
         """What this process has seen of the marks, so that deleting their files changes nothing."""
@@ -175,6 +178,8 @@ class LocalCopy:
     def name_standbys(self, names: str | None) -> None:
         """Override ``synchronous_standby_names``, or with ``None`` end the override; the server reloads once."""
         text = None if names is None else f"synchronous_standby_names = '{names}'\n"
+        if text and not names and self._has_failover_slots:  # consumers wait for the standby exactly when commits do
+            text += "synchronized_standby_slots = ''\n"
         changes = text != self.host.read_file(self.files.names)
         if changes:
             self.host.replace_file(self.files.names, text)

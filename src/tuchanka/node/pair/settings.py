@@ -82,6 +82,7 @@ class Settings:
     patience_s: float
     reset_s: int
     all_instances: tuple[str, ...]
+    failover_slots: bool = False
 
 
 def find_settings_file(instance: str) -> str:
@@ -91,7 +92,10 @@ def find_settings_file(instance: str) -> str:
 
 def write_settings(settings: Settings) -> str:
     """Return the text of the settings file."""
-    return json.dumps(asdict(settings), indent=2) + "\n"
+    fields = asdict(settings)
+    if not settings.failover_slots:  # an earlier keeper does not know the key
+        del fields["failover_slots"]
+    return json.dumps(fields, indent=2) + "\n"
 
 
 def read_settings(text: str) -> Settings:

@@ -16,6 +16,7 @@ from tuchanka.node.postgres.complaints import complaints
 from tuchanka.node.postgres.psql import as_owner, command
 from tuchanka.node.postgres.trial_start import glance, read_glance
 from tuchanka.postgres.durability import find_unsafe_settings
+from tuchanka.postgres.logical_slots import SlotState, judge_slots
 from tuchanka.postgres.readiness import (
     FACTS,
     FILES,
@@ -239,6 +240,15 @@ def list_unchecked(inspected: Mapping[str, Inspected]) -> tuple[Reason, ...]:
         for node, here in inspected.items()
         if here.timed_out
     )
+
+
+def list_slots(instance: Instance, primary: str | None, inspected: Mapping[str, Inspected]) -> tuple[SlotState, ...]:
+    """Return whether each logical slot of the primary would survive a failover to the standbys that have answered."""
+    facts = {node: here.facts for node, here in inspected.items() if here.facts}
+    if primary is None or primary not in facts:
+        return ()
+    standbys = {node: server.slots for node, server in facts.items() if server.in_recovery and node != primary}
+    return judge_slots(instance, facts[primary].slots, standbys)
 
 
 def check_durability(instance: Instance, here: Inspected | None) -> Iterator[Reason]:

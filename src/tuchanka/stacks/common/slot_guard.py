@@ -1,14 +1,18 @@
-"""The unit that drops another node's replication slot before the WAL disk is full, on either stack. Pure."""
+"""The unit that looks after a node's replication slots, on either stack. Pure."""
 
+import json
 from collections.abc import Callable
+from dataclasses import asdict
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.postgres.logical_slots import derive_sync_settings
 from tuchanka.services.node_package import render_program
 from tuchanka.topology.types import Cluster
 
 RESERVE_PERCENT = 10
 PROGRAM = "/usr/lib/tuchanka/slot-guard"
+SETTINGS = "/etc/tuchanka/slot-guard/"
 UNITS, NAME, DROP_IN = "/etc/systemd/system", "slot-guard.service", "slot-guard.conf"
 UNIT = """\
 [Unit]
@@ -28,17 +32,23 @@ systemctl daemon-reload
 test ! -e {UNITS}/{NAME} || systemctl restart {NAME}"""
 
 
-def guard_files(cluster: Cluster, node: str, stack_unit: str, slot_of: Callable[[str], str]) -> dict[str, File]:
+def guard_files(
+    cluster: Cluster, node: str, stack_unit: str, slot_of: Callable[[str], str], *, stack_has_slots: bool = False
+) -> dict[str, File]:
     """Return path → file of a node. ``stack_unit`` starts the guard; ``slot_of`` names the slot of a node."""
-    instances = [
-        f"{instance.port}:{','.join(slot_of(other) for other in instance.nodes if other != node)}"
-        for instance in cluster.instances
-        if node in instance.nodes
-    ]
+    instances, files = [], {}
+    for instance in (instance for instance in cluster.instances if node in instance.nodes):
+        slots, suffix = [slot_of(other) for other in instance.nodes if other != node], ""
+        if sync := derive_sync_settings(instance, node, stack_has_slots=stack_has_slots):
+            path = f"{SETTINGS}{instance.name}.json"
+            files[path], suffix = File(json.dumps(asdict(sync), indent=2) + "\n"), f":{path}"
+            slots += sync.standbys.values()
+        instances.append(f"{instance.port}:{','.join(dict.fromkeys(slots))}{suffix}")
     if not instances:
         return {}
     unit = UNIT.format(program=PROGRAM, reserve=RESERVE_PERCENT, sockets=PG_SOCKETS, instances=" ".join(instances))
     return {
+        **files,
         **render_program("slot-guard", PROGRAM),
         f"{UNITS}/{NAME}": File(unit),
         f"{UNITS}/{stack_unit}.d/{DROP_IN}": File(f"[Unit]\nWants={NAME}\n"),
@@ -47,4 +57,4 @@ def guard_files(cluster: Cluster, node: str, stack_unit: str, slot_of: Callable[
 
 def is_guard_file(path: str) -> bool:
     """Say whether ``guard_files`` renders the path."""
-    return path == PROGRAM or path.endswith((f"/{NAME}", f".d/{DROP_IN}"))
+    return path == PROGRAM or path.startswith(SETTINGS) or path.endswith((f"/{NAME}", f".d/{DROP_IN}"))

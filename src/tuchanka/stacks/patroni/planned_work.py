@@ -10,6 +10,7 @@ from tuchanka.cluster.contract.operate import Switch, Unfinished, make_switchove
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
+from tuchanka.cluster.logical_slots import wait_for_node_slots
 from tuchanka.cluster.proxies import pause_clients
 from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
 from tuchanka.node.postgres.controldata import lsn
@@ -189,6 +190,7 @@ async def put_in_standby(
     deployment: Deployment, cluster: Cluster, node: str, switches: Iterable[Switch], note: Note
 ) -> PatroniState:
     """Move the primaries away from a node, and stop Patroni there; its etcd goes on voting."""
+    await wait_for_node_slots(deployment, cluster, node, note)
     for switch in switches:
         note(f"{switch.instance} → {switch.target}")
         await _checkpoint(deployment, cluster, switch)

@@ -111,7 +111,9 @@ def node_files(topology: Topology, cluster: Cluster, name: str) -> dict[str, Fil
         files |= _instance(topology, cluster, instance, here)
         files |= render_guard_files(topology, cluster, instance, name)
         files |= storage_files(topology, instance, [InstanceNames(instance).patroni])
-    return files | guard_files(cluster, name, "patroni@.service", lambda member: member.replace("-", "_"))
+    return files | guard_files(
+        cluster, name, "patroni@.service", lambda member: member.replace("-", "_"), stack_has_slots=True
+    )
 
 
 def dcs_parameters(instance: Instance) -> dict[str, str]:

@@ -454,7 +454,11 @@ def _instance(
         return replace(one, found=found, pending=readiness.pending(here), gauges=here.hazards.gauges)
 
     return InstanceState(
-        instance.name, tuple(map(looked, seen)), pair=race.judge_pair(leader), doubts=readiness.list_unchecked(looks)
+        instance.name,
+        tuple(map(looked, seen)),
+        pair=race.judge_pair(leader),
+        doubts=readiness.list_unchecked(looks),
+        slots=readiness.list_slots(instance, leader, looks),
     )
 
 

@@ -54,6 +54,9 @@ def promises(
             found["one history"] = BY_NAME["one history"]
         if instance.synchronous and "commits" not in fault.exempt:
             found["retries"] = BY_NAME["retries"]
+    replaces_data = fault.name == "upgrade" or bool({"point in time", "lost log"}.intersection(fault.promises))
+    if instance.failover_slots and not replaces_data:
+        found["changes"] = BY_NAME["changes"]
     if cluster.fencing.commit_fence:
         found = {name: promise for name, promise in found.items() if name not in OF_STOPPED_PRIMARY}
     if not all(own.has_vip and not own.proxy for own in cluster.instances):

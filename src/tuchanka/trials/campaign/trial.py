@@ -44,6 +44,7 @@ from tuchanka.topology.prediction import Prediction
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.campaign.application import TrialApplication
 from tuchanka.trials.campaign.clocks import carried, sample
+from tuchanka.trials.campaign.consumer import capture_changes
 from tuchanka.trials.campaign.evidence import (
     alarms_closed,
     alarms_raised,
@@ -167,7 +168,8 @@ def _promises(deployment: Deployment, trial: Trial) -> dict[str, str]:
         primary=trial.target.primary,
         services=registry.promises(deployment.topology, trial.cluster, trial.instance),
     ) | (ISOLATED if trial.workload else {})
-    omitted = OF_LABS if deployment.topology.on_servers else frozenset()
+    # The slot of a killed drill would retain WAL on servers.
+    omitted = OF_LABS | {"changes"} if deployment.topology.on_servers else frozenset()
     omitted |= OF_OWN_FILES if deployment.topology.adopted else frozenset()
     return {name: words for name, words in promised.items() if name not in omitted}
 
@@ -208,6 +210,7 @@ async def _break_and_repair(
     keeps_all = "commits" in _promises(deployment, trial)
     pinned = trial.target.primary if "one history" in _promises(deployment, trial) else None
     cancelling = run_cancelling_client(deployment, cluster, trial.instance, number, history.add)
+    capturing = capture_changes(deployment, cluster, trial.instance, config.run, number, history.add)
     application = TrialApplication(trial.application, trial.objectives, number, history, progress)
     try:
         async with (
@@ -215,6 +218,7 @@ async def _break_and_repair(
             transacting(deployment, cluster, trial.instance, trial.workload, number, history, keeps_all=keeps_all),
             pin_writer(deployment, cluster, trial.instance, pinned, number, history.add),
             cancelling if "retries" in _promises(deployment, trial) else nullcontext(),
+            capturing if "changes" in _promises(deployment, trial) else nullcontext(),
             recording(deployment, config, history.add),
             waiting_log_sampled(deployment, cluster, history.add),
             application.running(deployment, cluster, trial.instance),

@@ -89,7 +89,11 @@ class TerminalProgress:
             self.bars.remove_task(task)
             log_step(stage, node, began, failed=mark == "✗")
             took = f"{time.monotonic() - began:6.1f} s"
-            last = f"  {notes[0]}" if stage == "restore" or stage.startswith("trial ") or mark == "✗" else ""
+            last = (
+                f"  {notes[0]}"
+                if stage in {"restore", "slots", "unlogged"} or stage.startswith("trial ") or mark == "✗"
+                else ""
+            )
             # In one go: what lies above the live lines has to be whole lines, or they are written over it.
             line = Text.assemble((mark, style), f" {stage:<10} {node:<14} {took}", (last, "dim"))
             self.console.print(line, soft_wrap=True)

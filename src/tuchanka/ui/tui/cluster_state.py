@@ -42,6 +42,11 @@ def state_view(state: ClusterState, problems: Sequence[str]) -> RenderableType:
             if doubt.kind == "unknown"
         ),
         *(Text(f"  {pair}") for pair in describe_pairs(state)),
+        *(
+            Text(f"  the slot {slot.name} of {instance.name} {slot.says}", "" if slot.survives else "yellow")
+            for instance in state.instances
+            for slot in instance.slots
+        ),
         *(Text(f"  - {waits}", "yellow") for waits in restarts(state)),
         *(Text(f"  - {node.name}: {work}", "yellow") for node in state.nodes for work in node.work),
         Text(f"  {summary}", "dim"),

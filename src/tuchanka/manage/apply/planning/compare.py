@@ -14,7 +14,9 @@ from tuchanka.manage.apply.planning.model import Difference, Origin, find_graves
 from tuchanka.manage.apply.planning.observe import Observed, ObservedFile
 from tuchanka.manage.apply.planning.server import SYSTEM, Server, Setting
 from tuchanka.manage.apply.planning.wanted import PROGRAMS, Wanted
+from tuchanka.node.slots.rules import SLOT_PARAMETERS
 from tuchanka.postgres.known import Parameter, in_unit
+from tuchanka.postgres.logical_slots import SLOT_OVERRIDES
 from tuchanka.services.node_package import LINK
 
 SECRET = re.compile(
@@ -176,16 +178,18 @@ class WantedSettings:
 
 def compare_settings(wanted: WantedSettings, server: Server) -> Iterator[Difference]:
     """Yield each parameter that a server runs with another value, or that another file overrides."""
+    has_slot_sync = any(line.file.startswith(SLOT_OVERRIDES) for line in server.lines)
+    ignored = {*wanted.ignored, *(SLOT_PARAMETERS if has_slot_sync else ())}
     for name in sorted({*wanted.values, *server.settings, *(line.name for line in server.lines)}):
         setting, value = server.setting(name), wanted.values.get(name)
-        by_stack = name in wanted.of_stack or name in wanted.ignored
+        by_stack = name in wanted.of_stack or name in ignored
         beside = {line.file: line.value for line in server.lines if line.name == name and line.file != wanted.file}
         overrides = {
             file: text
             for file, text in beside.items()
             if not setting.means_the_same(text, value) and (file.endswith(SYSTEM) or not by_stack)
         }
-        runs = name not in server.settings or name in wanted.ignored or setting.runs_with(value)
+        runs = name not in server.settings or name in ignored or setting.runs_with(value)
         if runs and not overrides:
             continue
         asked = any(not setting.means_the_same(values.get(name), value) for values in wanted.earlier)

@@ -28,6 +28,7 @@ from tuchanka.node.postgres.long_work import psql_long
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.work_unit import stop_work
 from tuchanka.postgres.checkpoint import checkpoint
+from tuchanka.postgres.logical_slots import name_stream_slot
 from tuchanka.postgres.single_server import MARK
 from tuchanka.services import heartbeat
 from tuchanka.stacks.common import slot_guard
@@ -219,7 +220,8 @@ async def _drop_objects(servers: Servers, planned: HandBack) -> None:
     """Drop the cluster's slots, the roles that carry its mark, and the heartbeat's database."""
     cluster, instance = planned.cluster, planned.instance
     kept = {*planned.record.slots, *(planned.record.replicas[node].slot for node in planned.replicas)}
-    slots = ",".join({*map(handover_of(cluster).name_slot, instance.nodes)} - kept)
+    slots = {*map(handover_of(cluster).name_slot, instance.nodes), *map(name_stream_slot, instance.nodes)}
+    names = ",".join(slots - kept)
     roles = ", ".join(map(literal, list_own_roles(cluster)))
     ours = f"shobj_description(oid, 'pg_authid') = '{MARK}' and rolname in ({roles})"
     statements = (
@@ -227,7 +229,7 @@ async def _drop_objects(servers: Servers, planned: HandBack) -> None:
         "select pg_terminate_backend(pid), pg_sleep(0.5) from pg_stat_replication"
         f" where usesysid in (select oid from pg_roles where {ours});\n"
         "select pg_drop_replication_slot(slot_name) from pg_replication_slots"
-        f" where slot_type = 'physical' and slot_name = any ('{{{slots}}}');\n"
+        f" where slot_type = 'physical' and slot_name = any ('{{{names}}}');\n"
         "select format('drop database %I with (force)', datname) from pg_database"
         f" where datname = '{heartbeat.DATABASE}' and datdba in (select oid from pg_roles where {ours}) \\gexec\n"
         "select format('drop owned by %I', rolname), format('drop role %I', rolname)"

@@ -48,6 +48,13 @@ EXAMINERS: tuple[Examiner, ...] = (
         always=False,
         about="instance",
     ),
+    Examiner(
+        "changes",
+        "the consumer of a failover slot receives every row, and no row that is lost",
+        safety.check_changes,
+        always=False,
+        about="instance",
+    ),
     Examiner("commits in place", "no acknowledged commit is lost if the primary does not move", safety.kept_in_place),
     Examiner("refused commits", "no refused write is committed", safety.refused_is_gone),
     Examiner("transactions", "transactions satisfy their isolation level", safety.isolated, always=False),

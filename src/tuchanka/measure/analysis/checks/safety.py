@@ -14,6 +14,7 @@ from tuchanka.measure.analysis.transactions.story import verdict_lines
 from tuchanka.measure.analysis.trial_record import TrialRecord, Watched
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.measure.events.kinds import DatabaseMoved, MachineStopped, Read
+from tuchanka.measure.ranges import numbers_in
 
 # The server's own words, not what it says to clients who come too late.
 SERVER_ENDS = re.compile(r"LOG: +(shutting down|database system is shut down)$")
@@ -96,6 +97,20 @@ def one_history(trial: TrialRecord) -> Judgement:
     ]
     seen = "; ".join(f"{count.acknowledged} commits at the address of {count.node}" for count in trial.pinned)
     return judged(harm, [], seen)
+
+
+def check_changes(trial: TrialRecord) -> Judgement:
+    """Check that the consumer of a failover slot has received exactly the beats that the final primary has."""
+    if not trial.captured or not trial.counted or trial.counted[-1].t < trial.captured[-1].t:
+        return judged([], ["the consumer's rows were not compared with the primary's"])
+    captured, counted = trial.captured[-1], trial.counted[-1]
+    received, kept = numbers_in(captured.ranges), numbers_in(counted.ranges)
+    harm = [f"the consumer failed: {captured.problem}"] if captured.problem else []
+    if missed := [number for number in kept - received if number <= counted.up_to]:
+        harm.append(f"the consumer missed {len(missed)} rows")
+    if lost := received - kept:
+        harm.append(f"the consumer received {len(lost)} rows that the final primary lacks")
+    return judged(harm, [], f"{len(received)} rows received")
 
 
 def check_retries(trial: TrialRecord) -> Judgement:

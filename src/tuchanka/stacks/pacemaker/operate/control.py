@@ -12,6 +12,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.deployment.system import ENABLE
 from tuchanka.cluster.health import problems
+from tuchanka.cluster.logical_slots import wait_for_node_slots
 from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.node.postgres.long_work import wait_for_servers
 from tuchanka.node.rejoin import files as rejoin
@@ -236,6 +237,7 @@ async def put_in_standby(
         DeadlineExceeded: it wasn't so in time.
     """
     if not by.state.node(node).standby:
+        await wait_for_node_slots(deployment, cluster, node, note)
         await catch_up_without(deployment, cluster, [node], note)
         await by.machine.run(["pcs", "node", "standby", node])
     return await wait_for(deployment, cluster, lambda seen: left_on(seen, node), f"{node} in standby", note)

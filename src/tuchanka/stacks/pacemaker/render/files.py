@@ -222,7 +222,7 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     if has_monitor(topology, machine):
         script = report_script(cluster, machine, thorough=True)
         files |= render_monitor_files(topology, machine, "tuchanka.stacks.pacemaker.monitor", script)
-    if topology.helpers.first_aid:
+    if topology.helpers.first_aid or any(instance.failover_slots for instance in cluster.instances):
         files |= guard_files(cluster, machine, "pacemaker.service", slot_name)
     for instance in cluster.instances:
         if machine in instance.nodes:

@@ -1,0 +1,1 @@
+"""The work of slot-guard on logical replication slots."""

@@ -1,0 +1,61 @@
+"""Drops the slots that a copy no longer needs, which would keep WAL and hold back VACUUM on the primary."""
+
+import json
+import os
+import sys
+from contextlib import closing, suppress
+from pathlib import Path
+
+from tuchanka.node.session import Session
+from tuchanka.node.slots.rules import STREAM_SLOT
+
+WAS_PRIMARY = "tuchanka.was-primary"
+"""A file in pg_replslot: PostgreSQL ignores it, and a base backup or pg_rewind removes it together with the slots."""
+# Pacemaker starts every primary as a standby, so only streaming proves that another node has taken over. A slot in
+# use decodes on this standby, and a synchronized slot follows the new primary's slot.
+DROP_LOGICAL = """
+select (select string_agg(slot_name || pg_drop_replication_slot(slot_name)::text, ', ') from pg_replication_slots slot
+  where slot_type = 'logical' and not active and not to_jsonb(slot) @> '{"synced": true}'
+    and slot_name <> all ('{%s}'))
+ from pg_stat_wal_receiver where status = 'streaming'"""
+DROP_STREAM_SLOTS = """
+select pg_drop_replication_slot(slot_name) from pg_replication_slots
+ where slot_type = 'physical' and not active and slot_name = any ('{%s}')"""
+
+
+def find_data(sockets: str, port: int) -> Path | None:
+    """Return the data directory of the server that has the port, if there is such a server."""
+    with suppress(FileNotFoundError, IndexError):
+        return Path(os.fsdecode(Path(sockets, f".s.PGSQL.{port}.lock").read_bytes().splitlines()[1]))
+    return None
+
+
+def drop_former_slots(sockets: str, port: int, data: Path) -> None:
+    """Drop a former primary's logical slots once it streams. Without a change of role, the server is not queried."""
+    mark = data / "pg_replslot" / WAS_PRIMARY
+    if not (data / "standby.signal").exists():
+        if not mark.exists():
+            mark.touch(0o600)
+        return
+    if not mark.exists():
+        return
+    with closing(Session(sockets, port, "slot-guard")) as session:
+        row = session.ask(DROP_LOGICAL % ",".join(_list_patroni_slots(data)))
+    if row:
+        mark.unlink(missing_ok=True)
+    if row and row[0]:
+        sys.stderr.write(f"dropped the logical slots {row[0]} on port {port}: this server has become a standby\n")
+
+
+def drop_stream_slots(sockets: str, port: int, data: Path) -> None:
+    """Drop the standbys' slots of an instance that no longer has ``failover_slots``."""
+    if names := [slot.name for slot in (data / "pg_replslot").iterdir() if slot.name.startswith(STREAM_SLOT)]:
+        with closing(Session(sockets, port, "slot-guard")) as session:
+            session.ask(DROP_STREAM_SLOTS % ",".join(names))
+
+
+def _list_patroni_slots(data: Path) -> list[str]:
+    """Return Patroni's permanent slots, which Patroni itself keeps on the standbys."""
+    file = data / "patroni.dynamic.json"
+    slots = json.loads(file.read_bytes()).get("slots") if file.exists() else None
+    return [name for name in slots or () if name.replace("_", "").isalnum()]

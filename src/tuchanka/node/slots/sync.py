@@ -1,0 +1,181 @@
+"""Keeps PostgreSQL's slot synchronization working on one copy, whichever role that copy has."""
+
+import json
+import os
+import signal
+import sys
+import time
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NoReturn
+
+from tuchanka.base.errors import HostError
+from tuchanka.base.files import write_atomically
+from tuchanka.node.session import Session
+from tuchanka.node.slots.leftovers import find_data
+from tuchanka.node.slots.rules import STREAM_SLOT, SyncSettings, choose_awaited, render_overrides
+
+EVERY_S, WAKE_S, STUCK_S, STOP_S = 0.5, 3.0, 10.0, 1.0
+# A standby counts shortly before it streams, so that consumers wait for it before Patroni can make it synchronous.
+# A standby keeps its copy of a slot only when the slot's catalog_xmin has reached the copy's.
+LOOK = """
+with slots as (select * from pg_replication_slots), activity as (select * from pg_stat_get_activity(null)),
+ standbys as (select * from slots where slot_name = any ('{%(standbys)s}'))
+select json_build_object(
+ 'is_standby', pg_is_in_recovery(),
+ 'standby_names', current_setting('synchronous_standby_names'),
+ 'streaming', array(select slot_name from standbys join pg_stat_get_wal_senders() on pid = active_pid where case
+   when not pg_is_in_recovery() then state = 'streaming' or pg_current_wal_lsn() - flush_lsn < 16777216 end),
+ 'consumers', array(select active_pid from slots where slot_type = 'logical' and active),
+ 'needs_snapshot', exists (select from slots, standbys where slots.failover and slots.active and standbys.active
+   and age(slots.catalog_xmin) > age(standbys.catalog_xmin)),
+ 'present', array(select slot_name from standbys),
+ 'stale', array(select slot_name from slots where starts_with(slot_name, '%(prefix)s') and not active and (
+   slot_name not in (select slot_name from standbys) or invalidation_reason is not null
+   or restart_lsn is not null and (pg_is_in_recovery() or inactive_since < now() - interval '60 s'))),
+ 'conninfo', current_setting('primary_conninfo'),
+ 'has_slot', current_setting('primary_slot_name') <> '',
+ 'receives', exists (select from pg_stat_wal_receiver where status = 'streaming'),
+ 'has_namesakes', exists (select from slots where failover and not synced),
+ 'worker', (select pid from activity where backend_type = 'slotsync worker'),
+ 'is_worker_asking', exists (select from activity where backend_type = 'slotsync worker' and wait_event ~* '^libpq'),
+ 'is_promotion_waiting', exists (select from activity where wait_event = 'ReplicationSlotsyncShutdown'))"""
+DROP_NAMESAKES = """
+select case when active then pg_terminate_backend(active_pid)::text else pg_drop_replication_slot(slot_name)::text end
+ from pg_replication_slots where failover and not synced and pg_is_in_recovery()"""
+HAS_SLOT = "select count(*) from pg_replication_slots where slot_name = '%s' and invalidation_reason is null"
+
+
+@dataclass(frozen=True, slots=True)
+class Look:
+    """The answer to ``LOOK``.
+
+    The xmin of a ``stale`` physical slot would hold back VACUUM. A former primary's own failover slots are
+    namesakes of the slots to be synchronized.
+    """
+
+    is_standby: bool
+    standby_names: str
+    streaming: list[str]
+    consumers: list[int]
+    needs_snapshot: bool
+    present: list[str]
+    stale: list[str]
+    conninfo: str
+    has_slot: bool
+    receives: bool
+    has_namesakes: bool
+    worker: int | None
+    is_worker_asking: bool
+    is_promotion_waiting: bool
+
+
+class SlotSync:
+    """Watches one copy. A statement that fails is in the server's log, and is repeated after the next look."""
+
+    def __init__(self, sockets: str, settings: SyncSettings) -> None:
+        self._sockets, self._settings = sockets, settings
+        self._session = Session(sockets, settings.port, "slot-guard")
+        self._standbys = set(settings.standbys.values())
+        self._query = LOOK % {"standbys": ",".join(self._standbys), "prefix": STREAM_SLOT}
+        self._consumers: list[int] = []
+        self._answered_at = self._worker_free_at = self._woken_at = time.monotonic()
+        self._loaded = ""
+
+    def watch(self) -> NoReturn:
+        """Maintain the copy until the unit is stopped."""
+        reported = None
+        while True:
+            try:
+                self.maintain()
+                reported = None
+            except (OSError, HostError) as error:
+                if str(error) != reported:
+                    sys.stderr.write(f"cannot maintain the failover slots on port {self._settings.port}: {error}\n")
+                reported = str(error)
+            time.sleep(EVERY_S)
+
+    def maintain(self) -> None:
+        """Look at the server once, and do what its role requires."""
+        settings, data = self._settings, find_data(self._sockets, self._settings.port)
+        if settings.passfile and Path(settings.cluster_passfile).exists():
+            # The cluster's line matches only replication connections, and the worker connects to a database.
+            lines = Path(settings.cluster_passfile).read_text(encoding="utf-8")
+            _update_file(settings.passfile, lines.replace(":replication:", ":*:"))
+        row = self._session.ask(self._query, prepare=True) if data else None
+        if not data or not row:
+            self._handle_silence(data)
+            return
+        look = Look(**json.loads(row[0]))
+        self._answered_at, self._consumers = time.monotonic(), look.consumers
+        if settings.own_slot:
+            self._renew_stream_slots(look)
+        if look.is_standby:
+            self._drive_worker(look, data)
+            if look.receives and look.has_namesakes:
+                self._session.ask(DROP_NAMESAKES)
+            # A standby names all other nodes, so that consumers wait from the first moment after its promotion.
+            self._configure(render_overrides(settings, self._standbys, has_slot=self._has_slot_on_primary(look)))
+            return
+        self._configure(render_overrides(settings, choose_awaited(settings, look.streaming, look.standby_names)))
+        if look.needs_snapshot:  # an idle primary never writes the record by which a slot's catalog_xmin advances
+            self._session.ask("select pg_log_standby_snapshot()")
+
+    def _handle_silence(self, data: Path | None) -> None:
+        """Prepare a stopped server's start, and end the consumers for which a shutdown would wait without limit."""
+        if data is None:
+            self._loaded = ""
+            _update_file(self._settings.overrides, render_overrides(self._settings, self._standbys))
+            return
+        is_late = time.monotonic() > self._answered_at + STOP_S
+        if self._consumers and is_late and b"\nstopping" in (data / "postmaster.pid").read_bytes():
+            while self._consumers:
+                _send_signal(self._consumers.pop(), data, signal.SIGTERM)
+
+    def _renew_stream_slots(self, look: Look) -> None:
+        """Keep a slot for each other node. A new slot retains neither WAL nor rows until its standby connects."""
+        for slot in look.stale:
+            self._session.ask(f"select pg_drop_replication_slot('{slot}')")
+        for slot in self._standbys - ({*look.present} - {*look.stale}):
+            self._session.ask(f"select pg_create_physical_replication_slot('{slot}')")
+
+    def _has_slot_on_primary(self, look: Look) -> bool:
+        if not self._settings.own_slot:
+            return True
+        if (look.has_slot and look.receives) or not look.conninfo:
+            return look.has_slot
+        login = f"{look.conninfo} application_name=slot-guard"
+        with closing(Session(self._sockets, self._settings.port, "slot-guard", login)) as primary:
+            row = primary.ask(HAS_SLOT % self._settings.own_slot)
+        return row == ["1"] if row else look.has_slot
+
+    def _drive_worker(self, look: Look, data: Path) -> None:
+        """Wake the worker, which sleeps for up to 30 s, or end a worker that waits for a lost primary."""
+        now = time.monotonic()
+        is_stuck = look.is_worker_asking and (look.is_promotion_waiting or now > self._worker_free_at + STUCK_S)
+        if is_stuck or not look.is_worker_asking:
+            self._worker_free_at = now
+        if look.worker and (is_stuck or now > self._woken_at + WAKE_S):
+            self._woken_at = now
+            _send_signal(look.worker, data, signal.SIGTERM if is_stuck else signal.SIGUSR1)
+
+    def _configure(self, text: str) -> None:
+        if _update_file(self._settings.overrides, text) or text != self._loaded:
+            self._loaded = text if self._session.ask("select pg_reload_conf()") else ""
+
+
+def _update_file(path: str, text: str) -> bool:
+    """Write a file unless it has this text, and return whether it was written."""
+    file = Path(path)
+    if file.exists() and file.read_text(encoding="utf-8") == text:
+        return False
+    write_atomically(file, text, mode=0o600)
+    return True
+
+
+def _send_signal(pid: int, data: Path, number: signal.Signals) -> None:
+    """Signal a process of the server, unless that process has ended."""
+    with suppress(FileNotFoundError, ProcessLookupError):
+        if data.samefile(f"/proc/{pid}/cwd"):
+            os.kill(pid, number)

@@ -1,0 +1,101 @@
+"""Logical replication slots: the settings for their failover, and whether each would survive a failover. Pure."""
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.base.system_paths import PATHS
+from tuchanka.node.slots.rules import STREAM_SLOT, SyncSettings
+from tuchanka.topology.types import Instance
+
+SYNC_SINCE = 17
+SLOT_OVERRIDES = f"{PG_SOCKETS}/slot-guard-"
+TRANSIENT = re.compile(r"tuchanka_[0-9a-f]{16}_[0-9a-f]{16}|pg_\d+_sync_.*")
+"""The slots of a move and of a subscription's first copy, which both start again after a failover."""
+Slot = Mapping[str, Any]
+"""An entry of ``readiness.SLOTS``."""
+
+
+def name_stream_slot(node: str, prefix: str = STREAM_SLOT) -> str:
+    """Return the physical slot through which a node streams."""
+    return f"{prefix}{node.replace('-', '_')}"[:63]
+
+
+def derive_sync_settings(instance: Instance, node: str, *, stack_has_slots: bool) -> SyncSettings | None:
+    """Return what slot-guard is told about a copy, if its instance has ``failover_slots``.
+
+    A stack that has its own slots for the standbys also chooses the synchronous standbys.
+    """
+    if not instance.failover_slots:
+        return None
+    # Named by the port, so that the other version's server does not read the file during an upgrade.
+    overrides = f"{SLOT_OVERRIDES}{instance.port}.conf"
+    prefix = "" if stack_has_slots else STREAM_SLOT
+    standbys = {other: name_stream_slot(other, prefix) for other in instance.nodes if other != node}
+    if stack_has_slots:
+        return SyncSettings(instance.port, standbys, None if instance.synchronous else 1, overrides)
+    required = instance.synchronous.count if instance.synchronous else 1
+    passfile = f"{PATHS.home}/.tuchanka-slots-{instance.name}"
+    return SyncSettings(
+        instance.port, standbys, required, overrides, name_stream_slot(node), passfile, instance.paths.pgpass
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class SlotState:
+    """A logical slot of the primary; ``says`` completes "the slot NAME …". ``syncing``: it should survive soon."""
+
+    name: str
+    survives: bool
+    says: str
+    syncing: bool = False
+
+
+def judge_slots(
+    instance: Instance, primary: Sequence[Slot], standbys: Mapping[str, Sequence[Slot]]
+) -> tuple[SlotState, ...]:
+    """Return whether each logical slot of the primary would survive a failover to any of these standbys."""
+    absent = ", ".join(slot["name"] for slot in primary if slot.get("awaited") and not slot["active"])
+    states = []
+    for slot in primary:
+        if slot["type"] != "logical" or TRANSIENT.fullmatch(slot["name"]):
+            continue
+        lacking = [node for node, copies in standbys.items() if not any(_is_copy(copy, slot) for copy in copies)]
+        survives = bool(standbys) and not lacking and _is_valid(slot)
+        obstacle = _find_lasting_obstacle(instance, slot)
+        says = "would survive a failover"
+        if not survives:
+            says = f"would not survive a failover: {obstacle or _describe_delay(slot, lacking)}"
+        if absent and slot.get("failover"):
+            says += f"; its consumer waits for the standby of the slot {absent}"
+        states.append(SlotState(slot["name"], survives, says, syncing=bool(lacking) and not obstacle))
+    return tuple(sorted(states, key=lambda state: state.name))
+
+
+def _is_valid(slot: Slot) -> bool:
+    return slot["status"] != "lost" and not slot.get("why")
+
+
+def _is_copy(copy: Slot, slot: Slot) -> bool:
+    return bool(copy["name"] == slot["name"] and copy.get("synced") and _is_valid(copy))
+
+
+def _find_lasting_obstacle(instance: Instance, slot: Slot) -> str:
+    if not _is_valid(slot):
+        return "it is invalid"
+    if instance.postgresql < SYNC_SINCE:
+        return f"slot synchronization needs PostgreSQL {SYNC_SINCE}"
+    if not slot.get("failover"):
+        return "it lacks the option failover"
+    if instance.found:
+        return "a standby has no synchronized copy; check sync_replication_slots"
+    return "" if instance.failover_slots else "set failover_slots = true in the topology"
+
+
+def _describe_delay(slot: Slot, lacking: Sequence[str]) -> str:
+    if not lacking:
+        return "no standby is available"
+    advice = "" if slot["active"] else ", which may need its consumer to run"
+    return f"it is not synchronized to {', '.join(lacking)} yet{advice}"
