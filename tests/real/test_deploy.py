@@ -74,6 +74,7 @@ def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
     installed = request.param if request.param in {"pacemaker", "patroni"} else ""
     made = Bed(request.param, tmp_path_factory.mktemp("bed") / "my.toml", installed)
     text = (ROOT / "examples/servers.toml").read_text().replace("witness = true\n", f"witness = true\n{cluster}")
+    text = text.replace("fencing = { commit_fence = true }", "").replace('rejoin = "automatic"', "")
     text = text.partition("standby_vips")[0] if cluster else text
     text += LIVED_IN if is_lived_in(made) else ""
     made.file.write_text(text.replace("[network]", f'{top}ssh.config = "{made.config}"\n[network]'))

@@ -1,4 +1,4 @@
-"""The example for servers, a synchronous pair, is deployed to bare servers and survives a power loss."""
+"""The example for servers, a synchronous pair, is deployed to bare servers and heals after a power loss."""
 
 import os
 import shutil
@@ -21,12 +21,13 @@ ORDERS = 100
 
 
 @contextmanager
-def new_pair_bed(name: str, folder: Path, *more: str, stock: bool = False) -> Iterator[Bed]:
+def new_pair_bed(name: str, folder: Path, *more: str, stock: bool = False, heals: bool = False) -> Iterator[Bed]:
     """Give the example's topology, with its bare servers and ``more``."""
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
     made = Bed(name, folder / "my.toml", "" if stock else "pacemaker")
     example = (ROOT / "examples/servers.toml").read_text()
+    example = example if heals else example.replace('rejoin = "automatic"', "")
     made.file.write_text(example.replace("[network]", f'ssh.config = "{made.config}"\n[network]'))
     try:
         made.run(*BED, "up", "pg1", "pg2", "qw", *more)
@@ -38,7 +39,7 @@ def new_pair_bed(name: str, folder: Path, *more: str, stock: bool = False) -> It
 
 @pytest.fixture
 def bed(tmp_path: Path) -> Iterator[Bed]:
-    with new_pair_bed("deployed-pair", tmp_path, stock=True) as made:
+    with new_pair_bed("deployed-pair", tmp_path, stock=True, heals=True) as made:
         yield made
 
 
@@ -53,7 +54,7 @@ def is_synchronous(bed: Bed) -> bool:
     return cluster["healthy"] and cluster["instances"][0]["pair"]["mode"] == "synchronous"
 
 
-def test_a_deployed_pair_keeps_every_commit_through_a_power_loss(bed: Bed) -> None:
+def test_a_deployed_pair_keeps_every_commit_and_heals_after_a_power_loss(bed: Bed) -> None:
     bed.tuchanka("apply", "--yes", "prod", inside=True)
     wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
     bed.tuchanka("psql", "shop", "--", "-c", SCHEMA)
@@ -65,7 +66,6 @@ def test_a_deployed_pair_keeps_every_commit_through_a_power_loss(bed: Bed) -> No
 
     bed.run(*BED, "on", "pg1")
     wait_for(lambda: not bed.tuchanka("exec", "pg1", "--", "true", check=False).returncode, "the boot", every=1)
-    bed.tuchanka("restore", "pg1", inside=True)
     wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
     count = "runuser -u postgres -- psql -p 5432 -Atc 'select pg_is_in_recovery(), count(*) from orders'"
     wait_for(lambda: bed.on("pg1", count) == f"t|{ORDERS + 1}\n", "the rows on the old primary", every=1)

@@ -108,7 +108,7 @@ def test_a_rewind_needs_the_capability():
 
 @pytest.mark.parametrize("seen", [DIVERGED, COPIED, changed(BEHIND, tried=frozenset({"restart"}))])
 def test_only_a_restart_needs_no_administrator(seen: Seen):
-    unattended = Capabilities(is_attended=False)
+    unattended = Capabilities(can_rewind=False, is_attended=False)
     assert plan_for((BEHIND,), NODE, force=False, capabilities=unattended)[0].action == "restart"
     with pytest.raises(RestoreRefused, match="an administrator must decide"):
         plan_for((seen,), NODE, force=False, capabilities=unattended)

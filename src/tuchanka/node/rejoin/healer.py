@@ -131,7 +131,7 @@ class Healer(BootRestorer):
             if not (await self.machine.run(["sh", "-c", pg_ctl.runs(kept.paths.data)], check=False)).status:
                 raise NeedsAdministrator(f"{kept.name} is running outside the cluster", hint="stop that server")
 
-    def _begin(self) -> None:
+    def begin_attempt(self) -> None:
         """Record the attempt before its first change."""
         self._check_permission()
         if not self.has_begun:
@@ -150,13 +150,13 @@ class Healer(BootRestorer):
             if not record.may_copy:
                 hint = f"find the cause, then run 'tuchanka restore {self.node}'"
                 raise NeedsAdministrator("it needs another full copy soon after the last one", hint=hint)
-            self._begin()
+            self.begin_attempt()
             state.write_record(state.read_record()._replace(begun_copies=record.begun_copies + 1))
         return steps
 
     async def do_step(self, step: RestoreStep, note: Note) -> None:
         """Keep the record."""
-        self._begin()
+        self.begin_attempt()
         await super().do_step(step, note)
         if step.action == "base-backup":
             state.write_record(state.read_record()._replace(has_copied=True))
@@ -171,7 +171,7 @@ class Healer(BootRestorer):
 
     async def start_units(self) -> None:
         """Keep the record."""
-        self._begin()
+        self.begin_attempt()
         await super().start_units()
 
     async def stop_cluster(self) -> None:

@@ -138,6 +138,7 @@ def test_only_a_fencing_waits_for_the_watchdog(bench: Bench, status: int):
 def test_a_device_that_says_off_ends_it(bench: Bench, action: str):
     assert bench.run("exit 0", action) == 0
     assert bench.read("log") == "fencing: pg2 is off: its device said so after 0.00 s\n"
+    until(bench.nothing_is_left, "the end of the agent")
 
 
 @pytest.mark.parametrize(
@@ -246,3 +247,13 @@ def test_pacemaker_s_end_of_a_late_agent_reaches_the_device_s(bench: Bench, more
         until(lambda: bench.read("asked"))
         os.killpg(agent.pid, signal.SIGKILL)
     until(bench.nothing_is_left)
+
+
+def test_a_reboot_ends_when_the_node_is_off_and_then_powers_it_on(bench: Bench):
+    does = 'head -n 1 "$here/stdin" >> "$here/actions"'
+    waits = 'if grep -q action=on "$here/stdin"; then until [ -e "$here/ended" ]; do sleep 0.05; done; fi'
+    assert bench.run(f"{waits}; {does}", "reboot") == 0
+    assert bench.read("actions") == "action=off\n"
+    (bench.folder / "ended").touch()
+    until(bench.nothing_is_left, "the end of the agent")
+    assert bench.read("actions") == "action=off\naction=on\n"

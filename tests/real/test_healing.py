@@ -1,0 +1,180 @@
+"""Clusters with ``rejoin = "automatic"`` regain their redundancy without a command, or say why they wait."""
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.real.conftest import Watched
+from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, RealLab, new_lab, wait_for
+from tests.real.test_long_work import recycle_wal
+from tests.real.test_pair import PAIR, run_with
+from tuchanka.node.rejoin import files
+
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+
+MANUAL = PAIR.replace('"fast"', '"steady"')
+AUTOMATIC = MANUAL.replace("witness = true\n", 'witness = true\nrejoin = "automatic"\n')
+STREAMING = "select count(*) from pg_stat_replication where state = 'streaming' and sync_state <> 'async'"
+
+
+def read_journal(lab: RealLab, node: str) -> str:
+    return lab.execute(node, "journalctl", "--boot", "--output=short-precise", f"--unit={files.UNIT}", status=None)
+
+
+def ask(lab: RealLab, node: str, query: str) -> str:
+    return lab.execute(node, "runuser", "-u", "postgres", "--", "psql", "-p5432", "-XAtqc", query, status=None)
+
+
+def wait_for_redundancy(lab: RealLab, nodes: tuple[str, ...] = NODES) -> str:
+    """Return the primary once all other nodes follow it, and the cluster is healthy."""
+
+    def find_primaries() -> list[str]:
+        return [node for node in nodes if ask(lab, node, STREAMING) == str(len(nodes) - 1)]
+
+    try:
+        (primary,) = wait_for(find_primaries, "the rejoin", every=2)
+        wait_for(lambda: json.loads(lab.run("status", "--json", status=None).stdout)[0]["healthy"], "health", every=2)
+    except AssertionError as error:
+        error.add_note("\n".join([lab.output[-2], *(read_journal(lab, node) for node in nodes)]))
+        raise
+    return primary
+
+
+def wait_for_report(lab: RealLab, node: str, words: str) -> None:
+    """Wait until the node waits for an administrator with these words; the timer's minute is skipped."""
+
+    def is_reported() -> bool:
+        report = lab.execute(node, "sh", "-c", f"cat {files.REPORT}; systemctl start {files.UNIT}", status=None)
+        return report.startswith("waiting") and words in report
+
+    try:
+        wait_for(is_reported, f"{words!r} on {node}", every=2)
+    except AssertionError as error:
+        error.add_note(read_journal(lab, node))
+        raise
+
+
+def lose_primary_with_unconfirmed_commit(lab: RealLab, primary: str, nodes: tuple[str, ...] = NODES) -> None:
+    lab.sql(primary, "drop table if exists kept; create table kept as select 1")
+    commit = "pkill -STOP -f '^postgres: .*walsender'; psql -p5432 -c 'insert into kept values (2)' >/dev/null 2>&1 &"
+    waits = "until pgrep -f 'INSERT waiting fo[r]'; do sleep 0.02; done"
+    lab.execute(primary, "sh", "-c", "pkill -STOP -f 'tuchanka/pai[r]'", status=None)
+    lab.execute(primary, "runuser", "-u", "postgres", "--", "sh", "-c", f"{commit} {waits}")
+    lab.run("power-off", primary)
+    peers = [node for node in nodes if node != primary]
+    wait_for(
+        lambda: any(ask(lab, node, "select pg_is_in_recovery()") == "f" for node in peers), "a failover", every=1
+    )
+
+
+@contextmanager
+def start_lab(text: str, folder: Path) -> Iterator[RealLab]:
+    (folder / "topology.toml").write_text(text)
+    with new_lab() as lab:
+        lab.run("--topology", str(folder / "topology.toml"), "up", seconds=UP_S)
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def switched_on(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
+    assert watched
+    with start_lab(MANUAL, tmp_path_factory.mktemp("healing")) as lab:
+        started = lab.sql(NODES[0], "select pg_postmaster_start_time()")
+        run_with(lab, AUTOMATIC, "apply", "--yes", CLUSTER)
+        assert lab.sql(NODES[0], "select pg_postmaster_start_time()") == started
+        yield lab
+
+
+@pytest.fixture
+def pair(switched_on: RealLab) -> RealLab:
+    if not switched_on.is_healthy():
+        switched_on.up()
+    return switched_on
+
+
+def test_a_former_primary_saves_its_unconfirmed_commit_and_is_rewound(pair: RealLab) -> None:
+    old = pair.primary
+    lose_primary_with_unconfirmed_commit(pair, old)
+    pair.run("power-on", old)
+    assert wait_for_redundancy(pair) != old
+    journal = read_journal(pair, old)
+    assert "pg_rewind" in journal
+    assert "copy the data" not in journal
+    assert pair.sql(old, "table kept") == "1"
+    assert pair.execute(old, "sh", "-c", f"ls /var/lib/postgresql/discarded-wal/{INSTANCE}/*/0*")
+
+
+def test_the_pair_starts_after_a_blackout(pair: RealLab) -> None:
+    pair.sql(pair.primary, "create table before_blackout as select 1")
+    pair.run("power-off")
+    pair.run("power-on")
+    assert pair.sql(wait_for_redundancy(pair), "table before_blackout") == "1"
+
+
+def test_a_power_cut_during_a_rewind_leads_to_a_new_copy(pair: RealLab) -> None:
+    old = pair.primary
+    lose_primary_with_unconfirmed_commit(pair, old)
+    pair.run("power-on", old)
+    pair.execute(old, "sh", "-c", "until pkill -STOP -x pg_rewind; do sleep 0.02; done")
+    pair.run("power-off", old)
+    pair.run("power-on", old)
+    wait_for_redundancy(pair)
+    assert "copy the data" in read_journal(pair, old)
+    assert pair.sql(old, "table kept") == "1"
+
+
+def test_a_node_that_was_stopped_with_pcs_stays_out_even_after_a_reboot(pair: RealLab) -> None:
+    node = pair.standby
+    pair.execute(node, "pcs", "cluster", "stop", "--force")
+    pair.run("power-off", node)
+    pair.run("power-on", node)
+    wait_for_report(pair, node, "stopped there")
+    assert any(line.startswith(f"{node} waits for an administrator") for line in pair.state()["problems"])
+    assert "NeedsAdministrator" in pair.run("alarms", status=None).stdout
+    assert pair.execute(node, "systemctl", "is-active", "corosync", status=None) == "inactive"
+    pair.execute(node, "restore")
+    wait_for_redundancy(pair)
+
+
+def test_a_running_standby_whose_wal_is_gone_gets_a_new_copy(pair: RealLab) -> None:
+    primary, node = pair.primary, pair.standby
+    rule = "chain out { type filter hook output priority 0; tcp dport 5432 reject with tcp reset; };"
+    pair.execute(node, "nft", f"table inet cut {{ {rule} }}")
+    pair.sql(primary, "alter system set max_slot_wal_keep_size = 0")
+    recycle_wal(pair, primary)
+    pair.sql(primary, "alter system reset max_slot_wal_keep_size")
+    pair.sql(primary, "select pg_reload_conf()")
+    pair.execute(node, "nft", "delete table inet cut")
+    pair.execute(node, "systemctl", "start", files.UNIT)
+    wait_for(lambda: "copy the data" in read_journal(pair, node), "the copy", every=2)
+    assert wait_for_redundancy(pair) == primary
+
+
+def test_a_node_without_its_data_directory_waits(pair: RealLab) -> None:
+    node = pair.standby
+    pair.execute(node, "sh", "-c", f"pkill -STOP -x pacemaker-execd; mv /{DATA} /{DATA}.away; sync /{DATA}.away/..")
+    pair.run("power-off", node)
+    pair.run("power-on", node)
+    wait_for_report(pair, node, "no readable data directory")
+    pair.execute(node, "sh", "-c", f"mv /{DATA}.away /{DATA}; systemctl start {files.UNIT}")
+    wait_for_redundancy(pair)
+
+
+def test_a_primary_whose_storage_has_failed_waits(pair: RealLab) -> None:
+    old = pair.primary
+    pair.run("fault", "inject", "data-disk-full", old)
+    wait_for(lambda: not pair.execute(old, "find", files.STORAGE_FAILED, "-false", status=None), "the note", every=1)
+    wait_for_report(pair, old, "storage")
+    pair.run("fault", "heal", seconds=UP_S)
+    pair.run("restore", old, seconds=UP_S)
+    assert "No such file" in pair.execute(old, "ls", files.STORAGE_FAILED, status=None)
+
+
+def test_apply_switches_the_rejoin_off(pair: RealLab) -> None:
+    run_with(pair, MANUAL, "apply", "--yes", CLUSTER)
+    for node in NODES:
+        assert pair.execute(node, "systemctl", "is-active", files.TIMER, status=None) == "inactive"
+        assert "rejoin" not in pair.execute(node, "systemctl", "cat", "pacemaker", "timers.target")

@@ -1,0 +1,179 @@
+"""What a node may do without an administrator, how often, and what it remembers."""
+
+import os
+import subprocess
+from dataclasses import replace
+from itertools import product
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tests.conftest import ROOT
+from tests.refusals import raises_code
+from tests.stacks.pacemaker.test_restore_plan import LOST, NODE
+from tests.stacks.pacemaker.views import changed
+from tuchanka.base.errors import DeploymentError, NeedsAdministrator, RestoreRefused
+from tuchanka.manage.lint.topology import lint
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.postgres.written import Tail
+from tuchanka.node.rejoin import files, state
+from tuchanka.node.rejoin.healer import Healer
+from tuchanka.node.rejoin.holds import find_suspension
+from tuchanka.node.rejoin.limits import MAX_STARTS, STABLE_S, Record
+from tuchanka.node.restore.facts import Capabilities, NodeSeen, Room, Seen
+from tuchanka.node.restore.plan import make_plan
+from tuchanka.stacks.pacemaker.render.files import node_settings
+from tuchanka.stacks.pacemaker.render.rejoin import count_needed_standbys
+from tuchanka.topology.load import load, parse
+from tuchanka.topology.types import Synchronous
+
+(PAIR,) = load(ROOT / "examples/pair.toml").clusters
+ROOMY = changed(LOST, room=Room(data=1 << 30, free=1 << 40, primary=1 << 30))
+AHEAD = changed(ROOMY, tail=Tail(1, 1, last="2026-12-20 20:25:18.803486"))
+
+
+def plan_alone(seen: Seen) -> list[str]:
+    capabilities = Capabilities(can_reach_peers=False, is_attended=False)
+    return [step.action for step in make_plan([seen], NodeSeen(NODE), force=False, capabilities=capabilities)]
+
+
+PROCEEDS = {
+    "WAL without commits": ROOMY,
+    "an accepted loss": replace(AHEAD, needed_standbys=0),
+    "a pair that has waited": changed(AHEAD, needed_standbys=0, marks=Marks(known=True, watched_timeline=1)),
+    "enough standbys": replace(AHEAD, needed_standbys=1, source=replace(AHEAD.source, standbys=1)),
+}
+WAITS = {
+    "asynchronous commits": AHEAD,
+    "a standby that may have confirmed": replace(AHEAD, needed_standbys=1),
+    "no data directory": changed(ROOMY, data=None),
+    "promoted by hand": changed(ROOMY, stray=True),
+    "no room for both copies": changed(LOST, room=Room(data=1 << 40, free=1 << 39, primary=1 << 40)),
+}
+
+
+@pytest.mark.parametrize("seen", PROCEEDS.values(), ids=PROCEEDS)
+def test_a_node_saves_its_wal_and_proceeds(seen: Seen):
+    assert plan_alone(seen)[:2] == ["save-wal", "base-backup"]
+
+
+@pytest.mark.parametrize("seen", WAITS.values(), ids=WAITS)
+def test_a_node_waits(seen: Seen):
+    with raises_code(NeedsAdministrator, "needs-administrator"):
+        plan_alone(seen)
+
+
+def test_the_commits_of_a_sole_copy_are_never_discarded():
+    with raises_code(RestoreRefused, "only-copy"):
+        plan_alone(changed(AHEAD, needed_standbys=0, marks=Marks(sole=True, known=True)))
+
+
+@pytest.mark.parametrize("trace", ["half_rewound", "kept"])
+def test_data_that_an_interrupted_restore_has_removed_is_no_damage(trace: str):
+    assert "base-backup" in plan_alone(changed(ROOMY, data=None, **{trace: True}))
+
+
+def test_the_needed_standbys_leave_too_few_for_a_confirmation():
+    for nodes, count in product(range(3, 8), range(1, 6)):
+        instance = replace(PAIR.instances[0], nodes=("n",) * nodes, synchronous=Synchronous("ANY", count))
+        if count < nodes - 1:
+            possible_holders = nodes - 2 - (count_needed_standbys(instance) or 0)
+            assert possible_holders == count - 1
+    assert count_needed_standbys(replace(instance, synchronous=None)) is None
+    assert count_needed_standbys(replace(instance, synchronous=None, accept_loss=True)) == 0
+
+
+@given(st.lists(st.none() | st.floats(0, STABLE_S - 1), min_size=MAX_STARTS, max_size=MAX_STARTS))
+def test_every_loop_of_short_lives_reaches_a_limit(lives: list[float | None]):
+    record = Record()
+    for healthy_s in lives:
+        record = record.count_attempt() if healthy_s is None else record.count_attempt().forget(healthy_s)
+    assert record.describe_limit()
+    assert record.pause_s == 600
+    assert not record.forget(STABLE_S).describe_limit()
+
+
+def test_a_copy_is_repeated_once_and_forgotten_after_an_hour():
+    assert [Record(begun_copies=begun).may_copy for begun in range(3)] == [True, True, False]
+    copied = Record(begun_copies=1, has_copied=True)
+    assert [copied.forget(healthy_s).may_copy for healthy_s in (0, 3599, 3600)] == [False, False, True]
+
+
+PAIRS = '<s><nvpair name="{}" value="{}"/></s>'.format
+BAN = '<constraints><rsc_location rsc="shop-clone" node="{}" score="-INFINITY" role="{}"/></constraints>'.format
+CLONE = '<resources><clone id="{}-clone"><primitive>{}</primitive></clone></resources>'.format
+
+
+@pytest.mark.parametrize(
+    ("part", "word"),
+    [
+        (f"<crm_config>{PAIRS('maintenance-mode', 'True')}</crm_config>", "maintenance"),
+        (f"<crm_config>{PAIRS('maintenance-mode', 'false')}</crm_config>", ""),
+        (f'<nodes><node uname="pg1">{PAIRS("standby", "on")}</node></nodes>', "standby"),
+        (f'<nodes><node uname="pg2">{PAIRS("standby", "on")}</node></nodes>', ""),
+        (CLONE("shop", PAIRS("target-role", "Stopped")), "disabled"),
+        (CLONE("other", PAIRS("target-role", "Stopped")), ""),
+        (CLONE("shop", PAIRS("is-managed", "false")), "unmanaged"),
+        (BAN("pg1", "Started"), "banned"),
+        (BAN("pg1", "Promoted"), ""),
+        (BAN("pg2", "Started"), ""),
+        ("<cut", ""),
+    ],
+)
+def test_what_an_administrator_has_set_in_the_cib(part: str, word: str):
+    found = find_suspension(f"<cib><configuration>{part}</configuration></cib>", "pg1", ["shop"])
+    assert word in found if word else not found
+
+
+@pytest.fixture
+def healer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Healer:
+    for name, path in [*vars(files).items()]:
+        if name.isupper() and path.startswith("/"):
+            monkeypatch.setattr(files, name, str(tmp_path / name))
+    Path(files.WANTED).touch()
+    return Healer(node_settings(PAIR, NODE), lambda: None, 0.0)
+
+
+def test_a_refusal_outlasts_the_peer_that_gave_the_evidence(healer: Healer):
+    assert healer.record_failure(RestoreRefused("was reverted", code="start-would-lose-commits"))
+    with raises_code(NeedsAdministrator, "needs-administrator"):
+        healer.begin_attempt()
+    state.record_health()
+    healer.begin_attempt()
+
+
+@pytest.mark.parametrize(("code", "failures"), [("not-yet", 0), ("no-primary", 0), ("command-failed", 1)])
+def test_only_the_nodes_own_failures_count(healer: Healer, code: str, failures: int):
+    healer.begin_attempt()
+    assert state.read_record().failures == 1
+    assert not healer.record_failure(DeploymentError("failed", code=code))
+    assert state.read_record().failures == failures
+
+
+def test_a_stop_by_an_administrator_ends_a_running_attempt(healer: Healer):
+    healer.begin_attempt()
+    Path(files.WANTED).unlink()
+    with raises_code(NeedsAdministrator, "needs-administrator"):
+        healer.begin_attempt()
+
+
+def test_a_pause_ends_with_the_holder_of_the_lock(healer: Healer):
+    mark = f"mark.{os.getpid()}"
+    for path in (files.PAUSED, files.LOCK_HOLDER):
+        Path(path).write_text(f"{mark} 'tuchanka apply'\n")
+    with subprocess.Popen(
+        ["sh", "-c", "echo; read line", mark], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as holder:
+        assert holder.stdout.readline()
+        with raises_code(DeploymentError, "not-yet"):
+            healer.begin_attempt()
+    healer.begin_attempt()
+
+
+def test_check_warns_about_servers_that_would_wait():
+    text = (ROOT / "examples/servers.toml").read_text()
+    for rejoin, warnings in (("automatic", 0), ("manual", 1)):
+        findings = lint(parse(text.replace('"automatic"', f'"{rejoin}"'), "servers.toml"))
+        assert sum(finding.key == "clusters.prod.rejoin" for finding in findings) == warnings
