@@ -121,7 +121,8 @@ async def differs(
     before, file = (segment_name(Segment(segment.timeline, segment.number - back), size) for back in (1, 0))
     server = f"host={address} port={port} user={paths.replicator} dbname=replication connect_timeout=5"
     server += f" passfile={paths.pgpass}{await tls_options(machine, paths)}"
-    told = [paths.programs, server, str(size), before, position_text(end), f"{paths.data}/pg_wal", file]
+    # pg_receivewal stops only beyond its end position, and an idle server sends nothing after ``end``.
+    told = [paths.programs, server, str(size), before, position_text(max(end - 1, 0)), f"{paths.data}/pg_wal", file]
     argv = ["sh", "-c", DIFFERS, "compare", *told, str(begin), str(end % size - begin)]
     try:
         return (await machine.run(argv, user="postgres", timeout=COMPARE_S, check=False)).stdout.strip() == "2"

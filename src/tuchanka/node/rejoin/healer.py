@@ -161,9 +161,13 @@ class Healer(BootRestorer):
         if step.action == "base-backup":
             state.write_record(state.read_record()._replace(has_copied=True))
 
-    async def join_membership(self, peers: Collection[str]) -> None:
-        """Wait until the peers have finished fencing this node. A cut network is no failure of the node."""
+    async def start_cluster(self) -> None:
+        """Wait until the peers have finished fencing this node."""
         await asyncio.sleep(self.fenced_at - time.monotonic())
+        await super().start_cluster()
+
+    async def join_membership(self, peers: Collection[str]) -> None:
+        """Do not count a cut network as a failure of the node."""
         try:
             await super().join_membership(peers)
         except DeadlineExceeded as error:
@@ -207,7 +211,8 @@ def heal_node(glance: Glance) -> int:
     """Make attempts until the node works, needs an administrator, or the timer is due; return the exit status."""
     began = time.monotonic()
     while time.monotonic() < began + RUN_S:
-        if not (state.is_paused() and glance() is None):
+        has_ever_started = Path(files.KEPT).exists()
+        if has_ever_started and not (state.is_paused() and glance() is None):
             settings = load_settings(SETTINGS)
             if not settings.rejoins:
                 break

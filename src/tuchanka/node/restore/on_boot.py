@@ -90,8 +90,9 @@ class BootRestorer(LocalRestorer):
         if rankings is not None and is_started_first(self.node, rankings):
             nodes = {kept.name: (self.node, *kept.others) for kept in self.instances}
             await keep_scores(self.machine, nodes, {ranking.instance: ranking.best for ranking in rankings})
-            if leaders := {ranking.best for ranking in rankings} - {self.node}:
-                await self.join_membership(leaders)
+            peers = {peer for kept in self.instances for peer in kept.others if is_started_first(peer, rankings)}
+            if peers:
+                await self.join_membership(peers)
             await self.start_units()
             await self.machine.run(["install", "-D", "/dev/null", START_AGREED])
         elif is_sole and not any(await self.find_primaries()):
