@@ -105,6 +105,14 @@ class LocalRestorer(Restorer):
 
         With its quorum device and Pacemaker, a node that is cut off could get the witness's vote, and fence them.
         """
+        try:
+            await self.wait_for_members(peers, JOIN_S)
+        except DeadlineExceeded:
+            await self.machine.run(["systemctl", "stop", "corosync"], timeout=START_S)
+            raise
+
+    async def wait_for_members(self, peers: Collection[str], seconds: float) -> None:
+        """Start Corosync, and raise ``DeadlineExceeded`` unless the peers become members in time."""
         known = {peer for kept in self.settings.instances for peer in kept.others}
 
         async def has_joined() -> bool:
@@ -115,11 +123,7 @@ class LocalRestorer(Restorer):
         what = f"a Corosync membership with {', '.join(sorted(peers)) or 'another node'}"
         self.say(f"waiting for {what}")
         await self.machine.run(["systemctl", "start", "corosync"], timeout=START_S)
-        try:
-            await wait_until(has_joined, deadline_s=JOIN_S, what=what, hint="check UDP port 5405 between the nodes")
-        except DeadlineExceeded:
-            await self.machine.run(["systemctl", "stop", "corosync"], timeout=START_S)
-            raise
+        await wait_until(has_joined, deadline_s=seconds, what=what, hint="check UDP port 5405 between the nodes")
 
     async def start_units(self) -> None:
         """Start the whole stack, which may fence any node that it does not see."""

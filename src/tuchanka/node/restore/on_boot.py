@@ -91,8 +91,11 @@ class BootRestorer(LocalRestorer):
             nodes = {kept.name: (self.node, *kept.others) for kept in self.instances}
             await keep_scores(self.machine, nodes, {ranking.instance: ranking.best for ranking in rankings})
             peers = {peer for kept in self.instances for peer in kept.others if is_started_first(peer, rankings)}
-            if peers:
-                await self.join_membership(peers)
+            if leaders := {ranking.best for ranking in rankings} - {self.node}:
+                await self.join_membership(leaders)
+            elif peers:
+                with suppress(DeadlineExceeded):  # Pacemaker fences a follower that is later than this
+                    await self.wait_for_members(peers, 2 * SEEN_S)
             await self.start_units()
             await self.machine.run(["install", "-D", "/dev/null", START_AGREED])
         elif is_sole and not any(await self.find_primaries()):
