@@ -35,7 +35,8 @@ MORE = {
     "accounts": "../how-to/accounts.md",
     "clusters.CLUSTER.fencing.levels": "../how-to/fencing.md",
     "clusters.CLUSTER.instances.INSTANCE.failback": "cluster.md#home-and-failback",
-    "clusters.CLUSTER.instances.INSTANCE.extensions": "../how-to/jobs.md",
+    "clusters.CLUSTER.instances.INSTANCE.extensions": "../how-to/extensions.md",
+    "clusters.CLUSTER.instances.INSTANCE.requires": "../how-to/extensions.md",
     "clusters.CLUSTER.instances.INSTANCE.jobs": "../how-to/jobs.md",
     "clusters.CLUSTER.instances.INSTANCE.accept": "#settings-that-weaken-durability",
 }

@@ -25,7 +25,7 @@ def test_every_version_that_an_image_can_have_is_known(version: int):
         *(("ssl_min_protocol_version", value) for value in ("TLSv1.3", "tlsv1.2")),
         *(("random_page_cost", value) for value in ("1.1", "1", ".5")),
         ("application.tenant", "anything"),
-        ("shared_preload_libraries", "auto_explain, pg_stat_statements"),
+        ("shared_preload_libraries", "timescaledb, pg_stat_statements"),
         ("log_line_prefix", "%m [%p] "),
     ],
 )
@@ -54,8 +54,6 @@ def test_what_a_server_takes(name: str, value: str):
         ("bonjour", "on", "set off"),
         ("block_size", "8192", "remove it"),
         ("pg_stat_statements.maxx", "100", "did you mean pg_stat_statements.max?"),
-        ("shared_preload_libraries", "timescaledb", "remove it"),
-        ("shared_preload_libraries", "pg_stat_statement", "did you mean pg_stat_statements?"),
     ],
 )
 def test_what_a_server_does_not_start_with(name: str, value: str, instead: str):

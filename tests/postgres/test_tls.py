@@ -74,10 +74,10 @@ def test_a_server_always_listens_on_its_node_and_its_vips() -> None:
     assert NONLOCAL_BIND not in machine_files(topology(), "pg1")
 
 
-def anchors(folder: Path, certificate: str, ca_file: str = "") -> subprocess.CompletedProcess[str]:
+def anchors(folder: Path, certificate: str, ca_file: str = "", known: str = "") -> subprocess.CompletedProcess[str]:
     ours = authority(StateFolder(folder), topology())
     script = resources.files("tuchanka.postgres").joinpath("tls_anchors.sh").read_text()
-    argv = ["sh", "-s", str(folder), certificate, ca_file, str(ours)]
+    argv = ["sh", "-s", str(folder), certificate, ca_file, str(ours), known]
     return subprocess.run(argv, input=script, capture_output=True, text=True, check=False)
 
 
@@ -91,6 +91,7 @@ def test_a_certificate_is_verified_by_its_chain_or_by_ssl_ca_file(tmp_path: Path
     alone = anchors(tmp_path, "leaf")
     assert (alone.returncode, alone.stderr) == (NO_ROOT, "unable to get local issuer certificate\n")
     assert anchors(tmp_path, "all").stdout == anchors(tmp_path, "leaf", "root").stdout == leaf + root
+    assert anchors(tmp_path, "leaf", known=root).stdout.strip() == (leaf + root).strip()
     assert anchors(tmp_path, "missing").stdout == ""
     assert join_certificates([root, key + leaf + root]) == root + leaf
 

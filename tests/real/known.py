@@ -54,7 +54,6 @@ as pg_ctl -D data -w -s -m immediate stop
 cd /
 rm -r "$folder"
 """
-LIBRARIES = "cd /usr/lib/postgresql/VERSION/lib && ls *.so"
 ZONES = "cd /usr/share/zoneinfo && find [A-Z]* -type f -o -type l | sort"
 OLD_ZONES = "awk '$1 == \"L\" { print $3, $2 }' /usr/share/zoneinfo/tzdata.zi"
 LOCALES = "awk '$2 == \"UTF-8\" { print $1 }' /usr/share/i18n/SUPPORTED"
@@ -70,10 +69,6 @@ Run = Callable[[str], str]
 
 def parameters(run: Run, version: int) -> list[dict[str, Any]]:
     return [json.loads(line) for line in run(SERVER.replace("VERSION", str(version))).splitlines()]
-
-
-def libraries(run: Run, version: int) -> list[str]:
-    return [name.removesuffix(".so") for name in run(LIBRARIES.replace("VERSION", str(version))).split()]
 
 
 def time_zones(run: Run) -> list[str]:
@@ -107,7 +102,6 @@ def text(run: Run, *others: Run) -> str:
     rows = together({version: parameters(run, version) for version in versions})
     lines = ",\n  ".join(json.dumps(row) for row in rows)
     rest = {
-        "libraries": {str(version): libraries(run, version) for version in versions},
         "time_zones": time_zones(run),
         "old_time_zones": old_time_zones(run),
         "locales": sorted(set(locales(run)).intersection(*map(locales, others))),

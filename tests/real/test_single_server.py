@@ -152,9 +152,7 @@ def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 def test_a_single_server_becomes_a_pair_and_is_handed_back(bed: Bed) -> None:
     files, settings, starts = bed.on("pg1", OWN_FILES), ask(bed, "pg1", SETTINGS), count_starts(bed)
     bed.on("pg2", "rm -rf /srv/pgwal/archive")
-    assert [one["what"] for one in bed.json("plan")["obstacles"]] == [
-        "lacks /srv/pgwal/archive, which the server uses"
-    ]
+    assert "pg2: lacks the file /srv/pgwal/archive" in bed.json("plan")["refusal"]
     bed.on("pg2", "install -d -o postgres /srv/pgwal/archive")
     for statement in SUBSCRIBE:
         ask_subscriber(bed, statement)

@@ -16,12 +16,19 @@ from tuchanka.api.opening import (
     require_root,
 )
 from tuchanka.api.running import run
-from tuchanka.base.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.manage.apply.adopted import plan_adopted
-from tuchanka.manage.apply.changes import inherit_timing, read_unfinished_topologies
+from tuchanka.manage.apply.changes import (
+    UNFINISHED,
+    inherit_timing,
+    read_unfinished_changes,
+    read_unfinished_topologies,
+)
 from tuchanka.manage.apply.planning.model import Plan
+from tuchanka.manage.apply.planning.rehearsal import rehearse_work
 from tuchanka.manage.apply.planning.steps import Step, decide_steps
+from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import plan_with_watchdogs
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Topology
@@ -29,7 +36,7 @@ from tuchanka.topology.types import Topology
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """How a deployment differs from ``topology``, and the ``steps`` of ``apply`` or else its ``refusal``."""
+    """How a deployment differs from ``topology``, and the ``steps`` of ``apply``, and its ``refusal``."""
 
     topology: Topology
     plan: Plan
@@ -60,6 +67,14 @@ def plan_changes(call: Call) -> Proposal:
         )
     except DeploymentError as error:
         return Proposal(found.topology, found.plan, refusal=str(error))
+    # The rehearsal listens on ports that a running ``apply`` may be about to use.
+    is_applying = any(change.outcome == UNFINISHED for change in read_unfinished_changes(deployment.path)[:1])
+    if work.steps and not is_applying:
+        try:
+            with call.frontend.show_progress() as progress:
+                run(rehearse_work(make_transition(deployment, found.topology), found.plan, work, progress))
+        except TuchankaError as error:
+            return Proposal(found.topology, found.plan, work.steps, str(error))
     return Proposal(found.topology, found.plan, work.steps)
 
 

@@ -1,4 +1,4 @@
-"""What exists on the machines: PostgreSQL's parameters in each version, libraries, time zones, locales. Pure.
+"""What exists on the machines: PostgreSQL's parameters in each version, time zones, locales. Pure.
 
 ``known.json`` holds it as an image says it; ``tests/real/known.py`` writes it anew.
 """
@@ -35,7 +35,6 @@ AT_START: Mapping[str, Mapping[str, float]] = {
     "max_wal_size": {"least": 32},
 }
 """Bounds that pg_settings doesn't show: the server looks at them when it starts."""
-PRELOADED = ("shared_preload_libraries", "session_preload_libraries", "local_preload_libraries")
 _NUMBER = re.compile(
     r"\s*([+-]?)(0x[0-9a-f]+|(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:e[+-]?[0-9]+)?)\s*(\S*)\s*", re.ASCII | re.IGNORECASE
 )
@@ -91,8 +90,6 @@ def objection(version: int, name: str, value: str) -> tuple[str, str] | None:
             found = f"{value!r} is not a valid value for {name}", f"choose from: {', '.join(filter(None, one.words))}"
         case "integer" | "real":
             found = _number(one, value)
-        case "string" if name in PRELOADED:
-            found = _libraries(version, value)
     return found
 
 
@@ -170,16 +167,6 @@ def in_unit(one: Parameter, bound: float) -> str:
     total = bound * own
     unit, size = next((unit, size) for unit, size in reversed(tuple(units.items())) if total % size == 0)
     return f"{total / size:.15g}{unit}"
-
-
-def _libraries(version: int, value: str) -> tuple[str, str] | None:
-    there: list[str] = _known()["libraries"][str(version)]
-    for name in filter(None, (part.strip() for part in value.split(","))):
-        if name.removesuffix(".so") not in there:
-            near = get_close_matches(name, there, n=1)
-            what = f"the machines have no library {name!r} for PostgreSQL {version}"
-            return what, f"did you mean {near[0]}?" if near else "remove it"
-    return None
 
 
 def time_zones() -> frozenset[str]:

@@ -19,6 +19,7 @@ Kind = Literal[
     "settings",
     "configuration",
     "library",
+    "dependency",
     "paused",
     "delayed",
     "query",

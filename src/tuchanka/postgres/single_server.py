@@ -6,20 +6,21 @@ Its configuration may contain secrets, so the answers bypass the log.
 import json
 import re
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from tuchanka.base.directories import belongs_to_postgres, parent_of
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.instance_paths import PG_SOCKETS
-from tuchanka.base.quoting import identifier
+from tuchanka.base.runner import Runner
 from tuchanka.base.sections import read_sections, side_by_side
 from tuchanka.base.system_paths import PATHS
 from tuchanka.machines.providers.machine import Executor
 from tuchanka.machines.systems import SYSTEM
-from tuchanka.node.postgres.psql import ANSWER_S, command, dbname
+from tuchanka.node.postgres.psql import ANSWER_S, command
 from tuchanka.node.postgres.replicator import why_not_in
+from tuchanka.postgres.dependencies import Dependency, read_port_inventory
 from tuchanka.topology.inheritance import split_list
 
 MARK = "tuchanka"
@@ -39,8 +40,6 @@ select json_build_object(
      where error is not null),
  'directories', (select json_object_agg(name, setting) from pg_config),
  'databases', array(select datname from pg_database where datallowconn order by 1),
- 'locales', array(select unnest(array[datcollate::text, datctype::text]) from pg_database),
- 'has_icu', exists (select from pg_database found where to_jsonb(found) ->> 'datlocprovider' = 'i'),
  'roles', array(select rolname from pg_roles where shobj_description(oid, 'pg_authid') is distinct from '{MARK}'),
  'tablespaces', array(select pg_tablespace_location(oid) from pg_tablespace order by 1),
  'senders', (select count(*) from pg_stat_replication
@@ -53,17 +52,7 @@ select json_build_object(
      case when not pg_is_in_recovery() then pg_current_wal_lsn() end, restart_lsn), 0)::bigint)
    from pg_replication_slots where not temporary order by slot_name));
 """  # noqa: S608 - of constants
-OF_DATABASE = """\
-select json_build_object(
- 'extensions', array(select extname from pg_extension),
- 'libraries', array(select distinct probin from pg_proc where probin <> ''),
- 'collations', array(select json_build_array(collprovider, collcollate, collctype) from pg_collation
-   where collprovider in ('c', 'i') and oid in (select attcollation from pg_attribute)));
-"""
-UTF8 = "set client_encoding = 'UTF8';\n"
-PRELOADS = ("shared_preload_libraries", "session_preload_libraries", "local_preload_libraries", "archive_library")
-FILES_IN_COMMAND = re.compile(r"(?<![\w:%./}-])/[\w./@+-]+(?![\w./@+%-])|(?<![\w:%./}-])/[\w./@+-]+(?=/[^/\s]*%)")
-"""The absolute paths in a shell command; of a path with a placeholder, its directory."""
+CERTIFICATE_FILES = ("ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_dh_params_file")
 LOCKS = (
     f'for lock in {PG_SOCKETS}/.s.PGSQL.*.lock; do [ ! -e "/proc/$(head -n 1 "$lock")/cwd" ] || echo "$lock"; done'
 )
@@ -150,20 +139,15 @@ async def read_single_server(machine: Executor, port: int) -> SingleServer:
         DeploymentError: no server lets the user postgres in there.
     """
     (told,) = await _ask(machine, port, OF_SERVER)
-    connects = (f"\\connect -reuse-previous=on {identifier(dbname(name))}\n" for name in told["databases"])
-    contents = await _ask(machine, port, "".join(connect + UTF8 + OF_DATABASE for connect in connects))
     running = told["running"]
     configured = {name: value for name, value, _ in told["lines"]} | told["options"]
     slots = tuple(Slot(*row) for row in told["slots"])
-    extensions = sorted({name for content in contents for name in content["extensions"]})
-    libraries = {name for content in contents for name in content["libraries"]} | {slot.plugin for slot in slots}
-    libraries.update(name for parameter in PRELOADS for name in split_list(configured.get(parameter, "")))
-    files = [f"{told['directories']['SHAREDIR']}/extension/{name}.control" for name in extensions]
-    files += (locate_library(name, told["directories"]["PKGLIBDIR"]) for name in sorted(libraries - {""}))
-    shown = await _look_at_files(machine, running, [*files, *list_used_paths(configured)])
-    collations = [row for content in contents for row in content["collations"]]
-    locales = {*told["locales"], *(name for provider, *names in collations if provider == "c" for name in names)}
-    locales.update(configured.get(name, "") for name in ("lc_monetary", "lc_numeric", "lc_time"))
+    inventory = await read_port_inventory(machine, port, told["directories"]["BINDIR"])
+    if inventory.unknown:
+        hint = "check that the user postgres can connect to every database"
+        raise DeploymentError(inventory.unknown, where=machine.name, hint=hint)
+    used = inventory.dependencies
+    shown = await _look_at_files(machine, running)
     return SingleServer(
         in_recovery=told["in_recovery"],
         running=running,
@@ -177,10 +161,10 @@ async def read_single_server(machine: Executor, port: int) -> SingleServer:
         tablespaces=tuple(location for location in told["tablespaces"] if location.startswith("/")),
         slots=slots,
         senders=told["senders"],
-        extensions=tuple(extensions),
-        locales=tuple(sorted(locales - {"", "C", "POSIX"})),
-        has_icu=told["has_icu"] or any(provider == "i" for provider, *_ in collations),
-        needs={path: package for path, _, package in (line.partition("\t") for line in shown["needs"].splitlines())},
+        extensions=tuple(sorted({own.name.partition("--")[0] for own in used if own.kind == "extension"})),
+        locales=tuple(sorted(own.name for own in used if own.kind == "locale")),
+        has_icu=any(own.kind == "icu" for own in used),
+        needs=await find_packages(machine, (own for own in used if own.user != "timezone")),
         wal=shown["wal"].rstrip("/"),
         is_fixed=bool(shown["fixed"]),
         environment=tuple(shown["environment"].split()),
@@ -213,16 +197,12 @@ async def _ask(machine: Executor, port: int, statements: str) -> list[Any]:
     return [json.loads(line) for line in answer.decode().split("\n") if line]
 
 
-async def _look_at_files(machine: Executor, running: Mapping[str, str], files: list[str]) -> dict[str, str]:
+async def _look_at_files(machine: Executor, running: Mapping[str, str]) -> dict[str, str]:
     data, config = shlex.quote(running["data_directory"]), shlex.quote(running["config_file"].rpartition("/")[0])
     parent = parent_of(running["data_directory"].rstrip("/"))
     is_given = belongs_to_postgres(f"{parent}/")  # by the installation
     may_rename = "true" if is_given else f"runuser -u postgres -- test -w {shlex.quote(parent)}"
     sections = {
-        "needs": f"for name in {shlex.join(dict.fromkeys(files))}; do "
-        'case $name in /*) path=$name ;; *) path=$(command -v "$name") ;; esac; '
-        'case $path in /*) [ -e "$path" ] || continue ;; *) continue ;; esac; '
-        f'printf "%s\\t%s\\n" "$path" "$([ -d "$path" ] || {SYSTEM.commands.find_package})"; done',
         "wal": f"test -L {data}/pg_wal && readlink {data}/pg_wal",
         "fixed": f"{{ test -L {data} || mountpoint -q {data} || ! {may_rename}; }} && echo fixed",
         "environment": rf"sed -n 's/^\s*\(\w\+\)\s*=.*/\1/p' {config}/environment",
@@ -234,21 +214,12 @@ async def _look_at_files(machine: Executor, running: Mapping[str, str], files: l
     return dict.fromkeys(sections, "") | read_sections(done.stdout)
 
 
-def locate_library(name: str, directory: str) -> str:
-    """Return the file of a loadable module, given PostgreSQL's own directory for modules. Pure."""
-    path = name.replace("$libdir", directory) if "/" in name else f"{directory}/{name}"
-    return path if path.endswith(".so") else f"{path}.so"
-
-
-def list_used_paths(settings: Mapping[str, str]) -> Iterator[str]:
-    """Yield the paths and the programs that the settings name, other than certificates. Pure."""
-    for name in ("archive_command", "ssl_passphrase_command"):
-        yield from re.findall(r"(?:^|[;&|])\s*([\w.-]+)(?=\s)", settings.get(name, ""))
-        yield from FILES_IN_COMMAND.findall(settings.get(name, ""))
-    for name in ("krb_server_keyfile", "ssl_crl_dir", "log_directory"):
-        if (path := settings.get(name, "").removeprefix("FILE:")).startswith("/"):
-            yield path
-    yield from list_other_sockets(settings)
+async def find_packages(machine: Runner, dependencies: Iterable[Dependency]) -> dict[str, str]:
+    """Return the path of each dependency that is a file → the package that has brought it, or an empty string."""
+    paths = sorted({dependency.path for dependency in dependencies if dependency.path.startswith("/")})
+    script = f'for path; do echo "$([ -d "$path" ] || {SYSTEM.commands.find_package})"; done'
+    done = await machine.run(["sh", "-c", script, "packages", *paths], timeout=2 * ANSWER_S)
+    return dict(zip(paths, done.stdout.splitlines(), strict=True))
 
 
 def list_other_sockets(settings: Mapping[str, str]) -> list[str]:

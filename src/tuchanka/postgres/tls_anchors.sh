@@ -1,6 +1,7 @@
 #!/bin/sh
 # Prints the certificates by which a client can verify a server's certificate; nothing where the file is missing.
-# Arguments: the data directory, ssl_cert_file, ssl_ca_file or an empty string, tuchanka's own authority.
+# Arguments: the data directory, ssl_cert_file, ssl_ca_file or an empty string, tuchanka's own authority,
+# and optionally the text of the authorities that other nodes know.
 # Ends with 3, and OpenSSL's reason, where no root is found or the certificate is not valid.
 set -eu
 cd "$1" 2> /dev/null || cd /
@@ -23,7 +24,8 @@ for hash in $issuers; do
         if [ -e "$root" ]; then certificates "$root" >> "$work/with-system"; fi
     done
 done
-for anchors in "$4" "$work/chain" "$work/with-system"; do
+printf '%s\n' "${5-}" | cat "$work/with-system" - > "$work/with-others"
+for anchors in "$4" "$work/chain" "$work/with-system" "$work/with-others"; do
     if openssl verify -purpose sslserver -trusted "$anchors" "$work/chain" > "$work/said" 2>&1; then
         cat "$anchors"
         exit 0

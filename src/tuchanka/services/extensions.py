@@ -2,8 +2,9 @@
 
 from collections.abc import Mapping
 
-from tuchanka.base.quoting import literal
+from tuchanka.base.quoting import identifier, literal
 from tuchanka.services.base import Service, Sql, unless_there
+from tuchanka.topology.inheritance import list_preloaded
 from tuchanka.topology.services import Job
 from tuchanka.topology.types import Cluster, Instance, Topology
 
@@ -19,7 +20,7 @@ PURGE = Job(
 
 
 class Extensions(Service):
-    """Preloaded on all nodes alike, and created in every database, also in those that are made later."""
+    """Created in ``postgres`` and in the template of new databases."""
 
     name = "extensions"
     on_machines = False
@@ -31,7 +32,7 @@ class Extensions(Service):
     def settings(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> Mapping[str, str]:
         """Return what loads them. pg_cron needs no connection for its jobs, and so no password."""
         del cluster, node
-        if not instance.extensions:
+        if not list_preloaded(instance):
             return {}
         cron = {
             "cron.database_name": "postgres",
@@ -39,7 +40,7 @@ class Extensions(Service):
             "cron.timezone": topology.timezone,
         }
         return {
-            "shared_preload_libraries": ",".join(instance.extensions),
+            "shared_preload_libraries": ",".join(list_preloaded(instance)),
             **(cron if CRON in instance.extensions else {}),
         }
 
@@ -72,7 +73,8 @@ class Jobs(Service):
 
 def created(instance: Instance) -> tuple[Sql, ...]:
     """Return the statements that create the instance's extensions: pg_cron in one database, the others in all."""
-    everywhere = "".join(f"create extension if not exists {name};\n" for name in instance.extensions if name != CRON)
+    names = (identifier(name) for name in instance.extensions if name != CRON)
+    everywhere = "".join(f"create extension if not exists {name} cascade;\n" for name in names)
     cron = f"create extension if not exists {CRON};\n" if CRON in instance.extensions else ""
     found = (Sql(TEMPLATE, everywhere), Sql("postgres", everywhere + cron))
     return tuple(one for one in found if one.statements)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from tuchanka.base.instance_paths import ROLE_PREFIX, InstancePaths
 from tuchanka.node.slots.rules import SLOT_PARAMETERS
+from tuchanka.topology.requirements import PRELOADED_EXTENSIONS
 
 if TYPE_CHECKING:
     from tuchanka.topology.types import Instance, Topology
@@ -78,6 +79,11 @@ def locate_own_configs(instance: "Instance") -> dict[str, str]:
     return {node: InstancePaths(record.version, name).config for node, name in names.items()}
 
 
+def list_preloaded(instance: "Instance") -> list[str]:
+    """Return the instance's extensions that are preloaded without a setting."""
+    return [name for name in instance.extensions if name in PRELOADED_EXTENSIONS]
+
+
 def split_list(value: str) -> list[str]:
     """Return the items of a parameter that is a list of libraries or directories."""
     return [word for item in value.split(",") if (word := item.strip().strip('"'))]
@@ -97,4 +103,6 @@ def _inherit(topology: "Topology", instance: "Instance", record: Inheritance | N
         settings = {name: value for name, value in settings.items() if name not in SLOT_PARAMETERS}
     if instance.extensions and PRELOADED in settings:
         settings[PRELOADED] = ",".join(dict.fromkeys((*split_list(settings[PRELOADED]), *instance.extensions)))
+    if list_preloaded(instance) and PRELOADED in settings:
+        settings[PRELOADED] = ",".join(dict.fromkeys((*split_list(settings[PRELOADED]), *list_preloaded(instance))))
     return replace(instance, settings=settings | own, inherited=replace(record, settings=settings))

@@ -83,7 +83,7 @@ NOT_ADOPTED: Words = dict.fromkeys(
     ("data_directory", "wal_directory"),
     ("is not valid for an adopted cluster", "remove the key, and set the data directory in found.data"),
 ) | dict.fromkeys(
-    ("data_from", "proxy", "role_check"),
+    ("data_from", "proxy", "role_check", "requires"),
     ("needs the table [network]", "add it, with the subnet of the nodes and the VIP"),
 )
 LARGEST_LAB_DISK = 2**40
@@ -495,6 +495,7 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
             primary_vip=_build(instance.primary_vip) if instance.primary_vip else NO_VIP,
             nodes=tuple(cluster.nodes if instance.nodes is None else instance.nodes),
             postgresql=instance.postgresql or cluster.postgresql or model.postgresql,
+            requires=instance.requires and _build(instance.requires, files=_files(folder, instance.requires.files)),
         )
         for one, instance in cluster.instances.items()
     )
@@ -519,6 +520,10 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
 
 def _file(folder: Path, name: str | None) -> str | None:
     return None if name is None else str((folder / name).absolute())
+
+
+def _files(folder: Path, names: Mapping[str, str]) -> dict[str, str | None]:
+    return {key: _file(folder, name) for key, name in names.items()}
 
 
 def _fencing(cluster: Table, model: Table, folder: Path) -> Fencing:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, get_args, get_origin
 
 from pydantic import BaseModel, ConfigDict, Field, create_model
 
-from tuchanka.topology import failover, found, machines, monitoring, network, services, types, values
+from tuchanka.topology import failover, found, machines, monitoring, network, requirements, services, types, values
 from tuchanka.topology.key import Key, default_of, key_of
 
 TABLES: Mapping[type, str] = {
@@ -20,6 +20,7 @@ TABLES: Mapping[type, str] = {
     types.Vip: "``primary_vip`` and each of ``standby_vips``.",
     types.Synchronous: "``synchronous``.",
     services.Job: "``[[clusters.CLUSTER.instances.INSTANCE.jobs]]``.",
+    requirements.Requirements: "``requires``.",
     types.Instance: "``[clusters.CLUSTER.instances.INSTANCE]``.",
     failover.FencingDevice: "``[clusters.CLUSTER.fencing.devices.NODE]``.",
     failover.Fencing: "``[clusters.CLUSTER.fencing]``.",

@@ -17,6 +17,7 @@ from tuchanka.topology.key import Key
 from tuchanka.topology.machines import Libvirt, Limits, Ssh
 from tuchanka.topology.monitoring import METRICS, NOTIFY, Metrics, Notify
 from tuchanka.topology.network import ANYWHERE, Network, Proxy, Site
+from tuchanka.topology.requirements import Requirements
 from tuchanka.topology.services import Accounts, Archive, Heartbeat, Job
 from tuchanka.topology.traits import DEFAULT, StackName, Traits, traits_of
 
@@ -138,8 +139,7 @@ class Instance:
     ``postgresql`` is its major version: the instances of a cluster may have different ones, as during an upgrade.
     ``failback``: whether the primary goes back to ``home`` by itself, or waits for a switchover. ``settings`` are the
     last lines of postgresql.conf; ``accept`` names those that are meant although they give up a guarantee.
-    ``archive``: whether it is archived, where the topology has an archive. ``extensions`` are preloaded, ``jobs`` are
-    those of pg_cron.
+    ``archive``: whether it is archived, where the topology has an archive. ``jobs`` are those of pg_cron.
     """
 
     name: str
@@ -212,12 +212,7 @@ class Instance:
     ]
     extensions: Annotated[
         tuple[str, ...],
-        Key(
-            "the extensions that are preloaded on all nodes and created in every database",
-            "Extension",
-            default=[],
-            change="services",
-        ),
+        Key("the extensions that are created in every new database", "Extension", default=[], change="services"),
     ]
     jobs: Annotated[
         tuple[Job, ...],
@@ -318,6 +313,7 @@ class Instance:
             change="in place",
         ),
     ] = False
+    requires: Annotated[Requirements | None, Key("what each node must have installed", all_keys="in place")] = None
     inherited: Inheritance | None = None
     role_prefix: str = ""
 

@@ -10,7 +10,7 @@ import re
 import unicodedata
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any
 
 from pydantic import (
     AfterValidator,
@@ -159,6 +159,9 @@ _SSH_KEY = re.compile(
 SSH_HOST = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@-]{0,252}")
 _OWN_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@:/-]{0,252}")
 _SERVER_PATH = re.compile(r"/[A-Za-z0-9_.@+/-]{0,250}")
+_EXTENSION = re.compile(r"(?!.*--)[A-Za-z0-9_][A-Za-z0-9_-]{0,62}")
+_PACKAGE = re.compile(r"[a-z0-9]([a-z0-9.+-]|\{version\}){0,100}([a-z0-9+]|\{version\})")  # "name-" is a removal
+_NODE_FILE = re.compile(r"(/(?!\.\.?(/|$))([A-Za-z0-9_.@+-]|\{version\}){1,100}){1,20}")
 _URL = re.compile(rf"https?://(\{{\}}|[A-Za-z0-9_.-]{{1,253}}):{_TCP_PORT}")
 
 _NAME = "use 1 to 32 lower-case letters, digits and hyphens, starting with a letter"
@@ -542,7 +545,9 @@ HbaRule = Annotated[
 ]
 ShellCommand = Annotated[str, Matching(_STATEMENT, "isn't a command", "use up to 1000 characters")]
 Statement = Annotated[str, Matching(_STATEMENT, "isn't a statement", "use up to 1000 characters")]
-Extension = Literal["pg_cron", "pg_stat_statements", "pgaudit"]
+Extension = Annotated[str, Matching(_EXTENSION, "isn't an extension", "use its name in CREATE EXTENSION")]
+Package = Annotated[str, Matching(_PACKAGE, "isn't a package", 'use a name such as "postgresql-{version}-pgvector"')]
+NodeFile = Annotated[str, Matching(_NODE_FILE, "isn't a path", "use an absolute path of letters, digits and _.@+-")]
 WholeNumber = int
 
 TAKEN_PORTS = {2224: "pcsd", 3121: "pacemaker_remoted", 5403: "corosync-qnetd"}

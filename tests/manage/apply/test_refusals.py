@@ -1,6 +1,7 @@
 """What ``apply`` refuses before it changes anything: other data in a copy's place, and an unknown PAF."""
 
 import asyncio
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -20,9 +21,11 @@ from tuchanka.manage.apply.planning.rehearsal import check_preconditions, rehear
 from tuchanka.manage.apply.planning.steps import Step, Work
 from tuchanka.manage.apply.transition import Transition
 from tuchanka.node.data_directory import CONTROL
+from tuchanka.postgres.dependencies import PROBE
+from tuchanka.stacks.common.replication_tls import NO_ROOT
 from tuchanka.stacks.pacemaker.render.helpers import PATCH_PAF, SETTINGS, UNKNOWN_PAF, render_paf_check
 from tuchanka.topology.failover import STOCK
-from tuchanka.topology.load import load
+from tuchanka.topology.load import default_text, load, parse
 from tuchanka.topology.types import Topology
 
 TOPOLOGY = load(None)
@@ -83,3 +86,36 @@ def test_an_unknown_paf_is_refused_on_a_machine_that_gets_all_files():
 def test_an_unknown_paf_prevents_neither_new_settings_nor_the_removal_of_the_agent():
     rehearse(Step("write", B, subjects=(SETTINGS,)))
     rehearse(Step("write", B, subjects=(PATCH_PAF,)), topology=replace(TOPOLOGY, helpers=STOCK))
+
+
+@pytest.mark.parametrize("trusting", [(A,), ()])
+def test_a_certificate_is_refused_unless_one_node_trusts_its_authority(trusting: tuple[str, ...]):
+    root = "-----BEGIN CERTIFICATE-----\nroot\n-----END CERTIFICATE-----\n"
+
+    def verify(step: fake_machines.Step) -> Completed | None:
+        if "/srv/db.crt" not in step.what:
+            return None
+        return Completed(0, root, "") if step.machine in trusting or root in step.what else Completed(NO_ROOT, "", "")
+
+    header = "[clusters.tuchanka2.instances.krogan2]\n"
+    text = default_text().replace(header, f'{header}settings.ssl_cert_file = "/srv/db.crt"\n')
+    lab = make_lab(verify, parse(text, "my.toml"))
+    work = Work((Step("migrate", "tuchanka2"),), (), (), ("tuchanka2",))
+    with nullcontext() if trusting else pytest.raises(DeploymentError, match="could not verify"):
+        asyncio.run(rehearse_work(Transition(lab, {"": lab}), Plan(), work, Silent()))
+
+
+@pytest.mark.parametrize(
+    ("kind", "package", "is_refused"), [("library", "", True), ("library", "some", False), ("dictionary", "", False)]
+)
+def test_a_joining_node_is_refused_for_what_it_cannot_be_given(kind: str, package: str, *, is_refused: bool):
+    def answer(step: fake_machines.Step) -> Completed | None:
+        if "packages" in step.what:
+            return Completed(0, f"{package}\n", "")
+        if PROBE not in step.stdin:
+            return None
+        return Completed(0, (f"{kind} x shop /x " if step.machine == A else "file /x   ") + "\nunread 0 \n", "")
+
+    lab, work = make_lab(answer), Work((Step("copy", B, "krogan2"),), (), (), ())
+    with raises_code(DeploymentError, "dependency-missing") if is_refused else nullcontext():
+        asyncio.run(rehearse_work(Transition(lab, {"": lab}), Plan(), work, Silent()))

@@ -43,7 +43,7 @@ from tuchanka.manage.apply.watchdogs import Survey
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.node.postgres.psql import command
 from tuchanka.node.postgres.this_machine import ThisMachine
-from tuchanka.postgres.single_server import SingleServer, Slot, list_used_paths, read_rules, read_single_server
+from tuchanka.postgres.single_server import SingleServer, Slot, read_rules, read_single_server
 from tuchanka.stacks.common import instance as instances
 from tuchanka.topology.differ import differences
 from tuchanka.topology.inheritance import with_inheritance
@@ -57,6 +57,7 @@ OWN_SETTINGS = r"""
 search_path = '"$user", sales'
 shop.greeting = 'it''s a \\ shop'
 archive_command = 'test ! -f /tmp/%f && cp %p /tmp/%f'
+archive_mode = on
 timezone = 'Europe/Berlin'
 max_wal_senders = 19
 max_worker_processes = 4
@@ -214,26 +215,17 @@ def test_what_conflicts_with_the_cluster_is_an_obstacle(told: SingleServer, chan
 
 
 def test_the_other_nodes_are_compared(told: SingleServer):
-    needs = {"/usr/lib/packaged.so": "some-package", "/usr/lib/own.so": ""}
-    server = replace(told, locales=("en_US.UTF-8", "de_DE.UTF-8"), has_icu=True, needs=needs)
+    server = replace(told, locales=("en_US.UTF-8", "de_DE.UTF-8"), has_icu=True)
     source = {"architecture": "x86_64", "glibc": "2.36", "ICU": "72"}
-    facts = source | {"glibc": "2.41", "ICU": "76", "locales": "C\nen_US.utf8", "missing": "\n".join(needs)}
 
-    def find(server: SingleServer, *, is_installed: bool) -> list[str]:
-        found = conflicts.compare_nodes(server, source, "pg2", facts, is_installed=is_installed)
+    def find(server: SingleServer) -> list[str]:
+        found = conflicts.compare_nodes(server, source, "pg2", source | {"glibc": "2.41", "ICU": "76"})
         return [obstacle.what.partition(",")[0] for obstacle in found]
 
-    lacking = ["lacks the locale de_DE.UTF-8", "lacks /usr/lib/own.so"]
-    assert find(server, is_installed=False) == ["has glibc 2.41", "has ICU 76", *lacking]
-    plain = replace(server, locales=(), has_icu=False)
-    assert find(plain, is_installed=True) == [f"lacks {path}" for path in needs]
+    assert find(server) == ["has glibc 2.41", "has ICU 76"]
+    assert find(replace(server, locales=(), has_icu=False)) == []
     (full,) = conflicts.check_room("pg2", {"occupied": "", "disks": "100 /\n100 /"}, [60, 60])
     assert "the copy needs" in full.what
-
-
-def test_the_paths_of_an_archive_command_are_found():
-    command = "pgbackrest push %p && /opt/bin/copy %p /mnt/wal/db-%f.gz && rsync %p backup:/srv/wal/%f"
-    assert [*list_used_paths({"archive_command": command})] == ["pgbackrest", "rsync", "/opt/bin/copy", "/mnt/wal"]
 
 
 def test_adopt_prints_a_topology_that_lacks_only_the_marked_places(told: SingleServer):

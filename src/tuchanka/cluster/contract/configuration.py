@@ -137,6 +137,9 @@ class Configuration(Protocol):
     async def take_secrets(self, deployment: Deployment, cluster: Cluster) -> None:
         """Make the running stack use the new passwords, which all nodes and primaries already have."""
 
+    async def is_witness_trusted(self, deployment: Deployment, cluster: Cluster) -> bool:
+        """Say whether the witness has the certificates that it has made itself, and all nodes trust them."""
+
     async def find_migrations(self, deployment: Deployment, cluster: Cluster) -> Sequence[Migration]:
         """Return the migrations that the cluster has not completed, in their order; nothing is changed."""
 

@@ -80,6 +80,16 @@ class AptState:
     async def fetch(self, node: Node) -> None:
         """Fetch the packages that ``find_changes`` has named, and put them where the node's apt looks for them."""
         await self._apt(*UPGRADE, "--download-only")
+        await self._hand_over(node)
+
+    async def fetch_new(self, node: Node, packages: Sequence[str]) -> None:
+        """Fetch packages that the node lacks, with their dependencies, and put them where its apt looks for them."""
+        await self._copy_state(node)
+        await self._apt("apt-get", "update", "--error-on=any")
+        await self._apt("apt-get", "--yes", "--no-install-recommends", "--download-only", "install", *packages)
+        await self._hand_over(node)
+
+    async def _hand_over(self, node: Node) -> None:
         packed = io.BytesIO()
         with tarfile.open(fileobj=packed, mode="w") as archive:
             for path in GIVEN:
@@ -191,6 +201,12 @@ class Apt:
         """Install them by the server's own apt, and start none of their daemons."""
         if packages:
             await run_to_its_end(server, "apt-get install", ADD + FLUSH, packages, INSTALL_S)
+
+    async def carry(self, node: Node, packages: Sequence[str], folder: Path) -> None:
+        """Fetch them with a copy of the node's state of apt."""
+        state = AptState(folder)
+        await state.fetch_new(node, packages)
+        state.clean_up()
 
     async def read_versions(self, machine: Node, packages: Sequence[str]) -> dict[str, str]:
         """Return package → version of those that are installed."""

@@ -34,6 +34,11 @@ PATRONI = StackPackages(
 )
 FIND_VERSION = """LC_ALL=C apt-cache policy "$1" |
 awk '/Installed:|Candidate:/ && $2 != "(none)" { sub(/-.*/, "", $2); print $2; exit }'"""
+FIND_UNINSTALLED = """\
+for name; do
+    dpkg-query --show --showformat='${db:Status-Status}\\n' "$name" | grep -qx installed || echo "$name"
+done
+"""
 FIND_MODIFIED = """\
 for path; do
     [ -e "$path" ] || continue
@@ -62,15 +67,19 @@ DEBIAN = System(
             "Zabbix agent": ("zabbix-agent",),
         },
         certificate_authorities="ca-certificates",
+        locales="locales",
         ipmi=(_fence_agent_package("fence_ipmilan"), "ipmitool"),
         fence_agent=_fence_agent_package,
     ),
     commands=Commands(
         detect="command -v apt-get",
         find_unpackaged='for path; do dpkg --search "$path" > /dev/null 2>&1 || echo "$path"; done',
+        find_uninstalled=FIND_UNINSTALLED,
         find_modified=FIND_MODIFIED,
         find_version=FIND_VERSION,
-        find_package="dpkg --search \"$path\" | sed -n 's/^\\([a-z0-9.+-]*\\)[:,].*/\\1/p' | head -n 1",
+        # A control file may be a link that update-alternatives has made.
+        find_package='dpkg --search "$path" "$(readlink -f "$path")" "${path#/usr}" | '
+        "sed -n 's/^\\([a-z0-9.+-]*\\)[:,].*/\\1/p' | head -n 1",
         find_icu='{ dpkg-query --show --showformat=\'${Depends}\' "$1"; apt-cache depends "$1"; } | '
         "grep -o 'libicu[0-9]*' | head -n 1 | tr -cd 0-9",
         list_files="dpkg --listfiles",

@@ -39,6 +39,7 @@ class Packages:
     services: Mapping[str, tuple[str, ...]]
     """By the purposes that ``Service.packages`` names."""
     certificate_authorities: str
+    locales: str
     ipmi: tuple[str, ...]
     fence_agent: Callable[[str], str]
     """Returns the package of a fence agent."""
@@ -61,6 +62,8 @@ class Commands:
     """Prints something on a machine that runs this system."""
     find_unpackaged: str
     """Prints the arguments that no package has brought."""
+    find_uninstalled: str
+    """Prints the arguments that are not installed packages."""
     find_modified: str
     """Prints the arguments that exist, and are not as a package has brought them."""
     find_version: str
@@ -117,6 +120,9 @@ class Installer(Protocol):
 
     async def install(self, server: Node, packages: Sequence[str]) -> None:
         """Install packages that ``find_missing`` has returned."""
+
+    async def carry(self, node: Node, packages: Sequence[str], folder: Path) -> None:
+        """Fetch packages in a folder of this host, so that a machine that reaches no mirror can install them."""
 
     async def read_versions(self, machine: Node, packages: Sequence[str]) -> dict[str, str]:
         """Return package → version of those that are installed."""

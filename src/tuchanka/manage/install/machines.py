@@ -17,6 +17,7 @@ from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.manage.install.own_files import certificates_in, keys_in, keytab_in, password_in, read_url
 from tuchanka.manage.install.package import stage_package
+from tuchanka.manage.install.supplies import meet_requirements
 from tuchanka.node.archive.paths import STORE_CA
 from tuchanka.node.roles.settings import DIRECTORY_PASSWORD
 from tuchanka.services import monitor, registry, store
@@ -138,6 +139,7 @@ async def install(deployment: Deployment, machine: Node, note: Note) -> None:
     await machine.put(others | all_secrets(deployment, name))
     await prepare_node(deployment, machine)
     await prepare(topology, machine)
+    await meet_requirements(deployment, machine)
     await machine.run(["systemctl", "daemon-reload"])
     for stack in stacks_of(topology):
         await stack.install(deployment, machine)

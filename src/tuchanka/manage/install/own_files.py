@@ -7,6 +7,7 @@ import csv
 import os
 import re
 import ssl
+import stat
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -152,6 +153,18 @@ def keytab_in(file: Path) -> bytes:
     return found
 
 
+def read_required_file(file: Path) -> bytes:
+    """Return a file of ``requires.files``, which may be large or binary; raise ``InputError`` if it is unreadable."""
+    hint = "correct the path in requires.files; a relative path starts at the topology file's directory"
+    try:
+        if stat.S_ISREG(file.stat().st_mode):
+            return file.read_bytes()
+    except OSError as error:
+        what = f"can't be read ({error.strerror})"
+        raise InputError(what, where=str(file), hint=hint, code="file-unreadable") from error
+    raise InputError("is not a regular file", where=str(file), hint=hint, code="file-unreadable")
+
+
 def named_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path], object]]]:
     """Yield every file that the topology names: its key, its path, and what reads it."""
     accounts, archive = topology.accounts, topology.archive
@@ -160,6 +173,13 @@ def named_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path],
         for cluster in topology.clusters
         for device in cluster.fencing.devices
     ]
+    files += (
+        (f"clusters.{cluster.name}.instances.{instance.name}.requires.files", path, read_required_file)
+        for cluster in topology.clusters
+        for instance in cluster.instances
+        if instance.requires
+        for path in instance.requires.files.values()
+    )
     if accounts.directory:
         files.append(("accounts.directory.password_file", accounts.directory.password_file, password_in))
         files.append(("accounts.directory.ca_file", accounts.directory.ca_file, certificates_in))

@@ -8,11 +8,14 @@ from tuchanka.postgres import log_files
 from tuchanka.postgres.effective import GUARDED, boolean, guarded, weaknesses
 from tuchanka.postgres.known import objection
 from tuchanka.postgres.logical_slots import SYNC_SINCE
+from tuchanka.postgres.effective import GUARDED, guarded, weaknesses
+from tuchanka.postgres.known import locales, objection
 from tuchanka.postgres.tls import offers_tls
 from tuchanka.services import registry
 from tuchanka.services.zabbix.names import AGENT_PORT
 from tuchanka.services.zabbix.service import ZabbixAgents
 from tuchanka.topology.explain import shown
+from tuchanka.topology.inheritance import PRELOADED, list_preloaded, split_list
 from tuchanka.topology.remarks import Remark, counted, instance_key
 from tuchanka.topology.types import Instance, Topology
 
@@ -123,7 +126,8 @@ def _weaknesses(key: str, instance: Instance) -> Iterator[Remark]:
 
 def _values(topology: Topology, key: str, instance: Instance) -> Iterator[Remark]:
     """Yield every line of postgresql.conf with which the server would not start."""
-    there = {"", "C", "POSIX", "C.UTF-8", topology.locale}
+    there = {"", "C", "POSIX", "C.UTF-8", topology.locale, *(instance.requires.locales if instance.requires else ())}
+    yield from _check_requirements(key, instance)
     for name, value in instance.settings.items():
         found = objection(instance.postgresql, name, value)
         if name in LOCALES and value not in there:
@@ -138,6 +142,26 @@ def _values(topology: Topology, key: str, instance: Instance) -> Iterator[Remark
     if most and sum(reserved) >= most:
         what = f"{sum(reserved)} of {most} connections are reserved: the server would not start"
         yield Remark("error", f"{key}.settings.max_connections", what, f"set it to more than {sum(reserved)}")
+
+
+def _check_requirements(key: str, instance: Instance) -> Iterator[Remark]:
+    for name in list_preloaded(instance):
+        if name not in split_list(instance.settings.get(PRELOADED, name)):
+            yield Remark(
+                "warning", f"{key}.settings.{PRELOADED}", f"lacks the extension {name}", "add it to the list"
+            )
+    if instance.requires is None:
+        return
+    for name in instance.requires.locales:
+        if name.partition(".")[0].partition("@")[0] not in {"C", "POSIX", *locales()}:
+            hint = 'use a locale such as "de_DE.UTF-8"'
+            yield Remark("error", f"{key}.requires.locales", f"{name} is not an available locale", hint)
+    paths = instance.paths
+    managed = (*(f"{path}/" for path in paths.storage), f"{paths.config}/pg_", f"{paths.config}/postgresql.")
+    for path in instance.requires.files:
+        if path.format(version=instance.postgresql).startswith(managed):
+            what = f"{path} is part of the instance's data or configuration"
+            yield Remark("error", f"{key}.requires.files", what, "choose another directory")
 
 
 def _accepted(key: str, instance: Instance) -> Iterator[Remark]:

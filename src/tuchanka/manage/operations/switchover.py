@@ -2,15 +2,17 @@
 
 import time
 
-from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.errors import DeadlineExceeded, MachineError, SwitchoverRefused
 from tuchanka.base.runner import Runner
 from tuchanka.base.sizes import size
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.operate import Switch
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.logical_slots import find_endangered_slots, wait_for_slots
 from tuchanka.manage.operations.outage import Watched, watch_outage
+from tuchanka.postgres.dependencies import compare_inventories, read_inventory
 from tuchanka.postgres.prewarm import PREWARM_S, prewarm
 from tuchanka.topology.types import Cluster, Instance
 
@@ -39,6 +41,7 @@ async def switch_over(
     switch = await stack.plan_switchover(deployment, cluster, instance, to, is_repeatable=is_repeatable)
     if switch.done:
         return Watched(switch, time.monotonic(), None)
+    await _check_dependencies(deployment, instance, switch, progress)
     if await _has_unlogged(deployment.machine(switch.source), instance):
         with progress.step("unlogged", instance.name) as note:
             note("has unlogged tables or sequences, which are empty after the switchover")
@@ -63,6 +66,17 @@ async def switch_over(
     return await watch_outage(
         deployment, cluster, instance, act, progress, measure=measure and not deployment.topology.adopted
     )
+
+
+async def _check_dependencies(deployment: Deployment, instance: Instance, switch: Switch, progress: Progress) -> None:
+    """Compare the two nodes by all databases; the stack's plan has used cached answers if there are many."""
+    nodes = (switch.source, switch.target)
+    source, target = await together(*(read_inventory(deployment.machine(node), instance) for node in nodes))
+    for reason in compare_inventories(switch.target, switch.source, {switch.source: source, switch.target: target}):
+        raise SwitchoverRefused(reason.says, where=switch.target, hint=reason.todo, code="no-promotable-standby")
+    if target.unknown:
+        with progress.step("dependencies", switch.target) as note:
+            note(f"unknown: {target.unknown}")
 
 
 async def _has_unlogged(primary: Runner, instance: Instance) -> bool:

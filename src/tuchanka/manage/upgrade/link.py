@@ -34,6 +34,7 @@ from tuchanka.node.postgres.copy_space import ask_position, estimate_wal
 from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.work_unit import find_work, wait_for_work
 from tuchanka.postgres import pg_upgrade
+from tuchanka.postgres.dependencies import find_lacking, list_for_version, read_inventory, refuse_lacking
 from tuchanka.postgres.tls import OFF
 from tuchanka.stacks.common.instance import initdb, refuse_data
 from tuchanka.topology.types import Cluster, Instance
@@ -98,7 +99,19 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
     for node in instance.nodes:
         if node != primary:
             await _check_space(deployment.machine(node), deployment.machine(primary), instance, to)
+    await check_dependencies(deployment, instance, primary, to)
     return Upgrade(instance.name, primary, instance.postgresql, to)
+
+
+async def check_dependencies(deployment: Deployment, instance: Instance, primary: str, to: int) -> None:
+    """Refuse an upgrade if the new version lacks an extension, a library or a text search file on any node."""
+    inventory = await read_inventory(deployment.machine(primary), instance)
+    if inventory.unknown:
+        what = f"the dependencies of {instance.name} are unknown: {inventory.unknown}"
+        raise DeploymentError(what, where=primary, hint="check that postgres can connect to every database")
+    new, wanted = replace(instance, postgresql=to), list_for_version(inventory, to)
+    for node in instance.nodes:
+        refuse_lacking(node, await find_lacking(deployment.machine(node), new, wanted))
 
 
 async def _check_space(standby: Node, primary: Node, instance: Instance, to: int) -> None:

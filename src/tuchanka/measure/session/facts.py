@@ -51,6 +51,11 @@ OTHERS = {
    from pg_stat_archiver where current_setting('archive_mode') <> 'off'
      and last_failed_time > coalesce(last_archived_time, '-infinity'))""",
     "service": SERVICE,
+    # This fails with the name of a missing locale. The setting ends with the statement.
+    "locales": """(select count(set_config('lc_time', locale, true))
+   from (select distinct unnest(array[datcollate::text, datctype::text]) as locale from pg_database) used)""",
+    "lacks_extensions": """array(select extname from pg_extension
+   except select name from pg_available_extensions() order by 1)""",
     "standby_names": "current_setting('synchronous_standby_names')",
     # The keeper of a synchronous pair has a session on the primary, and every role may see a session's name.
     "pair_keeper": "exists (select from pg_stat_activity where application_name = 'pair-keeper')",

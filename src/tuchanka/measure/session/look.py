@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Protocol
@@ -20,6 +21,7 @@ ASK_S = 5.0
 # What a primary writes gets to a healthy standby in no time; but one may just be connecting again.
 ARRIVES_S, AGAIN_S = 10.0, 0.2
 FORBIDDEN = "42501"
+NO_LOCALE = re.compile(r'"lc_time": "([^"]+)"')
 
 
 class Channel(Protocol):
@@ -78,6 +80,8 @@ class Visit:
             names = list(questions)
             for half in (names[: len(names) // 2], names[len(names) // 2 :]):
                 await self.learn({name: questions[name] for name in half})
+        elif locale := NO_LOCALE.search(answer.error):
+            self.seen = replace(self.seen, facts={**self.seen.facts, "lacks_locale": locale[1]})
         else:
             may = facts.SUPERUSER if answer.state == FORBIDDEN else ""
             self.seen = replace(self.seen, hidden={**self.seen.hidden, **dict.fromkeys(questions, may)})

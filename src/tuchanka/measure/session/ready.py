@@ -15,6 +15,7 @@ from psycopg import OperationalError, pq
 from tuchanka.base.sizes import size
 from tuchanka.measure.client.identity import rivals, servers
 from tuchanka.measure.session.facts import MONITOR, ONE_STORAGE, Seen
+from tuchanka.postgres.dependencies import Dependency, Inventory, compare_inventories, report_lack
 from tuchanka.postgres.durability import find_unsafe_settings
 from tuchanka.postgres.readiness import Reason, awaited, named, of_any, of_primary, of_standby, refuses_writes
 from tuchanka.topology.types import Instance
@@ -24,7 +25,9 @@ FAILS_S = 60
 # What may be put right while one waits.
 ON_THE_WAY = {"not-streaming", "behind"}
 
+UNSEEN_DEPENDENCIES = "the extensions of other databases, and the libraries and files that the databases need"
 UNSEEN = (
+    UNSEEN_DEPENDENCIES,
     "free disk space",
     "the cluster software: its votes, scores and constraints, and whether it would fence the old primary",
     "whether clients are routed to the new primary",
@@ -126,6 +129,28 @@ def judge(seen: Sequence[Seen], instance: Instance | None = None) -> Readiness:
     )
     # Only a topology says which settings are intended.
     return replace(found, problems=(*found.problems, *risks)) if instance else replace(found, warnings=risks)
+
+
+def add_dependencies(found: Readiness, primary: str | None, inventories: Mapping[str, Inventory]) -> Readiness:
+    """Return the verdict with the comparison of the nodes' inventories in place of what SQL has shown of that."""
+
+    def merge(node: str, reasons: tuple[Reason, ...]) -> tuple[Reason, ...]:
+        if compared := tuple(compare_inventories(node, primary, inventories)):
+            return (*(reason for reason in reasons if reason.kind != "dependency"), *compared)
+        return reasons
+
+    standbys = []
+    for standby in found.standbys:
+        why = inventories.get(standby.name, Inventory()).unknown
+        doubts = (Reason("unknown", f"has unknown dependencies: {why}", "repeat the command"),) if why else ()
+        reasons = merge(standby.name, standby.reasons)
+        standbys.append(replace(standby, reasons=reasons, unknown=(*standby.unknown, *doubts)))
+    return replace(
+        found,
+        standbys=tuple(standbys),
+        primary_reasons=merge(primary or "", found.primary_reasons),
+        unseen=tuple(line for line in found.unseen if line != UNSEEN_DEPENDENCIES),
+    )
 
 
 def _find_risks(known: Sequence[Seen], instance: Instance | None) -> tuple[Reason, ...]:
@@ -350,8 +375,17 @@ def _check_standbys_left(one: Seen, fed: Sequence[Fed]) -> Iterator[Reason]:
         )
 
 
+def _list_lacks(server: Seen) -> Iterator[Reason]:
+    """Yield the missing dependencies that one connection shows."""
+    if locale := server.facts.get("lacks_locale"):
+        yield report_lack(Dependency("locale", locale, "a database"))
+    for name in server.facts.get("lacks_extensions", ()):
+        yield report_lack(Dependency("extension", name, "this database"))
+
+
 def _as_primary(one: Seen, primary: Seen | None) -> Iterator[Reason]:
     """Yield what would keep a standby from serving once it is the primary, or from starting again before."""
+    yield from _list_lacks(one)
     if one.server.read_only:
         wrong = refuses_writes(one.server)
         yield replace(wrong, says=f"as a primary it {wrong.says}")
@@ -405,6 +439,7 @@ def _no_position(primary: Seen) -> Reason:
 def _against(primary: Seen) -> Iterator[Reason]:
     """Yield what is wrong with a primary."""
     yield from of_any(primary.server)
+    yield from _list_lacks(primary)
     yield from of_primary(primary.server)
     archive = primary.facts.get("archive")
     if archive and archive["fails_s"] >= FAILS_S:

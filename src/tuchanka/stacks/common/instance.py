@@ -12,6 +12,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.node.postgres import pg_ctl, storage
 from tuchanka.node.postgres.base_backup import base_backup
 from tuchanka.node.postgres.psql import psql
+from tuchanka.postgres.dependencies import check_named_extensions
 from tuchanka.services import heartbeat, registry
 from tuchanka.services.proxy.service import render_lookup
 from tuchanka.services.scram import verifier
@@ -35,6 +36,7 @@ async def setup(deployment: Deployment, instance: Instance, roles: str = "") -> 
     await together(
         *(refuse_data(deployment.machine(name), paths) for name in instance.nodes if name != instance.home)
     )
+    await together(*(check_named_extensions(deployment.machine(name), instance) for name in instance.nodes))
     await initdb(home, paths, deployment.topology.locale)
     # For the setup alone: commits wait for no standby.
     await pg_ctl.start(home, paths, settings="-c synchronous_standby_names=")

@@ -15,6 +15,7 @@ from tuchanka.cluster.state import Copy
 from tuchanka.node.postgres.complaints import complaints
 from tuchanka.node.postgres.psql import as_owner, command
 from tuchanka.node.postgres.trial_start import glance, read_glance
+from tuchanka.postgres.dependencies import Inventory, compare_inventories, parse_inventory, render_probe
 from tuchanka.postgres.durability import find_unsafe_settings
 from tuchanka.postgres.logical_slots import SlotState, judge_slots
 from tuchanka.postgres.readiness import (
@@ -65,6 +66,7 @@ class Inspected:
     one ends that ends soon, ``refusal`` why the server would not start. ``claims`` are the programs that
     would take a port of the cluster at the next boot. ``wal_room`` is the number of bytes that the WAL disk can take
     before the slot guard drops a slot. ``timed_out``: the server did not tell its ``facts`` in time.
+    ``inventory`` is what its databases need outside the data directory.
     """
 
     facts: Facts | None = None
@@ -82,6 +84,7 @@ class Inspected:
     claims: tuple[PortClaim, ...] = ()
     wal_room: int | None = None
     timed_out: bool = False
+    inventory: Inventory | None = None
 
 
 def sections(one: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
@@ -98,6 +101,7 @@ def sections(one: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
             3, f"{as_owner(one.paths)} {psql} <<'END'{quiet}{FACTS};{FILES}END\n{MARK_TIMEOUT}"
         ),
         f"start {one.name}": limited(GLANCE_S, glance(one.paths)),
+        f"dependencies {one.name}": limited(GLANCE_S, render_probe(one)),
         f"claims {one.name}": "true" if one.found else claims_command((one.port, *stack_ports), one.paths.config),
         f"gone {one.name}": f"test -e {data}/PG_VERSION || echo {data}",
         f"hazards {one.name}": render_hazards_probe(one),
@@ -147,9 +151,11 @@ def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
         if kind == "disk" and name:
             free, disk, mount = _fullest(text)
             inodes = (line.split(maxsplit=4) for line in text.splitlines())
+            probed = shown.get(f"dependencies {name}")  # the Zabbix agent of an older node does not tell
             found[name] = Inspected(
                 facts=_facts(shown.get(f"facts {name}", "")),
                 timed_out=TIMED_OUT in shown.get(f"facts {name}", ""),
+                inventory=None if probed is None else parse_inventory(probed),
                 free=free,
                 disk=disk,
                 mount=mount,
@@ -234,12 +240,20 @@ def of_server(copy: Copy, facts: Facts | None, primary: Facts | None) -> Iterato
 
 
 def list_unchecked(inspected: Mapping[str, Inspected]) -> tuple[Reason, ...]:
-    """Return an instance's doubts about the nodes whose server could not be checked in time."""
-    return tuple(
-        Reason("unknown", f"was not checked on {node}: the server did not answer in time", "repeat the command")
-        for node, here in inspected.items()
-        if here.timed_out
-    )
+    """Return an instance's doubts about the nodes whose running server could not be checked completely."""
+    doubts = []
+    for node, here in inspected.items():
+        if here.timed_out:
+            doubts.append(f"was not checked on {node}: the server did not answer in time")
+        elif here.facts and here.inventory and here.inventory.unknown:
+            doubts.append(f"has unknown dependencies on {node}: {here.inventory.unknown}")
+    return tuple(Reason("unknown", doubt, "repeat the command") for doubt in doubts)
+
+
+def check_dependencies(node: str, primary: str | None, inspected: Mapping[str, Inspected]) -> Iterator[Reason]:
+    """Yield the extensions, libraries, locales and files that the databases need and the node lacks."""
+    inventories = {name: here.inventory for name, here in inspected.items() if here.inventory}
+    return compare_inventories(node, primary, inventories)
 
 
 def list_slots(instance: Instance, primary: str | None, inspected: Mapping[str, Inspected]) -> tuple[SlotState, ...]:

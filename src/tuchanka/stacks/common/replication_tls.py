@@ -12,7 +12,7 @@ from importlib.resources import files
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.base.files import File
-from tuchanka.base.waiting import together, wait_until
+from tuchanka.base.waiting import apart, together, wait_until
 from tuchanka.cluster.contract.configuration import Migration, WriteFiles
 from tuchanka.cluster.deployment.edits import filter_file, replace_file
 from tuchanka.cluster.deployment.model import Deployment
@@ -106,7 +106,7 @@ async def secure_replication(deployment: Deployment, instance: Instance) -> None
     if not offers_tls(instance):
         await together(*(node.run(["rm", "-f", trust_file(instance.name)]) for node in nodes))
         return
-    anchors = await together(*(_read_anchors(node, instance) for node in nodes))
+    anchors = await _collect_anchors(nodes, instance)
     await together(*(_offer_tls(node, instance) for node in nodes))
     await _write_trust(deployment, instance, anchors)
 
@@ -124,7 +124,7 @@ async def prepare_node(deployment: Deployment, machine: Node) -> None:
 async def trust_new_instance(deployment: Deployment, instance: Instance) -> None:
     """Give the nodes of a new instance their trust, unless an earlier version has installed them without TLS."""
     if offers_tls(instance) and await _setting(deployment.machine(instance.home), instance, "ssl") == "on":
-        anchors = await together(*(_read_anchors(deployment.machine(name), instance) for name in instance.nodes))
+        anchors = await _collect_anchors([deployment.machine(name) for name in instance.nodes], instance)
         await _write_trust(deployment, instance, anchors)
 
 
@@ -158,14 +158,31 @@ async def _setting(node: Node, instance: Instance, name: str) -> str:
     return (await node.run(argv, user="postgres", check=False)).stdout.strip()
 
 
-async def _read_anchors(node: Node, instance: Instance) -> str:
+async def check_certificates(nodes: Sequence[Node], instance: Instance) -> None:
+    """Refuse the user's certificates as ``secure_replication`` would, on the nodes that have PostgreSQL."""
+    if offers_tls(instance) and {"ssl", "ssl_cert_file"} & instance.settings.keys():
+        test = ["test", "-x", f"{instance.paths.programs}/postgres"]
+        await _collect_anchors([node for node in nodes if not (await node.run(test, check=False)).status], instance)
+
+
+async def _collect_anchors(nodes: Sequence[Node], instance: Instance) -> Sequence[str]:
+    """Return the authorities of the nodes' certificates. It is enough that one of the nodes trusts an authority."""
+    anchors, failures = await apart(*(_read_anchors(node, instance) for node in nodes))
+    if not failures:
+        return anchors
+    trusted = await together(*(node.run(["cat", trust_file(instance.name)], check=False) for node in nodes))
+    known = join_certificates([*anchors, *(done.stdout for done in trusted)])
+    return await together(*(_read_anchors(node, instance, known) for node in nodes))
+
+
+async def _read_anchors(node: Node, instance: Instance, known: str = "") -> str:
     """Return the authorities of the wanted certificate, and of the configured one if that is still valid."""
     script = files("tuchanka.postgres").joinpath("tls_anchors.sh").read_bytes()
     wanted = _wanted_files(instance)
     certificate, ca = await together(*(_setting(node, instance, name) for name in ("ssl_cert_file", "ssl_ca_file")))
     found = ""
     for pair in dict.fromkeys((wanted, (certificate, ca))):
-        argv = ["sh", "-s", instance.paths.data, *pair, LAB_CA]
+        argv = ["sh", "-s", instance.paths.data, *pair, LAB_CA, known]
         done = await node.run(argv, stdin=script, user="postgres", check=False)
         if done.status and pair == wanted:
             what = f"standbys could not verify {pair[0]}: {' '.join(done.stderr.split())}"

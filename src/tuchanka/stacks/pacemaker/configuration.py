@@ -152,6 +152,10 @@ class PacemakerConfiguration:
         await replication_tls.admit(deployment, cluster, machine)
         await membership.admit(deployment, cluster, machine)
 
+    async def is_witness_trusted(self, deployment: Deployment, cluster: Cluster) -> bool:
+        """Compare the quorum server's certificate authority with that of the nodes."""
+        return await membership.is_witness_trusted(deployment, cluster)
+
     async def find_migrations(self, deployment: Deployment, cluster: Cluster) -> Sequence[Migration]:
         """Return the migrations that the cluster has not completed."""
         return await replication_tls.find_migrations(deployment, cluster)

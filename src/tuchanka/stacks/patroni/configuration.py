@@ -122,6 +122,11 @@ class PatroniConfiguration:
         secrets = deployment.secrets()
         return render.secret_files(secrets.replication, secrets.services)
 
+    async def is_witness_trusted(self, deployment: Deployment, cluster: Cluster) -> bool:
+        """Return true: etcd's certificates are among the deployment's secrets, which a plan compares."""
+        del deployment, cluster
+        return True
+
     async def find_migrations(self, deployment: Deployment, cluster: Cluster) -> Sequence[Migration]:
         """Return the migrations that the cluster has not completed."""
         return [

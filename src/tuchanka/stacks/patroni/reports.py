@@ -492,4 +492,5 @@ def _findings(
         yield from race.dropped(here.facts.slots)
     yield from readiness.check_durability(race.names.instance, here)
     yield from readiness.of_machine(here)
+    yield from readiness.check_dependencies(copy.node, leader, looks)
     yield from readiness.of_last_words(copy, here, leader)

@@ -122,8 +122,12 @@ class _ApplyOutput(Output):
             )
             if done.proposal.plan.alone and is_taken(difference, take_over=False):
                 how = "needs both nodes; run apply again when the pair is synchronous"
+            if difference.kind in {"data", "trust"}:
+                how = "lost; run 'tuchanka restore' for the nodes that are down, and then apply again"
             show(Text(f"left as it is: {difference.where}: {difference.subject} ({how})"))
         if outcome and outcome.plan.silent:
             show(f"applied, except on {', '.join(outcome.plan.silent)}: run apply again when all machines answer")
+        elif outcome and (outcome.plan.bare or outcome.plan.migrations or outcome.plan.unseen):
+            show("applied; run 'tuchanka plan' to see what is left, or could not be compared")
         elif outcome and not left:
             show("applied: the deployment now matches the topology")

@@ -8,14 +8,16 @@ from psycopg.conninfo import conninfo_to_dict
 
 from tuchanka.api.opening import open_as_described
 from tuchanka.api.running import run
+from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.state import InstanceState
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.session.facts import Seen
 from tuchanka.measure.session.look import Visit, examine, look
-from tuchanka.measure.session.ready import Readiness
+from tuchanka.measure.session.ready import Readiness, add_dependencies
 from tuchanka.measure.session.remote_psql import RemotePsql
 from tuchanka.node.postgres.identity import STOP_IT, describe_other_server
+from tuchanka.postgres.dependencies import read_inventory
 from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.types import Topology
 from tuchanka.ui.cli.adopted import choose_instance
@@ -39,6 +41,11 @@ def check_servers(
             for node in instance.nodes
         ]
         found = run(examine(visits, instance))
+        running = [visit.seen.name for visit in visits if visit.seen.identity]
+        inventories = run(together(*(read_inventory(servers.machine(node), instance) for node in running)))
+        found = add_dependencies(
+            found, next(iter(found.primaries), None), dict(zip(running, inventories, strict=True))
+        )
     problems = list(found.problems)
     for cluster in () if topology.adopted else topology.clusters:
         for state in run(stack_of(cluster).observe(servers, cluster, thorough=True)).instances:

@@ -14,9 +14,12 @@ from tuchanka.manage.apply.acting.files import write_files
 from tuchanka.manage.apply.planning.membership import find_member_changes
 from tuchanka.manage.apply.planning.steps import Step
 from tuchanka.manage.apply.transition import Transition
+from tuchanka.manage.install.needs import instances_on
+from tuchanka.manage.install.supplies import supply_joining_node
 from tuchanka.manage.operations import up
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.node.postgres import pg_ctl
+from tuchanka.topology.types import Instance
 
 GIVEN_UP_S = 120
 """A node that has just died is a member until it is fenced."""
@@ -28,12 +31,21 @@ async def _create_cluster(transition: Transition, step: Step, change: int, progr
     )
 
 
+async def _supply_node(deployment: Deployment, instance: Instance, node: str, progress: Progress) -> None:
+    with progress.step("supply", node) as note:
+        others = [name for name in instance.nodes if name != node]
+        if unknown := await supply_joining_node(deployment, instance, node, others):
+            note(f"the dependencies of {instance.name} are unknown: {unknown}")
+
+
 async def _replace_machine(transition: Transition, step: Step, _change: int, progress: Progress) -> None:
     deployment = transition.deployment
     if any(machine.name == step.where for machine in deployment.topology.services):  # no cluster has to admit it
         changes.record_note(deployment.path, "machine", step.where, changes.MADE)
         return
     cluster = deployment.topology.cluster(step.subjects[0])
+    for instance in instances_on(deployment.topology, step.where):
+        await _supply_node(deployment, instance, step.where, progress)
     with progress.step("admit", step.where):
         await configuration_of(cluster).admit(deployment, cluster, step.where)
     changes.record_note(deployment.path, "cluster", cluster.name, changes.MADE)
@@ -58,6 +70,7 @@ async def _copy_instance(transition: Transition, step: Step, _change: int, progr
     deployment = transition.deployment
     cluster = deployment.topology.cluster_of(step.where)
     instance = cluster.instance(step.instance)
+    await _supply_node(deployment, instance, step.where, progress)
     with progress.step("copy", step.where) as note:
         await copies.copy_instance(
             deployment, instance, step.where, await find_primary_node(deployment, cluster, instance), note

@@ -21,7 +21,10 @@ from tuchanka.manage.apply.planning.steps import Step
 from tuchanka.manage.apply.planning.wanted import PROGRAMS, find_impact
 from tuchanka.manage.apply.transition import Transition
 from tuchanka.manage.install import machines
+from tuchanka.manage.install.needs import instances_on
 from tuchanka.manage.install.package import render_call
+from tuchanka.manage.install.supplies import meet_requirements
+from tuchanka.postgres.dependencies import check_named_extensions
 from tuchanka.services import registry
 from tuchanka.services.node_package import LINK
 
@@ -38,6 +41,16 @@ async def _give_secrets(transition: Transition, step: Step, progress: Progress) 
     with progress.step("secrets", step.where):
         await add_packages(deployment.topology, deployment.machine(step.where))  # for the migrations that follow
         await write_files(deployment.machine(step.where), deployment.topology, step.subjects, secrets)
+
+
+async def _supply(transition: Transition, step: Step, progress: Progress) -> None:
+    """Meet the requirements of the wanted topology, on which its settings may rely."""
+    deployment, machine = transition.deployment, transition.deployment.machine(step.where)
+    with progress.step("supply", step.where):
+        await add_packages(deployment.topology, machine)
+        await meet_requirements(deployment, machine)
+        for instance in instances_on(deployment.topology, step.where):
+            await check_named_extensions(machine, instance)
 
 
 async def _migrate(transition: Transition, step: Step, progress: Progress) -> None:
@@ -78,6 +91,7 @@ async def _refresh_services(deployment: Deployment, name: str, *, restart: bool)
 
 STEPS: Mapping[str, Callable[[Transition, Step, Progress], Awaitable[None]]] = {
     "give secrets": _give_secrets,
+    "supply": _supply,
     "migrate": _migrate,
     "update": _update,
 }

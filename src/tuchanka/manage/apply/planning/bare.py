@@ -1,6 +1,7 @@
 """Checks that servers are fit for their roles, before anything on them is changed.
 
-The host name, network, sshd, time, locales and /etc/hosts stay as their owner set them. Clusters use only addresses.
+The host name, network, sshd, time, default locale and /etc/hosts stay as their owner set them. Clusters use only
+addresses.
 """
 
 import asyncio
@@ -20,6 +21,7 @@ from tuchanka.machines.base import Node
 from tuchanka.machines.systems import SYSTEM
 from tuchanka.manage.apply.planning.model import Obstacle
 from tuchanka.manage.install.needs import instances_on, needs_of
+from tuchanka.manage.install.supplies import list_required
 from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
 from tuchanka.topology.inheritance import locate_own_configs
 from tuchanka.topology.types import Topology, Vip
@@ -98,7 +100,7 @@ def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *
             machine, what, "mount /proc without hidepid, or with gid= set to a group of the user hacluster"
         )
     locales = shown["locales"].replace(".utf8", ".UTF-8").split()
-    if topology.is_node(machine) and topology.locale not in locales:
+    if topology.is_node(machine) and topology.locale not in {*locales, *list_required(topology, machine).locales}:
         yield Obstacle(
             machine, f"lacks the locale {topology.locale}", f"generate it with '{SYSTEM.commands.make_locale}'"
         )

@@ -9,14 +9,16 @@ from tuchanka.cluster.deployment.revision import Stamp
 from tuchanka.postgres.sizing import Sizing
 from tuchanka.topology.inheritance import Inheritance
 
-Kind = Literal["file", "secret", "programs", "setting", "shared"]
-Origin = Literal["topology", "version", "pending", "first aid", "hand", "given", "unknown", "adopted"]
+Kind = Literal["file", "secret", "programs", "setting", "shared", "requirement", "data", "trust"]
+Origin = Literal[
+    "topology", "version", "pending", "first aid", "hand", "given", "unknown", "adopted", "required", "lost"
+]
 """Why something isn't as wanted.
 
 ``version``: another version of tuchanka wrote it. ``pending``: the files are right, and the server runs with
 something else. ``given``: a secret was changed by hand, or in the file that the topology names for it.
 ``unknown``: by hand, or by a version that kept no record. ``adopted``: there is no record of what was
-applied last.
+applied last. ``required``: an instance's ``requires`` names it. ``lost``: it was there once.
 """
 
 

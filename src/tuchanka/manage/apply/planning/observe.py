@@ -42,12 +42,14 @@ class Observed:
     """A machine's ``files`` by their rendered paths, its ``record``, and instance → the server that answered.
 
     ``leftovers`` are programs and units that are as tuchanka has written them, and that no topology renders.
+    The instances ``without_data`` have no data directory on the machine.
     """
 
     files: Mapping[str, ObservedFile]
     record: Mapping[str, str] = field(default_factory=dict)
     servers: Mapping[str, Server] = field(default_factory=dict)
     leftovers: tuple[str, ...] = ()
+    without_data: tuple[str, ...] = ()
 
     @property
     def stamp(self) -> Stamp:
@@ -81,7 +83,8 @@ async def observe_machine(machine: Node, wanted: Wanted, instances: Sequence[Ins
     leftovers = (path for path in present if path not in wanted.usages and present[path] == record.get(path))
     # A machine without instances may be the witness of other deployments, too.
     own_leftovers = tuple(path for path in leftovers if not path.startswith(OLD_BUNDLES)) if instances else ()
-    return Observed(files, record, {name: told for name, told in servers.items() if told}, own_leftovers)
+    empty = tuple(name for name in names if shown[f"empty {name}"])
+    return Observed(files, record, {name: told for name, told in servers.items() if told}, own_leftovers, empty)
 
 
 def _file_sections(wanted: Wanted) -> dict[str, str]:
@@ -103,6 +106,8 @@ def _server_sections(instances: Iterable[Instance], hidden: str) -> dict[str, st
     for instance in instances:
         psql = shlex.join(command(instance.port, programs=instance.paths.programs, sockets=instance.paths.sockets))
         sections[f"server {instance.name}"] = limited(SQL_S, f"{as_owner(instance.paths)} {psql} <<'END'{query}END")
+        version = shlex.quote(f"{instance.paths.data}/PG_VERSION")
+        sections[f"empty {instance.name}"] = f"{limited(SQL_S, f'test ! -e {version}')} && echo empty"
         # ALTER SYSTEM puts every value in quotes, first aid none.
         system = shlex.quote(f"{instance.paths.data}/{SYSTEM}")
         sections[f"raised {instance.name}"] = limited(SQL_S, rf"sed -n 's/^\(max_[a-z_]*\) = [0-9]*$/\1/p' {system}")

@@ -26,6 +26,7 @@ from tuchanka.manage.apply.planning.compare import (
     compare_settings,
     compare_shared_keys,
 )
+from tuchanka.manage.apply.planning.lacks import find_lacks
 from tuchanka.manage.apply.planning.membership import list_cluster_versions, narrow_to_lasting
 from tuchanka.manage.apply.planning.model import Difference, Obstacle, Origin, Plan
 from tuchanka.manage.apply.planning.observe import Observed, observe_machine
@@ -77,6 +78,8 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
         history = changes.read_changes(deployment.path)
         warnings += find_reverts(history, partial(changes.parse_topology, deployment), deployment.topology, topology)
     migrations, unknown = await _find_migrations(deployment, seen, skipped={*new, *idle})
+    lasting = narrow_to_lasting(topology, earlier)
+    lacks, unasked = await find_lacks(with_topology(deployment, topology), lasting, seen, {*new, *idle})
     alone = await _find_alone(deployment, found.primaries)
     what = "is running alone, so apply only updates programs and timeouts on the machines that it can reach"
     warnings += (Obstacle(name, what, f"run 'tuchanka restore {name}', and then apply again") for name in alone)
@@ -84,7 +87,8 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
         found,
         keys=differences(deployment.topology, topology),
         silent=silent,
-        unseen=(*found.unseen, *unknown),
+        differences=(*found.differences, *lacks),
+        unseen=(*found.unseen, *unknown, *unasked),
         bare=tuple(bare),
         new=new,
         idle=idle,
@@ -251,6 +255,11 @@ def list_unseen_servers(topology: Topology, seen: Mapping[str, Observed]) -> Ite
 def compare_machine(topology: Topology, wanted: Wanted, observed: Observed) -> list[Difference]:
     """Return what differs on one machine: its files, then its servers. Pure."""
     found = list(compare_files(wanted, observed))
+    if topology.witness and wanted.machine == topology.witness.name:  # no restore gives it its certificates again
+        lost = wanted.secrets.keys() - observed.files.keys()
+        found = [
+            replace(own, origin="lost", asked=True) if own.by_hand and own.subject in lost else own for own in found
+        ]
     origins = {difference.subject: difference.origin for difference in found}
     for instance in instances_on(topology, wanted.machine):
         if server := observed.servers.get(instance.name):

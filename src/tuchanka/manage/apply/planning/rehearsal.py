@@ -23,8 +23,11 @@ from tuchanka.manage.apply.transition import Transition
 from tuchanka.manage.install.machines import archive_secrets
 from tuchanka.manage.install.needs import instances_on, needs_of
 from tuchanka.manage.install.own_files import must_have_own_files
+from tuchanka.manage.install.supplies import check_joining_node, list_required
 from tuchanka.node.archive.paths import SECRETS
+from tuchanka.postgres.dependencies import check_named_extensions
 from tuchanka.services.archive.service import PASSPHRASE_IS
+from tuchanka.stacks.common.replication_tls import check_certificates
 
 
 async def rehearse_work(transition: Transition, plan: Plan, work: Work, progress: Progress) -> None:
@@ -43,6 +46,8 @@ async def rehearse_work(transition: Transition, plan: Plan, work: Work, progress
     for step in work.steps:
         await _refuse_data(transition, plan, step)
         await _refuse_unusable_files(transition, step)
+    await _check_dependencies(transition.deployment, plan, work)
+    await _check_certificates(transition.deployment, plan, work)
     await _refuse_other_passphrase(transition, plan, work)
     if transition.deployment.topology.on_servers:
         await _try_servers(transition, plan, work, progress)
@@ -62,7 +67,7 @@ async def rehearse_work(transition: Transition, plan: Plan, work: Work, progress
 
 def is_tried_late(work: Work) -> bool:
     """Say whether steps depend on earlier steps, as on a certificate, so that each is tried only in its turn."""
-    return any(step.action in {"equip", "regroup", "hand over", "give secrets"} for step in work.steps)
+    return any(step.action in {"equip", "regroup", "hand over", "give secrets", "supply"} for step in work.steps)
 
 
 async def try_step(transition: Transition, step: Step) -> None:
@@ -126,6 +131,37 @@ async def _refuse_data(transition: Transition, plan: Plan, step: Step) -> None:
                 await copies.refuse_foreign_data(deployment, instance, step.where, others)
 
 
+async def _check_dependencies(deployment: Deployment, plan: Plan, work: Work) -> None:
+    """Refuse nodes that lack what the databases use or the topology names, and that will not get it."""
+    topology = deployment.topology
+    changing = {*plan.bare, *plan.silent, *(step.where for step in work.steps if step.action == "supply")}
+    for instance in (instance for cluster in topology.clusters for instance in cluster.instances):
+        steps = [step for step in work.steps if step.instance in {"", instance.name}]
+        joining = {step.where for step in steps if step.action in {"copy", "replace"}} & {*instance.nodes}
+        sources = [node for node in instance.nodes if node not in {*joining, *plan.bare, *plan.silent}]
+        for takeover in (takeover for takeover in plan.takeovers if takeover.instance == instance.name):
+            joining, sources = {*list_standbys(instance)}, [takeover.node]
+        for node in sorted(joining if topology.on_servers else joining - {*plan.bare}):
+            await check_joining_node(deployment, instance, node, sources)
+        if any(step.action in {"configure", "run sql"} for step in steps):
+            for node in (node for node in sources if node not in changing):
+                await check_named_extensions(deployment.machine(node), instance)
+
+
+async def _check_certificates(deployment: Deployment, plan: Plan, work: Work) -> None:
+    """Refuse the user's certificates if standbys could not verify them."""
+    topology = deployment.topology
+    if not any(step.action in {"found", "create", "copy", "replace", "configure", "migrate"} for step in work.steps):
+        return
+    skipped = {*plan.silent, *(step.where for step in work.steps if step.action == "supply")}
+    if not topology.on_servers:
+        skipped.update(plan.bare)
+    for name in (name for name in work.clusters if name not in plan.idle):
+        for instance in topology.cluster(name).instances:
+            nodes = [deployment.machine(node) for node in instance.nodes if node not in skipped]
+            await check_certificates(nodes, instance)
+
+
 async def _refuse_other_passphrase(transition: Transition, plan: Plan, work: Work) -> None:
     """Refuse a passphrase other than the one that the archive was begun with."""
     deployment = transition.deployment
@@ -158,9 +194,11 @@ async def _try_servers(transition: Transition, plan: Plan, work: Work, progress:
 
     async def ask_for_packages(name: str) -> None:
         with progress.step(SYSTEM.installer.name, name):
-            await SYSTEM.installer.find_missing(deployment.machine(name), needs_of(topology, name).packages)
+            packages = (*needs_of(topology, name).packages, *list_required(topology, name).packages)
+            await SYSTEM.installer.find_missing(deployment.machine(name), packages)
 
     equipped = {*plan.bare, *(step.where for step in work.steps if step.action == "equip")}
-    await together(*map(ask_for_packages, equipped))
+    supplied = {step.where for step in work.steps if step.action == "supply"}
+    await together(*map(ask_for_packages, equipped | supplied))
     if not plan.silent:
         await refuse_other_versions(deployment, equipped)

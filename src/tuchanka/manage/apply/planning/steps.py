@@ -70,6 +70,7 @@ class Step:
         "found",
         "replace",
         "equip",
+        "supply",
         "run sql",
         "create",
         "copy",
@@ -127,7 +128,9 @@ def decide_steps(
     if renew:
         return _plan_renewal(plan, now, [cluster.name for cluster in running], renew)
     made = [Step("make", now.name, subjects=plan.bare)] if plan.bare else []
-    if replaced := [*_plan_replacements(plan, now, running, earlier)]:
+    keys = [change for other in earlier for change in find_key_changes(other, now)]
+    repairs = [] if keys or plan.bare else [*_plan_repairs(plan, now)]
+    if replaced := [*_plan_replacements(plan, now, running, earlier), *repairs]:
         touched = {step.subjects[0] for step in replaced}
         return Work((*made, *replaced), (), plan.differences, tuple(sorted(touched)))
     taken = [difference for difference in plan.differences if is_taken(difference, take_over=take_over)]
@@ -135,7 +138,6 @@ def decide_steps(
     _refuse_conflicts(taken, left)
     update_order.refuse_mixed_programs(taken, left)
     lasting = narrow_to_lasting(now, earlier)
-    keys = [change for other in earlier for change in find_key_changes(other, now)]
     equips = any(change.kind in {"members", "services"} for change in keys)
     regroups = any(find_member_changes(cluster, earlier).regroups for cluster in running)
     files = _select_asked_files(plan, now, lasting, taken, equips=equips, regroups=regroups)
@@ -199,6 +201,8 @@ def _plan_updates(
     """Yield the steps that bring the machines up to this version; no migration begins beside programs that stay."""
     machines = update_order.order_standbys_first(plan, now)
     for machine in machines:
+        if unmet := tuple(own.subject for own in taken if (own.kind, own.where) == ("requirement", machine)):
+            yield Step("supply", machine, subjects=unmet)
         if secrets := update_order.find_new_secrets(taken, machine):
             yield Step("give secrets", machine, subjects=secrets)
     staying = {difference.where for difference in left if difference.origin == "unknown"}
@@ -273,9 +277,11 @@ def _assemble_work(
         places = {step.where for step in chosen if step.action != "make" and step.subjects != (HOSTS,)}
         return tuple(one.name for one in now.clusters if places & {one.name, *(node.name for node in one.nodes)})
 
-    # A password that is wrong keeps a cluster from being healthy.
+    # A wrong password or a missing library keeps a cluster from being healthy.
     disturbing = (
-        step for step in steps if step.action != "found" and not (step.subjects and secrets >= {*step.subjects})
+        step
+        for step in steps
+        if step.action not in {"found", "supply"} and not (step.subjects and secrets >= {*step.subjects})
     )
     serving = tuple(name for name in clusters(disturbing) if name not in plan.idle)
     for name, what in plan.unseen:
@@ -297,6 +303,20 @@ def _plan_replacements(
                 hint = "first run 'tuchanka apply' with the last applied topology to rebuild the machine"
                 raise DeploymentError("has lost its installation", where=name, hint=hint, code="installation-lost")
             yield Step("replace", name, subjects=(cluster.name,))
+
+
+def _plan_repairs(plan: Plan, now: Topology) -> Iterator[Step]:
+    """Yield a step for each node without data, and for a witness without certificates.
+
+    New certificates interrupt the witness's vote, so they wait until no cluster depends on that vote.
+    """
+    for node in dict.fromkeys(difference.where for difference in plan.differences if difference.kind == "data"):
+        cluster = now.cluster_of(node)
+        if all(instance.name in plan.primaries for instance in cluster.instances):
+            yield Step("replace", node, subjects=(cluster.name,))
+    if now.witness and not (plan.silent or plan.unseen or plan.alone):
+        clusters = (difference.where for difference in plan.differences if difference.kind == "trust")
+        yield from (Step("replace", now.witness.name, subjects=(name,)) for name in clusters)
 
 
 def _plan_member_changes(cluster: Cluster, reshape: Reshape, parts: Mapping[Part, list[Step]]) -> Iterator[Step]:

@@ -26,7 +26,8 @@ async def try_configuration(machine: Node, instance: Instance, files: Mapping[st
     paths = instance.paths
     trial = f"apply-{instance.name}"
     done = await machine.run(
-        ["sh", "-ec", TRIAL, "trial", paths.programs, paths.data, trial],
+        # A trial removes the directories of earlier trials, and ``plan`` may run beside ``apply``.
+        ["flock", "--close", paths.programs, "sh", "-ec", TRIAL, "trial", paths.programs, paths.data, trial],
         stdin=as_tar({name: files[f"{paths.config}/{name}"] for name in SERVER_FILES}),
         user="postgres",
         timeout=TRIAL_S,

@@ -18,6 +18,8 @@ ORIGINS: Mapping[Origin, str] = {
     "hand": "changed by hand",
     "given": "changed by hand, or in the file that the topology names",
     "unknown": "changed by hand, or by an earlier version",
+    "required": "is missing, or not as the topology requires",
+    "lost": "lost",
     "adopted": "differs from the topology",
 }
 CONSEQUENCES: Mapping[Consequence, str] = {
@@ -37,6 +39,7 @@ PLAIN = {
     "make": "install packages, files and secrets on {subjects}",
     "found": "create the instances in empty directories, and start the cluster",
     "replace": "rejoin {subjects}",
+    "supply": "install {subjects}",
     "run sql": "create what services need in {step.instance}",
     "create": "create {step.instance} in empty directories",
     "copy": "copy {step.instance} from its primary",

@@ -244,8 +244,6 @@ def list_node_checks(instance: Instance, server: SingleServer) -> dict[str, str]
         "architecture": "uname -m",
         "glibc": "getconf GNU_LIBC_VERSION | cut -d ' ' -f 2",
         "ICU": f"set -- {package}; {SYSTEM.commands.find_icu}",
-        "locales": "locale -a",
-        "missing": f'for path in {shlex.join(server.needs)}; do [ -e "$path" ] || echo "$path"; done',
         "occupied": f"for path in {shlex.join(server.tablespaces)}; do "
         f'! ls -d "$path"/PG_{instance.postgresql}_* > /dev/null || echo "$path"; done',
         "disks": f'for path in {places}; do until [ -e "$path" ]; do path=$(dirname "$path"); done; '
@@ -253,10 +251,8 @@ def list_node_checks(instance: Instance, server: SingleServer) -> dict[str, str]
     }
 
 
-def compare_nodes(
-    server: SingleServer, source: NodeFacts, node: str, facts: NodeFacts, *, is_installed: bool
-) -> Iterator[Obstacle]:
-    """Yield what would keep a node from serving the data. Before it ``is_installed``, packages may be missing."""
+def compare_nodes(server: SingleServer, source: NodeFacts, node: str, facts: NodeFacts) -> Iterator[Obstacle]:
+    """Yield the differences between the systems that would make a copy of the data unusable."""
     sorts_by_glibc = any(_normalize(name) != "c.utf8" for name in server.locales)
     for name, matters in (("architecture", True), ("glibc", sorts_by_glibc), ("ICU", server.has_icu)):
         if matters and facts[name] and source[name] and facts[name] != source[name]:
@@ -265,14 +261,6 @@ def compare_nodes(
             )
             what = f"has {name} {facts[name]}, but the server has {source[name]}, so {harm}"
             yield Obstacle(node, what, "install the same system release as on the server")
-    present = {*map(_normalize, facts["locales"].split())}
-    for name in server.locales:
-        if _normalize(name) not in present:
-            hint = f"generate it with '{SYSTEM.commands.make_locale}'"
-            yield Obstacle(node, f"lacks the locale {name}, which the server uses", hint)
-    for path in facts["missing"].splitlines():
-        if is_installed or not server.needs[path]:
-            yield Obstacle(node, f"lacks {path}, which the server uses", "install or create it as on the server")
 
 
 def check_room(node: str, facts: NodeFacts, sizes: list[int]) -> Iterator[Obstacle]:

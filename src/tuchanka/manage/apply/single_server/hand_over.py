@@ -17,6 +17,7 @@ from tuchanka.manage.apply.single_server.credentials import copy_credentials
 from tuchanka.manage.apply.single_server.exchange import is_handed_over, restart_as
 from tuchanka.manage.apply.single_server.inspection import compare_other_nodes, read_source
 from tuchanka.manage.apply.single_server.settings import list_overruled
+from tuchanka.manage.install.supplies import supply_joining_node
 from tuchanka.node.postgres import pg_ctl, trial_start
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.replicator import trust_file
@@ -88,7 +89,7 @@ async def _prepare(deployment: Deployment, instance: Instance, record: Inheritan
     await together(*(copy_credentials(deployment, str(instance.data_from), node) for node in others))
     for obstacle in await compare_other_nodes(deployment, instance, server, is_installed=True):
         raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
-    await together(*(standbys.copy_certificates(deployment, instance, node) for node in others))
+    await together(*(supply_joining_node(deployment, instance, node, [str(instance.data_from)]) for node in others))
     whys = await together(*(trial_start.refusal(deployment.machine(node), instance.paths) for node in instance.nodes))
     for node, why in zip(instance.nodes, whys, strict=True):
         if why:

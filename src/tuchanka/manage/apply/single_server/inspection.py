@@ -181,7 +181,7 @@ async def compare_other_nodes(
     empty = [node for node in facts if not (is_copy_begun(deployment, instance, node) or has_replica(instance, node))]
     obstacles = list[Obstacle]()
     for node, own in facts.items():
-        obstacles += conflicts.compare_nodes(server, source, node, own, is_installed=is_installed)
+        obstacles += conflicts.compare_nodes(server, source, node, own)
     if empty and not is_installed:
         sizes = await _measure_sizes(deployment.machine(str(instance.data_from)), server)
         obstacles += (obstacle for node in empty for obstacle in conflicts.check_room(node, facts[node], sizes))

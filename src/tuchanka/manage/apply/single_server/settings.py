@@ -8,7 +8,7 @@ from tuchanka.manage.apply.planning.compare import mask_secrets
 from tuchanka.manage.apply.planning.server import PERSONAL, Setting
 from tuchanka.postgres.config import SECRET_PARAMETER
 from tuchanka.postgres.known import amount
-from tuchanka.postgres.single_server import SingleServer, list_other_sockets
+from tuchanka.postgres.single_server import CERTIFICATE_FILES, SingleServer, list_other_sockets
 from tuchanka.postgres.sizing import SLOT_BOUND, UNSIZED
 from tuchanka.topology.inheritance import FOR_REWIND, OF_ARCHIVE, Inheritance, list_own_settings
 from tuchanka.topology.types import Instance
@@ -19,7 +19,6 @@ OF_APPLICATIONS = OF_ARCHIVE | {"client_min_messages", "log_timezone", "search_p
 OF_DEBIAN = frozenset(
     {"cluster_name", "config_file", "data_directory", "external_pid_file", "hba_file", "ident_file", "port"}
 )
-CERTIFICATE_FILES = ("ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_dh_params_file")
 MINIMUMS = {
     "max_active_replication_origins": 20,
     "max_logical_replication_workers": 16,

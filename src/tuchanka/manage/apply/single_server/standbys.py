@@ -1,22 +1,17 @@
 """Copies a single server to the other nodes, and runs the copies as its standbys until the stack takes them over."""
 
-from pathlib import PurePosixPath
-
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError
-from tuchanka.base.files import File
 from tuchanka.base.quoting import literal
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.cluster.deployment.shared_state import server_of
 from tuchanka.cluster.health import BUSY_LAG_BYTES, BUSY_LAG_S, CAUGHT_UP_BYTES
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import copies
 from tuchanka.manage.apply.single_server.exchange import OF_CLUSTER, join_names, restart_as
-from tuchanka.manage.apply.single_server.settings import CERTIFICATE_FILES
 from tuchanka.node.postgres import data_files, pg_ctl
 from tuchanka.node.postgres.base_backup import base_backup
 from tuchanka.node.postgres.controldata import lsn
@@ -24,7 +19,6 @@ from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.replicator import refusal, tls_options
 from tuchanka.node.postgres.work_unit import wait_for_work
 from tuchanka.postgres.checkpoint import checkpoint
-from tuchanka.postgres.single_server import read_as_postgres
 from tuchanka.stacks.common.instance import refuse_data
 from tuchanka.topology.inheritance import Inheritance
 from tuchanka.topology.types import Instance
@@ -81,17 +75,6 @@ async def end_following(machine: Node, instance: Instance) -> None:
     await psql(
         machine, instance.port, "alter system reset primary_conninfo;\nselect pg_reload_conf();\n", check=False
     )
-
-
-async def copy_certificates(deployment: Deployment, instance: Instance, node: str) -> None:
-    """Give a node the inherited certificates and keys that it lacks, other than those in the data directory."""
-    source, machine = server_of(deployment.topology, str(instance.data_from)), deployment.machine(node)
-    inherited = instance.inherited.settings if instance.inherited else {}
-    for path in dict.fromkeys(inherited.get(name, "") for name in CERTIFICATE_FILES):
-        is_outside = path.startswith("/") and not PurePosixPath(path).is_relative_to(instance.paths.data)
-        if is_outside and (await machine.run(["test", "-s", path], check=False)).status:
-            text = await read_as_postgres(source, path)
-            await machine.put({path: File(text, mode=0o600, owner="postgres", group="postgres")})
 
 
 async def make_standby(

@@ -265,6 +265,7 @@ def findings(
             ),
         )
     yield from readiness.of_machine(here)
+    yield from readiness.check_dependencies(copy.node, instance.primary, inspected)
     yield from _of_logins(here, inspected)
     yield from _of_corosync(here, inspected)
     yield from readiness.of_last_words(copy, here, instance.primary)

@@ -17,7 +17,13 @@ from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC, COROSYNC_PORT
 from tuchanka.stacks.pacemaker.operate.control import START_S, start_node, stop_node
-from tuchanka.stacks.pacemaker.operate.setup import CLIENT, enroll_strangers
+from tuchanka.stacks.pacemaker.operate.setup import (
+    CLIENT,
+    enroll_strangers,
+    find_strangers,
+    has_certificates,
+    install_qnetd,
+)
 from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
 from tuchanka.stacks.pacemaker.render.role_checks import list_checked
 from tuchanka.topology.endpoint import list_callers
@@ -78,12 +84,22 @@ async def release(deployment: Deployment, instance: Instance, node: str) -> None
     await forget_identifier(deployment.machine(node), instance.name)
 
 
+async def is_witness_trusted(deployment: Deployment, cluster: Cluster) -> bool:
+    """Say whether the witness, if there is one, has its certificates, and every node knows their authority."""
+    if deployment.topology.witness is None:
+        return True
+    witness = deployment.machine(deployment.topology.witness.name)
+    return await has_certificates(witness) and not await find_strangers(witness, deployment.nodes(cluster))
+
+
 async def admit(deployment: Deployment, cluster: Cluster, machine: str) -> None:
     """Give the nodes the certificate that they lack; a new witness has another authority than they have run with."""
     if cluster.witness and deployment.topology.witness:
-        await enroll_strangers(
-            deployment.machine(deployment.topology.witness.name), deployment.nodes(cluster), cluster
-        )
+        witness = deployment.machine(deployment.topology.witness.name)
+        if machine == witness.name and not await has_certificates(witness):
+            await witness.run(["systemctl", "stop", QNETD])
+            await install_qnetd(witness, anew=True)
+        await enroll_strangers(witness, deployment.nodes(cluster), cluster)
         for node in deployment.nodes(cluster) if machine == deployment.topology.witness.name else ():
             await node.run(["systemctl", "try-restart", QDEVICE], timeout=START_S)
 

@@ -40,6 +40,7 @@ systemctl start corosync-qnetd
 """
 MAKE = with_variables(Path(__file__).with_name("qdevice_certificate.sh").read_text(encoding="utf-8"), server=SERVER)
 AUTHORITY = "certutil -L -a -n 'QNet CA' -d \"$1\""
+HAS_CERTIFICATES = f"cd {SERVER}; test -s qnetd-cacert.crt; test -s key4.db; certutil -L -n 'QNetd Cert' -d ."
 TAKE = f"""\
 rm -rf {CLIENT}/nssdb
 mkdir -p {CLIENT}
@@ -66,14 +67,24 @@ async def install_qnetd(witness: Node, *, anew: bool) -> None:
     await witness.run(["sh", "-ec", INSTALL], timeout=CERTUTIL_S)
 
 
+async def has_certificates(witness: Node) -> bool:
+    """Say whether the quorum server could start again; a running server does not miss its files."""
+    return not (await witness.run(["sh", "-ec", HAS_CERTIFICATES], check=False)).status
+
+
 async def enroll_strangers(witness: Node, nodes: Sequence[Node], cluster: Cluster) -> None:
     """Enroll the nodes that don't know the witness's certificate authority."""
+    if strangers := await find_strangers(witness, nodes):
+        await enroll_nodes(witness, strangers, cluster)
+
+
+async def find_strangers(witness: Node, nodes: Sequence[Node]) -> list[Node]:
+    """Return the nodes that don't know the witness's certificate authority."""
     authority = await witness.run(["sh", "-c", AUTHORITY, "certutil", SERVER])
     known = await together(
         *(node.run(["sh", "-c", AUTHORITY, "certutil", f"{CLIENT}/nssdb"], check=False) for node in nodes)
     )
-    if strangers := [node for node, own in zip(nodes, known, strict=True) if own.stdout != authority.stdout]:
-        await enroll_nodes(witness, strangers, cluster)
+    return [node for node, own in zip(nodes, known, strict=True) if own.stdout != authority.stdout]
 
 
 async def enroll_nodes(witness: Node, nodes: Sequence[Node], cluster: Cluster) -> None:

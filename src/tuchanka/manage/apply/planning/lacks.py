@@ -1,0 +1,58 @@
+"""Finds what machines lack beside rendered files: the topology's requirements, data, and the witness's trust."""
+
+from collections.abc import Collection, Mapping
+
+from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.waiting import together
+from tuchanka.cluster.contract.configuration import configuration_of
+from tuchanka.cluster.deployment.model import Deployment, needed_by
+from tuchanka.manage.apply.planning.model import Difference
+from tuchanka.manage.apply.planning.observe import Observed
+from tuchanka.manage.install.supplies import find_unmet
+from tuchanka.topology.types import Cluster, Topology
+
+
+async def find_lacks(
+    deployment: Deployment, lasting: Topology, seen: Mapping[str, Observed], unmade: Collection[str]
+) -> tuple[list[Difference], list[tuple[str, str]]]:
+    """Return the differences, and for each cluster that could not be asked the reason."""
+    found, unknown = list[Difference](), []
+    running = {cluster.name: cluster for cluster in lasting.clusters if cluster.name not in unmade}
+    for cluster in deployment.topology.clusters:
+        looks = [_compare_requirements(deployment, node.name) for node in cluster.nodes if node.name in seen]
+        if cluster.name in running:
+            found += list_lost_data(running[cluster.name], seen)
+            if all(name in seen for name in needed_by(lasting, [running[cluster.name]])):
+                looks.append(_compare_trust(deployment, running[cluster.name]))
+        try:
+            found += (difference for differences in await together(*looks) for difference in differences)
+        except (MachineError, DeadlineExceeded) as error:
+            unknown.append((cluster.name, f"the requirements and certificates of {cluster.name}: {error}"))
+    return found, unknown
+
+
+def list_lost_data(cluster: Cluster, seen: Mapping[str, Observed]) -> list[Difference]:
+    """Return a difference for each copy without data. Pure."""
+    return [
+        Difference(node, "data", f"the data of {instance.name}", "lost", "nothing")
+        for instance in cluster.instances
+        for node in instance.nodes
+        if node in seen and instance.name in seen[node].without_data
+    ]
+
+
+async def _compare_requirements(deployment: Deployment, node: str) -> list[Difference]:
+    unmet = await find_unmet(deployment.topology, deployment.machine(node))
+    subjects = (
+        *(f"the package {name}" for name in unmet.packages),
+        *(f"the locale {name}" for name in unmet.locales),
+        *(f"the file {path}" for path in unmet.files),
+    )
+    return [Difference(node, "requirement", subject, "required", "nothing", asked=True) for subject in subjects]
+
+
+async def _compare_trust(deployment: Deployment, cluster: Cluster) -> list[Difference]:
+    witness = deployment.topology.witness
+    if not (cluster.witness and witness) or await configuration_of(cluster).is_witness_trusted(deployment, cluster):
+        return []
+    return [Difference(cluster.name, "trust", f"the certificates of {witness.name}", "lost", "qdevice")]

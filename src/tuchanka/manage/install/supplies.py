@@ -1,0 +1,214 @@
+"""Gives a node what its databases need: what the topology requires, and what the other copies are using."""
+
+import hashlib
+import os
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from tuchanka.base.directories import belongs_to_postgres
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.waiting import apart
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.machines.base import Node
+from tuchanka.machines.providers.machine import Executor
+from tuchanka.machines.systems import SYSTEM
+from tuchanka.manage.install.needs import instances_on
+from tuchanka.manage.install.own_files import read_required_file
+from tuchanka.node.postgres import storage
+from tuchanka.postgres.dependencies import Dependency, Inventory, find_lacking, read_inventory, refuse_lacking
+from tuchanka.postgres.single_server import CERTIFICATE_FILES, find_packages
+from tuchanka.topology.types import Instance, Topology
+
+SUPPLY_S = 180.0
+SUPPLIED = frozenset({"locale", "dictionary", "log"})
+"""The kinds that a joining node gets without a package. A program or a mounted directory can't simply be copied."""
+OF_SERVICES = frozenset({"archive_command", "krb_server_keyfile", *CERTIFICATE_FILES})
+"""Unless the instance sets these parameters, their files come with the installation."""
+# Arguments: the path, the mode and the size. The content is its input, and a cut connection leaves it short.
+# Only the owner of a pipe may open it as /dev/stdin.
+WRITE = """\
+cat | install -D -m "$2" -g postgres /dev/stdin "$1.tuchanka-new"
+[ "$(stat --format=%s "$1.tuchanka-new")" = "$3" ]
+sync "$1.tuchanka-new"; mv -T "$1.tuchanka-new" "$1"; sync "${1%/*}/"
+"""
+# Arguments: the locale's source, its character set if its name has one, and its name.
+# A running server would not see an addition to glibc's archive, and locale-gen would remove it.
+GENERATE = """\
+simple() { echo "$1" | tr -d - | tr A-Z a-z; }
+charset=$(awk -v name="$1" '$1 == name { print $2 }' /usr/share/i18n/SUPPORTED)
+[ -z "$2" ] || charset=$(locale -m |
+    while read -r map; do [ "$(simple "$map")" != "$(simple "$2")" ] || echo "$map"; done)
+umask 022; localedef --no-archive -i "$1" -f "${charset:-${2:-UTF-8}}" "$3"
+sync --file-system /usr/lib/locale
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Supplies:
+    """Packages, locales, and path → local file for one node."""
+
+    packages: tuple[str, ...] = ()
+    locales: tuple[str, ...] = ()
+    files: Mapping[str, str] = field(default_factory=dict)
+
+
+def list_required(topology: Topology, node: str) -> Supplies:
+    """Return what the instances on a node require. Pure."""
+    packages, locales, files = list[str](), list[str](), dict[str, str]()
+    for instance in instances_on(topology, node):
+        version, known = instance.postgresql, SYSTEM.packages.extensions
+        packages += (known[name].format(version) for name in instance.extensions if name in known)
+        if required := instance.requires:
+            packages += (name.format(version=version) for name in required.packages)
+            locales += required.locales
+            files |= {path.format(version=version): local for path, local in required.files.items()}
+    return Supplies((*dict.fromkeys(packages),), (*dict.fromkeys(locales),), files)
+
+
+async def find_unmet(topology: Topology, machine: Node) -> Supplies:
+    """Return the requirements that an installed machine does not meet."""
+    required = list_required(topology, machine.name)
+    if required == Supplies():
+        return required
+    locales = [Dependency("locale", name) for name in required.locales]
+    lacking = await find_lacking(machine, instances_on(topology, machine.name)[0], locales)
+    return Supplies(
+        await _find_uninstalled(machine, required.packages),
+        tuple(locale.name for locale in lacking),
+        {path: local for path, local in required.files.items() if not await _has_file(machine, path, Path(local))},
+    )
+
+
+async def _find_uninstalled(machine: Node, packages: Collection[str]) -> tuple[str, ...]:
+    if not packages:
+        return ()
+    return (*(await machine.run(["sh", "-c", SYSTEM.commands.find_uninstalled, "find", *packages])).stdout.split(),)
+
+
+async def _has_file(machine: Node, path: str, local: Path) -> bool:
+    """Have the machine compare the file, so that the hash of a secret is not logged."""
+    line = f"{hashlib.sha256(read_required_file(local)).hexdigest()}  {path}\n"
+    script = 'sha256sum --check --status && test "$1" "$2"'
+    argv = ["sh", "-c", script, "compare", "-x" if os.access(local, os.X_OK) else "-r", path]
+    return not (await machine.run(argv, stdin=line.encode(), user="postgres", check=False)).status
+
+
+async def meet_requirements(deployment: Deployment, machine: Node) -> None:
+    """Give a machine what the topology requires and it lacks. Nothing is restarted or removed."""
+    unmet = await find_unmet(deployment.topology, machine)
+    await _add_packages(deployment, machine, unmet.packages)
+    await _generate_locales(deployment, machine, unmet.locales)
+    for path, local in unmet.files.items():
+        await _write_file(machine, path, read_required_file(Path(local)), is_program=os.access(local, os.X_OK))
+
+
+async def _add_packages(deployment: Deployment, machine: Node, packages: Collection[str]) -> None:
+    if missing := await _find_uninstalled(machine, packages):
+        if deployment.topology.on_servers:
+            await SYSTEM.installer.find_missing(machine, missing)
+        else:
+            await SYSTEM.installer.carry(machine, missing, deployment.path / "packages" / machine.name)
+        await SYSTEM.installer.install(machine, missing)
+
+
+async def _generate_locales(deployment: Deployment, machine: Node, names: Sequence[str]) -> None:
+    if names:
+        await _add_packages(deployment, machine, [SYSTEM.packages.locales])
+    for name in names:
+        source, charset = re.sub(r"\.[^@]*", "", name), name.partition("@")[0].partition(".")[2]
+        await machine.run(["sh", "-ec", GENERATE, "localedef", source, charset, name], timeout=SUPPLY_S)
+
+
+async def _write_file(machine: Node, path: str, content: bytes, *, is_program: bool = False) -> None:
+    """Write a file that only root and postgres can read, with a mode that PostgreSQL accepts for a private key."""
+    user, mode = None, 0o750 if is_program else 0o640
+    if belongs_to_postgres(path):
+        user, mode = "postgres", mode & 0o700
+    argv = ["sh", "-ec", WRITE, "write", path, f"{mode:o}", str(len(content))]
+    await machine.run(argv, stdin=content, user=user, timeout=SUPPLY_S)
+
+
+async def _copy_file(source: Node, target: Node, path: str) -> None:
+    """Copy a file that postgres can read; its content bypasses the log."""
+    assert isinstance(source, Executor)  # noqa: S101 - every machine is
+    status, content, _ = await source.execute(["cat", "--", path], b"", "postgres", SUPPLY_S)
+    if status:
+        raise DeploymentError(f"postgres can't read {path}", where=source.name, hint="correct the file's mode")
+    await _write_file(target, path, content)
+
+
+# --- A node that joins
+
+
+def _list_inherited_certificates(instance: Instance) -> list[Dependency]:
+    """Return the single server's certificates and keys outside its data directory; all nodes share them."""
+    settings = instance.inherited.settings if instance.inherited else {}
+    paths = {settings.get(name, ""): name for name in CERTIFICATE_FILES}
+    return [
+        Dependency("certificate", path, name, path)
+        for path, name in paths.items()
+        if path.startswith("/") and not path.startswith(f"{instance.paths.data}/")
+    ]
+
+
+async def _find_source(deployment: Deployment, instance: Instance, nodes: Iterable[str]) -> tuple[str, Inventory]:
+    """Return the node that has most of the dependencies, and its inventory."""
+
+    async def read(node: str) -> tuple[str, Inventory]:
+        return node, await read_inventory(deployment.machine(node), instance)
+
+    answers, _ = await apart(*map(read, nodes))
+    return max(
+        answers,
+        key=lambda answer: sum(bool(dependency.path) for dependency in answer[1].dependencies),
+        default=("", Inventory(unknown="no other node answers")),
+    )
+
+
+def _list_wanted(instance: Instance, inventory: Inventory) -> list[Dependency]:
+    """Return what another node has and uses, except for the files of values that the instance does not set."""
+    return [
+        own
+        for own in inventory.dependencies
+        if own.path and (own.user not in OF_SERVICES or own.name in instance.settings.get(own.user, ""))
+    ]
+
+
+async def check_joining_node(deployment: Deployment, instance: Instance, node: str, others: Sequence[str]) -> None:
+    """Refuse a node, which may be bare, that lacks something that ``supply_joining_node`` can't give it."""
+    topology, machine = deployment.topology, deployment.machine(node)
+    source, inventory = await _find_source(deployment, instance, others)
+    coming = {*list_required(topology, node).files, *(own.path for own in _list_inherited_certificates(instance))}
+    wanted = [own for own in _list_wanted(instance, inventory) if own.path not in coming]
+    if lacking := await find_lacking(machine, instance, wanted, user=None):
+        packages = await find_packages(deployment.machine(source), lacking)
+        refuse_lacking(node, (own for own in lacking if own.kind not in SUPPLIED and not packages.get(own.path)))
+        if topology.on_servers:
+            await SYSTEM.installer.find_missing(machine, sorted({*packages.values()} - {""}))
+
+
+async def supply_joining_node(deployment: Deployment, instance: Instance, node: str, others: Sequence[str]) -> str:
+    """Give an installed node what the copies on the ``others`` use; return why that may be incomplete, if it may.
+
+    Raises:
+        DeploymentError: the node still lacks something.
+    """
+    machine, certificates = deployment.machine(node), _list_inherited_certificates(instance)
+    await meet_requirements(deployment, machine)
+    name, inventory = await _find_source(deployment, instance, others)
+    wanted = [*dict.fromkeys((*certificates, *_list_wanted(instance, inventory)))]
+    lacking = await find_lacking(machine, instance, wanted)
+    if lacking and name:
+        source = deployment.machine(name)
+        await _add_packages(deployment, machine, sorted({*(await find_packages(source, lacking)).values()} - {""}))
+        for dependency in await find_lacking(machine, instance, lacking):
+            if dependency.kind == "locale":
+                await _generate_locales(deployment, machine, [dependency.name])
+            elif dependency.kind == "log":
+                await storage.run_as_root(machine, "give", (dependency.path,))
+            elif dependency.kind == "dictionary" or dependency in certificates:
+                await _copy_file(source, machine, dependency.path)
+    refuse_lacking(node, await find_lacking(machine, instance, lacking))
+    return inventory.unknown

@@ -1,0 +1,169 @@
+"""What an instance's databases and settings need outside the data directory, and which node lacks it.
+
+All copies have the same catalogs, so each node checks itself with ``dependencies.pl``.
+"""
+
+import shlex
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import unquote
+
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.files import printable
+from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.base.runner import Runner
+from tuchanka.node.postgres.psql import as_owner
+from tuchanka.postgres.readiness import Reason
+from tuchanka.topology.inheritance import PRELOADED, split_list
+from tuchanka.topology.types import Instance
+
+PROBE = Path(__file__).with_name("dependencies.pl").read_text(encoding="utf-8")
+GLANCE_S, COMPLETE_S, ANSWER_S = 2, 150, 40
+NOUNS = {"module": "library", "preload": "library", "dictionary": "text search file", "log": "directory"}
+NEEDED_TO_START = frozenset({"preload", "certificate"})
+"""The kinds whose lack is already reported as a server that would not start again."""
+ESSENTIAL = frozenset({"locale", "extension", "module", "dictionary"})
+"""The kinds whose lack is reported even if no node has them; a foreign table may well name a file that is gone."""
+OF_VERSION = frozenset({"extension", "library", "preload", "dictionary"})
+"""The kinds that another major version needs under the same name."""
+SEARCH_PATHS = ("dynamic_library_path", "extension_control_path")
+
+
+@dataclass(frozen=True, slots=True)
+class Dependency:
+    """Something that ``user`` needs: a database, a slot or a parameter. ``path`` is empty if the node lacks it.
+
+    The ``name`` of an extension may end with ``--`` and its version.
+    """
+
+    kind: str
+    name: str
+    user: str = ""
+    path: str = ""
+    checksum: str = ""
+
+    @property
+    def description(self) -> str:
+        """The dependency and its user, for messages."""
+        name = self.name.replace("--", " ") if self.kind == "extension" else self.name.removeprefix("$libdir/")
+        return printable(f"the {NOUNS.get(self.kind, self.kind)} {name}, which {self.user} needs")
+
+    @property
+    def remedy(self) -> str:
+        """How a node gets it."""
+        if self.kind == "locale":
+            return "add it to requires.locales and apply that, or generate it on that node and restart the server"
+        if self.kind in {"extension", "module", "library", "preload", "program"}:
+            return "install it on that node, or add its package to requires.packages and apply that"
+        return "put it on that node, readable for postgres, or add it to requires.files and apply that"
+
+
+@dataclass(frozen=True, slots=True)
+class Inventory:
+    """The dependencies that a node has found; ``unknown`` says why there may be more."""
+
+    dependencies: tuple[Dependency, ...] = ()
+    unknown: str = ""
+
+    def find(self, wanted: Dependency) -> Dependency | None:
+        """Return this node's entry for another node's dependency."""
+        return next((own for own in self.dependencies if (own.kind, own.name) == (wanted.kind, wanted.name)), None)
+
+
+def render_probe(instance: Instance, *, is_complete: bool = False) -> str:
+    """Return root's shell command that prints a copy's inventory; unless it ``is_complete``, it uses the cache."""
+    paths, extent = instance.paths, (str(COMPLETE_S), "all") if is_complete else (str(GLANCE_S), "changed")
+    argv = ["perl", "-", "read", f"{paths.programs}/psql", paths.sockets, str(instance.port), *extent]
+    return f"{as_owner(paths)} {shlex.join(argv)} <<'PROBE'\n{PROBE}PROBE"
+
+
+def parse_inventory(text: str) -> Inventory:
+    """Parse the probe's output; without its last line nothing is known."""
+    *rows, last = ([*map(unquote, line.split(" "))] for line in text.splitlines() or [""])
+    if last[0] != "unread" or not last[1:]:
+        return Inventory(unknown="the server's catalogs could not be read")
+    count, error = int(last[1]), printable("".join(last[2:]))
+    unknown = f"{count} of the databases {f'could not be read ({error})' if error else 'have not been read yet'}"
+    return Inventory(tuple(Dependency(*row) for row in rows), unknown if count else "")
+
+
+def report_lack(dependency: Dependency) -> Reason:
+    """Return the reason against a node that lacks a dependency."""
+    return Reason("dependency", f"lacks {dependency.description}", dependency.remedy)
+
+
+def compare_inventories(node: str, primary: str | None, inventories: Mapping[str, Inventory]) -> Iterator[Reason]:
+    """Yield what a node lacks. What the primary lacks too is not held against a standby, which would do no worse."""
+    for own in inventories.get(node, Inventory()).dependencies:
+        if own.kind in NEEDED_TO_START or (own.path and not own.checksum):
+            continue
+        others = {name: found for name in inventories if name != node and (found := inventories[name].find(own))}
+        on_primary = others.get(primary or "")
+        if on_primary and not on_primary.path:
+            continue
+        if own.path:
+            if on_primary and on_primary.checksum != own.checksum:
+                yield Reason("dependency", f"differs from the primary in {own.description}", own.remedy)
+        elif own.kind in ESSENTIAL or any(found.path for found in others.values()):
+            yield report_lack(own)
+
+
+async def read_inventory(machine: Runner, instance: Instance) -> Inventory:
+    """Read every database of the copy on a machine."""
+    script = render_probe(instance, is_complete=True).encode()
+    done = await machine.run(["sh"], stdin=script, timeout=COMPLETE_S + ANSWER_S, check=False)
+    return parse_inventory(done.stdout)
+
+
+async def read_port_inventory(machine: Runner, port: int, programs: str) -> Inventory:
+    """Read every database of a server that is no instance of a topology."""
+    argv = ["perl", "-", "read", f"{programs}/psql", PG_SOCKETS, str(port), str(COMPLETE_S), "all"]
+    done = await machine.run(argv, stdin=PROBE.encode(), user="postgres", timeout=COMPLETE_S + ANSWER_S)
+    return parse_inventory(done.stdout)
+
+
+async def find_lacking(
+    machine: Runner, instance: Instance, wanted: Sequence[Dependency], *, user: str | None = "postgres"
+) -> list[Dependency]:
+    """Return the dependencies that a machine lacks; it needs no server. One that has a path is looked for there."""
+    if not wanted:
+        return []
+    argv = ["perl", "-", "find", f"{instance.paths.programs}/pg_config"]
+    for name in SEARCH_PATHS:
+        argv += ("place", f"{name}={instance.settings.get(name, '')}")
+    keys = {own: ("file", own.path) if own.path.startswith("/") else (own.kind, own.name) for own in wanted}
+    argv += (word for key in keys.values() for word in key)
+    found = parse_inventory((await machine.run(argv, stdin=PROBE.encode(), user=user)).stdout).dependencies
+    missing = {(own.kind, own.name) for own in found if not own.path}
+    return [dependency for dependency, key in keys.items() if key in missing]
+
+
+def refuse_lacking(node: str, lacking: Iterable[Dependency]) -> None:
+    """Raise ``DeploymentError`` if a node lacks anything."""
+    if listed := list(lacking):
+        what = f"lacks {', and '.join(dependency.description for dependency in listed)}"
+        raise DeploymentError(what, where=node, hint=listed[0].remedy, code="dependency-missing")
+
+
+async def check_named_extensions(machine: Runner, instance: Instance) -> None:
+    """Refuse a machine that lacks an extension or a preloaded library that the topology names."""
+    wanted = [Dependency("extension", name, instance.name) for name in instance.extensions]
+    for parameter in (PRELOADED, "session_preload_libraries", "local_preload_libraries"):
+        for name in split_list(instance.settings.get(parameter, "")):
+            is_plugin = parameter.startswith("local") and "/" not in name
+            wanted.append(Dependency("library", f"$libdir/plugins/{name}" if is_plugin else name, parameter))
+    refuse_lacking(machine.name, await find_lacking(machine, instance, wanted))
+
+
+def list_for_version(inventory: Inventory, version: int) -> list[Dependency]:
+    """Return what another major version must have to serve the same databases."""
+    return [
+        Dependency(
+            own.kind,
+            own.name.partition("--")[0] if own.kind == "extension" else own.name,
+            f"{own.user} on PostgreSQL {version}",
+        )
+        for own in inventory.dependencies
+        if own.kind in OF_VERSION and own.path
+    ]
