@@ -54,6 +54,8 @@ postgresql:
   connect_address: 192.168.98.11:5432
   use_unix_socket: true
   data_dir: /var/lib/postgresql/17/krogan2
+  basebackup:
+  - checkpoint: fast
   bin_dir: /usr/lib/postgresql/17/bin
   bin_name:
     pg_isready: /etc/patroni/17-krogan2.pg_isready
