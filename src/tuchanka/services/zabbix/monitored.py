@@ -33,7 +33,8 @@ def monitored(topology: Topology) -> Monitored:
 
 def _without_keys(cluster: Cluster) -> Cluster:
     devices = tuple(replace(one, parameters={}, password_file=None) for one in cluster.fencing.devices)
-    return replace(cluster, fencing=replace(cluster.fencing, devices=devices))
+    instances = tuple(replace(instance, requires=None) for instance in cluster.instances)
+    return replace(cluster, instances=instances, fencing=replace(cluster.fencing, devices=devices))
 
 
 def write_monitored(found: Monitored) -> str:
