@@ -27,7 +27,8 @@ def make_settings(topology: Topology, node: str) -> MonitorSettings:
     cluster, metrics = topology.cluster_of(node), topology.metrics
     devices = tuple(replace(device, parameters={}, password_file=None) for device in cluster.fencing.devices)
     instances = tuple(
-        replace(instance, settings={}, hba=(), jobs=(), inherited=None, requires=None) for instance in cluster.instances
+        replace(instance, settings={}, hba=(), jobs=(), inherited=None, requires=None)
+        for instance in cluster.instances
     )
     # A measured watchdog changes the factor without a change of the topology.
     cluster = replace(cluster, instances=instances, fencing=replace(cluster.fencing, devices=devices), reset_factor=1)
