@@ -101,8 +101,6 @@ def _inherit(topology: "Topology", instance: "Instance", record: Inheritance | N
         settings = {name: value for name, value in settings.items() if name not in OF_ARCHIVE}
     if instance.failover_slots:
         settings = {name: value for name, value in settings.items() if name not in SLOT_PARAMETERS}
-    if instance.extensions and PRELOADED in settings:
-        settings[PRELOADED] = ",".join(dict.fromkeys((*split_list(settings[PRELOADED]), *instance.extensions)))
     if list_preloaded(instance) and PRELOADED in settings:
         settings[PRELOADED] = ",".join(dict.fromkeys((*split_list(settings[PRELOADED]), *list_preloaded(instance))))
     return replace(instance, settings=settings | own, inherited=replace(record, settings=settings))

@@ -6,10 +6,8 @@ from tuchanka.base.instance_paths import overlap
 from tuchanka.node.slots.rules import SLOT_PARAMETERS
 from tuchanka.postgres import log_files
 from tuchanka.postgres.effective import GUARDED, boolean, guarded, weaknesses
-from tuchanka.postgres.known import objection
-from tuchanka.postgres.logical_slots import SYNC_SINCE
-from tuchanka.postgres.effective import GUARDED, guarded, weaknesses
 from tuchanka.postgres.known import locales, objection
+from tuchanka.postgres.logical_slots import SYNC_SINCE
 from tuchanka.postgres.tls import offers_tls
 from tuchanka.services import registry
 from tuchanka.services.zabbix.names import AGENT_PORT
