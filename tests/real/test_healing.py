@@ -133,7 +133,7 @@ def test_a_node_that_was_stopped_with_pcs_stays_out_even_after_a_reboot(pair: Re
     pair.run("power-on", node)
     wait_for_report(pair, node, "stopped there")
     assert any(line.startswith(f"{node} waits for an administrator") for line in pair.state()["problems"])
-    assert "NeedsAdministrator" in pair.run("alarms", status=None).stdout
+    assert "NeedsAdministrator" in pair.run("alarms", "--json", status=None).stdout
     assert pair.execute(node, "systemctl", "is-active", "corosync", status=None) == "inactive"
     pair.execute(node, "restore")
     wait_for_redundancy(pair)

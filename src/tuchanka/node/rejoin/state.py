@@ -58,7 +58,7 @@ def write_record(record: Record) -> None:
 def publish(state: Literal["working", "waiting"], reason: str) -> None:
     """Tell ``tuchanka status`` and the journal what the node is doing, or why it waits for an administrator."""
     if (text := f"{state} {reason}\n") != read_text(files.REPORT):
-        sys.stderr.write(f"<3>waiting for an administrator: {reason}\n" if state == "waiting" else f"{reason}\n")
+        sys.stderr.write(f"waiting for an administrator: {reason}\n" if state == "waiting" else f"{reason}\n")
         replace_text(files.REPORT, text)
 
 
