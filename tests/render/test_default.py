@@ -19,8 +19,9 @@ from tuchanka.postgres.config import synchronous_standby_names
 from tuchanka.postgres.effective import GUARDED, effective
 from tuchanka.stacks.pacemaker.render.pcs import scripts
 from tuchanka.stacks.pacemaker.timing.derive import derive
+from tuchanka.topology.failover import Synchronous
 from tuchanka.topology.load import load
-from tuchanka.topology.types import Cluster, Instance, Synchronous
+from tuchanka.topology.types import Cluster, Instance
 
 TOPOLOGY = load(None)
 TIMING = derive(TOPOLOGY)

@@ -150,3 +150,28 @@ class Helpers:
 ALL = Helpers()
 STOCK = Helpers(*(False for _ in fields(Helpers)))
 """Plain PAF and plain Pacemaker."""
+
+
+@dataclass(frozen=True, slots=True)
+class Synchronous:
+    """Synchronous replication: how many standbys must confirm a commit, and which are asked first.
+
+    ``method`` is PostgreSQL's ``FIRST`` or ``ANY``. With ``other_site_first`` the list is rendered per node,
+    the nodes of the other sites before those of its own, so that it is right whichever node is primary.
+    """
+
+    method: Annotated[
+        Literal["FIRST", "ANY"],
+        Key("the method of `synchronous_standby_names`: `FIRST` (by priority) or `ANY` (quorum)", default="FIRST"),
+    ]
+    count: Annotated[int, Key("the number of standbys that must confirm a commit", default=1, least=1, most=100)]
+    other_site_first: Annotated[
+        bool, Key("list the standbys of other sites first in each node's `synchronous_standby_names`")
+    ] = False
+    fallback: Annotated[
+        bool,
+        Key(
+            "for two copies: the primary commits alone while its standby is lost, and that standby is not promoted "
+            "until it has caught up"
+        ),
+    ] = False

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from ipaddress import IPv4Address
 from typing import Annotated, Literal
 
 from tuchanka.node.archive.paths import VERIFY_S
@@ -300,3 +301,13 @@ class Heartbeat:
             most=50,
         ),
     ]
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceMachine:
+    """A machine beside the clusters that runs optional services (``services``), by their names."""
+
+    name: str
+    address: Annotated[IPv4Address, Key("the machine's IPv4 address", "Address")]
+    site: Annotated[str, Key("the machine's site", "GroupName")]
+    runs: Annotated[tuple[str, ...], Key("the services that run on the machine", "ServiceName", default=[])]

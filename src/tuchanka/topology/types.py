@@ -10,7 +10,7 @@ from typing import Annotated, Literal, Protocol, TypeAlias, TypeVar
 
 from tuchanka.base.errors import UnknownName
 from tuchanka.base.instance_paths import InstancePaths, for_version
-from tuchanka.topology.failover import Fencing, Helpers, Patroni
+from tuchanka.topology.failover import Fencing, Helpers, Patroni, Synchronous
 from tuchanka.topology.found import SERVERS, Drills, FoundCluster, FoundInstance
 from tuchanka.topology.inheritance import Inheritance
 from tuchanka.topology.key import Key
@@ -18,7 +18,7 @@ from tuchanka.topology.machines import Libvirt, Limits, Ssh
 from tuchanka.topology.monitoring import METRICS, NOTIFY, Metrics, Notify
 from tuchanka.topology.network import ANYWHERE, Network, Proxy, Site
 from tuchanka.topology.requirements import Requirements
-from tuchanka.topology.services import Accounts, Archive, Heartbeat, Job
+from tuchanka.topology.services import Accounts, Archive, Heartbeat, Job, ServiceMachine
 from tuchanka.topology.traits import DEFAULT, StackName, Traits, traits_of
 
 OWN_VERSION = 17
@@ -79,16 +79,6 @@ class Witness:
     site: Annotated[str, Key("the witness's site, preferably a site without nodes", "GroupName", change="in place")]
 
 
-@dataclass(frozen=True, slots=True)
-class ServiceMachine:
-    """A machine beside the clusters that runs optional services (``services``), by their names."""
-
-    name: str
-    address: Annotated[IPv4Address, Key("the machine's IPv4 address", "Address")]
-    site: Annotated[str, Key("the machine's site", "GroupName")]
-    runs: Annotated[tuple[str, ...], Key("the services that run on the machine", "ServiceName", default=[])]
-
-
 AnyMachine: TypeAlias = Node | Witness | ServiceMachine
 
 
@@ -105,31 +95,6 @@ class Vip:
 
 NO_VIP = Vip("", IPv4Address(0))
 """That of a primary which clients find in another way: see ``endpoint``."""
-
-
-@dataclass(frozen=True, slots=True)
-class Synchronous:
-    """Synchronous replication: how many standbys must confirm a commit, and which are asked first.
-
-    ``method`` is PostgreSQL's ``FIRST`` or ``ANY``. With ``other_site_first`` the list is rendered per node,
-    the nodes of the other sites before those of its own, so that it is right whichever node is primary.
-    """
-
-    method: Annotated[
-        Literal["FIRST", "ANY"],
-        Key("the method of `synchronous_standby_names`: `FIRST` (by priority) or `ANY` (quorum)", default="FIRST"),
-    ]
-    count: Annotated[int, Key("the number of standbys that must confirm a commit", default=1, least=1, most=100)]
-    other_site_first: Annotated[
-        bool, Key("list the standbys of other sites first in each node's `synchronous_standby_names`")
-    ] = False
-    fallback: Annotated[
-        bool,
-        Key(
-            "for two copies: the primary commits alone while its standby is lost, and that standby is not promoted "
-            "until it has caught up"
-        ),
-    ] = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,7 +24,7 @@ from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports, 
 from tuchanka.stacks.pacemaker.observe.state import Constraint
 from tuchanka.stacks.pacemaker.operate.switchover import choose_standby
 from tuchanka.stacks.pacemaker.restore.needs import refuse_forbidden
-from tuchanka.topology.types import Synchronous
+from tuchanka.topology.failover import Synchronous
 from tuchanka.ui.tui.cluster_state import state_view
 
 SETTINGS = {"max_connections": 100, "max_wal_senders": 20}

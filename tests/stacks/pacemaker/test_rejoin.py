@@ -26,8 +26,8 @@ from tuchanka.node.restore.facts import Capabilities, NodeSeen, Room, Seen
 from tuchanka.node.restore.plan import make_plan
 from tuchanka.stacks.pacemaker.render.files import node_settings
 from tuchanka.stacks.pacemaker.render.rejoin import count_needed_standbys
+from tuchanka.topology.failover import Synchronous
 from tuchanka.topology.load import load, parse
-from tuchanka.topology.types import Synchronous
 
 (PAIR,) = load(ROOT / "examples/pair.toml").clusters
 ROOMY = changed(LOST, room=Room(data=1 << 30, free=1 << 40, primary=1 << 30))

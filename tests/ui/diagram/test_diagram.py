@@ -21,7 +21,8 @@ from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 from tuchanka.topology.failover import Fencing, FencingDevice
 from tuchanka.topology.load import load
 from tuchanka.topology.network import Site
-from tuchanka.topology.types import Cluster, ServiceMachine, Topology
+from tuchanka.topology.services import ServiceMachine
+from tuchanka.topology.types import Cluster, Topology
 from tuchanka.ui.diagram.draw import description, svg
 from tuchanka.ui.diagram.live import seen
 from tuchanka.ui.diagram.model import Picture, meanings

@@ -10,7 +10,8 @@ from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node, Power, PowerState, make_ready
 from tuchanka.services import registry
-from tuchanka.topology.types import Cluster, ServiceMachine, Topology
+from tuchanka.topology.services import ServiceMachine
+from tuchanka.topology.types import Cluster, Topology
 
 CHECK_S = 10.0
 SERVING_S = 60.0

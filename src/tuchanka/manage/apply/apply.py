@@ -41,7 +41,8 @@ from tuchanka.stacks.common.replication_tls import secure_replication
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.topology.differ import differences
 from tuchanka.topology.network import PROXY
-from tuchanka.topology.types import Cluster, Instance, ServiceMachine, Topology, Vip
+from tuchanka.topology.services import ServiceMachine
+from tuchanka.topology.types import Cluster, Instance, Topology, Vip
 
 READY_S = 60.0
 AGAIN = "check 'tuchanka status', then run apply again to resume"

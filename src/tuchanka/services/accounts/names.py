@@ -1,6 +1,7 @@
 """The names of the roles, secrets and Kerberos principals. Pure."""
 
-from tuchanka.topology.types import ServiceMachine, Topology
+from tuchanka.topology.services import ServiceMachine
+from tuchanka.topology.types import Topology
 
 REPLICATOR = "replicator"
 """The role of standbys, and their principal."""

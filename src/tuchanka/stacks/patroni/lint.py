@@ -5,8 +5,9 @@ from collections.abc import Iterator, Sequence
 
 from tuchanka.stacks.patroni.names import instances_on, members
 from tuchanka.stacks.patroni.settings import LEAST, Settings, predict, predict_lost_standby_s, rules, settings_of
+from tuchanka.topology.failover import Synchronous
 from tuchanka.topology.remarks import Remark, counted, describe_fallback, instance_key
-from tuchanka.topology.types import Cluster, Instance, Synchronous, Topology
+from tuchanka.topology.types import Cluster, Instance, Topology
 
 LEAST_MEMBERS = 3
 
