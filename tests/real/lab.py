@@ -61,7 +61,7 @@ class Running:
         self.lines: list[str] = []
         self.began = time.time()
         self.process = subprocess.Popen(
-            argv,
+            ["env", "--default-signal=HUP", *argv],  # also if the tests run under nohup
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
