@@ -95,7 +95,7 @@ def test_only_force_promotes_the_other_copy_and_names_the_loss(pair: RealLab) ->
     wait_for(lambda: pair.is_booted(primary), "the boot", every=0.5)
     pair.execute(primary, "rm", "-r", f"/{DATA}")
     for words in (("up",), ("restore", CLUSTER, "--yes")):
-        assert "is lost if" in pair.run(*words, status=3, seconds=UP_S).stderr
+        assert primary in pair.refuse(*words, code="start-would-lose-commits")
     assert "after WAL position" in pair.run("restore", CLUSTER, "--force", "--dry-run").stdout
     pair.run("restore", CLUSTER, "--force", "--yes", seconds=UP_S)
     assert (pair.primary, read_pair(pair)["mode"]) == (standby, "synchronous")
