@@ -56,17 +56,19 @@ def test_after_a_clean_stop_no_standby_is_promoted_without_the_last_record(distu
 def test_a_promotion_that_is_forced_names_what_it_has_lost(disturbed: RealLab) -> None:
     lab = disturbed
     primary, standby = lab.primary, lab.standby
+    # An automatic ANALYZE would be a third commit. The rewind undoes this setting.
+    for statement in ("alter system set autovacuum = off", "select pg_reload_conf()"):
+        lab.sql(primary, statement)
+    ask = (*AS_POSTGRES, "psql", "-XAtc", "select pg_is_in_recovery()")  # a refused promotion restarts the server
     with without_replication(lab, primary, standby):
         for table in ("first", "second"):
             lab.sql(primary, f"create table lost_{table} ()")
         lab.execute(primary, "pcs", "node", "standby", primary)
-        wait_for(lambda: "has no primary" in status(lab), "the demotion", every=0.3)
-    set_score(lab, standby, ANYWAY)
-    ask = (*AS_POSTGRES, "psql", "-XAtc", "select pg_is_in_recovery()")  # a refused promotion restarts the server
-    wait_for(lambda: lab.execute(standby, *ask, status=None) == "f", "the promotion", every=0.3)
-    assert "has commits that were lost in the failover: 2 commits in" in wait_for(
-        lambda: "lost" in status(lab) and status(lab), "it"
-    )
+        wait_for(lambda: "is not promoted" in status(lab), "the withheld promotion", every=0.3)
+        set_score(lab, standby, ANYWAY)
+        wait_for(lambda: lab.execute(standby, *ask, status=None) == "f", "the promotion", every=0.3)
+    loss_shown = wait_for(lambda: status(lab).partition("lost in the failover: ")[2], "the finding", every=0.5)
+    assert loss_shown.startswith("2 commits in")
     assert "CommitsLost" in lab.run("alarms", "--json", status=1).stdout
     for service in STACK:
         lab.execute(primary, "systemctl", "stop", service)

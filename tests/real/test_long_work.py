@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.real.lab import CLUSTER, DATA, INSTANCE, RealLab, wait_for
-from tests.real.test_restore_methods import fail_over
+from tests.real.test_restore_methods import fail_over, restored
 
 pytestmark = pytest.mark.lab
 
@@ -54,6 +54,11 @@ def abandoned_copy(lab: RealLab, node: str) -> Iterator[None]:
         lab.execute(node, "pkill", "-CONT", "--exact", "pg_basebackup", status=None)
 
 
+def wait_for_slot(lab: RealLab, node: str) -> None:
+    """Wait for the monitor that creates the other copy's slot on a node that has just started."""
+    wait_for(lambda: lab.sql(node, "select slot_name from pg_replication_slots"), f"the slot on {node}", every=0.5)
+
+
 def recycle_wal(lab: RealLab, primary: str) -> None:
     """Have the primary remove all WAL that no slot holds."""
     lab.sql(primary, "alter system set wal_keep_size = 0")
@@ -84,6 +89,7 @@ def test_a_copy_outlives_its_terminal_and_the_next_restore_attaches(disturbed: R
 @pytest.mark.long
 def test_the_wal_since_a_copy_began_is_kept_until_the_standby_streams(disturbed: RealLab) -> None:
     lab, node, primary = disturbed, disturbed.standby, disturbed.primary
+    wait_for_slot(lab, primary)
     with abandoned_copy(lab, node):
         recycle_wal(lab, primary)
     wait_for(lambda: not find_work(lab, node), "the end of the unattended copy", every=0.5)
@@ -93,13 +99,20 @@ def test_the_wal_since_a_copy_began_is_kept_until_the_standby_streams(disturbed:
 
 
 @pytest.mark.long
-def test_the_wal_that_a_rewind_needs_is_kept(disturbed: RealLab) -> None:
+def test_a_primary_with_unreplicated_rows_is_rewound_and_the_wal_for_that_is_kept(disturbed: RealLab) -> None:
     lab = disturbed
-    node, primary = fail_over(lab, lose=100)
+    wait_for_slot(lab, lab.standby)
+    node, primary = fail_over(lab, lose=5000)
     recycle_wal(lab, primary)
+    planned = lab.run("restore", node, "--dry-run").stdout
+    assert "with pg_rewind" in planned
+    assert "never replicated" in planned
+    # The free space depends on what earlier tests have written.
+    assert "keep a copy of the old data" in planned or "the old data is not kept" in planned
     steps = lab.run("restore", node).stderr
     assert "with pg_rewind" in steps
     assert "copy the data" not in steps
+    restored(lab, node, primary)
 
 
 @pytest.mark.long

@@ -75,13 +75,12 @@ def test_data_that_the_primary_does_not_explain_is_only_replaced_by_force(lab: R
 
     before = control_data(lab, stopped)
     for more in ((), ("--dry-run",)):
-        said = one_line(lab.run("restore", stopped, *more, status=3).stderr)
-        assert "only copy" in said
+        said = one_line(lab.refuse("restore", stopped, *more, code="only-copy"))
         assert "--force" in said
     assert control_data(lab, stopped) == before
     assert pacemaker(lab, stopped) == "inactive"
     # Nor does `up` throw it away.
-    assert "only copy" in lab.run("up", CLUSTER, status=3).stderr
+    lab.refuse("up", CLUSTER, code="only-copy")
     assert lab.sql(lab.primary, "select count(*) from pg_class where relname = 'only_here'") == "0"
 
     lab.run("restore", stopped, "--force")

@@ -6,10 +6,10 @@ from tests.real.lab import AS_POSTGRES, CLUSTER, DATA, RealLab, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-CUT = (
-    "nft add table inet cut && nft 'add chain inet cut o { type filter hook output priority 0; }' && "
-    "nft add rule inet cut o tcp sport 5432 drop"
-)
+CUT = """table inet cut {
+    chain out { type filter hook output priority 0; oif != lo tcp sport 5432 drop; }
+    chain in { type filter hook input priority 0; iif != lo tcp dport 5432 drop; }
+}"""
 ROWS = "select count(*) from rows"
 INSERT = "insert into rows select generate_series(1, {})"
 
@@ -18,10 +18,19 @@ def rows(lab: RealLab, node: str) -> str:
     return lab.sql(node, ROWS)
 
 
-def promoted(lab: RealLab, node: str) -> None:
-    """Wait until the node has taken over."""
+def wait_for_promotion(lab: RealLab, node: str) -> None:
+    def is_promoted() -> bool:
+        (instance,) = lab.state()["instances"]
+        return [copy["node"] for copy in instance["copies"] if copy["role"] == "primary"] == [node]
+
     wait_for(lambda: lab.sql(node, "select pg_is_in_recovery()") == "f", "a promotion", every=0.5)
-    wait_for(lambda: lab.primary == node, "Pacemaker's word for it", every=0.5)
+    wait_for(is_promoted, "Pacemaker's record of the promotion", every=0.5)
+
+
+def wait_for_rows(lab: RealLab, standby: str, primary: str) -> None:
+    end = lab.sql(primary, "select pg_current_wal_flush_lsn()")
+    wait_for(lambda: lab.sql(standby, f"select pg_last_wal_replay_lsn() >= '{end}'") == "t", "the replay", every=0.2)
+    assert rows(lab, standby) == rows(lab, primary)
 
 
 def fail_over(lab: RealLab, *, lose: int = 0) -> tuple[str, str]:
@@ -29,13 +38,15 @@ def fail_over(lab: RealLab, *, lose: int = 0) -> tuple[str, str]:
     primary, standby = lab.primary, lab.standby
     lab.sql(primary, "create table if not exists rows (i int)")
     lab.sql(primary, INSERT.format(10))
-    wait_for(lambda: rows(lab, standby) == rows(lab, primary), "the standby's rows")
+    wait_for_rows(lab, standby, primary)
     if lose:
-        # In one go: PAF doesn't promote a standby that it has seen disconnected.
-        lab.execute(primary, "sh", "-c", CUT)
+        # PAF doesn't promote a standby that it has seen disconnected. A rewind or a copy undoes this setting.
+        lab.sql(primary, "alter system set wal_sender_timeout = 0")
+        lab.sql(primary, "select pg_reload_conf()")
+        lab.execute(primary, "nft", CUT)
         lab.sql(primary, INSERT.format(lose))
     lab.run("power-off", primary)
-    promoted(lab, standby)
+    wait_for_promotion(lab, standby)
     lab.sql(standby, INSERT.format(1))
     return primary, standby
 
@@ -44,7 +55,7 @@ def restored(lab: RealLab, node: str, primary: str) -> None:
     """The node is a standby with the primary's data; nothing of the restore is left behind."""
     assert lab.state()["problems"] == []
     assert (lab.primary, lab.standby) == (primary, node)
-    wait_for(lambda: rows(lab, node) == rows(lab, primary), "the same rows")
+    wait_for_rows(lab, node, primary)
     assert lab.execute(node, "ls", f"/{DATA}/..").split() == ["krogan2"]
     assert lab.sql(primary, "select count(*) from pg_roles where rolname like 'rewinder%'") == "0"
     assert "standby.signal" in lab.execute(node, "ls", f"/{DATA}")
@@ -63,19 +74,7 @@ def test_a_standby_that_lost_power_is_restarted(disturbed: RealLab) -> None:
     restored(lab, node, primary)
 
 
-def test_a_primary_with_rows_that_nobody_received_is_rewound(disturbed: RealLab) -> None:
-    lab = disturbed
-    node, primary = fail_over(lab, lose=5000)
-    steps = lab.run("restore", node, "--dry-run").stdout
-    assert "with pg_rewind" in steps
-    assert "never replicated" in steps
-    # It depends on what the tests before have written whether there is room.
-    assert "keep a copy of the old data" in steps or "the old data is not kept" in steps
-    lab.run("restore", node)
-    restored(lab, node, primary)
-
-
-def test_without_the_log_that_pg_rewind_needs_the_data_is_copied(disturbed: RealLab) -> None:
+def test_after_an_interrupted_rewind_the_data_is_copied(disturbed: RealLab) -> None:
     lab = disturbed
     node, primary = fail_over(lab, lose=5000)
     lab.run("power-on", node)
@@ -88,7 +87,7 @@ def test_without_the_log_that_pg_rewind_needs_the_data_is_copied(disturbed: Real
     restore = lab.start("restore", node)
     kept = lab.on_disk(node, f"{DATA}.old")
     restore.wait_for(kept.exists, "the old data aside")
-    assert restore.end() == 0
+    assert restore.end() == 0, restore.output
     restored(lab, node, primary)
 
 
@@ -96,6 +95,7 @@ def test_a_tablespace_is_rewound_copied_and_kept_with_the_data(disturbed: RealLa
     lab = disturbed
     for node in (lab.primary, lab.standby):
         lab.execute(node, "install", "-d", "-o", "postgres", "-g", "postgres", "-m", "700", "/srv/fast")
+        lab.execute(node, "sync", "--file-system", "/srv/fast")
     lab.sql(lab.primary, "create tablespace fast location '/srv/fast'")
     lab.sql(lab.primary, "drop table if exists rows; create table rows (i int) tablespace fast")
     try:
@@ -111,7 +111,8 @@ def test_a_tablespace_is_rewound_copied_and_kept_with_the_data(disturbed: RealLa
         restored(lab, node, primary)
         assert lab.execute(node, "sh", "-c", "ls /srv/fast").startswith("PG_17_")
     finally:
-        lab.sql(lab.primary, "drop table rows; drop tablespace fast")
+        for statement in ("drop table rows", "drop tablespace fast"):
+            lab.sql(lab.primary, statement)
 
 
 def test_a_second_primary_is_not_taken_for_the_one_that_was_lost(disturbed: RealLab) -> None:
@@ -119,14 +120,13 @@ def test_a_second_primary_is_not_taken_for_the_one_that_was_lost(disturbed: Real
     node, primary = fail_over(lab)
     lab.run("power-on", node)
     pg_ctl = (*AS_POSTGRES, "/usr/lib/postgresql/17/bin/pg_ctl", "-s", "-w", "-l", "/dev/null")
-    lab.execute(node, *pg_ctl, "-D", "/etc/postgresql/17/krogan2", "start")
+    lab.execute(node, *pg_ctl, "-D", "/etc/postgresql/17/krogan2", "-o", "-c autovacuum=off", "start")
     lab.sql(node, INSERT.format(1000))
     for options in ((), ("--force",)):
-        said = lab.run("restore", node, *options, status=3).stderr
+        said = lab.refuse("restore", node, *options, code="unmanaged-primary")
         assert "1 transaction with 1000 rows" in said
-        assert "stop that server first" in said
     lab.execute(node, *pg_ctl, "-D", f"/{DATA}", "stop")
-    assert "1 transaction with 1000 rows" in lab.run("restore", node, status=3).stderr
+    assert "1 transaction with 1000 rows" in lab.refuse("restore", node, code="only-copy")
     lab.run("restore", node, "--force")
     restored(lab, node, primary)
 
@@ -139,7 +139,7 @@ def test_of_a_cluster_that_lost_everything_the_most_advanced_copy_goes_first(dis
     steps = lab.run("restore", CLUSTER, "--dry-run").stdout
     assert f"bring {newest} up first" in steps
     assert f"{old} is on the older timeline" in steps
-    assert "--yes" in lab.run("restore", CLUSTER, status=2).stderr
+    assert "--yes" in lab.refuse("restore", CLUSTER, code="not-confirmed", status=2)
     lab.run("restore", CLUSTER, "--yes")
     restored(lab, old, newest)
     assert rows(lab, newest) == expected

@@ -94,12 +94,13 @@ def test_a_store_that_refuses_is_one_line_that_says_why(
 def test_a_primary_that_loses_its_power_in_a_backup_keeps_nobody_from_the_next(pair: LabWithServices) -> None:
     node = primary(pair)
     other = next(name for name in NODES if name != node)
+    wait_for(lambda: whole(pair), "the first backup", seconds=WHOLE_S, every=EVERY_S)
     pair.sql(node, "create table bulk as select md5(i::text) from generate_series(1, 3000000) i")
     backup = pair.start("archive", "backup", INSTANCE, "--full")
-    under_way = ("pgrep", "-f", "^pgbackrest .*--type=full backup")
-    wait_for(lambda: pair.execute(node, *under_way, status=None), "a backup")
+    under_way = ("pgrep", "-f", "pgbackrest .*backup:local")
+    backup.wait_for(lambda: pair.execute(node, *under_way, status=None), "the copying of files")
     pair.run("power-off", node)
-    assert backup.end() == 3
+    assert backup.end() == 3, backup.output
     wait_for(lambda: pair.sql(other, "select pg_is_in_recovery()") == "f", "another primary", every=0.5)
     # Until the kernel gives up the connection to the lost node, another backup can't begin.
     pair.run("archive", "backup", INSTANCE, "--full")
