@@ -32,6 +32,7 @@ def lab(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
         made.sql(made.primary, "create database shop")
         rows = "create table kept (id int primary key); insert into kept select generate_series(1, 1000)"
         made.sql(made.primary, rows, database="shop")
+        wait_for(lambda: not made.run("archive", "status", status=None).returncode, "the first backup", every=3)
         yield made
 
 

@@ -30,7 +30,7 @@ def lab_with(folder: Path, old: str, new: str) -> Iterator[RealLab]:
     (folder / "patroni.toml").write_text(text.replace(old, new))
     with new_lab() as lab:
         lab.run("--topology", str(folder / "patroni.toml"), "up", seconds=UP_S)
-        wait_for(lab.is_healthy, "a healthy cluster")
+        wait_for(lab.is_healthy, "a healthy cluster", every=1)
         yield lab
 
 
@@ -67,7 +67,7 @@ def test_two_silent_members_of_five_hide_no_other_answer(watched: Watched, tmp_p
             only_quorum = all(against[node] == ["quorum"] for node in others)
             return state["quorum"]["votes"] == 3 and state["coordinator"] in {primary, *others} and only_quorum
 
-        wait_for(shows_the_rest, "three votes, a leader of etcd and two sound standbys")
+        wait_for(shows_the_rest, "three votes, a leader of etcd and two sound standbys", every=1)
         assert "3 of 5 votes" in lab.run("status", CLUSTER, status=1).stdout
 
 

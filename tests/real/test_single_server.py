@@ -18,6 +18,7 @@ import pytest
 from tests.conftest import ROOT
 from tests.manage.apply.single_topology import complete_topology
 from tests.patience import HANGS_S, until
+from tests.real.lab import wait_for
 from tests.real.test_adopt import BED, Bed, roles
 from tests.real.test_deploy import APPLY
 from tuchanka.topology.load import load
@@ -26,7 +27,9 @@ pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
 KINDS = {"patroni": ("13", "--data-checksums"), "pacemaker": ("12",)}
 """The stack → the servers' release of Debian, and the options of initdb."""
-SIZE_MB = int(os.environ.get("SINGLE_MB", "2048"))
+SIZE_MB = int(os.environ.get("SINGLE_MB", "64"))
+SLOW_APPLY = (*APPLY, f"--max-rate={max(SIZE_MB // 16, 1)}MB")
+"""The copy outlasts the command that has started it."""
 DATA, OWN = "/var/lib/postgresql/1[57]/store", "/etc/postgresql/1[57]/store"
 SUBSCRIBE = (
     "create table goods (n int, name text)",
@@ -141,6 +144,7 @@ def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
             ask(made, "pg1", "select pg_drop_replication_slot('reader')")  # it would keep all WAL of the filling
             ask(made, "pg1", FILL)
             ask(made, "pg1", "select pg_create_logical_replication_slot('reader', 'pgoutput')")
+            made.on("pg1", "sync --file-system / /var/lib/postgresql")
         printed = made.tuchanka("adopt", "--ssh-config", str(made.config), "pg1").stdout
         made.file.write_text(complete_topology(printed, request.param))
         yield made
@@ -158,7 +162,7 @@ def test_a_single_server_becomes_a_pair_and_is_handed_back(bed: Bed) -> None:
         ask_subscriber(bed, statement)
     with writing(bed, "10.77.0.11") as written:
         for node, test in MOMENTS:
-            kill_when(bed, holds(bed, node, test), *APPLY)
+            kill_when(bed, holds(bed, node, test), *SLOW_APPLY)
         bed.tuchanka(*APPLY)
     assert (count_starts(bed), find_lost(bed, "pg1", written)) == (starts + 1, set())
     assert roles(bed) == {"pg1": "primary", "pg2": "standby"}
@@ -171,13 +175,13 @@ def test_a_single_server_becomes_a_pair_and_is_handed_back(bed: Bed) -> None:
     ask_subscriber(bed, "drop subscription copy")
 
     bed.run(*BED, "off", "pg1")
-    until(lambda: ask(bed, "pg2", "select pg_is_in_recovery()") == "f", "the failover")
+    wait_for(lambda: ask(bed, "pg2", "select pg_is_in_recovery()") == "f", "the failover", every=2)
     assert (find_lost(bed, "pg2", written), ask(bed, "pg2", "select count(*) from goods")) == (set(), "100001")
     bed.run(*BED, "on", "pg1")
-    until(lambda: not bed.tuchanka("exec", "pg1", "--", "true", check=False).returncode, "the boot")
+    wait_for(lambda: not bed.tuchanka("exec", "pg1", "--", "true", check=False).returncode, "the boot", every=2)
     assert bed.on("pg1", f"systemctl is-active {unit_of(bed)}; true") == "inactive\n"
     bed.tuchanka("restore", "pg1")
-    assert "is not the only primary" in bed.tuchanka("hand-back", "--yes", "prod", check=False).stderr
+    assert "switchover shop --to pg1" in bed.tuchanka("hand-back", "--yes", "prod", check=False).stderr
     bed.tuchanka("switchover", "shop", "--to", "pg1")
 
     with writing(bed, "10.77.0.11") as written:
@@ -185,6 +189,7 @@ def test_a_single_server_becomes_a_pair_and_is_handed_back(bed: Bed) -> None:
         bed.tuchanka("hand-back", "--yes", "prod")
     assert (find_lost(bed, "pg1", written), bed.on("pg1", OWN_FILES)) == (set(), files)
     bed.run(*BED, "cycle", "pg1")
-    until(holds(bed, "pg1", f"systemctl is-active --quiet {unit_of(bed)}"), "Debian's unit")
+    is_ready = f"systemctl is-active --quiet {unit_of(bed)} && pg_isready --quiet --port=5432"
+    until(holds(bed, "pg1", is_ready), "Debian's unit")
     assert ask(bed, "pg1", SETTINGS) == settings
     assert ask(bed, "pg1", "select count(*) from pg_roles where rolname ~ 'replicator|heartbeat|rewinder'") == "0"

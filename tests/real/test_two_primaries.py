@@ -34,7 +34,9 @@ def test_transactions_show_both_primaries(watched: Watched, tmp_path: Path) -> N
         for node in NODES:
             lab.execute(node, "systemctl", "disable", "sbd")
         lab.start("cluster", "start", CLUSTER, "--yes")  # it waits for a health that can't come
-        wait_for(lambda: all(re.search("fencing|watchdog", line) for line in lab.state()["problems"]), "the start")
+        wait_for(
+            lambda: all(re.search("fencing|watchdog", line) for line in lab.state()["problems"]), "the start", every=1
+        )
         lab.stop_commands()
         old, new = lab.primary, lab.standby
         lab.sql(old, "create role app login password 'app' in role pg_monitor; grant all on database postgres to app")
