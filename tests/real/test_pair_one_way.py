@@ -1,6 +1,6 @@
 """A pair keeps its primary when the link between its nodes fails in one direction, whichever node has which role."""
 
-from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -13,27 +13,35 @@ pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 PAIR = EXAMPLE.replace("192.168.88.", "192.168.89.")
 PEERS = dict(zip(NODES, reversed(NODES), strict=True))
+FIRST, SECOND = NODES
+CUTS = {
+    "fast": [(FIRST, FIRST), (FIRST, SECOND), (SECOND, FIRST), (SECOND, SECOND)],
+    "steady": [(FIRST, SECOND), (SECOND, FIRST)],
+    "cautious": [(FIRST, SECOND)],
+}
+"""Profile → the primary and the deaf node of each cut. ``fast`` has the least margin.
+
+A deaf second node waits longest for the witness, and a deaf first node endangers its peer's ticket.
+"""
 DROP = """\
 add table inet cut
 add chain inet cut in {{ type filter hook input priority -10; }}
 add rule inet cut in ip saddr {} drop"""
 
 
-@pytest.fixture(scope="module", params=["steady", "fast", "cautious"])
-def pair(
-    request: pytest.FixtureRequest, watched: Watched, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[RealLab]:
+@pytest.mark.parametrize("profile", CUTS)
+def test_the_primary_goes_on_alone_after_a_one_way_cut(watched: Watched, profile: str, tmp_path: Path) -> None:
     assert watched
-    topology = tmp_path_factory.mktemp("pair") / "pair.toml"
-    topology.write_text(PAIR.replace('"steady"', f'"{request.param}"'))
-    with new_lab() as lab:
-        lab.run("--topology", str(topology), "up", seconds=UP_S)
-        client.make_database(lab, NODES[0], "select")
-        yield lab
+    topology = tmp_path / "pair.toml"
+    topology.write_text(PAIR.replace('"steady"', f'"{profile}"'))
+    with new_lab() as pair:
+        pair.run("--topology", str(topology), "up", seconds=UP_S)
+        client.make_database(pair, FIRST, "select")
+        for primary, deaf in CUTS[profile]:
+            survive_cut(pair, primary, deaf)
 
 
-@pytest.mark.parametrize(("primary", "deaf"), [(primary, deaf) for primary in NODES for deaf in NODES])
-def test_the_primary_goes_on_alone_after_a_one_way_cut(pair: RealLab, primary: str, deaf: str) -> None:
+def survive_cut(pair: RealLab, primary: str, deaf: str) -> None:
     def count_boots(node: str) -> int:
         return pair.supervisor_said(node).count("booted")
 
@@ -48,8 +56,8 @@ def test_the_primary_goes_on_alone_after_a_one_way_cut(pair: RealLab, primary: s
     with client.client(pair, [VIPS[INSTANCE]]) as writer:
         pair.execute(deaf, "nft", DROP.format(ADDRESSES[PEERS[deaf]]))
         try:
-            wait_for(lambda: count_boots(standby) > boots[standby], "the standby's reset", every=0.5)
-            assert count_boots(primary) == boots[primary]
+            reset = wait_for(lambda: [node for node in NODES if count_boots(node) > boots[node]], "a reset")
+            assert reset == [standby], f"{deaf} was deaf"
             before = count_commits()
             wait_for(lambda: count_commits() > before + 10, "commits without the standby", every=0.5)
         finally:
