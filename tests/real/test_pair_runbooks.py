@@ -1,6 +1,7 @@
 """The commands of the emergency runbooks, on a deployed synchronous pair with an archive."""
 
 from collections.abc import Iterator
+from functools import partial
 
 import pytest
 
@@ -10,6 +11,7 @@ from tests.real.test_adopt import BED, Bed
 from tests.real.test_deploy_archive import ON_HOST, wait_until_whole
 from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
 from tests.real.test_deploy_upgrade import APPLY, as_lab, primary
+from tests.refusals import check_json_error
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -42,10 +44,21 @@ def run(bed: Bed, words: list[str], status: int = 0) -> str:
     return " ".join((done.stdout + done.stderr).split())
 
 
+def refuse(bed: Bed, words: list[str], code: str) -> str:
+    done = bed.tuchanka("--json", *words, *CONFIRMATIONS.get(words[0], []), inside=True, check=False)
+    assert done.returncode == REFUSED, (words, done.stdout, done.stderr)
+    return check_json_error(done.stderr, code)
+
+
 def power_on(bed: Bed, *machines: str) -> None:
     bed.run(*BED, "on", *machines)
-    answers = lambda: not any(bed.tuchanka("exec", name, "--", "true", check=False).returncode for name in machines)  # noqa: E731
-    wait_for(answers, "the boot", every=1)
+    for name in machines:
+        wait_for(partial(is_booted, bed, name), f"the boot of {name}", every=1)
+
+
+def is_booted(bed: Bed, name: str) -> bool:
+    question = ("systemctl", "is-active", "multi-user.target")
+    return not bed.run(*BED, "console", name, *question, check=False).returncode
 
 
 def read_rows(bed: Bed, node: str) -> set[str]:
@@ -68,7 +81,7 @@ def test_the_last_node_runs_by_hand_and_keeps_its_commits(bed: Bed) -> None:
     as_lab(bed).sql("pg2", "insert into kept values ('pg2')")
     power_on(bed, "pg1")
     run(bed, stop)
-    assert "pg1 was running alone, but pg2" in run(bed, up, REFUSED)
+    assert "pg1 was running alone, but pg2" in refuse(bed, up, "start-would-lose-commits")
     assert "bring pg2 up first" in run(bed, preview)
     run(bed, force)
     assert read_rows(bed, "pg1") == read_rows(bed, "pg2") == {"both", "pg2"}
@@ -78,13 +91,13 @@ def test_the_last_node_runs_by_hand_and_keeps_its_commits(bed: Bed) -> None:
 def test_the_loss_of_the_sole_copy_is_accepted_and_its_node_returns(bed: Bed) -> None:
     lose_the_sole_copy(bed)
     for words in read_commands("site-loss.md", "If the cluster has lost quorum"):
-        assert "--force" in run(bed, words, REFUSED)
+        assert "--force" in refuse(bed, words, "start-would-lose-commits")
     preview, force = read_commands("site-loss.md", "If a pair waits for the lost node")
     assert "after WAL position" in run(bed, preview)
     run(bed, force)
     as_lab(bed).sql("pg2", "insert into kept values ('pg2')")
     power_on(bed, "pg1")
-    assert "it was running alone" in run(bed, ["restore", "pg1"], REFUSED)
+    assert "it was running alone" in refuse(bed, ["restore", "pg1"], "only-copy")
     run(bed, ["restore", "pg1", "--force"])
     assert read_rows(bed, "pg1") == {"both", "pg2"}
 
