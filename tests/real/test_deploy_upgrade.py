@@ -15,8 +15,8 @@ from typing import Any, cast
 import pytest
 
 from tests.conftest import ROOT
-from tests.patience import until
 from tests.real.client import client, make_database
+from tests.real.lab import wait_for
 from tests.real.test_adopt import BED, Bed, roles
 from tests.real.test_old_labs import install
 from tuchanka.cluster.deployment.revision import REVISION
@@ -42,9 +42,16 @@ def bed(request: pytest.FixtureRequest, released: Path, tmp_path: Path) -> Itera
     # Only stock servers show that the update installs the packages that the release did not need.
     stock = request.function is test_one_apply_updates_everything
     with new_bed(request.param, "old", tmp_path, stock=stock) as made:
-        made.run(released, "--topology", made.file, *APPLY)
-        make_database(as_lab(made), "pg1", "select")
+        deploy_release(made, released)
         yield made
+
+
+def deploy_release(bed: Bed, released: Path) -> None:
+    """Deploy with an earlier version, and flush what that version has left to the kernel's writeback."""
+    bed.run(released, "--topology", bed.file, *APPLY)
+    make_database(as_lab(bed), "pg1", "select")
+    for node in ("pg1", "pg2"):
+        bed.on(node, "sync --file-system / /var/lib/postgresql")
 
 
 @contextmanager
@@ -77,7 +84,7 @@ def as_lab(bed: Bed) -> Any:
 
 
 def primary(bed: Bed) -> str:
-    return until(lambda: next((node for node, role in roles(bed).items() if role == "primary"), ""), "a primary")
+    return wait_for(lambda: [node for node, role in roles(bed).items() if role == "primary"], "a primary", every=1)[0]
 
 
 @contextmanager
@@ -87,8 +94,9 @@ def writing(bed: Bed) -> Iterator[None]:
     with client(lab, [VIP]) as writer:
         before = int(lab.sql(primary(bed), COUNT, "shop"))
         yield
-        until(lambda: int(lab.sql(primary(bed), COUNT, "shop")) > before + 200, "more rows")
-        assert writer.lost(primary(bed)) == set()
+        node = primary(bed)
+        wait_for(lambda: int(lab.sql(node, COUNT, "shop")) > before + 200, "more rows", every=1)
+        assert writer.lost(node) == set()
 
 
 def kill_apply(bed: Bed, line: str, later_s: float = 0) -> None:
@@ -108,15 +116,21 @@ def revisions(bed: Bed) -> dict[str, int]:
     return {machine: stamp["revision"] for machine, stamp in bed.json("plan")["versions"].items()}
 
 
-def lose_the_primary(bed: Bed) -> None:
+def fail_over(bed: Bed) -> str:
+    """Cut the primary's power, find its rows on the successor, and return the lost node."""
     lab, lost = as_lab(bed), primary(bed)
     (successor,) = {"pg1", "pg2"} - {lost}
     rows = lab.sql(lost, COUNT, "shop")
-    until(lambda: lab.sql(successor, COUNT, "shop") == rows, "the rows on the standby")
-    until(lambda: bed.json("status")[0]["healthy"], "a healthy cluster")
+    wait_for(lambda: lab.sql(successor, COUNT, "shop") == rows, "the rows on the standby", every=1)
+    wait_for(lambda: bed.json("status")[0]["healthy"], "a healthy cluster", every=1)
     bed.run(*BED, "off", lost)
-    until(lambda: lab.sql(successor, "select pg_is_in_recovery()") == "f", "the failover")
+    wait_for(lambda: lab.sql(successor, "select pg_is_in_recovery()") == "f", "the failover", every=1)
     assert lab.sql(successor, COUNT, "shop") == rows
+    return lost
+
+
+def lose_the_primary(bed: Bed) -> None:
+    lost = fail_over(bed)
     bed.run(*BED, "on", lost)
     bed.tuchanka("restore", lost)
 
@@ -127,7 +141,6 @@ def assert_up_to_date(bed: Bed) -> None:
 
 
 def test_one_apply_updates_everything(bed: Bed) -> None:
-    sys.stdout.write(bed.tuchanka("plan", check=False).stdout)
     assert set(revisions(bed).values()) == {1}
     with writing(bed):
         done = bed.tuchanka(*APPLY)
@@ -156,11 +169,11 @@ def test_apply_is_killed_at_five_points_and_the_power_is_lost_in_between(bed: Be
         interrupt_the_migration_of_etcd(bed)
     with writing(bed):
         kill_apply(bed, r"✓ update +pg2")
-    assert [revisions(bed)[node] for node in ("pg1", "pg2")] == [1, REVISION]
+    assert revisions(bed).items() >= {("pg1", 1), ("pg2", REVISION)}
     lose_the_primary(bed)
     with writing(bed):
         kill_apply(bed, r"✓ heartbeat", 1.5)
         kill_apply(bed, CHANGES)
         bed.tuchanka(*APPLY)
     assert_up_to_date(bed)
-    lose_the_primary(bed)
+    fail_over(bed)
