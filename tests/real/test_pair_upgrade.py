@@ -1,5 +1,6 @@
 """A pair that the release has made is brought up to date by one ``apply``, while a client writes."""
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,10 +11,11 @@ from tests.real import client
 from tests.real import test_deploy_upgrade as servers
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
-from tests.real.test_adopt import Bed
-from tests.real.test_deploy_pair import new_pair_bed
+from tests.real.test_adopt import BED, Bed
+from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
 from tests.real.test_old_labs import install
 from tests.real.test_pair import PAIR, lose_standby, read_pair
+from tests.real.test_pair_runbooks import power_on
 from tuchanka.services.node_package import HOME
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
@@ -48,15 +50,6 @@ def lose_primary(pair: RealLab) -> None:
     assert until(lambda: read_pair(pair)["mode"], "the nodes' answers") == "synchronous"
 
 
-def test_a_synchronous_pair_is_updated_and_dates_its_marks(pair: RealLab) -> None:
-    with client.client(pair, [VIPS[INSTANCE]]) as writer:
-        pair.run("apply", "--yes", CLUSTER, seconds=UP_S)
-        lose_primary(pair)
-        assert not writer.lost(pair.primary)
-    (epoch,) = {pair.execute(node, "cat", f"/var/lib/tuchanka/pair/{INSTANCE}.epoch") for node in NODES}
-    assert int(epoch) > 0
-
-
 def test_a_node_that_is_running_alone_is_updated_and_pairs_with_its_old_peer(pair: RealLab) -> None:
     primary, standby = lose_standby(pair)
     wait_for(lambda: "own-vote" in pair.execute(primary, "ls", "/run/tuchanka-pair"), "the keeper's vote", every=1)
@@ -79,6 +72,8 @@ def test_each_node_of_a_half_updated_lab_survives_the_power_loss_of_the_other(pa
         applying.wait_for(lambda: applying.says("✓ update", new), "the standby's update")
         applying.kill()
         assert ["versions" in pair.execute(node, "ls", HOME) for node in (old, new)] == [False, True]
+        versions = json.loads(pair.run("plan", "--json", status=None).stdout)["versions"]
+        assert versions[old]["revision"] < versions[new]["revision"]
         lose_primary(pair)
         lose_primary(pair)
         pair.run("apply", "--yes", CLUSTER, seconds=UP_S)
@@ -90,26 +85,29 @@ def test_each_node_of_a_half_updated_lab_survives_the_power_loss_of_the_other(pa
 @pytest.fixture
 def bed(released: Path, tmp_path: Path) -> Iterator[Bed]:
     with new_pair_bed("old-pair", tmp_path) as made:
-        made.run(released, "--topology", made.file, *servers.APPLY)
-        client.make_database(servers.as_lab(made), "pg1", "select")
+        servers.deploy_release(made, released)
         yield made
 
 
-def test_servers_are_updated_by_one_apply(bed: Bed) -> None:
-    since = servers.as_lab(bed).sql("pg1", RUNS_SINCE)
+def test_servers_start_by_their_old_marks_and_are_updated_by_one_apply(bed: Bed) -> None:
+    sql = servers.as_lab(bed).sql
+    wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
+    bed.run(*BED, "off", "pg2")
+    sql("pg1", "create table alone as select 1")
+    bed.run(*BED, "off", "pg1")
+    power_on(bed, "pg1", "pg2")
+    assert "running alone" in " ".join(bed.tuchanka("restore", "prod", "--dry-run").stdout.split())
+    bed.tuchanka("up")
+
+    since = sql("pg1", RUNS_SINCE)
     with servers.writing(bed):
         bed.tuchanka(*servers.APPLY)
-    servers.assert_up_to_date(bed)
-    assert servers.as_lab(bed).sql("pg1", RUNS_SINCE) == since
-
-
-def test_each_half_updated_server_survives_the_power_loss_of_the_other(bed: Bed) -> None:
-    with servers.writing(bed):
-        servers.kill_apply(bed, r"✓ update +pg2")
-    revisions = servers.revisions(bed)
-    assert revisions["pg1"] < revisions["pg2"]
-    servers.lose_the_primary(bed)
-    servers.lose_the_primary(bed)
-    with servers.writing(bed):
-        bed.tuchanka(*servers.APPLY)
-    servers.assert_up_to_date(bed)
+        servers.assert_up_to_date(bed)
+        assert sql("pg1", RUNS_SINCE) == since
+        bed.run(*BED, "off", "pg1")
+        wait_for(lambda: sql("pg2", "select pg_is_in_recovery()") == "f", "the failover", every=1)
+        power_on(bed, "pg1")
+        bed.tuchanka("restore", "pg1")
+    assert (is_synchronous(bed), sql("pg2", "table alone")) == (True, "1")
+    (epoch,) = {bed.on(node, "cat /var/lib/tuchanka/pair/shop.epoch") for node in ("pg1", "pg2")}
+    assert int(epoch) > 0
