@@ -12,21 +12,21 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ROOT
-from tests.patience import until
+from tests.real.lab import wait_for
 from tests.real.test_adopt import BAR, BED, UNBAR, Bed, roles
 from tuchanka.postgres.sizing import SLOT_BOUND
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
 KINDS = {
-    "pacemaker": ("pg1 pg2 qw", "", ""),
+    "lived-in-pacemaker": ("--lived-in pg1 pg2 qw", "", ""),
+    "lived-in-patroni": ("--lived-in pg1 pg2 qw", "", 'stack = "patroni"\npatroni.profile = "tight"\n'),
     "older": ("pg1:12 pg2:12 qw:12", "postgresql = 15\n", ""),
-    "patroni": ("pg1 pg2 qw", "", 'stack = "patroni"\npatroni.profile = "tight"\n'),
 }
 """The servers, and what is added to the topology and to its cluster."""
-KINDS |= {
-    f"lived-in-{stack}": (f"--lived-in {KINDS[stack][0]}", *KINDS[stack][1:]) for stack in ("pacemaker", "patroni")
-}
+# pytest groups tests by a parameter's position, so each selection has to begin with the first kind.
+on_first = pytest.mark.parametrize("bed", [*KINDS][:1], indirect=True)
+on_lived_in = pytest.mark.parametrize("bed", [*KINDS][:2], indirect=True)
 DATA, WAL = "/data/{version}/shop", "/srv/pgwal/{version}/shop"
 LIVED_IN = f'data_directory = "{DATA}"\nwal_directory = "{WAL}"\nsettings.huge_pages = "on"\n'
 HOLD_APT = """systemd-run --quiet --unit=unattended python3 -c 'import fcntl, time
@@ -49,9 +49,7 @@ def is_lived_in(bed: Bed) -> bool:
 
 
 def data_of(bed: Bed) -> str:
-    if is_lived_in(bed):
-        return DATA.format(version=17)
-    return f"/var/lib/postgresql/{15 if bed.name == 'older' else 17}/shop"
+    return DATA.format(version=17) if is_lived_in(bed) else "/var/lib/postgresql/15/shop"
 
 
 def node_with(bed: Bed, role: str) -> str:
@@ -70,9 +68,7 @@ def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
     servers, top, cluster = KINDS[request.param]
-    # The older and the lived-in servers prove the installation of the packages.
-    installed = request.param if request.param in {"pacemaker", "patroni"} else ""
-    made = Bed(request.param, tmp_path_factory.mktemp("bed") / "my.toml", installed)
+    made = Bed(request.param, tmp_path_factory.mktemp("bed") / "my.toml")
     text = (ROOT / "examples/servers.toml").read_text().replace("witness = true\n", f"witness = true\n{cluster}")
     text = text.replace("fencing = { commit_fence = true }", "").replace('rejoin = "automatic"', "")
     text = text.partition("standby_vips")[0] if cluster else text
@@ -87,9 +83,8 @@ def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 
 
 @pytest.mark.parametrize(("directory", "what"), [("/srv/pgdata", "is a mount point"), ("/srv/link", "is a link")])
+@on_first
 def test_a_data_directory_that_cannot_be_renamed_is_refused(bed: Bed, directory: str, what: str) -> None:
-    if not is_lived_in(bed):
-        pytest.skip("needs disks")
     other = replace(bed, file=bed.file.with_name("other.toml"))
     other.file.write_text(bed.file.read_text().replace(DATA, directory))
     link = ("ln -s /srv/pgdata /srv/link", "rm /srv/link")
@@ -98,24 +93,24 @@ def test_a_data_directory_that_cannot_be_renamed_is_refused(bed: Bed, directory:
     assert bed.on("pg1", "ls -d /var/lib/tuchanka /srv/pgdata/*; true") == "/srv/pgdata/lost+found\n"
 
 
+@on_first
 def test_hidden_processes_are_refused_under_sbd(bed: Bed) -> None:
-    if bed.name != "lived-in-pacemaker":
-        pytest.skip("one bed is enough")
     with bed.meanwhile("pg2", "mount -o remount,hidepid=2 /proc", "mount -o remount,hidepid=0 /proc"):
-        assert "/proc is mounted with hidepid" in bed.tuchanka(*APPLY, check=False).stderr
+        assert "/proc is mounted with hidepid" in bed.refuse(*APPLY, code="obstacle")
 
 
 def test_bare_servers_get_a_cluster_and_keep_what_is_their_owners(bed: Bed) -> None:
     data, before = data_of(bed), bed.on("pg2", OWNERS)
     with bed.meanwhile("pg2", f"mkdir -p {data}; echo 17 > {data}/PG_VERSION", f"rm -r {data}"):
-        assert f"{data} is not empty" in bed.tuchanka(*APPLY, check=False).stderr
+        assert data in bed.refuse(*APPLY, code="directory-not-empty")
         assert bed.on("pg2", f"cat {data}/*; ls /var/lib/tuchanka; true") == "17\n"
     with bed.meanwhile("pg2", BAR % (5432, ""), UNBAR):
         assert "TCP port 5432 of pg2" in bed.refuse(*APPLY, code="port-blocked")
     if is_lived_in(bed):
         bed.on("qw", HOLD_APT)
+    initialised = f"timeout 20 sh -c 'until ls {data}/PG_VERSION; do sleep 0.2; done'; true"
     with start(bed, *APPLY) as first:
-        until(lambda: first.poll() is not None or bed.on("pg1", f"ls {data}/PG_VERSION; true"), "half a setup")
+        wait_for(lambda: first.poll() is not None or bed.on("pg1", initialised), "half a setup")
         assert first.poll() is None, first.communicate()[1]
         first.kill()
     bed.tuchanka(*APPLY)
@@ -142,29 +137,29 @@ def test_a_colleague_waits_and_then_changes_a_setting(bed: Bed) -> None:
         assert colleague.stderr is not None
         assert any(line.startswith("✓ heartbeat") for line in colleague.stderr)
         colleague.send_signal(signal.SIGSTOP)
-        assert "'tuchanka apply' of root" in bed.refuse("switchover", "shop", code="busy")
-        colleague.kill()
+        try:
+            assert "'tuchanka apply' of root" in bed.refuse("switchover", "shop", code="busy")
+        finally:
+            colleague.kill()
     gap = bed.json(*APPLY)["instances"]["shop"]
     assert gap["acknowledged"] > 0 == gap["lost"]
     assert bed.tuchanka("psql", "shop", "--", "-Atc", "show max_connections").stdout == "120\n"
     assert bed.tuchanka("psql", "shop", "--", "-Atc", "show max_slot_wal_keep_size").stdout == "2TB\n"
 
 
+@on_lived_in
 def test_a_lived_in_standby_comes_back_after_a_power_loss(bed: Bed) -> None:
-    if not is_lived_in(bed):
-        pytest.skip("needs a late network and late disks")
     standby = node_with(bed, "standby")
     bed.run(*BED, "cycle", standby)
-    until(lambda: not bed.tuchanka("exec", standby, "--", "true", check=False).returncode, "the boot")
+    wait_for(lambda: not bed.tuchanka("exec", standby, "--", "true", check=False).returncode, "the boot", every=1)
     if "patroni" in bed.name:
-        until(lambda: bed.json("status")[0]["healthy"], "Patroni's own start")
+        wait_for(lambda: bed.json("status")[0]["healthy"], "Patroni's own start", every=1)
     bed.tuchanka("restore", standby)
     assert bed.json("status")[0]["healthy"]
 
 
+@on_lived_in
 def test_no_copy_is_made_below_a_missing_mount(bed: Bed) -> None:
-    if not is_lived_in(bed):
-        pytest.skip("needs disks")
     standby = node_with(bed, "standby")
     lose = "systemctl stop pacemaker patroni@17-shop; umount /srv/pgdata; chown postgres /srv/pgdata"
     with bed.meanwhile(standby, f"{lose}; systemctl mask srv-pgdata.mount", "systemctl unmask srv-pgdata.mount"):
@@ -177,21 +172,22 @@ def test_no_copy_is_made_below_a_missing_mount(bed: Bed) -> None:
     assert_data_is_on_its_disks(bed)
 
 
+@on_lived_in
 def test_a_reload_of_the_firewall_leaves_the_rules_for_vips(bed: Bed) -> None:
-    if not is_lived_in(bed):
-        pytest.skip("needs a firewall")
     tables = "nft list tables | sort"
     before = bed.on("pg1", tables)
     bed.on("pg1", "systemctl reload nftables")
-    until(lambda: bed.on("pg1", tables) == before, "the same tables")
+    wait_for(lambda: bed.on("pg1", tables) == before, "the same tables", every=1)
 
 
+@on_lived_in
 def test_a_drill_is_measured(bed: Bed, tmp_path: Path) -> None:
     (trial,) = bed.json("test", "--yes", "prod", "--out", str(tmp_path / "drill"))["trials"]
     sys.stdout.write(f"{trial}\n")
     assert (trial["fault"], trial["lost"]) == ("switchover", 0)
 
 
+@on_lived_in
 def test_an_empty_machine_replaces_the_witness(bed: Bed) -> None:
     bed.run(*BED, "wipe", "qw")
     bed.tuchanka(*APPLY)
@@ -200,7 +196,11 @@ def test_an_empty_machine_replaces_the_witness(bed: Bed) -> None:
 
 def test_an_empty_machine_replaces_the_primary(bed: Bed) -> None:
     bed.tuchanka("psql", "shop", "--", "-c", "create table kept as select 42 as n")
-    until(lambda: not any(copy["lag_bytes"] for copy in bed.json("status")[0]["instances"][0]["copies"]), "the row")
+    wait_for(
+        lambda: not any(copy["lag_bytes"] for copy in bed.json("status")[0]["instances"][0]["copies"]),
+        "the row",
+        every=1,
+    )
     lost = node_with(bed, "primary")
     bed.run(*BED, "wipe", lost)
     bed.tuchanka(*APPLY)

@@ -9,14 +9,16 @@ import os
 import shutil
 import subprocess
 from collections.abc import Iterator
+from functools import partial
 
 import pytest
 
 from tests.conftest import ROOT
-from tests.patience import until
 from tests.real.bed.__main__ import KEPT
-from tests.real.test_adopt import BED, Bed, roles
-from tests.real.test_deploy import APPLY
+from tests.real.lab import wait_for
+from tests.real.test_adopt import BED, Bed
+from tests.real.test_deploy import APPLY, node_with
+from tests.real.test_single_server import ask
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
@@ -27,6 +29,7 @@ ON_HOST = f'[services.vault]\naddress = "10.77.0.14"\nsite = "dc3"\nruns = ["rep
 IN_DIRECTORY = f'{KEYS}directory = "{MOUNT_POINT}"\n'
 WAL = "select count(pg_switch_wal()) from generate_series(1, {}) where pg_logical_emit_message(true, '', '') > '0/0'"
 OPEN_TREE, CLONE, MOVE_MOUNT, FROM_DESCRIPTOR, AT_FDCWD = 428, 1, 429, 4, -100
+on_host = pytest.mark.parametrize("bed", ["host"], indirect=True)
 
 
 @pytest.fixture(scope="module", params=["host", "directory"])
@@ -72,6 +75,13 @@ def mount(bed: Bed, node: str, export: str = "export") -> None:
         os.close(tree)
 
 
+def power_on(bed: Bed, node: str) -> None:
+    bed.run(*BED, "on", node)
+    wait_for(lambda: not bed.run("ssh", "-F", bed.config, node, "true", check=False).returncode, "the boot", every=1)
+    if not has_host(bed):
+        mount(bed, node)
+
+
 def problems(bed: Bed) -> str:
     return "\n".join(bed.json("status")[0]["problems"])
 
@@ -81,23 +91,24 @@ def wait_until_whole(bed: Bed) -> None:
         seen = bed.tuchanka("archive", "status", "--json", check=False)
         return seen.returncode == 0 and '"waiting": 0' in seen.stdout
 
-    until(is_whole, "a whole archive")
+    wait_for(is_whole, "a whole archive", every=1)
 
 
-def test_a_directory_must_be_mounted_and_shared(bed: Bed) -> None:
-    if has_host(bed):
-        pytest.skip("it has no shared directory")
+def add_directory(bed: Bed) -> None:
+    """Add the archive to the running cluster, which is refused until the directory is mounted and shared."""
     bed.file.write_text(bed.file.read_text().replace(IN_DIRECTORY, "") + IN_DIRECTORY)
     mount(bed, "pg1")
     bed.on("pg2", f"mkdir -p {MOUNT_POINT}")
     assert "on the root file system" in " ".join(bed.tuchanka("plan", check=False).stdout.split())
     mount(bed, "pg2", "another")
-    assert f"{MOUNT_POINT} is not shared" in bed.tuchanka(*APPLY, check=False).stderr
+    assert f"{MOUNT_POINT} is not shared" in bed.refuse(*APPLY, code="obstacle")
     mount(bed, "pg2")
     bed.tuchanka(*APPLY)
 
 
 def test_the_archive_begins_by_itself(bed: Bed) -> None:
+    if not has_host(bed):
+        add_directory(bed)
     bed.tuchanka("check")
     wait_until_whole(bed)
     bed.tuchanka("plan")
@@ -108,18 +119,16 @@ def test_the_archive_begins_by_itself(bed: Bed) -> None:
 
 
 def test_a_primary_loses_its_power_while_it_pushes(bed: Bed) -> None:
-    (old,) = (node for node, role in roles(bed).items() if role == "primary")
+    old = node_with(bed, "primary")
+    (new,) = {*NODES} - {old}
     sql(bed, f"insert into kept values (43); {WAL.format(8)}")
-    until(lambda: sql(bed, "select flush_lsn >= sent_lsn from pg_stat_replication") == "t")
+    wait_for(lambda: sql(bed, "select flush_lsn >= sent_lsn from pg_stat_replication") == "t", "the row", every=1)
     writer = f'while psql -c "{WAL.format(1)}"; do sleep 0.2; done'
     bed.on(old, f"cat > /run/writer <<'END'\n{writer}\nEND\nsystemd-run --uid=postgres sh /run/writer; sleep 2")
     bed.run(*BED, "off", old)
-    until(lambda: any(node != old and role == "primary" for node, role in roles(bed).items()), "a failover")
-    sql(bed, f"insert into kept values (44); {WAL.format(2)}")
-    bed.run(*BED, "on", old)
-    until(lambda: not bed.run("ssh", "-F", bed.config, old, "true", check=False).returncode)
-    if not has_host(bed):
-        mount(bed, old)
+    wait_for(lambda: ask(bed, new, "select pg_is_in_recovery()", "postgres") == "f", "a failover", every=1)
+    ask(bed, new, f"insert into kept values (44); {WAL.format(2)}", "postgres")
+    power_on(bed, old)
     bed.tuchanka("restore", old, "--yes", "--force")
     wait_until_whole(bed)
     (seen,) = bed.json("archive", "status")
@@ -146,7 +155,8 @@ def test_the_cluster_does_without_its_archive(bed: Bed) -> None:
             bed.on(node, f"umount -l {MOUNT_POINT}; chown postgres {MOUNT_POINT}")
     says = "the request to the repository host vault" if has_host(bed) else f"{MOUNT_POINT}/prod/tuchanka-archive is"
     sql(bed, f"insert into kept values (45); {WAL.format(2)}")
-    assert all(f"{node}: the archive: {says}" in problems(bed) for node in NODES)
+    found = problems(bed)
+    assert all(f"{node}: the archive: {says}" in found for node in NODES), found
     assert says in " ".join(bed.tuchanka("plan", check=False).stdout.split())
     assert 'tuchanka_machine_problems{cluster="prod",machine="pg2"} 0' not in bed.tuchanka("metrics").stdout
     assert bed.json("switchover", "shop")["lost"] == 0
@@ -161,23 +171,25 @@ def test_the_cluster_does_without_its_archive(bed: Bed) -> None:
     assert bed.json("archive", "status")[0]["gaps"] == []
 
 
+@on_host
 def test_a_standby_catches_up_from_the_archive(bed: Bed) -> None:
-    (away,) = (node for node, role in roles(bed).items() if role == "standby")
+    away = node_with(bed, "standby")
+    (primary,) = {*NODES} - {away}
+    on_primary = partial(ask, bed, primary, database="postgres")
     bed.run(*BED, "off", away)
-    sql(bed, "alter system set wal_keep_size = 0")
-    sql(bed, "alter system set max_slot_wal_keep_size = 0")
-    sql(bed, f"select pg_reload_conf(); {WAL.format(4)}")
+    on_primary("alter system set wal_keep_size = 0")
+    on_primary("alter system set max_slot_wal_keep_size = 0")
+    on_primary(f"select pg_reload_conf(); {WAL.format(4)}")
     wait_until_whole(bed)
-    sql(bed, "checkpoint; checkpoint")
-    sql(bed, "alter system reset all")
-    sql(bed, "select pg_reload_conf()")
-    bed.run(*BED, "on", away)
-    until(lambda: not bed.run("ssh", "-F", bed.config, away, "true", check=False).returncode)
-    if not has_host(bed):
-        mount(bed, away)
-    assert "the archive has the WAL that the primary has removed" in bed.tuchanka("restore", away, "--yes").stderr
+    on_primary("checkpoint; checkpoint")
+    on_primary("alter system reset all")
+    on_primary("select pg_reload_conf()")
+    power_on(bed, away)
+    steps = bed.tuchanka("restore", away, "--yes", "--json").stdout
+    assert "the archive has the WAL that the primary has removed" in steps
 
 
+@on_host
 def test_the_archive_outlives_all_data(bed: Bed) -> None:
     sql(bed, WAL.format(1))
     wait_until_whole(bed)

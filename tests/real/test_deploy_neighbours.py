@@ -2,15 +2,13 @@
 
 import pytest
 
-from tests.patience import until
 from tests.real.client import make_database
+from tests.real.lab import wait_for
 from tests.real.test_adopt import Bed, roles
 from tests.real.test_deploy_upgrade import APPLY, as_lab, new_bed, writing
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
-INSTALL = """export DEBIAN_FRONTEND=noninteractive; apt-get -qq update
-apt-get -qq -y --no-install-recommends install postgresql > /dev/null; systemctl stop postgresql"""
 BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 START_CONF = "echo %s > /etc/postgresql/17/main/start.conf"
 
@@ -19,14 +17,14 @@ def reboot_by_hand(bed: Bed, node: str) -> None:
     before = bed.on(node, BOOT_ID)
     bed.on(node, "systemctl reboot")
     asked = ("ssh", "-F", bed.config, node, f"systemctl is-system-running --wait > /dev/null; {BOOT_ID}")
-    until(lambda: bed.run(*asked, check=False).stdout not in {"", before}, "the boot")
+    wait_for(lambda: bed.run(*asked, check=False).stdout not in {"", before}, "the boot", every=1)
 
 
 @pytest.mark.parametrize("stack", ["pacemaker", "patroni"])
 def test_neighbours_are_named_and_nodes_are_rebooted(stack: str, tmp_path_factory: pytest.TempPathFactory) -> None:
-    with new_bed(stack, "beside", tmp_path_factory.mktemp("bed"), stock=True) as bed:
-        bed.on("pg2", INSTALL)
-        assert "17/main would take the port 5432 at the next boot" in bed.tuchanka(*APPLY, check=False).stderr
+    with new_bed(stack, "beside", tmp_path_factory.mktemp("bed")) as bed:
+        bed.on("pg2", "pg_createcluster --port=5432 17 main")
+        assert "17/main would take the port 5432 at the next boot" in bed.refuse(*APPLY, code="obstacle")
         bed.on("pg2", START_CONF % "manual")
         bed.tuchanka(*APPLY)
         make_database(as_lab(bed), "pg1", "select")
@@ -56,4 +54,4 @@ def test_neighbours_are_named_and_nodes_are_rebooted(stack: str, tmp_path_factor
             bed.file.write_text(
                 bed.file.read_text().replace('"shop-read", address = "10.77.0.102"', '"b", address = "10.77.0.10"')
             )
-            assert "VIP b is already in use" in bed.tuchanka(*APPLY, "--prune", check=False).stderr
+            assert "VIP b is already in use" in bed.refuse(*APPLY, "--prune", code="obstacle")

@@ -6,10 +6,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.patience import until
 from tests.real.bed.__main__ import KEPT
+from tests.real.lab import wait_for
 from tests.real.test_adopt import BED, Bed, roles
 from tests.real.test_deploy import APPLY
+from tests.real.test_deploy_pair import is_synchronous
 from tests.real.test_single_server import ask, find_lost, writing
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
@@ -69,15 +70,16 @@ def test_a_switchover_pauses_the_clients(bed: Bed) -> None:
 
 
 def test_a_power_loss_of_the_primary_loses_nothing(bed: Bed) -> None:
+    wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
     standby, primary = sorted(now := roles(bed), key=lambda node: now[node] == "primary")
     count = "select count(*) from written"
     with writing(bed, *PROXIES) as written:
         bed.run(*BED, "off", primary)
-        until(lambda: ask(bed, standby, "select pg_is_in_recovery()") == "f", "the failover")
+        wait_for(lambda: ask(bed, standby, "select pg_is_in_recovery()") == "f", "the failover", every=1)
         promoted_with = ask(bed, standby, count)
-        until(lambda: ask(bed, standby, count) != promoted_with, "the client on the new primary")
+        wait_for(lambda: ask(bed, standby, count) != promoted_with, "the client on the new primary", every=1)
     assert find_lost(bed, standby, written) == set()
     bed.run(*BED, "on", primary)
-    until(lambda: not bed.tuchanka("exec", primary, "--", "true", check=False).returncode, "the boot")
+    wait_for(lambda: not bed.tuchanka("exec", primary, "--", "true", check=False).returncode, "the boot", every=1)
     bed.tuchanka("restore", primary)
     assert bed.json("status")[0]["healthy"]

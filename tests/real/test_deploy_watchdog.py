@@ -23,12 +23,20 @@ SYSTEMD = "/etc/systemd/system.conf.d"
 TAKE = f"mkdir -p {SYSTEMD}; printf '[Manager]\\nRuntimeWatchdogSec=30s\\n' > {SYSTEMD}/watchdog.conf"
 
 
+def deploy_release(bed: Bed, released: Path) -> None:
+    """Deploy with the release, and flush its files, which a reset would otherwise lose."""
+    bed.run(released, "--topology", bed.file, *APPLY)
+    for node in NODES:
+        bed.on(node, "sync --file-system / /var/lib/postgresql")
+
+
 def warnings(bed: Bed) -> str:
     return "\n".join(f"{warning['what']}; {warning['hint']}" for warning in bed.json("plan")["warnings"])
 
 
 def standby(bed: Bed) -> str:
-    return next(node for node in NODES if node != primary(bed))
+    (node,) = {*NODES} - {primary(bed)}
+    return node
 
 
 def measure(bed: Bed, node: str) -> Any:
@@ -61,7 +69,7 @@ def test_a_late_watchdog_leaves_two_primaries_until_apply(
 ) -> None:
     monkeypatch.setenv("WATCHDOG_FACTOR", "2")
     with new_bed("patroni", "late", tmp_path) as bed:
-        bed.run(released, "--topology", bed.file, *APPLY)
+        deploy_release(bed, released)
         assert outlives_its_lease(bed)
         until(lambda: not bed.run(released, "--topology", bed.file, "up", check=False).returncode, "the repair")
         assert "two primaries are possible; apply lengthens them" in warnings(bed)
@@ -77,10 +85,11 @@ def test_a_late_watchdog_leaves_two_primaries_until_apply(
 
 def test_unmeasured_watchdogs_count_double_until_each_is_measured(released: Path, tmp_path: Path) -> None:
     with new_bed("pacemaker", "unmeasured", tmp_path) as bed:
-        bed.run(released, "--topology", bed.file, *APPLY)
+        deploy_release(bed, released)
         assert bed.on("pg1", FENCING) == "10000ms\n"
-        assert "a failover then takes 23 s instead of 18 s" in warnings(bed)
-        assert "watchdog --measure" in warnings(bed)
+        warned = warnings(bed)
+        assert "a failover then takes 23 s instead of 18 s" in warned
+        assert "watchdog --measure" in warned
         kill_apply(bed, "✓ share")
         bed.tuchanka(*APPLY)
         assert bed.on("pg1", FENCING) == "15000ms\n"
@@ -104,10 +113,10 @@ def test_the_first_apply_refuses_a_watchdog_that_is_taken_and_measures_on_reques
     monkeypatch.setenv("WATCHDOG_FACTOR", "3")
     with new_bed("pacemaker", "first", tmp_path, stock=True) as bed:
         with bed.meanwhile("pg2", TAKE, f"rm {SYSTEMD}/watchdog.conf"):
-            assert "pg2: systemd takes /dev/watchdog" in bed.tuchanka(*APPLY, check=False).stderr
+            assert "pg2: systemd takes /dev/watchdog" in bed.refuse(*APPLY, code="obstacle")
         hold = "systemd-run --quiet --unit=holder sh -c 'exec 3> /dev/watchdog; sleep 50; printf V >&3'"
         with bed.meanwhile("pg1", hold, "pkill -P $(systemctl show --value -p MainPID holder)"):
-            assert "holds /dev/watchdog" in bed.tuchanka(*APPLY, check=False).stderr
+            assert "holds /dev/watchdog" in bed.refuse(*APPLY, code="obstacle")
         assert "apply --measure-watchdogs" in warnings(bed)
         sys.stdout.write(bed.tuchanka(*APPLY, "--measure-watchdogs").stderr)
         factor = bed.json("watchdog")["clusters"]["prod"]["applied_factor"]

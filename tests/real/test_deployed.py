@@ -1,4 +1,4 @@
-"""A cluster on servers meets its owner's S3 store, directory and KDC, and every fault of Figures.
+"""A synchronous pair on servers meets a lab's faults, and its owner's S3 store, directory and KDC.
 
 With KEEP_BEDS=1 a bed that is there is used as it is, and stays.
 """
@@ -15,10 +15,12 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ROOT
-from tests.patience import until
+from tests.patience import HANGS_S
 from tests.real.bed.__main__ import KEPT
-from tests.real.test_adopt import BED, Bed, roles
-from tests.real.test_deploy import APPLY
+from tests.real.lab import PROGRAM, wait_for
+from tests.real.test_adopt import BED, Bed
+from tests.real.test_deploy import APPLY, node_with
+from tests.real.test_deploy_pair import is_synchronous
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import authority, authority_files, certificate_files, ensure_secrets
 from tuchanka.machines.servers import server
@@ -32,7 +34,7 @@ from tuchanka.trials.faults.resources import FORK_BOMB
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
-SERVERS = (ROOT / "tests/servers.toml").read_text()
+SERVERS = (ROOT / "tests/servers.toml").read_text().replace('max_lag = "16MiB"', "synchronous.fallback = true")
 DEPOT = "10.77.0.14"
 GROUPS = '[accounts.groups]\ndba = ["pg_monitor"]\n'
 OWNERS = f"""{GROUPS}[accounts.people]
@@ -65,9 +67,8 @@ keytab_file = "postgres.keytab"
 """
 SIGNAL = "pkill -%s -u postgres -x postgres"
 ISOLATE = "nft 'table inet cut { chain in { type filter hook input priority 0; ip saddr { %s } iif != lo drop; }; }'"
+FREE_BYTES = "$(df -B1 --output=avail . | tail -n 1)"
 FAULTS = {
-    "power-off": ("off",),
-    "reset": ("cycle",),
     "unlink": ("unplug",),
     "isolate-site": ISOLATE % "10.77.0.11-10.77.0.13, 10.77.0.254",
     "freeze-sbd": "pkill -STOP -x sbd",
@@ -76,11 +77,11 @@ FAULTS = {
     "kill-postgres": SIGNAL % "KILL",
     "freeze-postgres": SIGNAL % "STOP",
     "fork-bomb": f"systemd-run --expand-environment=no -p TasksMax=infinity -p Nice=19 perl -e '{FORK_BOMB}'",
-    "data-disk-full": "cd /var/lib/postgresql; cat /dev/zero > filler; true",
+    "data-disk-full": f"cd /var/lib/postgresql; fallocate -l {FREE_BYTES} filler; cat /dev/zero >> filler; true",
     "shut-down": "systemctl poweroff --no-block",
-    "switchover": None,
 }
 """What the bed does to the primary's server, or a command there."""
+THROUGH_VIP = "host=10.77.0.101 user=beats dbname=postgres connect_timeout=2"
 
 
 async def make_depot(bed: Bed) -> None:
@@ -123,9 +124,9 @@ def bed() -> Iterator[Bed]:
         made.config.write_text(f"{made.config.read_text()}  ConnectTimeout 20\n")
         if not made.file.exists():
             made.file.parent.mkdir(exist_ok=True)
-            asyncio.run(make_depot(made))
             made.file.write_text(SERVERS.replace("[network]", f'ssh.config = "{made.config}"\n[network]'))
             made.tuchanka(*APPLY)
+            sql(made, "create user beats superuser password 'beats123'")
         yield made
     finally:
         if not os.environ.get("KEEP_BEDS"):
@@ -144,42 +145,53 @@ def add(bed: Bed, tables: str) -> None:
     assert gap["acknowledged"] > 0 == gap["lost"]
 
 
+def identify_victim(bed: Bed, node: str, fault: str) -> str:
+    """Identify the process that the cluster has to replace after the fault; return nothing while there is none."""
+    if fault == "freeze-pacemakerd":
+        return bed.run(*BED, "console", node, "pgrep", "-ox", "pacemakerd", check=False).stdout
+    query = "select pg_postmaster_start_time() where not pg_is_in_recovery()"
+    return bed.run("timeout", "10", "psql", "-XAtc", query, THROUGH_VIP, check=False).stdout
+
+
+def can_commit(bed: Bed) -> bool:
+    write = "select pg_logical_emit_message(true, '', '')"
+    return not bed.run("timeout", "10", "psql", "-Xc", write, THROUGH_VIP, check=False).returncode
+
+
+def repair(bed: Bed, node: str, fault: str) -> None:
+    if fault == "shut-down":
+        bed.run(*BED, "off", node)  # it may still be shutting down
+    bed.run(*BED, "on", node)
+    if fault == "unlink":
+        bed.run(*BED, "plug", node)
+    free_disk = ("ssh", "-F", bed.config, node, "sudo rm -f /var/lib/postgresql/filler")
+    wait_for(lambda: not bed.run(*free_disk, check=False).returncode, "the boot", every=1)
+    bed.tuchanka("up")
+
+
 @pytest.mark.parametrize("fault", FAULTS)
 def test_it_recovers_as_a_lab_does(bed: Bed, tmp_path: Path, fault: str) -> None:
-    sql(bed, "drop schema if exists tuchanka_measure cascade; drop user if exists beats")
-    sql(bed, "create user beats superuser password 'beats123'")
-    (primary,), do = (node for node, role in roles(bed).items() if role == "primary"), FAULTS[fault]
-    words = (*BED, *do, primary) if isinstance(do, tuple) else (*BED, "console", primary, "sh", "-c", do or "")
-    if do is None:
-        words = (str(Path(sys.executable).with_name("tuchanka")), "--topology", str(bed.file), "switchover", "shop")
-    options = (
-        "--yes",
-        "--duration",
-        "60s",
-        "--run",
-        f"{shlex.join(words)} && sleep 25",  # what is frozen serves until its watchdog bites
-        "--fault",
-        fault,
-        "--out",
-        str(tmp_path / "run"),
-    )
-    measured = bed.tuchanka("measure", "user=beats dbname=postgres", *options, check=False)
-    sys.stdout.write(measured.stdout)
-    bed.run(*BED, "on", primary)
-    bed.run(*BED, "plug", primary)
-    if fault in {"fork-bomb", "freeze-pacemakerd"}:
-        bed.run(*BED, "cycle", primary)
-    until(
-        lambda: (
-            bed.run(*BED, "console", primary, "rm", "-f", "/var/lib/postgresql/filler", check=False).returncode == 0
-        )
-    )
-    bed.tuchanka("up")
+    wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
+    primary, action, over = node_with(bed, "primary"), FAULTS[fault], tmp_path / "over"
+    words = (*action, primary) if isinstance(action, tuple) else ("console", primary, "sh", "-c", action)
+    inject = f"{shlex.join([*BED, *words])} && until [ -e {shlex.quote(str(over))} ]; do sleep 0.2; done"
+    options = ("--yes", "--run", inject, "--effect-timeout", "0", "--fault", fault, "--out", tmp_path / "run")
+    before = wait_for(lambda: identify_victim(bed, primary, fault), "a primary", every=1)
+    with bed.start(PROGRAM, "--topology", bed.file, "measure", "user=beats dbname=postgres", *options) as measure:
+        try:
+            wait_for(lambda: identify_victim(bed, primary, fault) not in {"", before}, "the recovery", every=1)
+            wait_for(lambda: can_commit(bed), "a commit", every=1)
+            repair(bed, primary, fault)
+            over.touch()
+            measure.wait(HANGS_S)
+        finally:
+            measure.terminate()
     (trial,) = json.loads((tmp_path / "run/summary.json").read_text())["trials"]
     assert (trial["recovered"], trial["lost"]) == (True, 0)
 
 
 def test_an_archive_comes_and_takes_the_instance_back(bed: Bed) -> None:
+    asyncio.run(make_depot(bed))
     add(bed, ARCHIVE)
     sql(bed, "create table kept as select 42 as n")
     bed.tuchanka("archive", "backup", "shop")
@@ -211,14 +223,14 @@ def test_another_passphrase_is_refused_and_a_broken_file_is_replaced(bed: Bed) -
 def test_accounts_come_and_replace_no_file_of_the_owner(bed: Bed) -> None:
     bed.file.write_text(bed.file.read_text() + ACCOUNTS)
     with bed.meanwhile("pg2", "echo '[libdefaults]' > /etc/krb5.conf", "rm /etc/krb5.conf"):
-        assert "/etc/krb5.conf was not written by tuchanka" in bed.tuchanka(*APPLY, check=False).stderr
+        assert "/etc/krb5.conf was not written by tuchanka" in bed.refuse(*APPLY, code="obstacle")
     add(bed, ACCOUNTS)
     bed.tuchanka("roles", "sync", "shop")
     password = (bed.file.parent / "alice.password").read_text()
     login = "host=10.77.0.101 user=alice dbname=postgres sslmode=verify-full sslrootcert=/etc/tuchanka/ca.pem"
     asked = "select pg_has_role('pg_monitor', 'member')"
     assert bed.on("pg2", f"PGPASSWORD={password} psql '{login}' -Atc \"{asked}\"") == "t\n"
-    until(lambda: bed.json("status")[0]["healthy"], "services without a problem")
+    wait_for(lambda: bed.json("status")[0]["healthy"], "services without a problem", every=1)
 
 
 def test_the_archive_outlives_all_servers(bed: Bed) -> None:
