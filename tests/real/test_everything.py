@@ -125,14 +125,9 @@ def travel(folder: Path, *path: int) -> None:
                 sys.stdout.write(f"{one.name}:\n{asyncio.run(errors(lab, one))}\n")
 
 
-def test_one_of_everything_moves_to_a_newer_version_and_back(tmp_path: Path, watched: Watched) -> None:
+def test_one_of_everything_moves_from_each_version_to_each_other(tmp_path: Path, watched: Watched) -> None:
     assert watched
-    travel(tmp_path, 15, 17)
-
-
-def test_one_of_everything_moves_twenty_times(tmp_path: Path, watched: Watched) -> None:
-    assert watched
-    travel(tmp_path, 15, 18, 17, 15, 17, 18, 15, 18)
+    travel(tmp_path, 15, 17, 18, 15, 18, 17, 15)
 
 
 async def rows(lab: Lab, instance: Instance) -> list[str]:
@@ -159,11 +154,11 @@ async def link(lab: Lab, old: Instance, new: Instance) -> None:
         await node.run(command, user="postgres", timeout=300)
 
 
-def test_one_of_everything_is_upgraded_ten_times_where_it_is(tmp_path: Path, watched: Watched) -> None:
+def test_one_of_everything_is_upgraded_in_place_along_each_path(tmp_path: Path, watched: Watched) -> None:
     assert watched
 
     async def go(lab: Lab) -> None:
-        for path in ((15, 17, 18), (15, 18), (17, 18), (15, 17, 18), (15, 18), (17, 18), (15, 17, 18)):
+        for path in ((15, 17, 18), (15, 18), (17, 18)):
             for one in instances(lab):
                 await pg_ctl.stop(lab.machine(NODE), one.paths, check=False)
             versions = [lab.topology.clusters[0].instance(f"v{version}") for version in path]

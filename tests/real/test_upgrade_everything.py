@@ -10,31 +10,22 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.everything import MAKE, SCHEMA, extension, writing
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, machine, new_lab
+from tests.real.upgrades import ASKS_FOR_VERSIONS, VERSIONS
 from tuchanka.base.runner import Completed
 from tuchanka.node.postgres.psql import psql
 from tuchanka.topology.load import default_text
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-# The machines have every version that the topology asks for; the first cluster is not brought up.
-VERSIONS = (15, 17, 18)
-
-
-@pytest.fixture(params=[(15, 17), (17, 18), (15, 18)], ids=str)
-def path(request: pytest.FixtureRequest) -> tuple[int, int]:
-    versions: tuple[int, int] = request.param
-    return versions
+# test_everything.py has every other pair of versions.
+OLD, NEW = 15, 18
 
 
 @pytest.fixture
-def lab(path: tuple[int, int], watched: Watched, tmp_path: Path) -> Iterator[RealLab]:
+def lab(watched: Watched, tmp_path: Path) -> Iterator[RealLab]:
     assert watched
     file = tmp_path / "topology.toml"
-    text = default_text().replace("\npostgresql = 17", f"\npostgresql = {path[0]}")
-    others = sorted({*VERSIONS} - {path[0]})
-    for cluster, version in zip(("tuchanka1", "tuchanka4"), others, strict=True):
-        text = text.replace(f"[clusters.{cluster}]\n", f"[clusters.{cluster}]\npostgresql = {version}\n")
-    file.write_text(text)
+    file.write_text(default_text().replace("\npostgresql = 17", f"\npostgresql = {OLD}") + ASKS_FOR_VERSIONS)
     with new_lab() as made:
         made.run("--topology", str(file), "up", CLUSTER, seconds=UP_S)
         yield made
@@ -66,7 +57,7 @@ async def upgrade_and_go_back(lab: RealLab, to: int) -> None:
     assert client.acknowledged <= set(map(int, kept.stdout.split()))
 
 
-def test_a_pair_with_one_of_everything_is_upgraded_and_goes_back(lab: RealLab, path: tuple[int, int]) -> None:
-    asyncio.run(upgrade_and_go_back(lab, path[1]))
-    assert lab.version == str(path[1])
+def test_a_pair_with_one_of_everything_is_upgraded_and_goes_back(lab: RealLab) -> None:
+    asyncio.run(upgrade_and_go_back(lab, NEW))
+    assert lab.version == str(NEW)
     assert lab.state()["problems"] == []

@@ -49,7 +49,8 @@ def test_each_ends_with_one_version_that_serves_and_one_that_follows(old: RealLa
     with client(old, VIP) as writes:
         for name, moment in POINTS.items():
             upgraded = record()["serving"].endswith("17")
-            kill_at(old, moment, *(["move", "back", INSTANCE] if upgraded else ["upgrade", INSTANCE, "--to", "17"]))
+            words = ["move", "back", INSTANCE] if upgraded else ["upgrade", INSTANCE, "--to", "17"]
+            kill_at(old, moment, *words, "--budget", "30")
             if file.exists():
                 old.run("move", "start", INSTANCE, seconds=UP_S)
                 assert record()["state"] == "following", name

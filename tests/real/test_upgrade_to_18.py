@@ -1,16 +1,18 @@
-"""A pair goes from PostgreSQL 17 to 18, which is the next Debian's, with its rows or its data files; and back."""
+"""A synchronous pair with failover slots goes from PostgreSQL 17 to 18 by each method."""
 
-import json
+import re
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
+from tests.real import client
 from tests.real.conftest import Watched
-from tests.real.lab import CLUSTER, INSTANCE, UP_S, RealLab, new_lab
-from tuchanka.topology.load import default_text
+from tests.real.lab import CLUSTER, INSTANCE, UP_S, RealLab, new_lab, wait_for
+from tests.real.test_failover_slots import KEY, is_protected, read_consumers, start_consumers, wait_for_consumers
+from tests.real.test_pair import PAIR
+from tests.real.upgrades import ASKS_FOR_VERSIONS
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 SHOP = """
 create table kept (g int primary key, text text);
@@ -30,53 +32,75 @@ create event trigger tuchanka_move_versions on ddl_command_end execute function 
 alter event trigger tuchanka_move_versions enable always;
 comment on function forget_versions() is 'Fires it for what is there.';
 """
-# The machines have every version that the topology asks for; this cluster is not brought up.
-ASKS_FOR_18 = ("[clusters.tuchanka1]\n", "[clusters.tuchanka1]\npostgresql = 18\n")
+UPGRADE = ("upgrade", INSTANCE, "--to", "18", "--budget", "30", "--yes", "--method")
 
 
 @pytest.fixture(scope="module")
-def now(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
+def pair(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
     assert watched
-    file: Path = tmp_path_factory.mktemp("now") / "topology.toml"
-    text = default_text()
-    assert ASKS_FOR_18[0] in text
-    file.write_text(text.replace(*ASKS_FOR_18))
+    topology = tmp_path_factory.mktemp("slots") / "pair.toml"
+    topology.write_text(PAIR + KEY + ASKS_FOR_VERSIONS)
     with new_lab() as lab:
-        lab.run("--topology", str(file), "up", CLUSTER, seconds=UP_S)
-        lab.sql(lab.primary, "create database shop")
-        lab.sql(lab.primary, SHOP, database="shop")
+        lab.run("--topology", str(topology), "up", CLUSTER, seconds=UP_S)
+        start_consumers(lab)
+        lab.sql(lab.primary, SHOP, database=client.DATABASE)
         yield lab
 
 
-def upgrade_and_go_back(lab: RealLab, method: str) -> None:
-    done = json.loads(lab.run("upgrade", INSTANCE, "--to", "18", "--method", method, "--json", seconds=UP_S).stdout)
-    assert (done["lost"], done["differences"]) == (0, [])
-    assert done["rows"] > 100_000
-    assert lab.version == "18"
-    assert lab.state()["problems"] == []
-    assert lab.sql(lab.primary, "select nextval('numbers')", database="shop") != "1"
-    lab.sql(lab.primary, "insert into kept select min(g) - 1, 'new' from kept", database="shop")
-    rows = lab.sql(lab.primary, COUNT, database="shop")
-    lab.run("move", "back", INSTANCE, seconds=UP_S)
-    assert lab.version == "17"
-    assert lab.sql(lab.primary, COUNT, database="shop") == rows
-    lab.run("move", "finish", INSTANCE, "--yes")
-    left = lab.execute(lab.primary, "sh", "-c", "ls -d /var/lib/postgresql/*/*")
-    assert left.split() == [f"/var/lib/postgresql/17/{INSTANCE}"]
-    assert lab.sql(lab.primary, "select count(*) from pg_publication", database="shop") == "0"
-    assert lab.state()["problems"] == []
-
-
-def test_its_rows_go_to_the_new_version_and_come_back(now: RealLab) -> None:
-    upgrade_and_go_back(now, "logical")
-
-
-def test_its_data_files_become_the_new_version_and_it_goes_back(now: RealLab) -> None:
-    if now.execute(now.primary, "grep", "-c", "pg_attver", PG_DUMP_18, status=None) == "0":
+@pytest.fixture(scope="module")
+def readable(pair: RealLab) -> RealLab:
+    """The pair with a catalogue that pg_upgrade can read; until then, the methods that use pg_upgrade are refused."""
+    primary = pair.primary
+    if pair.execute(primary, "grep", "-c", "pg_attver", PG_DUMP_18, status=None) == "0":
         for method in ("physical", "link"):
-            refused = now.run("upgrade", INSTANCE, "--to", "18", "--method", method, "--yes", status=3)
-            assert "its PostgreSQL 18 is an older release than krogan2's 17" in refused.stderr
-        assert now.state()["problems"] == []
-        for database in now.sql(now.primary, "select datname from pg_database where datallowconn").split():
-            now.sql(now.primary, AS_OLDER_RELEASES, database=database)
-    upgrade_and_go_back(now, "physical")
+            assert "18 is an older release" in pair.refuse(*UPGRADE, method, code="deployment-error")
+        assert pair.state()["problems"] == []
+        for database in pair.sql(primary, "select datname from pg_database where datallowconn").split():
+            pair.sql(primary, AS_OLDER_RELEASES, database=database)
+    return pair
+
+
+def upgrade_and_go_back(pair: RealLab, method: str, marker: int) -> None:
+    """Check that no row is lost, that the upgrade names the slots, and that the way back finds them."""
+
+    def ask(statement: str) -> str:
+        return pair.sql(pair.primary, statement, database=client.DATABASE)
+
+    printed = " ".join(pair.run(*UPGRADE, method, seconds=UP_S).stdout.split())
+    assert "the logical slot stream is not migrated" in printed
+    assert ", 0 of them lost" in printed
+    (compared,) = re.findall(r"(\d+) rows compared, no tables differ", printed)
+    assert int(compared) > 100_000
+    assert (pair.version, pair.state()["problems"]) == ("18", [])
+    assert int(ask("select nextval('numbers')")) > 41
+    ask(f"insert into written values ({marker}); insert into kept values (-{marker}, 'new')")  # noqa: S608
+    rows = ask(COUNT)
+    pair.run("move", "back", INSTANCE, "--budget", "30", seconds=UP_S)
+    assert (pair.version, ask(COUNT)) == ("17", rows)
+    pair.run("move", "finish", INSTANCE, "--yes")
+    left = pair.execute(pair.primary, "sh", "-c", "ls -d /var/lib/postgresql/*/*")
+    assert left.split() == [f"/var/lib/postgresql/17/{INSTANCE}"]
+    assert ask("select pubname from pg_publication") == "feed"
+    wait_for_consumers(pair, pair.primary, marker + 1)
+    assert [marker in received for received in read_consumers(pair)] == [True, True]
+    wait_for(lambda: is_protected(pair), "the synchronization", every=2)
+    assert pair.state()["problems"] == []
+
+
+def test_a_logical_upgrade_and_its_way_back_lose_nothing(pair: RealLab) -> None:
+    upgrade_and_go_back(pair, "logical", 10)
+
+
+def test_a_physical_upgrade_and_its_way_back_lose_nothing(readable: RealLab) -> None:
+    upgrade_and_go_back(readable, "physical", 20)
+
+
+@pytest.mark.usefixtures("readable")
+def test_pg_upgrade_keeps_the_slots_and_they_survive_a_switchover(pair: RealLab) -> None:
+    standby = pair.standby
+    wait_for_consumers(pair, pair.primary, 30)
+    pair.run(*UPGRADE, "link", seconds=UP_S)
+    assert pair.version == "18"
+    wait_for(lambda: is_protected(pair), "the synchronization", every=2)
+    pair.run("switchover", INSTANCE, "--to", standby)
+    wait_for_consumers(pair, standby, 31)
