@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import NODES, RealLab, new_lab, wait_for
+from tests.real.lab import AS_POSTGRES, NODES, RealLab, new_lab, wait_for
 from tests.real.vms.lab import EXAMPLE, UP_S
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
@@ -41,9 +41,12 @@ def test_an_unlinked_primary_is_switched_off_before_the_promotion(lab: RealLab) 
     """A whole trial would add twenty minutes of repair and checks on emulated machines."""
     lab.run("fault", "inject", "unlink", "tuchanka2a", seconds=UP_S)
 
+    def ask_standby(*command: str) -> str:
+        return lab.run("exec", "tuchanka2b", "--", *command).stdout.strip()
+
     def is_promoted() -> bool:
-        return lab.sql("tuchanka2b", "select pg_is_in_recovery()") == "f"
+        return ask_standby(*AS_POSTGRES, "psql", "-XAtc", "select pg_is_in_recovery()") == "f"
 
     wait_for(is_promoted, "the promotion", seconds=UP_S, every=10)
-    history = lab.execute("tuchanka2b", "stonith_admin", "--history=tuchanka2a", "--output-as=xml")
+    history = ask_standby("stonith_admin", "--history=tuchanka2a", "--output-as=xml")
     assert re.search(r'target="tuchanka2a".* status="success"', history)
