@@ -39,6 +39,17 @@ class Room:
     judge: Callable[[Any, str], None]
     mixed: bool = False
 
+    def play(self, name: str, *drawn: int, **named: int) -> None:
+        """Run an episode of one step, which has to make sense; a failure carries the episode's story."""
+        with self.begin() as world:
+            try:
+                said = self.steps[name](world, *drawn, **named)
+                assert said
+                self.judge(world, said)
+            except (Wrong, AssertionError) as error:
+                error.add_note("\n".join(world.story))
+                raise
+
 
 @dataclass
 class Search:

@@ -40,7 +40,4 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Room]:
 
 @pytest.mark.parametrize("name", DRAWN)
 def test_every_row_is_served_afterwards(cluster: Room, name: str) -> None:
-    with cluster.begin() as world:
-        said = cluster.steps[name](world, *DRAWN[name])
-        assert said
-        cluster.judge(world, said)
+    cluster.play(name, *DRAWN[name])

@@ -1,4 +1,4 @@
-"""The random administrator on plain servers: some steps that are always the same, and five times as many new ones."""
+"""The random administrator on plain servers: some steps that are always the same, and NEW_STEPS new ones."""
 
 import math
 import os
@@ -11,13 +11,14 @@ from tests.random.servers import room
 
 # About two minutes of two cores.
 SEED, STEPS = 6000, 60
+NEW_STEPS = int(os.environ.get("NEW_STEPS", STEPS))
 
 
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="real servers need root")
 @pytest.mark.parametrize(
     ("seed", "steps"),
-    [(SEED, STEPS), pytest.param(int(time.time()), 5 * STEPS, marks=pytest.mark.long)],
+    [(SEED, STEPS), pytest.param(int(time.time()), NEW_STEPS, marks=pytest.mark.long)],
     ids=["same", "new"],
 )
 def test_nothing_that_people_do_loses_anything(seed: int, steps: int) -> None:

@@ -18,6 +18,7 @@ from tests.random.cluster import DATABASE, Cluster
 from tests.random.mortal import Wrong
 from tests.random.steps import Step
 from tests.random.world import World
+from tests.real.client import PASSWORD
 from tuchanka.machines.providers.linux import enter_network_namespace
 from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.measure.analysis.transactions.story import verdict_lines
@@ -74,7 +75,7 @@ class InLab:
         enter_network_namespace(LabPaths(self.world.lab.folder).namespace_file)
 
     def target(self) -> Target:
-        return Target.of(f"host={self.world.vip} user=app password=app dbname={DATABASE} connect_timeout=5")
+        return Target.of(f"host={self.world.vip} user=app password={PASSWORD} dbname={DATABASE} connect_timeout=5")
 
     def serves(self) -> bool:
         return True

@@ -36,7 +36,7 @@ def rewrite_hosts(world: Cluster) -> str:
     world.lab.execute(node, "sh", "-ec", HOSTS)
     world.heal()
     world.lose("primary")
-    world.lab.execute(node, "sh", "-ec", GIVE_BACK_HOSTS)
+    world.lab.execute(node, "sh", "-ec", f"{GIVE_BACK_HOSTS}; sync /etc")
     return f"{node} knows no names, and takes over"
 
 
