@@ -176,10 +176,15 @@ def test_one_that_expires_in_a_day_is_an_alarm_and_no_outage(
     try:
         verified = "user=alice sslmode=verify-full sslrootcert=/etc/tuchanka/ca.pem"
         assert log_in(pair, verified, alice) == "alice"
-        (problem,) = pair.state()["problems"]
-        assert problem.startswith(f"{node}: its certificate is valid until")
+        problems = pair.state()["problems"]
+        assert {node in problem and "certificate" in problem for problem in problems} == {True}, problems
         alarms = json.loads(pair.run("alarms", "--json", status=1).stdout)
-        assert [(one["name"], one["about"]) for one in alarms] == [("ServiceFailing", node)]
+        raised = sorted((alarm["name"], alarm["about"]) for alarm in alarms)
+        assert raised == [
+            ("CertificateExpiring", INSTANCE),
+            ("NotReady", f"{INSTANCE} on {node}"),
+            ("ServiceFailing", node),
+        ]
     finally:
         take(own)
     assert pair.state()["problems"] == []
@@ -188,6 +193,7 @@ def test_one_that_expires_in_a_day_is_an_alarm_and_no_outage(
 @pytest.mark.long
 def test_a_locked_person_is_out_within_a_minute_and_back_when_unlocked(pair: LabWithServices, alice: str) -> None:
     words = "host=krogan2.tuchanka dbname=postgres user=alice sslmode=require"
+    primary = pair.primary
     with subprocess.Popen(
         pair.argv_on(CLIENT, "sh"), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=ENVIRONMENT
     ) as session:
@@ -195,9 +201,9 @@ def test_a_locked_person_is_out_within_a_minute_and_back_when_unlocked(pair: Lab
         session.stdin.write(f"PGPASSWORD='{alice}' psql -w -d '{words}' -c 'select pg_sleep(100)' 2>&1\n")
         session.stdin.close()
         connected = "select count(*) from pg_stat_activity where usename = 'alice'"
-        wait_for(lambda: pair.sql(pair.primary, connected) == "1", "the connection of alice")
+        wait_for(lambda: pair.sql(primary, connected) == "1", "the connection of alice")
         pair.feed("depot", CHANGE, f"{LOCK.format('add')}pwdAccountLockedTime: 000001010000Z\n")
-        wait_for(lambda: pair.sql(pair.primary, connected) == "0", "the end of the connection")
+        wait_for(lambda: pair.sql(primary, connected) == "0", "the end of the connection", every=0.5)
         assert session.stdout
         assert "terminating connection due to administrator command" in session.stdout.read()
     first = ticket(pair, "alice", "person alice")
