@@ -6,6 +6,7 @@ import re
 import uuid
 from dataclasses import replace
 from typing import Any
+from unittest import mock
 
 import pytest
 from prometheus_client import generate_latest
@@ -15,13 +16,14 @@ from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy
 from tests.stacks.patroni import test_reports
 from tuchanka.api.watching import ClusterWatch
 from tuchanka.cluster.alarms import ALARMS, HELP, figures, figures_of, judged
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import ADVISORY, problems
 from tuchanka.cluster.monitoring.dashboard import dashboard
 from tuchanka.cluster.monitoring.exposition import as_figures
 from tuchanka.cluster.monitoring.prometheus import registry, rules
 from tuchanka.cluster.state import ClusterState, Copy, DeviceState, PairState
-from tuchanka.postgres.readiness import Reason
+from tuchanka.postgres.readiness import Kind, Reason
 from tuchanka.services.zabbix.service import template
+from tuchanka.stacks.common import on_duty
 from tuchanka.stacks.common.hazards import read_hazards
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.topology.load import load
@@ -196,3 +198,11 @@ def test_who_only_answers_late_raises_no_alarm(
     lab = Late(*looks)
     seen = asyncio.run(ClusterWatch(lab, (CLUSTER,)).look_twice())  # type: ignore[arg-type]
     assert (lab.asked, bool(seen.reasons[CLUSTER.name])) == (len(looks), wrong)
+
+
+@pytest.mark.parametrize("kind", sorted(ADVISORY))
+def test_an_advisory_finding_is_no_false_alarm_in_a_trial(kind: Kind) -> None:
+    state = copies(**{B: {"found": (Reason(kind, "is at risk", "correct that"),)}})
+    mock.patch.object(on_duty, "of_services", return_value={}).start()
+    assert alarms(state)
+    assert asyncio.run(on_duty.alarms(mock.Mock(topology=load(None)), CLUSTER, state)) == ([], ())

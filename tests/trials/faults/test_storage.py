@@ -55,6 +55,15 @@ def test_a_table_is_damaged_and_reading_it_says_so(tmp_path: Path):
     assert f"of='{DATA}krogan2/base/1/2'" in damage
 
 
+def test_healing_resets_only_the_checksum_failures_that_the_fault_has_caused(tmp_path: Path):
+    provider = FakeProvider(Copy(Completed(3, "", "ERROR:  invalid page in block 1 of relation base/1/2")))
+    target = target_of(tmp_path, provider, "tuchanka2", "tuchanka2a", "krogan2")
+    asyncio.run(storage.corrupt(target))
+    for _ in range(2):
+        asyncio.run(storage.heal(target))
+    assert [step.machine for step in provider.steps if step.stdin == storage.RESET_STATISTICS] == ["tuchanka2a"]
+
+
 def test_damage_that_nobody_notices_is_an_error(tmp_path: Path):
     provider = FakeProvider(Copy(Completed(0, "1500\n", "")))
     with pytest.raises(MachineError, match="krogan2 read a damaged table without an error"):

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from tuchanka.cluster.alarms import figures, judged
+from tuchanka.cluster.alarms import COUNTED, figures, judged
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.service_health import around
 from tuchanka.cluster.deployment.service_health import problems as of_services
@@ -14,9 +14,13 @@ from tuchanka.topology.types import Cluster
 async def alarms(
     deployment: Deployment, cluster: Cluster, state: ClusterState
 ) -> tuple[Sequence[str], Sequence[str]]:
-    """Return the alarms that are on, and everything that is wrong; a lost node isn't asked about its services."""
+    """Return the active alarms and the problems that a trial judges; a lost node isn't asked about its services.
+
+    Advisory findings, such as a certificate that expires soon, are left out of both: no repair would end them.
+    """
     away = {node.name for node in state.nodes if not node.online}
     services = await of_services(deployment, (name for name in around(deployment, cluster) if name not in away))
     wrong = (*problems(state, cluster), *(line for lines in services.values() for line in lines))
-    found = judged(figures(cluster, state, wrong, services))
+    measured = figures(cluster, state, wrong, services)
+    found = judged(figure for figure in measured if figure.name not in COUNTED.values())
     return [f"{one.alarm.name} ({one.about})" for one in found if one.on], wrong

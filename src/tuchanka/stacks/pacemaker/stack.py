@@ -5,7 +5,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 from tuchanka.base.files import File
-from tuchanka.cluster.alarms import figures, judged
 from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
 from tuchanka.cluster.contract.fence import Fencer
 from tuchanka.cluster.contract.operate import Absence, Operation, Reconfigurer, Switch, Unfinished
@@ -14,12 +13,10 @@ from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Bare
-from tuchanka.cluster.deployment.service_health import around
-from tuchanka.cluster.deployment.service_health import problems as of_services
-from tuchanka.cluster.health import problems
 from tuchanka.machines.base import Node
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.services.archive.service import archived_here
+from tuchanka.stacks.common import on_duty
 from tuchanka.stacks.common.proxy_files import render_proxy_files
 from tuchanka.stacks.pacemaker.importing import lazily
 from tuchanka.stacks.pacemaker.observe.journal import EVIDENCE, RULES
@@ -161,13 +158,8 @@ class Pacemaker:
         return {copy.node: copy.role for copy in state.instance(instance.name).copies}
 
     async def read_alarms(self, deployment: Deployment, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
-        """Return what ``tuchanka alarms`` and ``tuchanka status`` say; a lost node isn't asked about its services."""
-        state = await observe(deployment, cluster, thorough=True)
-        away = {node.name for node in state.nodes if not node.online}
-        services = await of_services(deployment, (name for name in around(deployment, cluster) if name not in away))
-        wrong = (*problems(state, cluster), *(line for lines in services.values() for line in lines))
-        found = judged(figures(cluster, state, wrong, services))
-        return [f"{one.alarm.name} ({one.about})" for one in found if one.on], wrong
+        """Return what ``tuchanka alarms`` and ``tuchanka status`` say."""
+        return await on_duty.alarms(deployment, cluster, await observe(deployment, cluster, thorough=True))
 
     async def is_lost(self, deployment: Deployment, cluster: Cluster, node: str) -> bool:
         """Say whether Pacemaker has given the node up, and is sure that it is fenced."""

@@ -12,12 +12,16 @@ from tuchanka.topology.types import Instance
 from tuchanka.trials.faults.conditions import survives
 from tuchanka.trials.faults.etcd import DATA_LOST, DISK_SLOW
 from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Target
+from tuchanka.trials.faults.marks import has_mark, mark, unmark
 from tuchanka.trials.faults.resources import DISKS
 
 NEEDS = (Runner, Power)
 DELAY_MS = 100
 DELETE = 'rm -rf "$@" && for data; do sync "${data%/*}"; done'
 DROP_TABLE = "DROP TABLE IF EXISTS tuchanka_damaged"
+# PostgreSQL's count of checksum failures would keep the alarm on for weeks.
+RESET_STATISTICS = "SELECT pg_stat_reset()"
+CORRUPTED = "table-corrupted"
 # Nothing to do unless the folder itself is immutable: the fault begins with it, so it ends the healing. Files come
 # and go below it meanwhile, and one that has gone needs no healing.
 WRITABLE = """\
@@ -81,7 +85,7 @@ async def primary_machine(target: Target, machine: Machine, instance: Instance) 
 
 
 async def heal(target: Target) -> None:
-    """Let data directories be written again, and drop the damaged table. Data that is lost is the restore's."""
+    """Make data directories writable, drop the damaged table and end its alarm. Deleted data needs a restore."""
 
     async def on_machine(machine: Machine) -> None:
         if not target.deployment.topology.is_node(machine.name):
@@ -96,6 +100,11 @@ async def heal(target: Target) -> None:
             except DeploymentError:
                 continue  # the table can't be read either
             await ask(primary, instance, DROP_TABLE)
+            copy = f"{machine.name}.{instance.name}"
+            if has_mark(target.deployment, CORRUPTED, copy):
+                status, _ = await ask(machine, instance, RESET_STATISTICS, check=False)
+                if status == 0:  # a stopped server keeps its mark for the next healing
+                    unmark(target.deployment, CORRUPTED, copy)
 
     await together(*(on_machine(machine) for machine in target.machines))
 
@@ -177,6 +186,7 @@ async def corrupt(target: Target) -> float:
             damage = (
                 f"dd if=/dev/urandom of='{paths.data}/{path}' bs=8192 seek=1 count=1 conv=notrunc,fsync status=none"
             )
+            mark(target.deployment, CORRUPTED, f"{machine.name}.{instance.name}")
             await machine.run(["sh", "-c", damage])
             moments.append(time.monotonic())
             await ask(machine, instance, EVICT)
@@ -261,7 +271,7 @@ FAULTS = (
         needs_command=True,
     ),
     Fault(
-        name="table-corrupted",
+        name=CORRUPTED,
         family="storage",
         scope="node",
         needs=NEEDS,
