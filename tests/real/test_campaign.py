@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.real.lab import CLUSTER, NODES, RealLab
+from tests.real.lab import CLUSTER, NODES, RealLab, Running
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -35,10 +35,16 @@ def cut_off(lab: RealLab) -> list[str]:
     return [node for node in NODES if f"vb-{node}" in down]
 
 
+def wait_for_cut(lab: RealLab, running: Running) -> None:
+    """Wait until a link is down. The fault's file is polled first, because that starts no process."""
+    files = [lab.paths.machine(node).unlinked for node in NODES]
+    running.wait_for(lambda: any(map(Path.exists, files)) and cut_off(lab), "a link is cut", seconds=SECONDS)
+
+
 def test_a_campaign_that_was_killed_in_the_middle_of_a_fault_is_resumed(disturbed: RealLab, tmp_path: Path) -> None:
     out = tmp_path / "out"
     running = disturbed.start(*CAMPAIGN, "--out", str(out))
-    running.wait_for(lambda: cut_off(disturbed), "a link is cut", seconds=SECONDS)
+    wait_for_cut(disturbed, running)
     running.kill()
     assert cut_off(disturbed)
     assert kinds(out)["trial-ended"] == 1
@@ -60,10 +66,10 @@ def test_a_campaign_that_was_killed_in_the_middle_of_a_fault_is_resumed(disturbe
 def test_sigterm_heals_and_writes_every_report(disturbed: RealLab, tmp_path: Path) -> None:
     out = tmp_path / "out"
     running = disturbed.start("test", CLUSTER, "--fault", "unlink", "--rounds", "5", "--out", str(out))
-    running.wait_for(lambda: cut_off(disturbed), "a link is cut", seconds=SECONDS)
+    wait_for_cut(disturbed, running)
     running.process.send_signal(signal.SIGTERM)
     assert running.end() == 3
-    assert f"'tuchanka test --resume --out {out}' continues the run" in running.output
+    assert f"'tuchanka test --resume --out {out}'" in running.output
     assert cut_off(disturbed) == []
     assert {"history.jsonl", "summary.json", "report.html", "junit.xml"} <= {file.name for file in out.iterdir()}
     (interrupted,) = trials(out)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.real.lab import CLUSTER, DATA, RealLab, wait_for
+from tests.real.lab import DATA, RealLab, wait_for
 
 pytestmark = pytest.mark.lab
 
@@ -106,7 +106,7 @@ def test_a_damaged_table_is_noticed_and_dropped(disturbed: RealLab):
     disturbed.run("fault", "heal", node)
     there = "SELECT count(*) FROM pg_class WHERE relname = 'tuchanka_damaged'"
     wait_for(lambda: disturbed.sql(node, there, database="heartbeat").strip() == "0", "the table's end")
-    assert disturbed.is_healthy(), CLUSTER
+    assert disturbed.state()["problems"] == []
 
 
 @pytest.mark.long

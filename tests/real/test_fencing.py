@@ -1,7 +1,7 @@
 """Fencing by a virtual BMC on real machines: a loss that costs no watchdog, a device that fails, and what is left."""
 
+import asyncio
 import json
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -11,6 +11,7 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, NODES, ProcessWatch, RealLab, new_lab, wait_for
 from tests.real.leftovers import pids, read
+from tuchanka.machines.providers import cgroups
 
 # It has a lab of its own; the tests that are marked `apart` take longer than the others without it.
 pytestmark = pytest.mark.lab
@@ -107,9 +108,9 @@ def test_no_password_of_a_bmc_is_in_an_argument_or_can_be_read(fenced: FencedLab
 
 @pytest.mark.long
 def test_the_bmcs_come_back_after_a_kill_and_go_with_the_lab(fenced: FencedLab) -> None:
-    subprocess.run(
-        ["pkill", "-KILL", "-f", f"tuchanka.machines.providers.bmc.daemon .*{fenced.paths.label}"], check=True
-    )
+    group = f"{fenced.paths.group}/bmcs"
+    assert cgroups.processes(group)
+    asyncio.run(cgroups.kill(group))
     assert fenced.run("fence", NODES[0], "--dry-run", status=None).returncode == 1
     fenced.up()
     wait_for(lambda: fenced.run("fence", NODES[0], "--dry-run", status=None).returncode == 0, "the BMCs")

@@ -88,16 +88,7 @@ def test_up_completes_after_a_test_was_killed_right_after_the_power_cut(healthy:
 @pytest.mark.long
 def test_up_completes_after_a_test_was_killed_in_its_restore(healthy: RealLab, tmp_path: Path) -> None:
     # Whichever way the restore has chosen, it comes by here.
-    kill_at(
-        healthy,
-        says("delete Pacemaker's promotion score"),
-        "test",
-        CLUSTER,
-        "--fault",
-        "power-off",
-        "--out",
-        str(tmp_path),
-    )
+    kill_at(healthy, says("promotion score"), "test", CLUSTER, "--fault", "power-off", "--out", str(tmp_path))
     healthy.up()
     assert healthy.state()["problems"] == []
 
@@ -107,10 +98,11 @@ def test_up_completes_after_a_restore_was_killed_twice(healthy: RealLab) -> None
     node = healthy.standby
     # As an unfinished pg_rewind leaves it: only a base backup will do.
     healthy.execute(node, "touch", f"/{DATA}.rewinding")
+    healthy.execute(node, "sync", f"/{DATA}.rewinding", f"/{DATA}/..")
     healthy.run("power-off", node)
     kill_at(healthy, on(COPYING, node), "restore", node)
     # A restore that was killed is done again from its beginning.
-    kill_at(healthy, says("reset Pacemaker's fail count"), "restore", node)
+    kill_at(healthy, says("fail count"), "restore", node)
     healthy.up()
     assert healthy.state()["problems"] == []
     assert healthy.standby == node

@@ -38,10 +38,10 @@ def test_a_second_command_on_a_busy_lab_is_told_so_at_once(disturbed: RealLab) -
     try:
         for command in (("up", CLUSTER), ("power-off",), ("destroy", "--yes")):
             # The first one is stopped: a command that waited for it would never end.
-            said = disturbed.run(*command, status=3, seconds=30).stderr
-            assert "is working on this lab" in said
+            said = disturbed.run(*command, status=3).stderr
             assert str(first.process.pid) in said
             assert len(said.splitlines()) == 1
+            disturbed.refuse(*command, code="busy")
     finally:
         first.process.send_signal(signal.SIGCONT)
     assert first.end() == 0

@@ -2,6 +2,8 @@
 
 import os
 import shlex
+import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -14,7 +16,17 @@ pytestmark = pytest.mark.lab
 
 
 @pytest.fixture
-def reader(disturbed: RealLab, tmp_path: Path) -> Reader:
+def host_network() -> Iterator[Path]:
+    """A network namespace with only a loopback. All terminals share it, because one of them holds a tunnel."""
+    argv = confine(None, "sh", "-c", "echo; exec cat")
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        assert holder.stdout
+        assert holder.stdout.readline()
+        yield Path(f"/proc/{holder.pid}/ns/net")
+
+
+@pytest.fixture
+def reader(disturbed: RealLab, host_network: Path, tmp_path: Path) -> Reader:
     """In a folder that looks like a clone, whose commands are about the shared lab; root needs no sudo."""
     program = shlex.join(disturbed.argv())
     for name, line in {
@@ -26,7 +38,8 @@ def reader(disturbed: RealLab, tmp_path: Path) -> Reader:
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(f'#!/bin/sh\nexec {line} "$@"\n')
         file.chmod(0o755)
-    return Reader(confine(None, "env", f"PATH={tmp_path}/.venv/bin:{os.environ['PATH']}", "sh", "-c"), tmp_path)
+    path = f"PATH={tmp_path}/.venv/bin:{os.environ['PATH']}"
+    return Reader(confine(host_network, "env", path, "sh", "-c"), tmp_path)
 
 
 @pytest.mark.long
@@ -50,7 +63,7 @@ def test_only_one_node_is_left(reader: Reader, lab: RealLab, primary: str):
     lab.run("switchover", INSTANCE, "--to", primary)
     lab.run("power-off", "witness", lost, left)
     lab.run("power-on", left)
-    wait_for(lambda: lab.is_booted(left), "the boot")
+    wait_for(lambda: lab.is_booted(left), "the boot", every=0.2)
     for _, command in commands(section("how-to/site-loss.md", "Run the last node without Pacemaker")):
         status, shown = reader.run(command.replace("pg2", left).replace("shop", INSTANCE).replace("prod", CLUSTER))
         assert status == 0, shown

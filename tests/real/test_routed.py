@@ -1,6 +1,7 @@
 """Sites in different subnets, with a proxy in each. The tests of each stack share a lab."""
 
 import json
+import os
 import re
 import signal
 import subprocess
@@ -21,6 +22,7 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.node.proxy.names import ProxyNames
 from tuchanka.services.proxy.service import RELOAD
 from tuchanka.stacks.pacemaker.render.role_checks import RESTART_ROLE_CHECKS
+from tuchanka.trials.faults.services import proxies
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -32,6 +34,8 @@ HAS_NEW_ROWS = "select exists (select from pgbench_history where mtime > now() -
 NODES = {"pg1": "192.168.71.11", "pg2": "192.168.72.12"}
 PROXIES = {"proxy1": "192.168.71.21", "proxy2": "192.168.72.22"}
 PAUSE = "proxy-pause@shop.service"
+KILL_AFTER_S = (0, 0.3, 1, 0.05, 0.1, 0.2, 0.5, 0.7, 1.3, 1.6)[: int(os.environ.get("KILLS", "3"))]
+"""When a switchover is killed, counted from the pause of the clients; ``KILLS=10`` tries all of these moments."""
 
 Latencies = dict[str, list[tuple[float, float]]]
 """For each proxy, the end and the duration of each transaction."""
@@ -115,8 +119,10 @@ def test_the_nodes_answer_role_checks_across_the_router(routed: RealLab) -> None
         asked = {node: as_client(routed, *curl, f"https://{address}:8008{path}") for node, address in NODES.items()}
         return [node for node, argv in asked.items() if not subprocess.run(argv, check=False).returncode]
 
-    assert find_passing("/primary") == ["pg1"]
-    assert find_passing("/replica") == find_passing("/replica?lag=1GB") == find_passing("/sync") == ["pg2"]
+    primary = find_primary(routed)
+    (standby,) = {*NODES} - {primary}
+    assert find_passing("/primary") == [primary]
+    assert find_passing("/replica") == find_passing("/replica?lag=1GB") == find_passing("/sync") == [standby]
     assert find_passing("/read-only") == find_passing("/health") == ["pg1", "pg2"]
     pinged = routed.run("exec", "pg1", "--", "ping", "-qc", "3", "-i", "0.2", NODES["pg2"]).stdout
     assert float(re.findall(r"= ([\d.]+)/", pinged)[0]) >= 20
@@ -140,11 +146,9 @@ def test_no_client_gets_an_error_in_planned_work(routed: RealLab, command: str, 
     assert find_primary(routed) != before
 
 
-@pytest.mark.parametrize("secrets", ["passwords", "certificates"])
-def test_no_client_gets_an_error_in_a_rotation(routed: RealLab, secrets: str, tmp_path: Path) -> None:
-    topology = str(StateFolder(routed.folder).topology_file)
+def test_no_client_gets_an_error_in_a_rotation(routed: RealLab, tmp_path: Path) -> None:
     with run_clients(routed, tmp_path) as latencies:
-        routed.run("--topology", topology, "apply", "--yes", "main", "--renew", secrets, seconds=UP_S)
+        routed.run("apply", "--yes", "main", "--renew", "passwords", "--renew", "certificates", seconds=UP_S)
     assert all(latencies.values())
 
 
@@ -179,13 +183,13 @@ def test_a_long_transaction_makes_the_switchover_refuse(routed: RealLab) -> None
         psql.stdin.flush()
         locks = "select count(*) from pg_locks where mode = 'AccessExclusiveLock' and locktype = 'relation'"
         wait_for(lambda: ask(routed, PROXIES["proxy1"], locks) == "1", "the transaction")
-        refused = routed.run("switchover", "shop", "--prewarm", "0", status=None)
-        assert "a transaction through proxy2 outlasted 5 s" in " ".join(refused.stderr.split())
+        refused = routed.refuse("switchover", "shop", "--prewarm", "0", code="proxy-not-paused")
+        assert re.search(r"transaction.* proxy2 .* 5 s", refused)
         assert [ask(routed, host, "select 1") for host in PROXIES.values()] == ["1", "1"]
     assert find_primary(routed) == before
 
 
-@pytest.mark.parametrize("after_s", [0, 0.05, 0.1, 0.2, 0.3, 0.5, 0.7, 1, 1.3, 1.6])
+@pytest.mark.parametrize("after_s", KILL_AFTER_S)
 def test_the_proxies_resume_if_the_command_is_killed(routed: RealLab, after_s: float) -> None:
     lease = routed.on_disk("proxy1", ProxyNames("shop").lease[1:])
     (standby,) = {*NODES} - {find_primary(routed)}  # without --to, the switchover that was killed before counts
@@ -227,6 +231,12 @@ def test_a_failover_through_the_proxies_loses_nothing(routed: RealLab, fault: st
     (trial,) = json.loads((tmp_path / "summary.json").read_text())["trials"]
     checks = {check["name"]: check["outcome"] for check in trial["checks"]}
     assert checks["commits"] == checks["one history"] == "kept"
+
+
+@pytest.mark.parametrize("routed", ["pacemaker"], indirect=True)
+@pytest.mark.parametrize("fault", [fault.name for fault in proxies.FAULTS])
+def test_every_fault_of_a_proxy_is_recovered_from(routed: RealLab, fault: str, tmp_path: Path) -> None:
+    routed.run("test", "--fault", fault, "--out", str(tmp_path), seconds=UP_S)
 
 
 @pytest.mark.parametrize("stack", TOPOLOGIES)

@@ -16,11 +16,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.patience import HANGS_S
 from tests.real.lab import CLUSTER, INSTANCE, NODES, VIPS, RealLab, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
-
-PROGRAMS = "/usr/lib/postgresql/17/bin"
 
 
 class OnTerminal:
@@ -49,15 +48,16 @@ class OnTerminal:
             r"\x1b(\[[0-9;?<>=]*[A-Za-z]|\][^\x07]*\x07|[=>P][^\x1b]*)", "", self.written.decode(errors="replace")
         )
 
-    def shows(self, *words: str, seconds: float = 90) -> None:
-        wait_for(lambda: all(word in self.text for word in words), f"{words} on the terminal", seconds=seconds)
+    def shows(self, *patterns: str) -> None:
+        for pattern in patterns:
+            wait_for(lambda: re.search(pattern, self.text), f"{pattern!r} on the terminal", every=0.2)  # noqa: B023
 
     def press(self, keys: str) -> None:
         assert select.select([], [self.ours], [], 5)[1]
         os.write(self.ours, keys.encode())
 
-    def end(self, *, seconds: float = 60) -> int:
-        return self.process.wait(timeout=seconds)
+    def end(self) -> int:
+        return self.process.wait(timeout=HANGS_S)
 
     def stop(self) -> None:
         if self.process.poll() is None:
@@ -73,10 +73,6 @@ def on_terminal(lab: RealLab, *words: str) -> Iterator[OnTerminal]:
         yield running
     finally:
         running.stop()
-
-
-def others(node: str) -> str:
-    return next(name for name in NODES if name != node)
 
 
 # --- pictures
@@ -108,9 +104,9 @@ def test_a_changed_topology_is_refused_with_what_differs(lab: RealLab, tmp_path:
     file = tmp_path / "changed.toml"
     file.write_text(lab.run("topology").stdout.replace('profile = "fast"', 'profile = "steady"'))
     what = 'profile: was "fast", is now "steady"'
-    assert what in lab.run("status", "--topology", str(file), status=3).stderr
+    assert what in lab.refuse("status", "--topology", str(file), code="topology-differs")
     assert lab.run("topology", "--diff", "--topology", str(file), status=1).stdout == f"{what}\n"
-    assert "nothing differs" in lab.run("topology", "--diff").stdout
+    assert json.loads(lab.run("topology", "--diff", "--json").stdout) == []
 
 
 # --- live views
@@ -125,8 +121,9 @@ def test_heartbeat_on_a_terminal_shows_writers_readers_and_roles(lab: RealLab) -
         view.shows("acknowledged", "oldest read")
     plain = lab.run("heartbeat", INSTANCE, "--duration", "2").stdout
     assert "median" not in plain
-    lines = rf"({INSTANCE}: (nothing yet|\d+ acknowledged, \d+ read), oldest read [0-9.]+ s\n)+"
-    assert re.fullmatch(lines, plain)
+    line = rf"{INSTANCE}: ({{}}), oldest read [0-9.]+ s\n".format
+    early, later = line(r"nothing yet|\d+ acknowledged|\d+ read"), line(r"\d+ acknowledged, \d+ read")
+    assert re.fullmatch(f"({early})*({later})+", plain)
     kinds = {
         json.loads(line)["kind"]
         for line in lab.run("heartbeat", "--json", INSTANCE, "--duration", "1").stdout.splitlines()
@@ -137,24 +134,27 @@ def test_heartbeat_on_a_terminal_shows_writers_readers_and_roles(lab: RealLab) -
 
 def test_mon_on_a_terminal_and_as_lines(disturbed: RealLab) -> None:
     lab = disturbed
-    node = lab.standby
+    primary, node = lab.primary, lab.standby
     lines = lab.start("mon", CLUSTER)
     as_data = lab.start("mon", CLUSTER, "--json")
     with on_terminal(lab, "mon", CLUSTER) as view:
-        view.shows(CLUSTER, "healthy", "3 of 3 votes", "score", "armed", "krogan2s1")
+        view.shows(f"{CLUSTER}: healthy", "3 of 3 votes", "ready", "armed", "krogan2s1")
         lines.wait_for(lambda: lines.says(f"{CLUSTER}:", "healthy"), "its first line")
         as_data.wait_for(lambda: as_data.lines, "its first line")
         lab.execute(node, "crm_standby", "-v", "on")
-        view.shows(f"{node} is in standby", f"the VIP krogan2s1: {node} → {lab.primary}")
+        # The view may or may not see the moment between the VIP's stop and its start.
+        moved = f"the VIP krogan2s1: {node} →", f"the VIP krogan2s1: ({node}|nowhere) → {primary}"
+        view.shows(f"{node} is in standby", *moved, f"krogan2 on {node}: standby → stopped")
+        as_data.wait_for(lambda: as_data.says(f"{node} is in standby"), "the change")
         lines.wait_for(lambda: lines.says(f"{node} is in standby"), "the change")
         lab.execute(node, "crm_standby", "-D")
-        view.shows(f"{node} is out of standby", f"krogan2 on {node}: stopped → standby", seconds=60)
+        view.shows(f"{node} is out of standby", f"krogan2 on {node}: stopped → standby")
         view.press("q")
         assert view.end() == 0
     changes = [json.loads(line) for line in as_data.lines]
     assert {"time", "cluster", "tone", "text"} == set(changes[0])
     assert f"{node} is in standby" in [change["text"] for change in changes]
-    wait_for(lab.is_healthy, "a healthy cluster")
+    wait_for(lab.is_healthy, "a healthy cluster", every=0.5)
 
 
 # --- on the nodes

@@ -5,36 +5,26 @@ from pathlib import Path
 
 import pytest
 
-from tests.real.conftest import Watched
-from tests.real.lab import CLUSTER
-from tests.real.many import many_lab
-from tests.real.services.lab import EXAMPLE
+from tests.real.lab import CLUSTER, INSTANCE, UP_S, wait_for
+from tests.real.services.lab import LabWithServices
 from tuchanka.trials.faults.catalogue import CATALOGUE
+from tuchanka.trials.faults.services import proxies
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-FAULTS = [fault.name for fault in CATALOGUE.values() if fault.family == "services"]
-SECONDS = 120.0 * len(FAULTS)
+# The example has no proxies; test_routed tries their faults.
+FAULTS = [fault.name for fault in CATALOGUE.values() if fault.family == "services" and fault not in proxies.FAULTS]
+OWN_CHECKS = {"accident": {"point in time"}, "total-loss": {"lost log"}}
 
 
-def test_every_fault_of_services_is_recovered_from(watched: Watched, tmp_path: Path) -> None:
-    assert watched
-    out = tmp_path / "out"
-    with many_lab(EXAMPLE, CLUSTER) as lab:
-        lab.up()
-        chosen = [word for name in FAULTS for word in ("--fault", name)]
-        lab.run("test", CLUSTER, *chosen, "--out", str(out), seconds=SECONDS)
-    trials = {trial["fault"]: trial for trial in json.loads((out / "summary.json").read_text())["trials"]}
-    assert trials.keys() == set(FAULTS)
-    kept = {
-        name: {check["name"] for check in trial["checks"] if check["outcome"] == "kept"}
-        for name, trial in trials.items()
-    }
-    assert all({"waiting log", "archive"} <= names for names in kept.values())
-    assert {name for name in FAULTS if "unhindered" in kept[name]} == {
-        name for name in FAULTS if CATALOGUE[name].scope == "service" or name == "accident"
-    }
-    assert "point in time" in kept["accident"]
-    assert "lost log" in kept["total-loss"]
-    (damaged,) = [one["detail"] for one in trials["store-corrupted"]["checks"] if one["name"] == "archive"]
-    assert "has now been archived" in damaged
+@pytest.mark.parametrize("fault", FAULTS)
+def test_every_fault_of_services_is_recovered_from(pair: LabWithServices, tmp_path: Path, fault: str) -> None:
+    wait_for(lambda: not pair.run("archive", "status", INSTANCE, status=None).returncode, "a whole archive", every=5)
+    pair.run("test", CLUSTER, "--fault", fault, "--out", str(tmp_path), seconds=UP_S)
+    (trial,) = json.loads((tmp_path / "summary.json").read_text())["trials"]
+    assert trial["fault"] == fault
+    kept = {check["name"]: check["detail"] for check in trial["checks"] if check["outcome"] == "kept"}
+    assert {"waiting log", "archive", *OWN_CHECKS.get(fault, ())} <= kept.keys()
+    assert ("unhindered" in kept) == (CATALOGUE[fault].scope == "service" or fault == "accident")
+    if fault == "store-corrupted":
+        assert "has now been archived" in kept["archive"]
