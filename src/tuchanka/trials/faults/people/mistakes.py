@@ -233,6 +233,7 @@ for i in $(seq 100); do
 done
 cd "$data/pg_wal"
 ls | grep -xE '[0-9A-F]{24}' | sed "/^$newest$/,\\$ d" | xargs rm
+sync .
 """
 DROP_SLOT = """\
 serves || exit 0
