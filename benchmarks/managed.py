@@ -13,7 +13,7 @@ from pathlib import Path
 from results import record, watch_host
 from tests.patience import until
 from tests.real.test_adopt import BED, ROOT, SERVERS, Bed
-from tests.real.test_adopt_apply import admit_client, lose_primary, write_topologies
+from tests.real.test_adopt_managed import admit_client, lose_primary, write_topologies
 
 
 def measure(bed: Bed, client: dict[str, str], trials: int) -> dict[str, str]:
