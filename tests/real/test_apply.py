@@ -106,8 +106,8 @@ def test_a_reload_replaces_what_was_set_by_hand_only_when_told(own: RealLab, tmp
     started = on_both(own, "select pg_postmaster_start_time()")
     own.sql(NODES[0], "alter system set work_mem = '9MB'")
     own.execute(NODES[1], "sh", "-c", f"echo 'jit = off' >> {FILE}")
-    assert "--take-over" in own.run(*words, status=3).stderr
-    assert f"--yes {CLUSTER}" in own.run(*words[:-2], "--take-over", status=2).stderr
+    assert "--take-over" in own.refuse(*words, code="changed-by-hand")
+    assert f"--yes {CLUSTER}" in own.refuse(*words[:-2], "--take-over", code="not-confirmed", status=2)
     assert on_both(own, "show work_mem") == 2 * ["4MB"]
     apply(own, *words, "--take-over")
     assert on_both(own, "show work_mem") == 2 * ["16MB"]
@@ -119,7 +119,7 @@ def test_one_that_is_killed_in_a_restart_is_ended_by_the_next(own: RealLab, tmp_
     words, standby = applying(tmp_path, "settings = { max_connections = 150 }"), own.standby
     running = own.start(*words)
     running.wait_for(lambda: running.says("compare"), "its plan")
-    assert "'tuchanka apply'" in own.run(*words, status=3).stderr
+    assert "'tuchanka apply'" in own.refuse(*words, code="busy")
     running.wait_for(lambda: running.says("configure") and restarts(own, standby), "the standby's restart")
     running.kill()
     apply(own, *words)

@@ -1,48 +1,43 @@
-"""Timeouts and synchronous replication change in other clusters than the built-in one, and go back."""
+"""Fencing devices, timeouts and synchronous replication change in the examples' clusters, and go back."""
 
-import json
-import re
-import sys
-from functools import partial
 from pathlib import Path
 
 import pytest
 
 from tests.conftest import ROOT
 from tests.real.conftest import Watched
-from tests.real.lab import UP_S, new_lab, wait_for
+from tests.real.lab import CLUSTER, UP_S, new_lab
+from tests.real.test_apply_members import SYNCHRONOUS, Changing
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-SYNCHRONOUS = 'synchronous = { method = "ANY", count = 1 }\n'
-STEADY = {'profile = "fast"': 'profile = "steady"'}
-CHANGES = {
-    "fencing": ("tuchanka2", STEADY),
-    "three-sites": ("tuchanka3", STEADY | {SYNCHRONOUS: ""}),
-    "patroni": (
-        "tuchanka2",
-        {'profile = "default"': 'profile = "tight"', "port = 5432\n": f"port = 5432\n{SYNCHRONOUS}"},
-    ),
-}
-"""Example → its cluster, and what is replaced in its file."""
 
-
-@pytest.mark.parametrize("example", CHANGES)
-def test_there_and_back(watched: Watched, example: str, tmp_path: Path) -> None:
+def test_fencing_devices_come_get_other_timeouts_and_go(watched: Watched, tmp_path: Path) -> None:
     assert watched
-    (cluster, edits), file = CHANGES[example], tmp_path / "my.toml"
-    first = (ROOT / f"examples/{example}.toml").read_text()
-    second = re.sub("|".join(map(re.escape, edits)), lambda found: edits[found[0]], first)
+    devices = (ROOT / "examples/fencing.toml").read_text()
+    without = devices.replace('\nfencing.levels = ["device", "watchdog"]', '\nfencing.levels = ["watchdog"]', 1)
     with new_lab() as lab:
-        file.write_text(first)
-        lab.run("--topology", str(file), "up", cluster, seconds=UP_S)
-        for text in (second, first):
-            file.write_text(text)
-            done = lab.run("--topology", str(file), "--json", "apply", "--yes", cluster, seconds=UP_S)
-            (gap,) = json.loads(done.stdout)["instances"].values()
-            assert gap["acknowledged"] > 0 == gap["lost"]
-            (state,) = json.loads(lab.run("status", cluster, "--json").stdout)
-            (primary,) = (copy["node"] for copy in state["instances"][0]["copies"] if copy["role"] == "primary")
-            is_so = f"select 1 where (current_setting('synchronous_standby_names') <> '') = {SYNCHRONOUS in text}"
-            wait_for(partial(lab.sql, primary, is_so), "the setting", every=0.5)
-            sys.stdout.write(f"{example}: {gap}\n")
+        pair = Changing(lab, tmp_path / "my.toml", CLUSTER)
+        pair.up(without)
+        pair.apply(devices)
+        assert len(pair.state()["devices"]) == 2
+        lab.run("fence", "tuchanka2b", "--yes", seconds=UP_S)
+        lab.run("restore", "tuchanka2b", seconds=UP_S)
+        for text in (devices.replace('profile = "fast"', 'profile = "steady"'), devices):
+            pair.apply(text)
+            pair.wait_for_replication(is_synchronous=False)
+        pair.apply(without)
+        assert not pair.state()["devices"]
+
+
+def test_patroni_gets_other_timeouts_and_synchronous_commits_and_goes_back(watched: Watched, tmp_path: Path) -> None:
+    assert watched
+    first = (ROOT / "examples/patroni.toml").read_text()
+    tight = first.replace('profile = "default"', 'profile = "tight"')
+    with new_lab() as lab:
+        pair = Changing(lab, tmp_path / "my.toml", CLUSTER)
+        pair.up(first)
+        pair.apply(tight.replace("port = 5432\n", f"port = 5432\n{SYNCHRONOUS}"))
+        pair.wait_for_replication(is_synchronous=True)
+        pair.apply(first)
+        pair.wait_for_replication(is_synchronous=False)

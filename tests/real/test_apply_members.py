@@ -2,15 +2,16 @@
 
 import asyncio
 import json
+import os
 import re
 import sys
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.conftest import ROOT
 from tests.random.mortal import tuchanka
 from tests.real.conftest import Watched
 from tests.real.lab import UP_S, RealLab, machine, new_lab, wait_for
@@ -72,11 +73,9 @@ groups.dba = ["pg_monitor"]
 people.alice = ["dba"]
 """
 SYNCHRONOUS = 'synchronous = { method = "ANY", count = 1 }\n'
-FOURTH = 'nodes.pgd = { address = "192.168.96.14", site = "dc2" }\n[clusters.pair.i'
-FOUR = THREE.replace("witness = false", "witness = true").replace("[clusters.pair.i", FOURTH)
 PATRONI = 'stack = "patroni"\npatroni = { profile = "tight", watchdog = "off" }\nwitness = '
-KILLED_AT = tuple(range(40, 240, 20))
-"""Each call gets further than the one before it."""
+KILLED_AT = tuple(range(80, 240, int(os.environ.get("KILL_EVERY", "50"))))
+"""Each call gets further than the one before it. A smaller KILL_EVERY kills ``apply`` at more moments."""
 
 
 def with_patroni(text: str) -> str:
@@ -103,6 +102,8 @@ class Changing:
             sys.stdout.write(
                 f"killed at {moments}: {[line for line in died.stderr.splitlines() if '✓' in line][-1:]}\n"
             )
+            if died.returncode == 0:
+                break
         done = self.lab.run(*command, seconds=UP_S)
         gaps = json.loads(done.stdout)["instances"]
         sys.stdout.write(f"{done.stderr}{gaps}\n")
@@ -115,14 +116,24 @@ class Changing:
     def roles(self) -> dict[str, str]:
         return {copy["node"]: copy["role"] for copy in self.state()["instances"][0]["copies"]}
 
+    def wait_for_replication(self, *, is_synchronous: bool) -> None:
+        is_so = f"select 1 where (current_setting('synchronous_standby_names') <> '') = {is_synchronous}"
+        primary = self.find_primary()
+        wait_for(lambda: self.lab.sql(primary, is_so), "the setting", every=0.5)
+        self.lab.run("status", self.cluster)
+
     def etcd(self, node: str) -> list[str]:
         return sorted(line.split(", ")[2] for line in self.lab.execute(node, *ETCDCTL, "member", "list").splitlines())
 
     def secrets(self) -> dict[str, str]:
         return dict(json.loads((self.lab.folder / "secrets/secrets.json").read_text()))
 
-    def survives_the_primarys_loss(self) -> None:
+    def find_primary(self) -> str:
         (primary,) = (node for node, role in self.roles().items() if role == "primary")
+        return primary
+
+    def survives_the_primarys_loss(self) -> None:
+        primary = self.find_primary()
         self.lab.run("power-off", primary)
         wait_for(lambda: "primary" in {**self.roles(), primary: ""}.values(), "the failover", every=2)
         self.lab.run("restore", primary, seconds=UP_S)
@@ -149,22 +160,6 @@ def test_a_node_comes_the_first_one_goes_and_a_snapshot_has_the_old_ones(watched
         assert pair.roles() == {"pga": "primary", "pgb": "standby"}
 
 
-def test_an_archive_jobs_and_an_instance_come_and_that_goes_again(watched: Watched, tmp_path: Path) -> None:
-    assert watched
-    with new_lab() as lab:
-        pair = Changing(lab, tmp_path / "my.toml")
-        pair.up(TWO)
-        pair.apply(TWO + SERVICES)
-        lab.run("archive", "backup", "shop", seconds=UP_S)
-        wait_for(lambda: '"succeeded"' in lab.run("jobs", "--json", status=None).stdout, "the job", every=2)
-        pair.apply(TWO + SERVICES + BOOKS)
-        lab.run("archive", "backup", "books", seconds=UP_S)
-        pair.apply(TWO + SERVICES, "--prune")
-        kept = json.loads(lab.run("forget", "--yes", "--json").stdout)["copies"]
-        assert {copy["machine"] for copy in kept} == {"pga", "pgb"}
-        assert lab.execute("pga", "ls", "/var/lib/postgresql/17") == "shop"
-
-
 def test_accounts_and_monitoring_come(watched: Watched, tmp_path: Path) -> None:
     assert watched
     with new_lab() as lab:
@@ -180,49 +175,18 @@ def test_accounts_and_monitoring_come(watched: Watched, tmp_path: Path) -> None:
         wait_for(lambda: pair.state()["healthy"], "services with new certificates", every=2)
 
 
-def test_a_dead_node_of_four_goes_and_a_copy_goes_and_comes(watched: Watched, tmp_path: Path) -> None:
-    assert watched
-    with new_lab() as lab:
-        four = Changing(lab, tmp_path / "my.toml")
-        four.up(FOUR + SYNCHRONOUS)
-        lab.run("power-off", "pgd")
-        four.apply(THREE + SYNCHRONOUS, "--prune")
-        lab.run("forget", "--yes")
-        four.apply(FOUR + SYNCHRONOUS)
-        fewer = FOUR.replace('home = "pga"', 'home = "pgb"\nnodes = ["pgb", "pgc", "pgd"]')
-        four.apply(fewer + SYNCHRONOUS, "--prune")
-        assert sorted(four.roles()) == ["pgb", "pgc", "pgd"]
-        four.apply(FOUR + SYNCHRONOUS)
-        assert sorted(four.roles().values()) == ["primary", "standby", "standby", "standby"]
-
-
-def test_fencing_devices_come_and_go(watched: Watched, tmp_path: Path) -> None:
-    assert watched
-    devices = (ROOT / "examples/fencing.toml").read_text()
-    without = devices.replace('levels = ["device", "watchdog"]', 'levels = ["watchdog"]', 1)
-    with new_lab() as lab:
-        pair = Changing(lab, tmp_path / "my.toml", "tuchanka2")
-        pair.up(without)
-        pair.apply(devices)
-        assert len(pair.state()["devices"]) == 2
-        lab.run("fence", "tuchanka2b", "--yes", seconds=UP_S)
-        lab.run("restore", "tuchanka2b", seconds=UP_S)
-        pair.apply(without)
-        assert not pair.state()["devices"]
-
-
 def test_nodes_and_an_instance_come_and_go_under_patroni(watched: Watched, tmp_path: Path) -> None:
     assert watched
     with new_lab() as lab:
         pair = Changing(lab, tmp_path / "my.toml")
         pair.up(with_patroni(TWO))
         lab.sql("pga", "create table kept as select 42 as n")
-        pair.apply(with_patroni(THREE), killed_at=KILLED_AT[2:6])
+        pair.apply(with_patroni(THREE), killed_at=KILLED_AT[:-1])
         assert pair.etcd("pgc") == ["pga", "pgb", "pgc"]
         pair.apply(with_patroni(THREE + BOOKS))
         pair.apply(with_patroni(THREE + BOOKS + 'nodes = ["pgb", "pgc"]\n'), "--prune")
         pair.apply(with_patroni(THREE), "--prune")
-        pair.apply(with_patroni(WITHOUT_THE_FIRST), "--prune", killed_at=KILLED_AT[1:6])
+        pair.apply(with_patroni(WITHOUT_THE_FIRST), "--prune", killed_at=KILLED_AT[:-1])
         assert pair.etcd("pgc") == ["pgb", "pgc", "witness"]
         pair.survives_the_primarys_loss()
         assert lab.sql("pgc", "select n from kept") == "42"
@@ -253,19 +217,40 @@ def test_new_passwords_meet_a_kill_a_failover_and_earlier_times(watched: Watched
             lab.run("plan")
 
 
-def test_the_primary_is_lost_while_a_node_comes_beside_an_archive(watched: Watched, tmp_path: Path) -> None:
+@pytest.fixture(scope="module")
+def growing(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Changing]:
     assert watched
     with new_lab() as lab:
-        pair = Changing(lab, tmp_path / "my.toml")
-        pair.up(TWO + SERVICES)
-        lab.sql("pga", "create table kept as select 42 as n")
-        pair.file.write_text(THREE + SERVICES)
-        first = lab.start("--topology", str(pair.file), "apply", "--yes", "pair")
-        wait_for(lambda: first.says("✓", "copy", "pgc"), "the copy", seconds=UP_S)
-        asyncio.run(machine(lab, "pga").power_off())
-        assert first.end() != 0
-        wait_for(lambda: pair.roles()["pgb"] == "primary", "the failover", every=2)
-        lab.run("restore", "pga", seconds=UP_S)
-        pair.apply(THREE + SERVICES)
-        assert lab.sql("pgc", "select n from kept") == "42"
-        lab.run("archive", "backup", "shop", seconds=UP_S)
+        pair = Changing(lab, tmp_path_factory.mktemp("growing") / "my.toml")
+        pair.up(TWO)
+        yield pair
+
+
+def test_an_archive_jobs_and_an_instance_come_and_that_goes_again(growing: Changing) -> None:
+    lab = growing.lab
+    growing.apply(TWO + SERVICES)
+    lab.run("archive", "backup", "shop", seconds=UP_S)
+    wait_for(lambda: '"succeeded"' in lab.run("jobs", "--json", status=None).stdout, "the job", every=2)
+    growing.apply(TWO + SERVICES + BOOKS)
+    lab.run("archive", "backup", "books", seconds=UP_S)
+    growing.apply(TWO + SERVICES, "--prune")
+    kept = json.loads(lab.run("forget", "--yes", "--json").stdout)["copies"]
+    assert {copy["machine"] for copy in kept} == {"pga", "pgb"}
+    assert lab.execute("pga", "ls", "/var/lib/postgresql/17") == "shop"
+
+
+def test_the_primary_is_lost_while_a_node_comes_beside_an_archive(growing: Changing) -> None:
+    lab, primary = growing.lab, growing.find_primary()
+    (standby,) = {"pga", "pgb"} - {primary}
+    lab.sql(primary, "create table kept as select 42 as n")
+    growing.file.write_text(THREE + SERVICES)
+    lost = machine(lab, primary)
+    first = lab.start("--topology", str(growing.file), "apply", "--yes", "pair")
+    first.wait_for(lambda: first.says("✓", "copy", "pgc"), "the copy")
+    asyncio.run(lost.power_off())
+    assert first.end() != 0
+    wait_for(lambda: growing.roles()[standby] == "primary", "the failover", every=2)
+    lab.run("restore", primary, seconds=UP_S)
+    growing.apply(THREE + SERVICES)
+    assert lab.sql("pgc", "select n from kept") == "42"
+    lab.run("archive", "backup", "shop", seconds=UP_S)

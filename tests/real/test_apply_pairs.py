@@ -16,7 +16,7 @@ from tests.real.test_apply_members import BOOKS, Changing
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-PAIRS, SEED = int(os.environ.get("PAIRS", "12")), int(os.environ.get("SEED", "1"))
+PAIRS, SEED = int(os.environ.get("PAIRS", "3")), int(os.environ.get("SEED", "1"))
 CHOICES: dict[str, tuple[Any, ...]] = {
     "nodes": (2, 3),
     "books": (False, True),

@@ -1,61 +1,76 @@
-"""What a year brings to the built-in clusters, one change after the other, under the heartbeat."""
+"""What a year brings to four synchronous nodes, one change after the other, under the heartbeat."""
 
 import asyncio
 import json
-import sys
-from pathlib import Path
+from collections.abc import Iterator
 
 import pytest
 
 from tests.real.conftest import Watched
 from tests.real.lab import UP_S, machine, new_lab
-from tests.real.test_apply_members import Changing
-from tuchanka.topology.load import default_text
+from tests.real.test_apply_members import SYNCHRONOUS, THREE, Changing
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-
-def changes(size: int) -> list[tuple[str, str]]:
-    """Return what is replaced in the topology, each time."""
-    cluster, home = f"[clusters.tuchanka{size}]\n", f'home = "tuchanka{size}a"\n'
-    table = f"[clusters.tuchanka{size}.instances.krogan{size}.settings]\n"
-    vip = f'{{ name = "krogan{size}s1"'
-    node = f'[clusters.tuchanka{size}.nodes.more]\naddress = "192.168.89.30"\nsite = "dc3"\n'
-    nodes = cluster + default_text().partition(cluster)[2].partition(f"[clusters.tuchanka{size}.instances")[0]
-    return [
-        (table, f'{table}shared_buffers = "48MB"\n'),
-        (table, f"{table}max_connections = 150\n"),
-        ("max_connections = 150", "max_connections = 80"),
-        (table, f'{table}work_mem = "8MB"\n'),
-        (home, f'{home}hba = ["host all clerk 10.1.0.0/16 scram-sha-256"]\n'),
-        ('\nprofile = "fast"', '\nprofile = "steady"'),
-        ('\nprofile = "steady"', '\nprofile = "fast"'),
-        ("\nstock = false", "\nstock = false\nfirst_aid = false"),
-        ("\nstock = false\nfirst_aid = false", "\nstock = false"),
-        (nodes, nodes.replace("witness = true", "witness = false") + node),
-        (vip, f'{{ name = "reports", address = "192.168.89.120" }}, {vip}'),
-    ]
+FOURTH = 'nodes.pgd = { address = "192.168.96.14", site = "dc2" }\n[clusters.pair.i'
+FOUR = THREE.replace("witness = false", "witness = true").replace("[clusters.pair.i", FOURTH)
+BY_PRIORITY = 'synchronous = { method = "FIRST", count = 1, other_site_first = true }\n'
+RAISED = 'settings = { shared_buffers = "48MB", max_connections = 150 }\n'
+RELOADED = 'settings.work_mem = "8MB"\nhba = ["host all clerk 10.1.0.0/16 scram-sha-256"]\n'
+FAST = THREE.replace('profile = "steady"', 'profile = "fast"\nhelpers.first_aid = false')
+FEWER = FOUR.replace('home = "pga"', 'home = "pgb"\nnodes = ["pgb", "pgc", "pgd"]')
+WITH_VIP = FOUR.replace("standby_vips = [", 'standby_vips = [{ name = "reports", address = "192.168.96.120" }, ')
 
 
-@pytest.mark.parametrize("size", [2, 4])
-def test_each_change_is_made_and_no_commit_is_lost(watched: Watched, tmp_path: Path, size: int) -> None:
+@pytest.fixture(scope="module")
+def cluster(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Changing]:
     assert watched
-    name = f"tuchanka{size}"
-    text = default_text() + "\n[clusters.tuchanka2.instances.krogan2.settings]\n"
     with new_lab() as lab:
-        cluster = Changing(lab, tmp_path / "my.toml", name)
-        cluster.up(text)
-        lab.sql(f"{name}a", "create table kept as select 42 as n")
-        for old, new in changes(size):
-            assert text.count(old) == 1
-            text = text.replace(old, new)
-            sys.stdout.write(f"--- {new!r}\n")
-            cluster.apply(text)
-        emptied = machine(lab, f"{name}b")
-        asyncio.run(emptied.power_off())
-        asyncio.run(emptied.rollback("create"))
-        lab.run("power-on", emptied.name, seconds=UP_S)
-        lab.run("apply", "--yes", name, seconds=UP_S)
-        assert json.loads(lab.run("plan", "--json").stdout)["differences"] == []
-        assert lab.sql(emptied.name, "select n from kept") == lab.sql("more", "select n from kept") == "42"
-        cluster.survives_the_primarys_loss()
+        four = Changing(lab, tmp_path_factory.mktemp("year") / "my.toml")
+        four.up(FOUR + BY_PRIORITY)
+        lab.sql("pga", "create table kept as select 42 as n")
+        yield four
+
+
+def test_a_dead_node_goes(cluster: Changing) -> None:
+    cluster.lab.run("power-off", "pgd")
+    cluster.apply(THREE + BY_PRIORITY, "--prune")
+    cluster.lab.run("forget", "--yes")
+
+
+def test_settings_that_need_a_restart_are_raised_and_lowered(cluster: Changing) -> None:
+    for settings, connections in ((RAISED, "150"), ("", "100")):
+        cluster.apply(THREE + BY_PRIORITY + settings)
+        assert {cluster.lab.sql(node, "show max_connections") for node in cluster.roles()} == {connections}
+
+
+def test_timeouts_helpers_and_replication_change_without_a_witness(cluster: Changing) -> None:
+    cluster.apply(FAST)
+    cluster.wait_for_replication(is_synchronous=False)
+    cluster.apply(THREE + SYNCHRONOUS)
+    cluster.wait_for_replication(is_synchronous=True)
+
+
+def test_a_node_comes_and_the_primarys_copy_goes_and_comes(cluster: Changing) -> None:
+    cluster.lab.run("switchover", "shop", "--to", "pga")
+    cluster.apply(FOUR + SYNCHRONOUS)
+    cluster.apply(FEWER + SYNCHRONOUS, "--prune")
+    assert sorted(cluster.roles()) == ["pgb", "pgc", "pgd"]
+    cluster.apply(FOUR + SYNCHRONOUS)
+    assert sorted(cluster.roles().values()) == ["primary", "standby", "standby", "standby"]
+
+
+def test_a_vip_a_setting_and_a_rule_come(cluster: Changing) -> None:
+    cluster.apply(WITH_VIP + SYNCHRONOUS + RELOADED)
+
+
+def test_an_emptied_machine_is_installed_again(cluster: Changing) -> None:
+    lab = cluster.lab
+    emptied = machine(lab, "pga")
+    asyncio.run(emptied.power_off())
+    asyncio.run(emptied.rollback("create"))
+    lab.run("power-on", emptied.name, seconds=UP_S)
+    lab.run("apply", "--yes", cluster.cluster, seconds=UP_S)
+    assert json.loads(lab.run("plan", "--json").stdout)["differences"] == []
+    assert lab.sql(emptied.name, "select n from kept") == lab.sql("pgd", "select n from kept") == "42"
+    cluster.survives_the_primarys_loss()
