@@ -11,6 +11,7 @@ from tests.real.lab import INSTANCE, NODES, RealLab, wait_for
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 LONGER_THAN_A_MONITOR_S = 5.0
+KILL = ("pkill", "-KILL", "-u", "postgres", "-x", "postgres")
 CLONE, VIP, READ_VIP = f"{INSTANCE}-clone", f"{INSTANCE}-vip", f"{INSTANCE}s1-vip"
 
 
@@ -29,6 +30,9 @@ class Admin:
 
     def pcs(self, *words: str) -> str:
         return self.lab.execute(NODES[0], "pcs", *words)
+
+    def wait_until_idle(self) -> None:
+        self.lab.execute(NODES[0], "crm_resource", "--wait")
 
     def left_over(self) -> list[str]:
         """The constraints and failures that commands and faults leave: none, in good order."""
@@ -134,12 +138,12 @@ def test_move_with_a_constraint_and_clear(admin: Admin) -> None:
 
 
 def test_cleanup(admin: Admin) -> None:
-    kill = ("pkill", "-KILL", "-u", "postgres", "-x", "postgres")
-    admin.lab.execute(admin.standby, *kill)
+    admin.lab.execute(admin.standby, *KILL)
     admin.becomes("first aid", lambda: admin.ask(admin.standby, "select 1") == "1")
-    # First aid helps once in a while; what goes wrong again so soon is Pacemaker's, and counted.
-    admin.lab.execute(admin.standby, *kill)
+    # First aid restarts a standby after every crash, so Pacemaker has to be told of a failure.
+    admin.lab.execute(admin.standby, "crm_resource", "--fail", "--resource", INSTANCE, "--node", admin.standby)
     admin.becomes("the failure", lambda: any(INSTANCE in name for name in admin.left_over()))
+    admin.wait_until_idle()
     admin.becomes("its recovery", lambda: admin.at(CLONE) == set(NODES))
     admin.pcs("resource", "cleanup", CLONE)
     admin.ends(primary=admin.primary)
@@ -155,10 +159,12 @@ def test_a_node_in_standby(admin: Admin) -> None:
 
 def test_maintenance_leaves_everything_alone(admin: Admin) -> None:
     admin.pcs("property", "set", "maintenance-mode=true")
-    admin.lab.execute(admin.standby, "pkill", "-KILL", "-u", "postgres", "-x", "postgres")
+    admin.wait_until_idle()
+    admin.lab.execute(admin.standby, *KILL)
     time.sleep(LONGER_THAN_A_MONITOR_S)
     assert admin.lab.execute(admin.standby, "pgrep", "-u", "postgres", "-x", "postgres", status=1) == ""
     admin.pcs("property", "set", "maintenance-mode=false")
+    admin.becomes("the restart", lambda: admin.ask(admin.standby, "select 1") == "1")
     admin.becomes("its recovery", lambda: admin.at(CLONE) == set(NODES) and len(admin.writable()) == 1)
     admin.pcs("resource", "cleanup", CLONE)
     admin.ends(primary=admin.primary)

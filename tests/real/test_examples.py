@@ -77,7 +77,7 @@ def test_after_the_loss_of_the_primarys_site_the_others_serve_and_keep_every_add
     def all_vips() -> bool:
         return all(len(nodes) == 1 and not lost & set(nodes) for nodes in example.vips().values())
 
-    example.wait(all_vips, "every address on one living node", seconds=30)
+    example.wait(all_vips, "every address on one living node")
     before = (example.primaries(), example.vips())
     time.sleep(SETTLED_S)
     assert (example.primaries(), example.vips()) == before

@@ -16,7 +16,6 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 CLUSTER, A, B = "tuchanka1", "tuchanka1a", "tuchanka1b"
 PORTS = {"krogan1a": 5433, "krogan1b": 5434}
-# The goal is 3 s on an idle host; a busy one must not make the test fail.
 
 
 class Compact:
@@ -28,10 +27,8 @@ class Compact:
     def json(self, *words: str, status: int = 0) -> Any:
         return json.loads(self.lab.run("--json", *words, status=status).stdout)
 
-    def refused(self, *words: str) -> str:
-        done = self.lab.run(*words, status=3)
-        (line,) = [line for line in done.stderr.splitlines() if "error:" in line]
-        return line
+    def refused(self, *words: str, code: str = "switchover-refused") -> str:
+        return self.lab.refuse(*words, code=code)
 
     def sql(self, node: str, instance: str, statement: str, *, status: int | None = 0) -> str:
         words = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "--", "psql", "-XAtq")
@@ -106,10 +103,12 @@ def test_killed_in_the_middle_it_is_gone_on_with(compact: Compact) -> None:
 def test_what_can_not_be_done_is_refused_and_changes_nothing(compact: Compact) -> None:
     primary = compact.primary("krogan1b")
     other = A if primary == B else B
-    assert "move back at once" in compact.refused("switchover", "krogan1a", "--to", B)
+    compact.refused("switchover", "krogan1a", "--to", B, code="automatic-failback")
     compact.lab.execute(A, "pcs", "resource", "ban", "krogan1b-clone", other, "--wait=60")
-    assert f"{other} is stopped" in compact.refused("switchover", "krogan1b")
-    assert f"{other} is stopped" in compact.refused("switchover", "krogan1b", "--to", other)
+    for target in ((), ("--to", other)):
+        assert f"{other} is stopped" in compact.refused(
+            "switchover", "krogan1b", *target, code="no-promotable-standby"
+        )
     assert "krogan1b would stop" in compact.refused("standby", primary)
     compact.lab.execute(A, "pcs", "resource", "clear", "krogan1b-clone", "--wait=60")
     assert compact.primary("krogan1b") == primary

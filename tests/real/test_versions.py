@@ -6,15 +6,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.real.killing import after, kill_at
 from tests.real.lab import CLUSTER, UP_S, RealLab, new_lab
-from tests.real.test_killed import after, kill_at
 from tuchanka.topology.load import default_text, load
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 A, B = "tuchanka2a", "tuchanka2b"
 UPGRADE = ("upgrade", "krogan2", "--to", "17", "--method", "link")
-# The goal is 3 s on an idle host; a busy one must not make the test fail.
 # What is said of an installed package is changed, not the package: apt installs the one that is there again.
 OLDER = r"perl -0pi -e 's/(Package: less\n(?:.+\n)*?Version: .+)/$1~old/' /var/lib/dpkg/status"
 
@@ -37,11 +36,16 @@ def folders(lab: RealLab, node: str) -> set[str]:
     return set(lab.execute(node, "sh", "-c", "ls -d /etc/postgresql/*/* /var/lib/postgresql/*/*").split())
 
 
+def list_updates(lab: RealLab) -> dict[str, set[str]]:
+    planned = json.loads(lab.run("update", CLUSTER, "--dry-run", "--json", seconds=UP_S).stdout)["nodes"]
+    return {node: {change["package"] for change in changes} for node, changes in planned.items()}
+
+
 def test_an_update_costs_a_switchover_and_its_packages_are_there_afterwards(old: RealLab):
+    newer_than_image = list_updates(old).get(A, set())
     for node in (A, B):
         old.execute(node, "sh", "-c", OLDER)
-    planned = json.loads(old.run("update", CLUSTER, "--dry-run", "--json", seconds=UP_S).stdout)["nodes"]
-    assert {node: [one["package"] for one in planned[node]] for node in planned} == {B: ["less"], A: ["less"]}
+    assert list_updates(old) == {node: {"less", *newer_than_image} for node in (A, B)}
     done = json.loads(old.run("update", CLUSTER, "--json", seconds=2 * UP_S).stdout)
     gap = done["instances"]["krogan2"]
     assert (list(done["nodes"]), gap["lost"], gap["write_s"] > 0) == ([B, A], 0, True)
@@ -53,9 +57,9 @@ def test_a_check_that_fails_leaves_everything_as_it_was(old: RealLab):
     primary = old.primary
     before = folders(old, primary)
     old.sql(primary, "create database closed allow_connections false")
-    refused = old.run(*UPGRADE, "--yes", status=3, seconds=UP_S).stderr
+    refused = old.refuse(*UPGRADE, "--yes", code="pg-upgrade-refused")
     old.sql(primary, "drop database closed")
-    assert "pg_upgrade refuses krogan2: All non-template0 databases must allow connections" in refused
+    assert "krogan2: All non-template0 databases must allow connections" in refused
     assert folders(old, primary) - before == {"/var/lib/postgresql/17/krogan2.upgrade"}
     assert (version(old, primary), old.is_healthy()) == ("15", True)
 

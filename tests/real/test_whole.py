@@ -141,9 +141,9 @@ def test_the_most_advanced_of_three_standbys_is_promoted_at_once(shaken: ManyLab
         found = shaken.execute("tuchanka4d", "cibadmin", "--query", "--xpath", "//nvpair[@name='master-krogan4']")
         return [int(value) for value in re.findall(r'value="(-?\d+)"', found)]
 
-    shaken.wait(lambda: scores() == [1001, 980, 990, 1000], "scores in the order of the positions", seconds=15)
+    shaken.wait(lambda: scores() == [1001, 980, 990, 1000], "scores in the order of the positions")
     shaken.run("power-off", "tuchanka4a")
-    shaken.wait(lambda: shaken.primaries()["krogan4"] == "tuchanka4d", "the promotion of tuchanka4d", seconds=30)
+    shaken.wait(lambda: shaken.primaries()["krogan4"] == "tuchanka4d", "the promotion of tuchanka4d")
     for node in ("tuchanka4b", "tuchanka4c"):
         shaken.execute(node, "nft", "delete", "table", "inet", "cut")
     shaken.wait(lambda: shaken.write("krogan4") == "krogan4", "a write")
@@ -181,12 +181,12 @@ def test_after_the_loss_of_a_site_the_other_serves_everything(shaken: ManyLab, s
         primaries = set(shaken.primaries().values())
         return None not in primaries and not primaries & lost and shaken.all_write()
 
-    shaken.wait(all_from_the_other_site, f"writes without {site}", seconds=60)
+    shaken.wait(all_from_the_other_site, f"writes without {site}")
 
     def all_vips() -> bool:
         return all(len(nodes) == 1 and not lost & set(nodes) for nodes in shaken.vips().values())
 
-    shaken.wait(all_vips, "every address on one living node", seconds=30)
+    shaken.wait(all_vips, "every address on one living node")
     # It stays so: addresses that crowd together on the last standby must not pull the primary over to it.
     before = timelines(shaken)
     time.sleep(SETTLED_S)
