@@ -82,8 +82,8 @@ def _answers(case: Case, node: str) -> list[dict[str, Any]]:
     return [
         survey | {"settings": {"listen_addresses": "*", "hot_standby_feedback": "on"}},
         copy,
-        facts,
-        {"wrong": [], "listens": "*", "missing": []},
+        facts | {"durability": []},
+        {"wrong": [], "listens": "*", "missing": [], "durability_in_files": []},
     ]
 
 
