@@ -44,7 +44,7 @@ class Patroni:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.etcd, self.peer, self.front, *rest = ports(7)
+        self.etcd, self.peer, self.front, self.without_retries, *rest = ports(8)
         self.nodes = {"pg1": (rest[0], rest[1]), "pg2": (rest[2], rest[3])}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         entry = pwd.getpwnam("postgres")
@@ -147,7 +147,11 @@ class Patroni:
         }
 
     def proxy(self) -> str:
-        """HAProxy as Patroni's manual has it."""
+        """HAProxy as Patroni's manual has it, and a second port that refuses at once while a server is down."""
+        tracking = "\n".join(
+            f"    server {name} 127.0.0.1:{postgres} track primary/{name}"
+            for name, (postgres, _) in self.nodes.items()
+        )
         servers = "\n".join(
             f"    server {name} 127.0.0.1:{postgres} maxconn 100 check port {rest}"
             for name, (postgres, rest) in self.nodes.items()
@@ -165,6 +169,10 @@ listen primary
     http-check expect status 200
     default-server inter 1s fall 2 rise 1 on-marked-down shutdown-sessions
 {servers}
+listen without_retries
+    bind 127.0.0.1:{self.without_retries}
+    retries 0
+{tracking}
 """
 
     def answers(self, port: int, path: str) -> bool:

@@ -83,7 +83,8 @@ def test_a_switchover_of_patroni_as_a_loop_of_inserts_sees_it(cluster: Patroni, 
     conninfo, nodes = way(cluster)
     run = ("--run", cluster.switchover, "--fault", "switchover", "--name", "shop")
     with (
-        Loop(f"{conninfo} password={other.PASSWORD}") as by_hand,
+        # HAProxy pauses for a second between retries, during which the loop would miss the new primary.
+        Loop(f"{conninfo} port={cluster.without_retries} password={other.PASSWORD}") as by_hand,
         Measurement(tmp_path, conninfo, *nodes, *run, password=other.PASSWORD) as measurement,
     ):
         assert measurement.process.wait(SECONDS) == 0, measurement.printed
