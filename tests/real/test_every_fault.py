@@ -23,6 +23,8 @@ POSSIBLE = [fault.name for fault in FITTING if not explain_unavailable(fault, LA
 # see docs/reference/faults.md.
 # A watchdog that never fires is all that the pair has, see docs/reference/faults.md#fencing.
 MAY_FAIL = {"freeze-machine", "watchdog-dead-then-primary"}
+MAKE_TWO_PRIMARIES = {"second-primary", "standby-promoted"}
+"""These faults consist in starting a second primary by hand."""
 
 
 def test_a_campaign_takes_every_possible_fault_by_default(lab: RealLab) -> None:
@@ -41,7 +43,7 @@ def test_every_fault_is_recovered_from(disturbed: RealLab, tmp_path: Path, fault
     # On the asynchronous pair commits may be lost, but none uncounted.
     assert not trial["uncounted"]
     if fault not in MAY_FAIL:
-        assert not trial["dual_primary_s"]
+        assert fault in MAKE_TWO_PRIMARIES or not trial["dual_primary_s"]
         assert trial["recovered"], trial["problem"]
     assert done.returncode == (not trial["recovered"]), done.stderr
     assert disturbed.state()["problems"] == []
