@@ -26,8 +26,8 @@ def on(path: str, *nodes: str) -> Moment:
 # In the order in which one `up` comes by them, so that each goes on from where the one before was killed.
 DURING_UP: dict[str, Moment] = {
     "the network is made": lambda lab, _: lab.paths.namespace_file.exists(),
-    "a supervisor starts": lambda lab, _: lab.paths.machine("witness").control.exists(),
     "one machine is created": after("create"),
+    "a supervisor starts": lambda lab, _: lab.paths.machine("witness").control.exists(),
     "files are installed": on("etc/corosync/corosync.conf"),
     "one machine is installed": after("install"),
     "certificates are made": on(QDEVICE),
