@@ -93,9 +93,9 @@ async def finish_first_boot(server: NspawnMachine) -> None:
 
 def allow_huge_pages() -> None:
     """Let the servers, which share this kernel, take huge pages on demand; `down` takes that back."""
-    if not HUGE_PAGES_BEFORE.exists() and int(HUGE_PAGES.read_text()) < 512:
+    if not HUGE_PAGES_BEFORE.exists() and int(HUGE_PAGES.read_text()) < MOST_HUGE_PAGES:
         HUGE_PAGES_BEFORE.write_text(HUGE_PAGES.read_text())
-        HUGE_PAGES.write_text("512")
+        HUGE_PAGES.write_text(str(MOST_HUGE_PAGES))
 
 
 POWER: dict[str, Callable[[NspawnMachine], Awaitable[object]]] = {
@@ -126,6 +126,8 @@ APT_PORT = 3142
 BMC_PASSWORD = "calvin"
 INOTIFY = Path("/proc/sys/fs/inotify/max_user_instances")
 HUGE_PAGES, HUGE_PAGES_BEFORE = Path("/proc/sys/vm/nr_overcommit_hugepages"), BED / "huge-pages"
+MOST_HUGE_PAGES = LIMITS.memory_bytes // (2 << 20)
+"""Enough for three nodes, each of which gives a quarter of its memory to shared buffers, and needs a little more."""
 LIVED_IN, ROUTED = "--lived-in", "--routed"
 SERVERS: dict[str, Any] = (
     json.loads(LIST.read_text()) if LIST.exists() else {"bastion": {"debian": "13", "number": 10}}
