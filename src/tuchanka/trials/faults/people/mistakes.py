@@ -41,7 +41,8 @@ class Mistake:
     take over before it is taken back. ``stale``: until then the standby's readers see old data, or none. ``halts``:
     until then no commit ends. ``told``: an alarm has to be on while it lasts. ``switches``: a switchover follows.
     ``outlasts``: the lost primary is restored before it is taken back. ``stack`` is the one whose commands the
-    scripts use. ``needs_command``: the lost primary is too damaged to rejoin by itself.
+    scripts use. ``needs_command``: the lost primary is too damaged to rejoin by itself. ``restarts_daemon``: a step
+    restarts a daemon of the cluster on a node that keeps its power.
     """
 
     name: str
@@ -59,6 +60,7 @@ class Mistake:
     outlasts: bool = False
     stack: StackName | None = None
     needs_command: bool = False
+    restarts_daemon: bool = False
 
 
 async def _do(target: Target, cluster: Cluster, instance: Instance, mistake: Mistake) -> float:
@@ -186,6 +188,7 @@ def _then_primary(mistake: Mistake) -> Fault:
         role="primary",
         predicts=None if mistake.blocks else "failover",
         needs_command=mistake.needs_command or mistake.outlasts,
+        exempt=("daemons",) if mistake.restarts_daemon else (),
     )
 
 

@@ -35,6 +35,7 @@ MISTAKES = (
         does="removes the other machines from /etc/hosts on a standby, as cloud-init does at boot",
         steps=(("standby", HOSTS),),
         undo=GIVE_BACK_HOSTS,
+        restarts_daemon=True,
         alone="clients are not affected",
         then_primary="the standby is promoted, with the witness's vote",
         told=False,
