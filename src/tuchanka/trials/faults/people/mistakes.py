@@ -235,8 +235,7 @@ for i in $(seq 100); do
     sleep 0.1
 done
 cd "$data/pg_wal"
-ls | grep -xE '[0-9A-F]{24}' | sed "/^$newest$/,\\$ d" | xargs rm
-sync .
+ls | grep -xE '[0-9A-F]{24}' | sed "/^$newest$/,\\$ d" | xargs rm && sync .
 """
 DROP_SLOT = """\
 serves || exit 0
