@@ -1,5 +1,6 @@
 """A pair keeps its primary when the link between its nodes fails in one direction, whichever node has which role."""
 
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -13,31 +14,21 @@ pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 PAIR = EXAMPLE.replace("192.168.88.", "192.168.89.")
 PEERS = dict(zip(NODES, reversed(NODES), strict=True))
-FIRST, SECOND = NODES
-CUTS = {
-    "fast": [(FIRST, FIRST), (FIRST, SECOND), (SECOND, FIRST), (SECOND, SECOND)],
-    "steady": [(FIRST, SECOND), (SECOND, FIRST)],
-    "cautious": [(FIRST, SECOND)],
-}
-"""Profile → the primary and the deaf node of each cut. ``fast`` has the least margin.
-
-A deaf second node waits longest for the witness, and a deaf first node endangers its peer's ticket.
-"""
 DROP = """\
 add table inet cut
 add chain inet cut in {{ type filter hook input priority -10; }}
 add rule inet cut in ip saddr {} drop"""
 
 
-@pytest.mark.parametrize("profile", CUTS)
+@pytest.mark.parametrize("profile", ["fast", "steady", "cautious"])
 def test_the_primary_goes_on_alone_after_a_one_way_cut(watched: Watched, profile: str, tmp_path: Path) -> None:
     assert watched
     topology = tmp_path / "pair.toml"
     topology.write_text(PAIR.replace('"steady"', f'"{profile}"'))
     with new_lab() as pair:
         pair.run("--topology", str(topology), "up", seconds=UP_S)
-        client.make_database(pair, FIRST, "select")
-        for primary, deaf in CUTS[profile]:
+        client.make_database(pair, NODES[0], "select")
+        for primary, deaf in product(NODES, NODES):
             survive_cut(pair, primary, deaf)
 
 
