@@ -71,7 +71,7 @@ def test_the_plan_says_what_clients_notice():
     steps = decide_steps(plan, DEFAULT, DEFAULT).steps
     assert describe_step(steps[1], DEFAULT) == "tuchanka4b: restart the standby of krogan4"
     assert predict_outages(plan, steps, DEFAULT) == {
-        "tuchanka4": "write downtime for a switchover (1.6 s in an idle lab)"
+        "tuchanka4": "write downtime for a switchover (about 2 s without load)"
     }
 
 

@@ -159,8 +159,8 @@ class Configuration(Protocol):
             DeploymentError: no order is safe.
         """
 
-    def switchover_s(self, topology: Topology, cluster: Cluster) -> float:
-        """Return the write downtime of a switchover, as measured in the most similar idle lab."""
+    def switchover_s(self, topology: Topology, cluster: Cluster) -> int:
+        """Return the write downtime of a switchover in the most similar lab without clients, rounded up."""
 
     async def read_shared(self, deployment: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
         """Return the shared configuration as a node has it; ``None`` if the node can't read it."""

@@ -183,9 +183,9 @@ class PacemakerConfiguration:
         first, *others, last = (timing_of(topology, topology.cluster(cluster)) for topology in (was, *begun, now))
         return between.order(cluster, first, others, last)
 
-    def switchover_s(self, topology: Topology, cluster: Cluster) -> float:
+    def switchover_s(self, topology: Topology, cluster: Cluster) -> int:
         """Source: benchmarks/results.jsonl."""
-        by_nodes = {2: 0.4, 3: 0.8, 4: 1.6} if topology.helpers.paf_shortcuts else {2: 3.5, 3: 6.0}
+        by_nodes = {3: 1, 4: 2} if topology.helpers.paf_shortcuts else {2: 4, 3: 6}
         return by_nodes[min(by_nodes, key=lambda nodes: abs(nodes - len(cluster.nodes)))]
 
     async def read_shared(self, deployment: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:

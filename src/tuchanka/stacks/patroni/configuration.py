@@ -175,10 +175,10 @@ class PatroniConfiguration:
         earlier = [own for topology in (was, *begun) for own in topology.clusters if own.name == cluster]
         return lease.order_parts(earlier, now.cluster(cluster))
 
-    def switchover_s(self, topology: Topology, cluster: Cluster) -> float:
-        """Source: benchmarks/results.jsonl, on three nodes."""
+    def switchover_s(self, topology: Topology, cluster: Cluster) -> int:
+        """Source: benchmarks/results.jsonl."""
         del topology, cluster
-        return 1.5
+        return 2
 
     async def read_shared(self, deployment: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
         """Ask etcd. A pause is no configuration: ``status`` shows it."""

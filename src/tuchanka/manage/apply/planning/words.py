@@ -194,7 +194,7 @@ def _predict_outage(
         kinds.add("switchover")
     if kinds if steps else moves:
         seconds, twice = configuration_of(cluster).switchover_s(topology, cluster), ", twice" * (len(kinds) > 1)
-        parts.append(f"write downtime for a switchover ({seconds:g} s in an idle lab){twice}")
+        parts.append(f"write downtime for a switchover (about {seconds} s without load){twice}")
     if restarts and any(
         instance.synchronous and instance.synchronous.count >= len(instance.nodes) - 1 and not instance.is_pair
         for instance in cluster.instances
