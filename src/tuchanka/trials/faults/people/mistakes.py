@@ -204,14 +204,14 @@ def faults_of(mistakes: Sequence[Mistake]) -> tuple[Fault, ...]:
 # What administrators leave behind: paused replay, constraints, slots, files
 
 RAISE = """\
-sql -c 'alter system set max_connections = 150'
+sql -c "alter system set max_connections = $(($(sql -c 'show max_connections') + 10))"
 pcs resource restart "$instance-clone" --wait=100
 """
-# A standby needs at least the primary's value, so the other nodes get the same.
+# A standby needs at least the primary's value, which its control file has from the WAL.
 RAISE_THERE = """\
-settings="$data/postgresql.auto.conf"
-grep -q "^max_connections = '150'" "$settings" && exit
-echo "max_connections = '150'" >> "$settings"
+needed=$(LC_ALL=C "$programs/pg_controldata" "$data" | sed -n 's/^max_connections setting: *//p')
+[ "$($as_postgres "$programs/postgres" -D "$config" -C max_connections)" -ge "$needed" ] && exit
+echo "max_connections = '$needed'" >> "$data/postgresql.auto.conf"
 ! serves || pcs resource restart "$instance-clone" "$(crm_node -n)" --wait=100
 """
 
