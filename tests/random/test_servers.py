@@ -1,8 +1,7 @@
-"""The random administrator on plain servers: some steps that are always the same, and NEW_STEPS new ones."""
+"""The random administrator on plain servers: steps that are always the same, and NEW_STEPS more from SEED."""
 
 import math
 import os
-import time
 
 import pytest
 
@@ -11,6 +10,7 @@ from tests.random.servers import room
 
 # About two minutes of two cores.
 SEED, STEPS = 6000, 60
+NEW_SEED = int(os.environ.get("SEED", SEED + 1000))
 NEW_STEPS = int(os.environ.get("NEW_STEPS", STEPS))
 
 
@@ -18,7 +18,7 @@ NEW_STEPS = int(os.environ.get("NEW_STEPS", STEPS))
 @pytest.mark.skipif(os.geteuid() != 0, reason="real servers need root")
 @pytest.mark.parametrize(
     ("seed", "steps"),
-    [(SEED, STEPS), pytest.param(int(time.time()), NEW_STEPS, marks=pytest.mark.long)],
+    [(SEED, STEPS), pytest.param(NEW_SEED, NEW_STEPS, marks=pytest.mark.long)],
     ids=["same", "new"],
 )
 def test_nothing_that_people_do_loses_anything(seed: int, steps: int) -> None:
