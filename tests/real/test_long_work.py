@@ -13,11 +13,11 @@ from tests.real.test_restore_methods import fail_over, restored
 
 pytestmark = pytest.mark.lab
 
-# Lets the process that replays WAL run for a moment twice a second.
+# Lets the process that replays WAL run for a moment every 1.5 s.
 SLOW_REPLAY = """
 while (1) {
     my @pids = `pgrep -f '^postgres: [^ ]*: startup'` =~ /(\\d+)/g;
-    kill STOP => @pids; select undef, undef, undef, @pids ? 0.5 : 0.01;
+    kill STOP => @pids; select undef, undef, undef, @pids ? 1.5 : 0.01;
     kill CONT => @pids; select undef, undef, undef, 0.001;
 }
 """
@@ -120,7 +120,7 @@ def test_a_standby_that_replays_for_minutes_is_not_copied(disturbed: RealLab) ->
     """The replay is slowed for 200 s, which is longer than any wait without progress."""
     lab, node, primary = disturbed, disturbed.standby, disturbed.primary
     lab.sql(node, "select pg_wal_replay_pause()")
-    lab.sql(primary, "create table replayed as select generate_series(1, 3000000)")
+    lab.sql(primary, "create table replayed as select generate_series(1, 6000000)")
     end = lab.sql(primary, "select pg_current_wal_flush_lsn()")
     wait_for(lambda: lab.sql(node, f"select pg_last_wal_receive_lsn() >= '{end}'") == "t", "the receipt of the WAL")
     lab.run("power-off", node)
@@ -131,6 +131,7 @@ def test_a_standby_that_replays_for_minutes_is_not_copied(disturbed: RealLab) ->
     try:
         restore = lab.start("restore", node)
         assert restore.end() == 0, restore.output
+        assert lab.execute(node, "systemctl", "is-active", "slow-replay", status=None) != "active", "too little WAL"
     finally:
         lab.execute(node, "systemctl", "stop", "slow-replay", status=None)
         lab.sql(primary, "drop table replayed")
