@@ -31,6 +31,9 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0   # some tests install earlier releases
+      - uses: mamba-org/setup-micromamba@v2   # for the versions of PostgreSQL and Python that Debian lacks
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
       - run: sudo scripts/test --shard ${{ matrix.shard }}
       - uses: actions/upload-artifact@v4
         if: always()
