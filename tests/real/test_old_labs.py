@@ -66,10 +66,8 @@ def operate_with_old_files(lab: RealLab) -> None:
 
 
 def update_and_fail_over(lab: RealLab, *options: str) -> None:
-    for _ in range(1 + len(options)):  # TLS waits for the files that --take-over replaces
-        lab.run("apply", *options, "--yes", CLUSTER, status=1 if options else 0, seconds=UP_S)
-    left = json.loads(lab.run("plan", "--json", status=None, seconds=UP_S).stdout)["differences"]
-    assert [difference for difference in left if not (options and ".pgpass" in str(difference))] == []
+    lab.run("apply", *options, "--yes", CLUSTER, seconds=UP_S)
+    assert json.loads(lab.run("plan", "--json", status=None, seconds=UP_S).stdout)["differences"] == []
     assert lab.sql(lab.primary, "select bool_and(ssl) from pg_stat_replication join pg_stat_ssl using (pid)") == "t"
     lose_primary(lab)
     assert_rows_are_kept(lab)

@@ -10,6 +10,7 @@ from tests.conftest import ROOT
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import File
+from tuchanka.base.instance_paths import PGPASS
 from tuchanka.cluster.contract.configuration import ChangeImpact, Migration
 from tuchanka.cluster.deployment.record import STAMP, digest
 from tuchanka.cluster.deployment.revision import REVISION, Stamp, parse_stamp
@@ -81,6 +82,14 @@ def test_new_secrets_reach_every_node_before_a_migration_and_that_comes_before_t
     assert steps(work) == ["give secrets pg2", "give secrets pg1", "migrate prod", "update pg2", "update pg1"]
     assert work.steps[-1].subjects == (AGENT,)
     assert "  a new default; clients notice nothing" in words.describe_plan(plan, PROD)
+
+
+@pytest.mark.parametrize(("password", "expected"), [("ours", ["give secrets pg1"]), ("another", [])])
+def test_a_password_file_of_the_oldest_format_is_replaced_unless_it_was_edited(password: str, expected: list[str]):
+    wanted = render_wanted("pg1", PROD, [PROD], {PGPASS: File("*:*:replication:replicator:ours\n", mode=0o600)})
+    found = ObservedFile(PGPASS, "600 root:root", digest(f"*:5432:replication:replicator:{password}\n"))
+    differences = tuple(one for one in compare_files(wanted, Observed({PGPASS: found}, {})) if one.kind == "secret")
+    assert steps(decide_steps(Plan(differences=differences, primaries={"shop": "pg1"}), PROD, PROD)) == expected
 
 
 def test_a_file_that_was_written_and_not_put_in_force_is_taken_up_again():

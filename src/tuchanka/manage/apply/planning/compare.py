@@ -122,6 +122,8 @@ def _agree(file: File | None, found: ObservedFile | None) -> bool:
 def _origin_of_secret(wanted: Wanted, observed: Observed, path: str) -> Origin:
     if path not in observed.files and observed.stamp.revision < REVISION:
         return "version"
+    if path in wanted.former_secrets and _agree(wanted.former_secrets[path], observed.files.get(path)):
+        return "version"
     return "given" if path in wanted.given else "hand" if observed.record else "unknown"
 
 

@@ -2,9 +2,10 @@
 
 import re
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
 from tuchanka.base.files import File
+from tuchanka.base.instance_paths import PGPASS, SPARE_PGPASS
 from tuchanka.cluster.contract.configuration import ChangeImpact, configuration_of
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.system import CHRONY, NOT_KEPT
@@ -32,7 +33,7 @@ class Wanted:
     """Path → file of one machine: the wanted files, its secrets, and the files of each earlier topology.
 
     Servers aren't asked for the parameters that match ``hidden``: what they answer is logged. The secrets that are
-    ``given`` may come from the user's files.
+    ``given`` may come from the user's files. ``former_secrets`` are the same secrets in an earlier version's format.
     """
 
     machine: str
@@ -42,6 +43,7 @@ class Wanted:
     usages: Mapping[str, ChangeImpact]
     hidden: str = f"passphrase_command$|[.].*({SECRET_NAME})"
     given: Collection[str] = ()
+    former_secrets: Mapping[str, File] = field(default_factory=dict)
 
     def is_asked(self, path: str) -> bool:
         """Say whether the topology changes the file."""
@@ -56,7 +58,15 @@ def render_wanted(
     having = [other for other in earlier if other.has_machine(machine)]
     before = tuple(files if other == topology else _files(other, machine) for other in having or [topology])
     paths = sorted({*files, *secrets}.union(*before))
-    return Wanted(machine, files, secrets, before, {path: find_impact(topology, machine, path) for path in paths})
+    usages = {path: find_impact(topology, machine, path) for path in paths}
+    former = {path: _name_ports(secrets[path], topology, machine) for path in secrets.keys() & {PGPASS, SPARE_PGPASS}}
+    return Wanted(machine, files, secrets, before, usages, former_secrets=former)
+
+
+def _name_ports(pgpass: File, topology: Topology, node: str) -> File:
+    """Return the password file as the oldest labs have it, with a line for each port."""
+    ports = sorted({instance.port for instance in instances_on(topology, node)})
+    return replace(pgpass, content="".join(pgpass.content.replace("*:*:", f"*:{port}:", 1) for port in ports))
 
 
 def _files(topology: Topology, machine: str) -> dict[str, File]:
