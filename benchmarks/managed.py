@@ -12,7 +12,7 @@ from pathlib import Path
 
 from results import record, watch_host
 from tests.patience import until
-from tests.real.test_adopt import BED, ROOT, SERVERS, Bed
+from tests.real.bed.driver import BED, ROOT, SERVERS, Bed
 from tests.real.test_adopt_managed import admit_client, lose_primary, write_topologies
 
 

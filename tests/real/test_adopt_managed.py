@@ -17,7 +17,7 @@ import pytest
 
 from tests.manage.adopt.ours import with_our_timeouts
 from tests.patience import until
-from tests.real.test_adopt import BAR, BED, ROOT, SERVERS, UNBAR, Bed, roles
+from tests.real.bed.driver import BAR, BED, ROOT, SERVERS, UNBAR, Bed, roles
 from tests.real.test_single_server import Written, holds, kill_when, writing
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Instance

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ROOT
+from tests.real.bed.driver import BAR, BED, UNBAR, Bed, roles
 from tests.real.lab import wait_for
-from tests.real.test_adopt import BAR, BED, UNBAR, Bed, roles
 from tuchanka.postgres.sizing import SLOT_BOUND
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]

@@ -15,8 +15,8 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.real.bed.__main__ import KEPT
+from tests.real.bed.driver import BED, Bed
 from tests.real.lab import wait_for
-from tests.real.test_adopt import BED, Bed
 from tests.real.test_deploy import APPLY, node_with
 from tests.real.test_single_server import ask
 

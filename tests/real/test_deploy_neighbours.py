@@ -2,9 +2,9 @@
 
 import pytest
 
+from tests.real.bed.driver import Bed, roles
 from tests.real.client import make_database
 from tests.real.lab import wait_for
-from tests.real.test_adopt import Bed, roles
 from tests.real.test_deploy_upgrade import APPLY, as_lab, new_bed, writing
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]

@@ -14,8 +14,8 @@ import pytest
 from tests.conftest import ROOT
 from tests.patience import HANGS_S
 from tests.real.bed.__main__ import GATE
+from tests.real.bed.driver import BED, Bed
 from tests.real.lab import PROGRAM, wait_for
-from tests.real.test_adopt import BED, Bed
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ROOT
+from tests.real.bed.driver import BED, Bed
 from tests.real.client import make_database
 from tests.real.lab import PROGRAM, wait_for
-from tests.real.test_adopt import BED, Bed
 from tests.real.test_deploy_pair import is_synchronous
 from tests.real.test_deploy_upgrade import APPLY, as_lab, primary, writing
 

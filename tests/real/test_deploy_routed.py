@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.real.bed.__main__ import KEPT
+from tests.real.bed.driver import BED, Bed, roles
 from tests.real.lab import wait_for
-from tests.real.test_adopt import BED, Bed, roles
 from tests.real.test_deploy import APPLY
 from tests.real.test_deploy_pair import is_synchronous
 from tests.real.test_single_server import ask, find_lost, writing

@@ -15,9 +15,9 @@ from typing import Any, cast
 import pytest
 
 from tests.conftest import ROOT
+from tests.real.bed.driver import BED, Bed, roles
 from tests.real.client import client, make_database
 from tests.real.lab import wait_for
-from tests.real.test_adopt import BED, Bed, roles
 from tests.real.test_old_labs import install
 from tuchanka.cluster.deployment.revision import REVISION
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.patience import HANGS_S
+from tests.real.bed.driver import BED, Bed
 from tests.real.conda_postgresql import ensure_package
 from tests.real.lab import wait_for
-from tests.real.test_adopt import BED, Bed
 from tests.real.test_deploy_pair import ORDERS, SCHEMA, new_pair_bed
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]

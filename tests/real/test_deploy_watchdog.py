@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.patience import until
-from tests.real.test_adopt import BED, Bed
+from tests.real.bed.driver import BED, Bed
 from tests.real.test_deploy_upgrade import APPLY, kill_apply, new_bed, primary, released
 
 __all__ = ["released"]

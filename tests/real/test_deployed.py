@@ -17,8 +17,8 @@ import pytest
 from tests.conftest import ROOT
 from tests.patience import HANGS_S
 from tests.real.bed.__main__ import KEPT
+from tests.real.bed.driver import BED, Bed
 from tests.real.lab import PROGRAM, wait_for
-from tests.real.test_adopt import BED, Bed
 from tests.real.test_deploy import APPLY, node_with
 from tests.real.test_deploy_pair import is_synchronous
 from tuchanka.cluster.deployment.folder import StateFolder

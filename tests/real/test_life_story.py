@@ -21,7 +21,7 @@ from tests.manage.apply.single_topology import complete_topology
 from tests.measure.heartbeat.server import binaries
 from tests.patience import until
 from tests.real.bed.__main__ import KEPT
-from tests.real.test_adopt import BED, Bed, roles
+from tests.real.bed.driver import BED, Bed, roles
 from tests.real.test_deploy import APPLY
 from tests.real.test_proxies import LEFTOVERS as PROXY_LEFTOVERS
 from tests.real.test_single_server import ask, writing

@@ -10,9 +10,9 @@ import pytest
 
 from tests.conftest import ROOT, run
 from tests.patience import HANGS_S
-from tests.real import test_adopt
+from tests.real.bed import driver
+from tests.real.bed.driver import Bed
 from tests.real.lab import RealLab
-from tests.real.test_adopt import Bed
 from tuchanka.machines.providers.paths import LabPaths
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")]
@@ -23,7 +23,7 @@ def program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     file = tmp_path / "program"
     file.write_text("#!/bin/sh\nstat --dereference --printf=%i /proc/self/ns/net\n")
     file.chmod(0o755)
-    monkeypatch.setattr(test_adopt, "PROGRAM", file)
+    monkeypatch.setattr(driver, "PROGRAM", file)
     return file
 
 

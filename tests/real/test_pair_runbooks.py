@@ -5,9 +5,9 @@ from functools import partial
 
 import pytest
 
+from tests.real.bed.driver import BED, Bed
 from tests.real.lab import wait_for
 from tests.real.runbooks import read_commands
-from tests.real.test_adopt import BED, Bed
 from tests.real.test_deploy_archive import ON_HOST, wait_until_whole
 from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
 from tests.real.test_deploy_upgrade import APPLY, as_lab, primary

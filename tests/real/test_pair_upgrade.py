@@ -9,9 +9,9 @@ import pytest
 from tests.patience import until
 from tests.real import client
 from tests.real import test_deploy_upgrade as servers
+from tests.real.bed.driver import BED, Bed
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
-from tests.real.test_adopt import BED, Bed
 from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
 from tests.real.test_old_labs import install
 from tests.real.test_pair import PAIR, lose_standby, read_pair

@@ -18,8 +18,8 @@ import pytest
 from tests.conftest import ROOT
 from tests.manage.apply.single_topology import complete_topology
 from tests.patience import HANGS_S, until
+from tests.real.bed.driver import BED, Bed, roles
 from tests.real.lab import wait_for
-from tests.real.test_adopt import BED, Bed, roles
 from tests.real.test_deploy import APPLY
 from tuchanka.topology.load import load
 
