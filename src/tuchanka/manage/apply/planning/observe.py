@@ -26,7 +26,7 @@ REMOVABLE = "|".join((*PROGRAMS, "/etc/systemd/system/"))
 class ObservedFile:
     """A file on a machine. ``rights`` read ``644 root:root``; ``text`` is there where it was fetched.
 
-    The ``digest`` of a secret is the wanted one, or empty.
+    The ``digest`` of a secret is that of its wanted or former content, or empty.
     """
 
     path: str
@@ -87,15 +87,20 @@ async def observe_machine(machine: Node, wanted: Wanted, instances: Sequence[Ins
     return Observed(files, record, {name: told for name, told in servers.items() if told}, own_leftovers, empty)
 
 
+def _render_check(secrets: Mapping[str, File]) -> str:
+    """Have the machine compare the secrets: its answer is logged, and the hash of a password helps to guess it."""
+    lines = "".join(f"{digest(file.content)}  {path}\n" for path, file in secrets.items())
+    return f"sha256sum --check <<'END'\n{lines}END"
+
+
 def _file_sections(wanted: Wanted) -> dict[str, str]:
     paths = [*wanted.usages, *(usage.new_path for usage in wanted.usages.values() if usage.new_path)]
     public = [path for path in paths if path not in wanted.secrets]
-    # The machine compares the secrets: what it answers is logged, and the hash of a password helps to guess it.
-    secrets = "".join(f"{digest(file.content)}  {path}\n" for path, file in wanted.secrets.items())
     return {
         "rights": f"stat --dereference --format='%a %U:%G|%.6Y|%s|%n' -- {shlex.join(paths)}",
         "digests": f"sha256sum -- /dev/null {shlex.join(public)}",
-        "secrets": f"sha256sum --check <<'END'\n{secrets}END",
+        "secrets": _render_check(wanted.secrets),
+        "former secrets": _render_check(wanted.former_secrets),
         "record": f"cat {RECORD}",
         "recorded programs": f"grep -oE ' ({REMOVABLE}).*' {RECORD} | sort -u | xargs -r sha256sum",
     }
@@ -115,9 +120,10 @@ def _server_sections(instances: Iterable[Instance], hidden: str) -> dict[str, st
 
 
 def _read_files(wanted: Wanted, shown: Mapping[str, str]) -> dict[str, ObservedFile]:
-    verdicts = shown["secrets"].splitlines()
     digests = read_digests(shown["digests"])
-    digests |= {path: digest(file.content) for path, file in wanted.secrets.items() if f"{path}: OK" in verdicts}
+    for section, secrets in (("secrets", wanted.secrets), ("former secrets", wanted.former_secrets)):
+        verdicts = shown[section].splitlines()
+        digests |= {path: digest(file.content) for path, file in secrets.items() if f"{path}: OK" in verdicts}
     there = {
         path: ObservedFile(path, rights, digests.get(path, ""), float(changed), int(size))
         for rights, changed, size, path in (line.split("|", 3) for line in shown["rights"].splitlines())
