@@ -43,8 +43,12 @@ for mark in {RUN}/*.preferred {RUN}/*.conf {KEPT}/*.*; do
     name=${{mark##*/}}
     [ ! -e "$mark" ] || [ -e "{SETTINGS}/${{name%%.*}}.json" ] || {{ rm "$mark"; sync "${{mark%/*}}"; }}
 done
+for folder in {RUN}/*/; do [ -e "{SETTINGS}/$(basename "$folder").json" ] || rm -rf "$folder"; done
 """
-"""The marks of an instance that is no longer a pair would be out of date when it becomes a pair again."""
+"""The marks of an instance that is no longer a pair would be out of date when it becomes a pair again.
+
+systemd leaves the keeper's runtime directory if it was reloaded between the removal of the unit's file and the stop.
+"""
 RESTART_KEEPERS = render_restart("pair-keeper", SETTINGS, "corosync") + REMOVE_MARKS
 
 
