@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from typing import Protocol, TypeVar
 
 from tuchanka.api.call import Call
-from tuchanka.api.opening import lock_lab, lock_servers
+from tuchanka.api.opening import load_applied, lock_lab, lock_servers
 from tuchanka.api.planning import Proposal, prepare_change
 from tuchanka.api.running import run
 from tuchanka.base.errors import DeploymentError, InputError
@@ -16,10 +16,16 @@ from tuchanka.cluster.deployment.family import record_family
 from tuchanka.cluster.deployment.inherited import record_inheritance
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.cluster.deployment.shared_state import reach_like
 from tuchanka.cluster.deployment.watchdogs import factors_of, record_applied, record_begun
 from tuchanka.manage.apply import adopted
 from tuchanka.manage.apply.apply import Outcome, apply_topology, settle_earlier_change
-from tuchanka.manage.apply.changes import inherit_timing, read_unfinished_changes, read_unfinished_topologies
+from tuchanka.manage.apply.changes import (
+    inherit_timing,
+    list_unstarted_clusters,
+    read_unfinished_changes,
+    read_unfinished_topologies,
+)
 from tuchanka.manage.apply.planning.model import Difference
 from tuchanka.manage.apply.planning.rehearsal import rehearse_work
 from tuchanka.manage.apply.planning.steps import Work, decide_steps
@@ -85,7 +91,8 @@ def apply_changes(
     if topology.adopted:
         return _apply_to_adopted(call, topology, options, reviewer)
     prepare_change(call, topology)
-    with lock_servers(call) if topology.on_servers else lock_lab(call) as deployment:
+    with lock_servers(call) if topology.on_servers else lock_lab(call) as locked:
+        deployment = _resume_first_deployment(locked)
         change = _Change(call, reviewer, deployment, inherit_timing(deployment, topology), text)
         with call.frontend.show_progress() as progress:
             run(settle_earlier_change(deployment, progress, only_wait=options.dry_run))
@@ -97,6 +104,13 @@ def apply_changes(
             run(verify_replication(deployment.at(found.topology), outcome.plan if outcome else found.plan))
     left = outcome.plan.differences if outcome else work.left
     return ApplyResult(Proposal(found.topology, found.plan, work.steps), left, outcome)
+
+
+def _resume_first_deployment(deployment: Lab | Servers) -> Lab | Servers:
+    """Give servers whose first start was interrupted the topology and the records with which they were installed."""
+    if isinstance(deployment, Servers) and not deployment.is_deployed and list_unstarted_clusters(deployment):
+        return deployment.at(reach_like(load_applied(deployment.folder), deployment.topology))
+    return deployment
 
 
 def _review_plan(

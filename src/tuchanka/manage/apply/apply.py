@@ -61,11 +61,7 @@ async def settle_earlier_change(deployment: Lab | Servers, progress: Progress, *
     """Start the clusters and nodes that an interrupted ``apply`` has left stopped, and wait for health."""
     transition = make_transition(deployment, deployment.topology)
     lasting, node = transition.lasting, changes.read_absent_node(deployment.path)
-    made = [
-        one
-        for one in deployment.topology.clusters
-        if changes.read_note(deployment.path, "cluster", one.name) == changes.MADE
-    ]
+    made = changes.list_unstarted_clusters(deployment)
     if only_wait and (node or made):
         return
     for cluster in () if only_wait else deployment.topology.clusters:

@@ -154,6 +154,12 @@ def read_note(folder: Path, kind: Noted, name: str) -> str:
     return file.read_text(encoding="utf-8") if file.exists() else ""
 
 
+def list_unstarted_clusters(deployment: Deployment) -> list[Cluster]:
+    """Return the clusters that an unfinished change has created, and has yet to start."""
+    clusters = deployment.topology.clusters
+    return [cluster for cluster in clusters if read_note(deployment.path, "cluster", cluster.name) == MADE]
+
+
 def record_note(folder: Path, kind: Noted, name: str, how_far: str) -> None:
     """Record how far a machine, cluster or instance has been created; an empty value clears the record."""
     (folder / NOTES).mkdir(parents=True, exist_ok=True)
