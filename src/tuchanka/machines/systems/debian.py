@@ -38,11 +38,15 @@ for name; do
     dpkg-query --show --showformat='${db:Status-Status}\\n' "$name" | grep -qx installed || echo "$name"
 done
 """
+# Each call of dpkg reads its whole database, so there is no call for each path.
 FIND_MODIFIED = """\
+conffiles=$(dpkg-query --show --showformat='${Conffiles}\\n')
+packaged=$(LC_ALL=C dpkg --search "$@" 2> /dev/null | sed 's|^[^/]*||')
 for path; do
     [ -e "$path" ] || continue
-    packed=$(dpkg-query --show --showformat='${Conffiles}\\n' | awk -v it="$path" '$1 == it { print $2 "  " it }')
-    dpkg --search "$path" > /dev/null 2>&1 && [ "${packed:-$(md5sum "$path")}" = "$(md5sum "$path")" ] || echo "$path"
+    printf '%s\\n' "$packaged" | grep -qxF "$path" || { echo "$path"; continue; }
+    packed=$(printf '%s\\n' "$conffiles" | awk -v it="$path" '$1 == it { print $2 "  " it }')
+    [ -z "$packed" ] || [ "$packed" = "$(md5sum "$path")" ] || echo "$path"
 done
 """
 # Debian marks a new kernel only where unattended-upgrades is installed. A container has no kernel of its own.
