@@ -1,6 +1,7 @@
 """The CIB and the DCS by their meaning, as real nodes had them."""
 
 import json
+import math
 from pathlib import Path
 
 import pytest
@@ -83,7 +84,7 @@ def test_a_new_dcs_has_what_was_rendered():
 def test_the_outage_of_a_switchover_is_a_measured_figure(example: str | None):
     rows = [row for row in read() if row.table == "switchover by nodes" or row.row == "switchover"]
     figures = (row.figures.get(column) for row in rows for column in ("Pacemaker", "Patroni", "write outage"))
-    measured = {round(float(figure.split()[0]), 1) for figure in figures if figure}
+    measured = {math.ceil(float(figure.split()[0])) for figure in figures if figure}
     topology = load(ROOT / f"examples/{example}.toml" if example else None)
     for cluster in topology.clusters:
         assert configuration_of(cluster).switchover_s(topology, cluster) in measured
