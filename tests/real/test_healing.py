@@ -157,7 +157,8 @@ def test_a_cut_that_ends_during_the_vote_lets_the_primary_go_on(pair: RealLab) -
     chains = (
         f"chain {way} {{ type filter hook {way} priority 0; udp dport 5405 drop; }};" for way in ("input", "output")
     )
-    reconnect = "grep -m1 'Members left'; nft delete table inet cut; grep -m1 'running alone' && pkill -x journalctl"
+    # The journal may deliver both lines at once. Unlike grep, an unbuffered sed does not read beyond its line.
+    reconnect = "sed -u '/Members left/q'; nft delete table inet cut; grep -m1 'running alone' && pkill -x journalctl"
     script = f'nft "$0"; timeout 60 journalctl -fn0 -t corosync -t pair-keeper | {{ {reconnect}; }}'
     pair.execute(primary, "sh", "-c", script, f"table inet cut {{ {' '.join(chains)} }}")
     pair.sql(primary, "create table after_the_vote ()")
