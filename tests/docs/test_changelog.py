@@ -1,4 +1,4 @@
-"""The changelog's parts, of which each becomes a release's notes: the package's own version comes first."""
+"""The changelog's parts, of which each becomes a release's notes: the package's own version is the first release."""
 
 import re
 import tomllib
@@ -11,6 +11,8 @@ PAGE = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
 
 def test_this_version_comes_first_and_then_the_releases_in_order():
     headings = re.findall(r"^## (.*)$", PAGE, re.MULTILINE)
+    if headings[0] == "[Unreleased]":
+        del headings[0]
     version = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["version"]
     assert headings[0].startswith(f"[{version}]")
     releases = [re.fullmatch(r"\[(\d+)\.(\d+)\.(\d+)\] - (\d{4}-\d\d-\d\d)", heading) for heading in headings]
