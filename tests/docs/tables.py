@@ -10,6 +10,7 @@ from typing import get_type_hints
 
 from tests.docs.figures import measured
 from tests.docs.keys import topology_keys
+from tests.docs.ports import PORT_COLUMNS, list_port_rows
 from tests.docs.support import COLUMNS, list_support
 from tuchanka.cluster.alarms import ALARMS
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
@@ -100,6 +101,7 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "anomalies": anomalies,
     "support": lambda: table(COLUMNS, list_support()),
     "topology": topology_keys,
+    "ports": lambda: table(PORT_COLUMNS, list_port_rows()),
     "controlled parameters": lambda: ", ".join(f"`{name}`" for name in sorted(CONTROLLED)),
     "weakening settings": weakening,
     "timeouts": timeouts,

@@ -9,8 +9,10 @@ from tuchanka.cluster.deployment.hold import _voters_of
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.manage.apply.planning.archive_place import find_version_conflicts
 from tuchanka.manage.apply.planning.scope import find_refused_keys
+from tuchanka.manage.install.inventory import list_ports
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.manage.lint.instances import archive_is_of_use
+from tuchanka.manage.lint.ownership import check_paths
 from tuchanka.node.archive.paths import CONF, REPOSITORY_CONF, SETTINGS
 from tuchanka.services import registry
 from tuchanka.topology.load import parse
@@ -61,11 +63,11 @@ def test_what_cannot_work_is_refused(base: str, tables: str, says: str):
     ("tables", "says"),
     [
         (ON_HOST.replace("dc3", "dc1"), "would be lost together with them"),
-        (f'{ARCHIVE}directory = "/var/lib/postgresql/17/shop/archive"', "overlaps the data or WAL directory of shop"),
+        (f'{ARCHIVE}directory = "/var/lib/postgresql/17/shop/archive"', "overlaps the data directory of shop"),
     ],
 )
 def test_check_finds_an_archive_that_is_lost_with_the_data(tables: str, says: str):
-    (remark,) = archive_is_of_use(topology(tables))
+    (remark,) = (*archive_is_of_use(topology(tables)), *check_paths(topology(tables)))
     assert says in remark.what
 
 
@@ -84,7 +86,8 @@ def test_a_repository_host_admits_the_nodes_for_their_own_stanzas():
     wanted = {"tls-server-port=8500", "tls-server-auth=pg1=shop", "tls-server-auth=pg2=shop"}
     assert wanted <= {*lines(tables, "vault", REPOSITORY_CONF)}
     needs = needs_of(topology(tables), "vault")
-    assert ("pgbackrest>=2.55" in needs.packages, [port.number for port in needs.ports]) == (True, [8500])
+    assert "pgbackrest>=2.55" in needs.packages
+    assert [port.number for port in list_ports(topology(tables), "vault")] == [8500]
 
 
 def test_a_repository_host_has_no_vote_and_no_cluster_waits_for_it():

@@ -1,28 +1,58 @@
 """Checks a topology as ``tuchanka check`` does, and refuses to build from a topology with errors."""
 
+from dataclasses import replace
+
 from tuchanka.api.call import Call
 from tuchanka.base.errors import Finding, TopologyError
+from tuchanka.base.instance_paths import ROLE_PREFIX
+from tuchanka.cluster.deployment.inherited import with_recorded_inheritance
+from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.machines.providers import registry
 from tuchanka.manage.install import own_files
+from tuchanka.manage.lint.ownership import check_paths
 from tuchanka.manage.lint.topology import lint
 from tuchanka.postgres.proxy_access import ACCEPT_KEY
 from tuchanka.topology.types import Topology
 
 
-def check_topology(topology: Topology) -> tuple[Finding, ...]:
-    """Return the errors and warnings about a topology, its provider, and the files that it names."""
-    return (*lint(topology), *registry.findings(topology), *own_files.findings(topology))
+def check_topology(topology: Topology, *, is_change: bool = False) -> tuple[Finding, ...]:
+    """Return the errors and warnings about a topology, its provider, and the files that it names.
+
+    The paths are checked only if nothing else is wrong, because their inventory needs the rendering. For a change,
+    the plan judges the proxies' access rules, because it knows which of them are deployed already.
+    """
+    findings = [*lint(topology), *registry.findings(topology)]
+    findings = [finding for finding in findings if not (is_change and finding.key.endswith(ACCEPT_KEY))]
+    if all(finding.severity != "error" for finding in findings):
+        remarks = check_paths(_predict_password_files(topology, is_change=is_change))
+        findings += (remark.locate(topology.source) for remark in remarks)
+    return (*findings, *own_files.findings(topology))
+
+
+def _predict_password_files(topology: Topology, *, is_change: bool) -> Topology:
+    """Return the topology in which a cluster that was made of a single server leaves ``.pgpass`` to its owner.
+
+    Only the deployment's state knows that after ``data_from`` has been removed. This computer may lack the state, so
+    a change leaves the question to its plan.
+    """
+    if not topology.on_servers or topology.adopted:
+        return topology
+    topology, clusters = with_recorded_inheritance(Servers(topology).path, topology), []
+    for cluster in topology.clusters:
+        instances = cluster.instances
+        if is_change or any(instance.data_from for instance in instances):
+            instances = tuple(replace(instance, role_prefix=ROLE_PREFIX) for instance in instances)
+        clusters.append(replace(cluster, instances=instances))
+    return replace(topology, clusters=tuple(clusters))
 
 
 def refuse_errors(call: Call, topology: Topology, *, existing: bool, is_change: bool = False) -> None:
     """Raise ``TopologyError`` with the first error in a topology, if it has any.
 
-    An ``existing`` lab was built from this topology before that was an error, so it gets only a warning. For a
-    change, the plan judges the proxies' access rules, because it knows which of them are deployed already.
+    An ``existing`` lab was built from this topology before that was an error, so it gets only a warning.
     """
     registry.refuse_impossible(topology)
-    errors = [finding for finding in check_topology(topology) if finding.severity == "error"]
-    errors = [finding for finding in errors if not (is_change and finding.key.endswith(ACCEPT_KEY))]
+    errors = [finding for finding in check_topology(topology, is_change=is_change) if finding.severity == "error"]
     if errors:
         first, more = errors[0], f"and {len(errors) - 1} more; " if errors[1:] else ""
         error = TopologyError(

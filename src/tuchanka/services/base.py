@@ -4,11 +4,12 @@ A service is one module with a subclass of ``Service``, and an entry in ``regist
 ``registry`` asks all services that a topology uses, and stages, rendering and campaigns put it in its place.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import ClassVar, Literal
 
 from tuchanka.base.files import File
+from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 TLS_CERTIFICATE = "/etc/tuchanka/tls.pem"
@@ -90,6 +91,16 @@ class Service:
         """Return path → file on a machine: a node, the witness or one of ``[services.NAME]``."""
         del topology, machine
         return {}
+
+    def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
+        """Yield the ports on which the service listens on a machine."""
+        del topology, machine
+        yield from ()
+
+    def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
+        """Yield the paths that the service uses on a machine beside its ``files`` and ``secret_files``."""
+        del topology, machine
+        yield from ()
 
     def settings(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> Mapping[str, str]:
         """Return PostgreSQL parameter → value on a node; an instance's own ``settings`` can't have them then."""

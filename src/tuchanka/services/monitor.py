@@ -1,12 +1,14 @@
 """The units of the monitor, which nodes run for ``[notify]`` and ``[metrics]``. Each stack renders the program."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import PurePath
+from typing import Literal
 
 from tuchanka.base.files import File
 from tuchanka.node.pair.settings import KEPT
-from tuchanka.services.base import Service
+from tuchanka.services.base import Service, expand_networks
+from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.topology.types import Topology
 
 PROGRAM, REPORT = "/usr/lib/tuchanka/monitor", "/usr/lib/tuchanka/report"
@@ -105,6 +107,24 @@ class MonitorService(Service):
             receiver = {"command": notify.command, "url_file": notify.url_file and PurePath(notify.url_file).name}
             files[RECEIVER] = File(json.dumps(receiver) + "\n", mode=0o640, group="postgres")
         return files
+
+    def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
+        """Yield the port for the other nodes, and the port of the metrics."""
+        if not has_monitor(topology, machine):
+            return
+        yield Port(PEER_PORT, "the monitor", tuple(node.name for node in topology.cluster_of(machine).nodes))
+        if metrics := topology.metrics:
+            networks = expand_networks(topology, metrics.client_networks)
+            bind: Literal["any", "loopback"] = "any" if networks else "loopback"
+            yield Port(metrics.port, "the metrics", networks=networks, key="metrics.port", bind=bind)
+
+    def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
+        """Yield the monitor's state, and the file with the webhook's URL."""
+        if not has_monitor(topology, machine):
+            return
+        yield OwnedPath(str(PurePath(STATE).parent), "the monitor's state")
+        if topology.notify and topology.notify.url_file:
+            yield OwnedPath(URL, "the file with the webhook's URL", "installed")
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return the units of a node."""

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import Literal
 
+from tuchanka.base.errors import Finding
 from tuchanka.topology.types import Cluster, Instance
 
 
@@ -14,6 +15,10 @@ class Remark:
     key: str
     what: str
     instead: str
+
+    def locate(self, file: str) -> Finding:
+        """Return the finding for this remark in a topology file."""
+        return Finding(self.severity, file, self.key, self.what, self.instead)
 
 
 def instance_key(cluster: Cluster, instance: Instance) -> str:

@@ -16,7 +16,7 @@ from tuchanka.cluster.deployment.service_health import list_checks
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.steps import decide_steps, find_new_sql
 from tuchanka.manage.apply.planning.wanted import render_wanted
-from tuchanka.manage.install.needs import find_hosting_needs
+from tuchanka.manage.install.inventory import list_ports
 from tuchanka.node.proxy.pools import Pool, decide_pool_size
 from tuchanka.postgres.proxy_access import find_own_endpoint
 from tuchanka.services import registry
@@ -85,7 +85,7 @@ def test_three_machines_hold_the_proxies_and_the_repository():
     topology = parse(f'{HOSTED}[archive]\nhost = "witness"\n', "t")
     assert list_errors(topology) == []
     assert list_proxy_ports(topology, topology.clusters[0].instances[0]) == (5532, 5632)
-    assert [port.number for port in find_hosting_needs(topology, "witness").ports] == [8432, 5532, 5632]
+    assert [port.number for port in list_ports(topology, "witness") if port.key] == [8432, 5532, 5632]
     assert {*list_errors(parse(HOSTED.replace("pooling =", "port = 5432, pooling ="), "t"))} == {"proxy.port"}
 
 

@@ -11,6 +11,7 @@ from tests.refusals import raises_code
 from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.manage.apply.planning.bare import find_obstacles, list_ports_to_try
+from tuchanka.manage.install.inventory import list_ports
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.services.scram import verifier
 from tuchanka.stacks.pacemaker.render.pcs_scripts import for_older
@@ -112,7 +113,7 @@ def test_an_archive_on_servers_has_a_passphrase_that_outlives_them_and_calls_nod
     topology = parse(f'{text}passphrase_file = "passphrase"\n', "my.toml")
     needs = needs_of(topology, "pg1")
     assert "pgbackrest>=2.54" in needs.packages
-    assert 8432 in {port.number for port in needs.ports}
+    assert 8432 in {port.number for port in list_ports(topology, "pg1")}
     assert "pg2-host=10.77.0.12\n" in machine_files(topology, "pg1")["/etc/pgbackrest/pgbackrest.conf"].content
 
 

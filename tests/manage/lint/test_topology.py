@@ -88,7 +88,7 @@ def changed(old: str, new: str) -> dict[str, str]:
             "port = 5434",
             "port = 5433",
             "clusters.tuchanka1.instances.krogan1b.port",
-            "error: port 5433 is already taken by krogan1a on tuchanka1a, tuchanka1b; use another port, such as 5432",
+            "error: PostgreSQL of krogan1a and PostgreSQL of krogan1b both need port 5433 on tuchanka1a, tuchanka1b",
         ),
         (
             "standby_vips = [{",

@@ -3,7 +3,7 @@
 Each stack has a ``CONFIGURATION`` in ``stacks/NAME/configuration.py``.
 """
 
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from importlib import import_module
 from typing import Literal, Protocol, get_args
@@ -12,6 +12,7 @@ from tuchanka.base.files import File
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.machines.base import Node
+from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 Consequence = Literal["nothing", "reload", "vip", "service", "qdevice", "maintenance", "restart", "stack"]
@@ -50,23 +51,13 @@ class ChangeImpact:
 
 
 @dataclass(frozen=True, slots=True)
-class Port:
-    """A port of a machine, and the machines that must be able to reach it."""
-
-    protocol: Literal["tcp", "udp"]
-    number: int
-    callers: tuple[str, ...]
-
-
-@dataclass(frozen=True, slots=True)
 class Needs:
-    """The packages and ports that a cluster needs on a server. Of packages ``a|b``, the first available is used.
+    """The packages and devices that a cluster needs on a server. Of packages ``a|b``, the first available is used.
 
     ``taken`` is a shell script that says so where the server is another cluster's.
     """
 
     packages: tuple[str, ...]
-    ports: tuple[Port, ...]
     taken: str
     watchdog: bool = False
 
@@ -122,7 +113,13 @@ class Configuration(Protocol):
         """The functions that add and remove nodes, instances and fencing devices."""
 
     def needs(self, topology: Topology, cluster: Cluster, machine: str) -> Needs:
-        """Return the packages, ports and devices that a node or the witness needs for the cluster."""
+        """Return the packages and devices that a node or the witness needs for the cluster."""
+
+    def list_ports(self, topology: Topology, cluster: Cluster, machine: str) -> Iterator[Port]:
+        """Yield the ports on which the stack listens on a node or the witness, without those of PostgreSQL."""
+
+    def list_paths(self, topology: Topology, cluster: Cluster, machine: str) -> Iterator[OwnedPath]:
+        """Yield the stack's secrets and state on a node or the witness: its paths that are not rendered."""
 
     async def admit(self, deployment: Deployment, cluster: Cluster, machine: str) -> None:
         """Readmit a reinstalled node or witness to the cluster; the node's data is restored separately."""

@@ -187,6 +187,16 @@ def role_certificate(folder: StateFolder, topology: Topology, role: str) -> tupl
     return certificate.read_text(), certificate.with_suffix(".key").read_text()
 
 
+def list_certificate_paths(topology: Topology, machine: str) -> list[str]:
+    """Return the paths that ``certificate_files`` returns, without making a certificate. Pure."""
+    proxied = (topology.cluster_with_instance(instance.name) for instance in list_proxied(topology, machine))
+    paths = [TLS_CERTIFICATE, TLS_KEY]
+    paths += (PATRONI_CA_OF.format(cluster.name) for cluster in proxied if cluster.traits.has_etcd)
+    if patroni_cluster_of(topology, machine):
+        paths += (PATRONI_CA, PATRONI_CERTIFICATE, ETCD_KEY, *([PATRONI_KEY] if topology.is_node(machine) else []))
+    return paths
+
+
 def certificate_files(folder: StateFolder, topology: Topology, machine: AnyMachine) -> dict[str, File]:
     """Return path → file of a machine's certificate and key; they are made once, and kept with the lab's secrets.
 

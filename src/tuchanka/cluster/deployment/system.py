@@ -1,7 +1,10 @@
 """What every machine has, whatever its part: names, addresses, time, locale, SSH."""
 
+from collections.abc import Iterator
+
 from tuchanka.base.files import File
 from tuchanka.machines.providers import registry
+from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.templating import fill
 from tuchanka.topology.types import AnyMachine, Topology
 
@@ -50,6 +53,22 @@ def system_files(topology: Topology, machine: AnyMachine) -> dict[str, File]:
         "/etc/timezone": File(f"{topology.timezone}\n"),
         "/etc/ssh/sshd_config.d/tuchanka.conf": File(fill("tuchanka.cluster.deployment", "sshd.j2")),
     }
+
+
+def list_system_ports(topology: Topology) -> Iterator[Port]:
+    """Yield the ports of a lab machine's system; those of a server are its owner's."""
+    if topology.environment.owns_machines:
+        yield Port(22, "sshd")
+        yield Port(123, "chrony", tuple(machine.name for machine in topology.machines), protocol="udp")
+        yield Port(323, "chrony", protocol="udp", bind="loopback")
+
+
+def list_system_paths(topology: Topology) -> Iterator[OwnedPath]:
+    """Yield the paths of a lab machine's system that are not rendered."""
+    if topology.environment.owns_machines:
+        yield OwnedPath("/etc/ssh/ssh_host_ed25519_key*", "the machine's SSH key")
+        yield OwnedPath("/root/.ssh/authorized_keys", "the keys that may log in")
+        yield from (OwnedPath(path, "a setting of the machine") for path in ("/etc/localtime", "/etc/locale.conf"))
 
 
 def hosts(topology: Topology) -> str:

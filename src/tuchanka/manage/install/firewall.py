@@ -5,9 +5,7 @@ from typing import Literal, NamedTuple
 
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import system_of
-from tuchanka.manage.install.needs import instances_on, needs_of
-from tuchanka.services.base import client_networks
-from tuchanka.topology.endpoint import list_proxied, list_proxy_ports
+from tuchanka.manage.install.inventory import list_ports
 from tuchanka.topology.types import Topology
 
 OPEN_S = 120.0
@@ -22,12 +20,13 @@ class Opening(NamedTuple):
 
 
 def list_openings(topology: Topology, machine: str) -> list[Opening]:
-    """Return every port for the sites' subnets, and the clients' ports also for the clients' networks. Pure."""
-    ports = needs_of(topology, machine).ports
-    openings = [Opening(str(subnet), port.protocol, port.number) for port in ports for subnet in topology.subnets]
-    served = [(instance, instance.port) for instance in instances_on(topology, machine)]
-    served += ((own, port) for own in list_proxied(topology, machine) for port in list_proxy_ports(topology, own))
-    openings += (Opening(network, "tcp", port) for own, port in served for network in client_networks(topology, own))
+    """Return each port that is not local, for the sites' subnets, its clients, and its callers elsewhere. Pure."""
+    openings = list[Opening]()
+    for port in (port for port in list_ports(topology, machine) if port.bind != "loopback"):
+        addresses = (topology.machine(caller).address for caller in port.callers if caller != machine)
+        routed = (address for address in addresses if not any(address in subnet for subnet in topology.subnets))
+        networks = (*map(str, topology.subnets), *port.networks, *(f"{address}/32" for address in routed))
+        openings += (Opening(network, port.protocol, port.number) for network in networks)
     return [*dict.fromkeys(openings)]
 
 

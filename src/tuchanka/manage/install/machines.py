@@ -15,7 +15,7 @@ from tuchanka.cluster.deployment.system import ENABLE, system_files
 from tuchanka.machines.base import Bmc, LiveSnapshots, Machine, Node, come_to_rest, make_ready
 from tuchanka.machines.systems import system_of
 from tuchanka.machines.systems.server_files import NOTE_DRIVER
-from tuchanka.manage.install.needs import find_hosting_needs, needs_of
+from tuchanka.manage.install.needs import needs_authority, needs_of
 from tuchanka.manage.install.own_files import (
     PROXY_READERS,
     certificates_in,
@@ -206,12 +206,9 @@ def service_files(deployment: Deployment, name: str) -> dict[str, File]:
     """Return path → file of a machine's secrets and certificates for services."""
     topology = deployment.topology
     files = registry.secret_files(topology, name, deployment.secrets().services) | read_proxy_files(topology, name)
-    certified = registry.certified(topology)
-    is_service = any(machine.name == name for machine in topology.services)
-    is_service |= bool(find_hosting_needs(topology, name).packages)
-    if certified and (topology.is_node(name) or is_service or topology.environment.owns_machines):
+    if needs_authority(topology, name):
         files |= authority_files(deployment.folder, topology)
-    if name in certified:
+    if name in registry.certified(topology):
         files |= certificate_files(deployment.folder, topology, topology.machine(name))
     return files
 

@@ -1,16 +1,16 @@
-"""The instances that a machine holds, and the packages and ports that it needs. Pure."""
+"""The instances that a machine holds, and the packages that it needs. Pure."""
 
 from dataclasses import replace
 
-from tuchanka.cluster.contract.configuration import Needs, Port, configuration_of
+from tuchanka.cluster.contract.configuration import Needs, configuration_of
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.machines.systems import system_of
 from tuchanka.services import registry
 from tuchanka.services.archive.repository import RepositoryService, is_repository_host
-from tuchanka.services.archive.service import SERVER, SERVER_PORT, with_version
-from tuchanka.services.monitor import PEER_PORT, has_monitor
+from tuchanka.services.archive.service import with_version
+from tuchanka.services.monitor import has_monitor
 from tuchanka.services.proxy.service import ProxyService, is_pooled
-from tuchanka.topology.endpoint import list_callers, list_proxied, list_proxy_ports
+from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.types import Instance, Topology
 
 
@@ -22,12 +22,10 @@ def instances_on(topology: Topology, machine: str) -> tuple[Instance, ...]:
 
 def find_hosting_needs(topology: Topology, machine: str) -> Needs:
     """Return what the repository and the proxies need on a machine that runs them."""
-    packages, ports, proxied = list[str](), [], list_proxied(topology, machine)
+    packages, proxied = list[str](), list_proxied(topology, machine)
     if topology.archive and is_repository_host(topology, machine):
-        nodes = tuple(node.name for cluster in topology.clusters for node in cluster.nodes)
         names = system_of(topology).packages.for_services(RepositoryService().machine_packages())
         packages += (with_version(topology, name) for name in names)
-        ports.append(Port("tcp", topology.archive.port, nodes))
     if ProxyService().certified(topology, machine):
         # A node has psql, and that package may bring another major version.
         purposes = [
@@ -36,40 +34,38 @@ def find_hosting_needs(topology: Topology, machine: str) -> Needs:
         names = system_of(topology).packages.for_services(purposes)
         packages += (*(name.format(topology.versions[-1]) for name in names), "nftables")
         packages += ["pgbouncer>=1.21"] if any(map(is_pooled, proxied)) else []
-        ports += (Port("tcp", port, ()) for instance in proxied for port in list_proxy_ports(topology, instance))
-    return Needs(tuple(packages), tuple(ports), "", watchdog=False)
+    return Needs(tuple(packages), "")
+
+
+def needs_authority(topology: Topology, machine: str) -> bool:
+    """Say whether a machine gets the certificate of the deployment's CA."""
+    is_service = any(server.name == machine for server in topology.services)
+    is_service |= bool(find_hosting_needs(topology, machine).packages)
+    is_needed = topology.is_node(machine) or is_service or topology.environment.owns_machines
+    return is_needed and bool(registry.certified(topology))
 
 
 def needs_of(topology: Topology, machine: str) -> Needs:
     """Return what the stacks, the instances and the services need on a machine."""
     # In a lab, these packages are in an image, or come from ``carry_hosting_packages``.
-    hosting = (
-        find_hosting_needs(topology, machine)
-        if topology.environment.has_mirror
-        else Needs((), (), "", watchdog=False)
-    )
+    hosting = find_hosting_needs(topology, machine) if topology.environment.has_mirror else Needs((), "")
     known = system_of(topology).packages
     hosting = replace(hosting, packages=(*hosting.packages, *known.everywhere))
     if any(server.name == machine for server in topology.services):
         return hosting
     clusters = [cluster for cluster in topology.clusters if machine in needed_by(topology, [cluster])]
     every = [*(configuration_of(cluster).needs(topology, cluster, machine) for cluster in clusters), hosting]
-    packages, ports = [name for needs in every for name in needs.packages], [p for n in every for p in n.ports]
+    packages = [name for needs in every for name in needs.packages]
     for instance in instances_on(topology, machine):
         names = (known.server, *filter(None, map(known.extensions(instance.postgresql).get, instance.extensions)))
         names += instance.inherited.packages if instance.inherited else ()
         packages += (name.format(instance.postgresql) for name in (*known.node_tools, *names))
-        ports.append(Port("tcp", instance.port, list_callers(instance)))
     if topology.is_node(machine):
         of_services = [name for service in registry.used(topology) for name in service.packages()]
         if of_services:
             names = (*known.for_services(of_services), known.certificate_authorities)
             packages += (with_version(topology, name) for name in names)
-    if SERVER in registry.units(topology, machine):
-        ports.append(Port("tcp", SERVER_PORT, tuple(node.name for node in topology.cluster_of(machine).nodes)))
-    if has_monitor(topology, machine):
-        ports.append(Port("tcp", PEER_PORT, tuple(node.name for node in topology.cluster_of(machine).nodes)))
-        ports += [Port("tcp", topology.metrics.port, ())] if topology.metrics else []
-        packages += [known.certificate_authorities] if topology.environment.has_mirror else []
+    if has_monitor(topology, machine) and topology.environment.has_mirror:
+        packages.append(known.certificate_authorities)
     taken = "".join(dict.fromkeys(needs.taken for needs in every))
-    return Needs(tuple(dict.fromkeys(packages)), tuple(ports), taken, any(needs.watchdog for needs in every))
+    return Needs(tuple(dict.fromkeys(packages)), taken, any(needs.watchdog for needs in every))

@@ -10,12 +10,15 @@ import ssl
 import stat
 import tempfile
 from collections.abc import Callable, Iterator
+from filecmp import cmp
 from functools import partial
 from pathlib import Path
 
 from tuchanka.base.errors import Finding, InputError
 from tuchanka.base.files import as_text, read_bytes
 from tuchanka.machines.logbook import hide
+from tuchanka.manage.install.inventory import list_required_files
+from tuchanka.manage.lint.ownership import resolve_links
 from tuchanka.topology.types import Topology
 
 KEYTAB_BEGINS = b"\x05\x02"
@@ -261,4 +264,16 @@ def findings(topology: Topology) -> tuple[Finding, ...]:
             found.append(Finding("error", topology.source, key, f"{error.where} {error.what}", error.hint))
         except PermissionError:  # of the folder above it
             continue
-    return tuple(found)
+    return (*found, *dict.fromkeys(_compare_required_files(topology)))
+
+
+def _compare_required_files(topology: Topology) -> Iterator[Finding]:
+    """Yield an error for each path on a node that two entries of ``requires.files`` give different contents."""
+    missing = missing_files(topology)
+    for machine in topology.machines:
+        first: dict[str, str] = {}
+        for key, path, local in list_required_files(topology, machine.name):
+            other = first.setdefault(resolve_links(path), local)
+            if other != local and missing.isdisjoint((other, local)) and not cmp(other, local, shallow=False):
+                what = f"{path} is already the path of the required file {other}, which has other contents"
+                yield Finding("error", topology.source, key, what, "choose another path")

@@ -14,8 +14,10 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.machines.providers.machine import Executor
 from tuchanka.machines.systems import carry_packages, system_of
+from tuchanka.manage.install.inventory import list_required_files
 from tuchanka.manage.install.needs import find_hosting_needs, instances_on
 from tuchanka.manage.install.own_files import read_required_file
+from tuchanka.manage.lint.ownership import refuse_path_conflicts
 from tuchanka.node.postgres import storage
 from tuchanka.postgres.dependencies import Dependency, Inventory, find_lacking, read_inventory, refuse_lacking
 from tuchanka.postgres.single_server import CERTIFICATE_FILES, find_packages
@@ -56,14 +58,14 @@ class Supplies:
 
 def list_required(topology: Topology, node: str) -> Supplies:
     """Return what the instances on a node require. Pure."""
-    packages, locales, files = list[str](), list[str](), dict[str, str]()
+    packages, locales = list[str](), list[str]()
+    files = {path: local for _, path, local in list_required_files(topology, node)}
     for instance in instances_on(topology, node):
         version, known = instance.postgresql, system_of(topology).packages.extensions(instance.postgresql)
         packages += (known[name] for name in instance.extensions if name in known)
         if required := instance.requires:
             packages += (name.format(version=version) for name in required.packages)
             locales += required.locales
-            files |= {path.format(version=version): local for path, local in required.files.items()}
     return Supplies((*dict.fromkeys(packages),), (*dict.fromkeys(locales),), files)
 
 
@@ -102,6 +104,8 @@ async def _has_file(machine: Node, path: str, local: Path) -> bool:
 async def meet_requirements(deployment: Deployment, machine: Node) -> None:
     """Give a machine what the topology requires and it lacks. Nothing is restarted or removed."""
     unmet = await find_unmet(deployment.topology, machine)
+    if unmet.files:  # an existing lab opens in spite of errors in its topology
+        refuse_path_conflicts(deployment.topology)
     await _add_packages(deployment, machine, unmet.packages)
     await _generate_locales(deployment, machine, unmet.locales)
     for path, local in unmet.files.items():

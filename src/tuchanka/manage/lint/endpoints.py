@@ -7,11 +7,10 @@ from itertools import combinations
 
 from tuchanka.postgres.proxy_access import BREACH_HINT, find_proxy_rules
 from tuchanka.postgres.proxy_settings import SETTABLE, derive_budget, find_server_sslmode, read_client_setting
-from tuchanka.topology.endpoint import list_proxied, list_proxy_hosts, list_proxy_ports
-from tuchanka.topology.network import PROXY, ROLE_CHECK_OFFSET, Proxy
+from tuchanka.topology.endpoint import list_proxied
+from tuchanka.topology.network import PROXY, Proxy
 from tuchanka.topology.remarks import Remark, instance_key
 from tuchanka.topology.types import Cluster, Instance, Topology
-from tuchanka.topology.values import TAKEN_PORTS
 
 
 def subnets_fit(topology: Topology) -> Iterator[Remark]:
@@ -47,13 +46,11 @@ def _lint_vips(topology: Topology, cluster: Cluster, instance: Instance) -> Iter
 
 
 def proxies_fit(topology: Topology) -> Iterator[Remark]:
-    """Each proxy has a port for each of its instances, and no site's loss takes all proxies of an instance."""
+    """Each proxy has an instance, and no site's loss takes all proxies of an instance."""
     for machine in (machine for machine in topology.services if PROXY in machine.runs):
         if not list_proxied(topology, machine.name):
             hint = f'set proxy = {{ machines = ["{machine.name}"] }} in an instance'
             yield Remark("warning", f"services.{machine.name}", "no instance uses this proxy", hint)
-    for host in list_proxy_hosts(topology):
-        yield from _check_ports(topology, host.name)
     for cluster in topology.clusters:
         for instance in cluster.instances:
             if instance.proxy:
@@ -76,21 +73,6 @@ def _lint_proxy(topology: Topology, instance: Instance, proxy: Proxy, key: str) 
     if proxy.is_pooled and topology.accounts.directory:
         what = "PgBouncer accepts only passwords that PostgreSQL stores, so central accounts can't log in through it"
         yield Remark("warning", f"{key}.pooling", what, "let people use the unpooled port")
-
-
-def _check_ports(topology: Topology, machine: str) -> Iterator[Remark]:
-    users = dict.fromkeys(TAKEN_PORTS, "the cluster")
-    if topology.archive and topology.archive.host == machine:
-        users[topology.archive.port] = "the repository"
-    for instance in topology.cluster_of(machine).instances if topology.is_node(machine) else ():
-        users |= {instance.port: f"the server of {instance.name}", instance.port + ROLE_CHECK_OFFSET: "a role check"}
-    for instance in list_proxied(topology, machine):
-        key = f"{instance_key(topology.cluster_with_instance(instance.name), instance)}.proxy"
-        for name, port in zip(("port", "unpooled_port"), list_proxy_ports(topology, instance), strict=True):
-            if port in users:
-                what = f"{users[port]} and {instance.name} both need port {port} on the proxy {machine}"
-                yield Remark("error", f"{key}.{name}", what, "set this key to a free port")
-            users[port] = instance.name
 
 
 def _check_pooler(instance: Instance, proxy: Proxy, key: str) -> Iterator[Remark]:

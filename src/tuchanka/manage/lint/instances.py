@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 
-from tuchanka.base.instance_paths import overlap
 from tuchanka.node.slots.rules import SLOT_PARAMETERS
 from tuchanka.postgres import log_files
 from tuchanka.postgres.effective import GUARDED, boolean, guarded, weaknesses
@@ -10,8 +9,6 @@ from tuchanka.postgres.known import locales, objection
 from tuchanka.postgres.logical_slots import SYNC_SINCE
 from tuchanka.postgres.tls import offers_tls
 from tuchanka.services import registry
-from tuchanka.services.zabbix.names import AGENT_PORT
-from tuchanka.services.zabbix.service import ZabbixAgents
 from tuchanka.topology.explain import shown
 from tuchanka.topology.inheritance import PRELOADED, list_preloaded, split_list
 from tuchanka.topology.remarks import Remark, counted, instance_key
@@ -22,18 +19,11 @@ GIVEN_OUT = range(32768, 61000)
 
 
 def instances_have_room(topology: Topology) -> Iterator[Remark]:
-    """Ports don't collide on a node, and every VIP has a node that could hold it."""
+    """No port is in the ephemeral range, and every VIP has a node that could hold it."""
     for cluster in topology.clusters:
-        for index, instance in enumerate(cluster.instances):
+        for instance in cluster.instances:
             key = instance_key(cluster, instance)
-            for other in cluster.instances[:index]:
-                shared = [node for node in instance.nodes if node in other.nodes]
-                if shared and other.port == instance.port:
-                    what = f"port {instance.port} is already taken by {other.name} on {', '.join(shared)}"
-                    used = {one.port for one in cluster.instances}
-                    free = next(port for port in range(5432, 65536) if port not in used)
-                    yield Remark("error", f"{key}.port", what, f"use another port, such as {free}")
-            yield from _others_port(topology, instance, f"{key}.port")
+            yield from _check_ephemeral_port(instance, f"{key}.port")
             standbys = max(len(instance.nodes) - 1, 0)
             if not instance.nodes:
                 what = "the instance has no node to hold the VIP"
@@ -48,12 +38,7 @@ def instances_have_room(topology: Topology) -> Iterator[Remark]:
                 yield Remark("error", f"{key}.standby_vips[{standbys}]", what, instead)
 
 
-def _others_port(topology: Topology, instance: Instance, key: str) -> Iterator[Remark]:
-    """The port isn't one that something else on the node has, or may have at any moment."""
-    if instance.port == AGENT_PORT and any(isinstance(one, ZabbixAgents) for one in registry.used(topology)):
-        yield Remark(
-            "error", key, f"port {instance.port} belongs to Zabbix's agent", "use another port, such as 5432"
-        )
+def _check_ephemeral_port(instance: Instance, key: str) -> Iterator[Remark]:
     if instance.port in GIVEN_OUT:
         what = (
             f"port {instance.port} is in Linux's ephemeral range, so an outgoing connection may occupy it when "
@@ -154,12 +139,6 @@ def _check_requirements(key: str, instance: Instance) -> Iterator[Remark]:
         if name.partition(".")[0].partition("@")[0] not in {"C", "POSIX", *locales()}:
             hint = 'use a locale such as "de_DE.UTF-8"'
             yield Remark("error", f"{key}.requires.locales", f"{name} is not an available locale", hint)
-    paths = instance.paths
-    managed = (*(f"{path}/" for path in paths.storage), f"{paths.config}/pg_", f"{paths.config}/postgresql.")
-    for path in instance.requires.files:
-        if path.format(version=instance.postgresql).startswith(managed):
-            what = f"{path} is part of the instance's data or configuration"
-            yield Remark("error", f"{key}.requires.files", what, "choose another directory")
 
 
 def _accepted(key: str, instance: Instance) -> Iterator[Remark]:
@@ -229,8 +208,3 @@ def archive_is_of_use(topology: Topology) -> Iterator[Remark]:
         if any(node.site == site for cluster in topology.clusters for node in cluster.nodes):
             what = f"the S3 store shares the site {site} with nodes, and would be lost together with them"
             yield Remark("warning", f"services.{machine}.site", what, "move the S3 store to a separate site")
-    elif archive.directory:
-        for instance in (instance for cluster in topology.clusters for instance in cluster.instances):
-            if any(overlap(archive.path, path) for path in instance.paths.storage):
-                what = f"{archive.path} overlaps the data or WAL directory of {instance.name}"
-                yield Remark("error", "archive.directory", what, "use a separate directory")

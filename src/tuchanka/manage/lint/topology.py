@@ -31,6 +31,7 @@ from tuchanka.manage.lint.machines import (
     time_zone_is_there,
 )
 from tuchanka.manage.lint.monitoring import check_monitoring
+from tuchanka.manage.lint.ownership import check_ports
 from tuchanka.topology.remarks import Remark
 from tuchanka.topology.types import Topology
 
@@ -46,6 +47,7 @@ CHECKS: tuple[Callable[[Topology], Iterator[Remark]], ...] = (
     witness_stands_apart,
     fencing_holds,
     servers_heal_themselves,
+    check_ports,
     instances_have_room,
     stacks_keep_instances,
     settings_keep_guarantees,
@@ -72,8 +74,8 @@ def lint(topology: Topology) -> tuple[Finding, ...]:
     for name in group_clusters_by_stack(topology):
         require_complete_stack(name)
     return tuple(
-        Finding(one.severity, topology.source, one.key, one.what, one.instead)
+        remark.locate(topology.source)
         for check in CHECKS
         if not (topology.adopted and check in OF_LABS)
-        for one in check(topology)
+        for remark in check(topology)
     )

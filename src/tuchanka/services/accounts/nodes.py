@@ -1,6 +1,6 @@
 """What the nodes have for accounts: TLS, tickets for their standbys, ways to log in, and roles for people."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from tuchanka.base.files import File
 from tuchanka.base.system_paths import FAMILY_PATHS
@@ -34,6 +34,7 @@ from tuchanka.services.base import (
     client_networks,
     unless_there,
 )
+from tuchanka.services.claims import OwnedPath
 from tuchanka.services.node_package import render_program
 from tuchanka.services.templating import fill
 from tuchanka.topology.services import Directory
@@ -130,6 +131,18 @@ class AccountsService(Service):
         if running(topology, DIRECTORY):
             files[DIRECTORY_PASSWORD] = File(secrets[READER], mode=0o600, owner="postgres", group="postgres")
         return files
+
+    def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
+        """Yield a node's keytabs, and its copies of the user's files."""
+        if not topology.is_node(machine):
+            return
+        realm, directory = topology.accounts.realm, topology.accounts.directory
+        if realm:
+            yield from (OwnedPath(path, "a keytab") for path in (KEYTABS, SERVER_KEYTAB, STANDBY_KEYTAB))
+        if directory and directory.password_file:
+            yield OwnedPath(DIRECTORY_PASSWORD, "the file with the directory's password", "installed")
+        if directory and directory.ca_file:
+            yield OwnedPath(DIRECTORY_CA, "the copy of accounts.directory.ca_file", "installed")
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return the script that makes the keytabs of a node."""

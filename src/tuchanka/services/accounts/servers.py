@@ -2,7 +2,7 @@
 
 import base64
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from tuchanka.base.files import File
 from tuchanka.services.accounts.names import (
@@ -18,8 +18,9 @@ from tuchanka.services.accounts.names import (
     server_principals,
 )
 from tuchanka.services.base import TLS_CERTIFICATE, TLS_KEY, Service, and_then_primary
+from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.templating import fill
-from tuchanka.topology.services import Directory
+from tuchanka.topology.services import LDAPS, Directory
 from tuchanka.topology.types import DIRECTORY, KDC, Topology
 
 PACKAGE = "tuchanka.services.accounts"
@@ -29,6 +30,7 @@ KDC_PASSWORD = f"{KDC_FOLDER}/password"
 KEYTAB = f"{KDC_FOLDER}/keytab"
 SYSTEMD = "/etc/systemd/system"
 COPY = "kdc-copy"
+KDC_PORT, KPROP_PORT = 88, 754
 
 
 class KdcService(Service):
@@ -79,6 +81,21 @@ class KdcService(Service):
             PRINCIPALS: File("".join(f"addprinc -pw {pw} {name}\n" for name, pw in known.items()), mode=0o600),
             KEYTAB: File(keytab_text({own: secrets[KDCS]}, topology, "/etc/krb5.keytab"), mode=0o600),
         }
+
+    def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
+        """Yield the KDC's ports, and the port on which a further KDC receives the database."""
+        if self._here(topology, machine):
+            callers, first = tuple(other.name for other in topology.machines), running(topology, KDC)[0].name
+            yield Port(KDC_PORT, "the KDC", callers)
+            yield Port(KDC_PORT, "the KDC", callers, protocol="udp")
+            if machine != first:
+                yield Port(KPROP_PORT, "kpropd", (first,))
+
+    def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
+        """Yield the database and the machine's keytab."""
+        if self._here(topology, machine):
+            yield OwnedPath("/var/lib/krb5kdc", "the KDC's database")
+            yield OwnedPath("/etc/krb5.keytab", "a keytab")
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return the script that makes the database of principals anew."""
@@ -178,6 +195,17 @@ class DirectoryService(Service):
         }
         lines = "".join(f"{password} {name}\n" for name, password in passwords.items())
         return {f"{DIRECTORY_FOLDER}/passwords": File(lines, mode=0o600)}
+
+    def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
+        """Yield the port of LDAP over TLS."""
+        if self._here(topology, machine):
+            yield Port(LDAPS, "the directory", tuple(other.name for other in topology.machines))
+
+    def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
+        """Yield the database, its configuration, and the server's copy of the key."""
+        if self._here(topology, machine):
+            for path in ("/var/lib/ldap", "/etc/ldap/slapd.d", DIRECTORY_KEY):
+                yield OwnedPath(path, "the directory's state")
 
     def certified(self, topology: Topology, machine: str) -> bool:
         """The directory speaks TLS."""

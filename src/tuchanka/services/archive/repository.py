@@ -5,7 +5,7 @@ are separate from the package's, so a pgBackRest server that the owner runs ther
 """
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from tuchanka.base import directories
 from tuchanka.base.files import File
@@ -21,6 +21,7 @@ from tuchanka.services.archive.service import (
     server_options,
 )
 from tuchanka.services.base import Service
+from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.templating import fill
 from tuchanka.topology.services import Archive
 from tuchanka.topology.types import REPOSITORY, Topology
@@ -85,6 +86,17 @@ class RepositoryService(Service):
             f"{UNITS}/{UNIT}": File(_fill(topology, "repository.service.j2")),
             f"{UNITS}/{UNIT}.d/lost-peer.conf": File(read_resource("lost-peer.conf")),
         }
+
+    def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
+        """Yield the server's port, which the nodes of all clusters use."""
+        if is_repository_host(topology, machine):
+            nodes = tuple(node.name for cluster in topology.clusters for node in cluster.nodes)
+            yield Port(archive_of(topology).port, "the repository", nodes, key="archive.host")
+
+    def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
+        """Yield the archive's directory."""
+        if is_repository_host(topology, machine):
+            yield OwnedPath(archive_of(topology).path, "the archive", key="archive.directory")
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return a script that makes the archive's directory and its marker, unless a file system is not mounted."""

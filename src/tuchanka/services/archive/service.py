@@ -3,7 +3,7 @@
 Source: pgBackRest 2.55, "Configuration Reference".
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
@@ -28,6 +28,7 @@ from tuchanka.node.archive.paths import (
     pusher_conf,
 )
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service
+from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.node_package import (
     read_node_file,
     render_program,
@@ -312,6 +313,25 @@ class ArchiveService(Service):
                 for kind in ("service", "timer")
             }
         return files
+
+    def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
+        """Yield the port of the server for backups from a standby."""
+        if self.certified(topology, machine):
+            nodes = tuple(node.name for node in topology.cluster_of(machine).nodes)
+            yield Port(SERVER_PORT, "pgBackRest", nodes)
+
+    def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
+        """Yield a node's secrets and state for the archive, and the archive itself if it is in a shared directory."""
+        archive = topology.archive
+        if not (archive and topology.is_node(machine) and archived_here(topology.cluster_of(machine), machine)):
+            return
+        yield OwnedPath(SECRETS, "the file with the archive's passphrase", "installed")
+        yield OwnedPath(REFUSED, "a mark of the archive")
+        yield OwnedPath("/run/archive-check-*.lock", "a lock of the archive")
+        if archive.ca_file:
+            yield OwnedPath(STORE_CA, "the copy of archive.ca_file", "installed")
+        if archive.directory and not archive.host:
+            yield OwnedPath(archive.path, "the archive", key="archive.directory")
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return a script that keeps the server from starting where none is wanted; the package starts it."""

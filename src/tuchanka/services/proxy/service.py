@@ -6,17 +6,20 @@ unpooled port. Sources: HAProxy's Configuration Manual; pgbouncer(5).
 
 import hashlib
 import hmac
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from importlib import resources
+from typing import Literal
 
 from tuchanka.base.files import File
 from tuchanka.node.proxy.names import CHECK_ROLE, CONTROL, LOOKUP_ROLE, ProxyNames
-from tuchanka.services.base import Service, Sql, unless_there
+from tuchanka.services.base import Service, Sql, client_networks, unless_there
+from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.node_package import render_program
 from tuchanka.services.scram import verifier
 from tuchanka.services.templating import fill
-from tuchanka.topology.endpoint import find_endpoint, list_proxied, list_proxy_hosts
+from tuchanka.topology.endpoint import find_endpoint, list_proxied, list_proxy_hosts, list_proxy_ports
 from tuchanka.topology.network import PROXY
+from tuchanka.topology.remarks import instance_key
 from tuchanka.topology.types import Instance, Topology
 
 PACKAGE = "tuchanka.services.proxy"
@@ -118,6 +121,23 @@ class ProxyService(Service):
         """Return path → file with the passwords of the roles."""
         proxied = list_proxied(topology, machine)
         return {path: file for instance in proxied for path, file in render_password_files(instance, secrets).items()}
+
+    def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
+        """Yield both ports of each instance. With pooling, HAProxy has the first port on 127.0.0.1."""
+        for instance in list_proxied(topology, machine):
+            port, unpooled = list_proxy_ports(topology, instance)
+            networks, name = client_networks(topology, instance), instance.name
+            key = f"{instance_key(topology.cluster_with_instance(name), instance)}.proxy"
+            bind: Literal["any", "address"] = "any" if is_pooled(instance) else "address"
+            yield Port(port, "the proxy", (), networks, f"{key}.port", name, bind=bind)
+            yield Port(unpooled, "the unpooled proxy", (), networks, f"{key}.unpooled_port", name, bind="address")
+
+    def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
+        """Yield the user's certificates and keys, and the proxies' runtime files."""
+        for instance in list_proxied(topology, machine):
+            for key in instance.proxy.tls_files if instance.proxy else ():
+                yield OwnedPath(locate_tls_file(instance, key), f"the copy of proxy.{key}", "installed")
+            yield OwnedPath(f"/run/proxy-*-{instance.name}*", f"the runtime files of the proxy of {instance.name}")
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return the proxies of each instance."""

@@ -6,11 +6,12 @@ Server Swift Installation" and "S3/Swift REST API Comparison Matrix"; the sample
 """
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from importlib import resources
 
 from tuchanka.base.files import File
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service
+from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.store import ACCESS_KEY, BUCKET, PORT, REGION, SECRET
 from tuchanka.services.templating import fill
 from tuchanka.topology.types import STORE, Topology
@@ -22,7 +23,7 @@ FOLDER = "/etc/swift"
 DEVICES = "/srv/node"
 PROGRAM = "/usr/lib/tuchanka/store"
 SYSTEMD = "/etc/systemd/system"
-PROXY_PORT = 8080
+PROXY_PORT, CACHE_PORT = 8080, 11211
 SERVERS = {"account": 6202, "container": 6201, "object": 6200}
 """Swift's servers behind the proxy, and their ports, which no other machine reaches."""
 PART_POWER = 6
@@ -119,6 +120,18 @@ class StoreService(Service):
             f"{FOLDER}/swift.conf": _of_swift(_fill("swift.conf.j2", salt=secrets[HASH])),
             str(SETTINGS): File(json.dumps(own, indent=1) + "\n", mode=0o600),
         }
+
+    def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
+        """Yield the port of S3, and the local ports of Swift and its cache."""
+        if self._here(topology, machine):
+            yield Port(PORT, "the S3 store", tuple(other.name for other in topology.machines))
+            for number in (PROXY_PORT, *SERVERS.values(), CACHE_PORT):
+                yield Port(number, "Swift", bind="loopback")
+
+    def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
+        """Yield the directories of the objects and of the rings."""
+        if self._here(topology, machine):
+            yield from (OwnedPath(path, "the S3 store's state") for path in (DEVICES, FOLDER))
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return the script that makes Swift's rings: one device, one copy of everything."""

@@ -5,7 +5,8 @@ ZABBIX = "zabbix"
 FOLDER = "/etc/tuchanka/zabbix"
 PORT = 8443
 """Where the frontend and its API are, by TLS."""
-AGENT_PORT = 10050
+AGENT_PORT, SERVER_PORT = 10050, 10051
+DATABASE_PORT, COLLECTOR_PORT = 5432, 9750
 LOOK = "tuchanka.look"
 """The item by which an agent tells how its machine and the cluster look from there."""
 IDENTITY = "tuchanka"

@@ -3,16 +3,28 @@
 import hashlib
 import json
 import uuid
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from importlib import resources
 from typing import Any
 
 from tuchanka.base.files import File
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service, and_then_primary
 from tuchanka.services.bundle import program
+from tuchanka.services.claims import Port
 from tuchanka.services.templating import fill
 from tuchanka.services.zabbix.monitored import MONITORED, monitored, write_monitored
-from tuchanka.services.zabbix.names import AGENT_PORT, FOLDER, IDENTITY, LOOK, PORT, PSK, ZABBIX
+from tuchanka.services.zabbix.names import (
+    AGENT_PORT,
+    COLLECTOR_PORT,
+    DATABASE_PORT,
+    FOLDER,
+    IDENTITY,
+    LOOK,
+    PORT,
+    PSK,
+    SERVER_PORT,
+    ZABBIX,
+)
 from tuchanka.topology.types import Topology
 
 TEMPLATE, GROUP = "tuchanka", "Templates/Databases"
@@ -149,6 +161,12 @@ class ZabbixAgents(Service):
             f"{SYSTEMD}/tuchanka-look@.service": File(fill(PACKAGE, "look.service.j2", **values)),
         }
 
+    def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
+        """Yield the agent's port, which every machine has."""
+        del machine
+        servers = tuple(server.name for server in topology.services if ZABBIX in server.runs)
+        yield Port(AGENT_PORT, "Zabbix's agent", servers)
+
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
         """Return the key's file."""
         del topology, machine
@@ -234,6 +252,14 @@ class ZabbixService(Service):
             **_collector_files(topology),
             **{f"{SYSTEMD}/{unit}.service": File(_fill(f"{unit}.service.j2", **values)) for unit in OWN},
         }
+
+    def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
+        """Yield the frontend's port, and the local ports of the server, its database and the collector."""
+        if self._here(topology, machine):
+            yield Port(PORT, "Zabbix's frontend")
+            yield Port(SERVER_PORT, "Zabbix's server", bind="loopback")
+            yield Port(DATABASE_PORT, "Zabbix's database", bind="loopback")
+            yield Port(COLLECTOR_PORT, "Zabbix's collector", bind="loopback")
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
         """Return the file by which the machine's own program makes hosts of the machines."""

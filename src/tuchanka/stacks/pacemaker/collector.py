@@ -19,10 +19,10 @@ from tuchanka.cluster.monitoring.exposition import UNREADABLE, with_alarms
 from tuchanka.cluster.monitoring.prometheus import serve
 from tuchanka.postgres.jobs import read_jobs, stuck
 from tuchanka.services.zabbix.monitored import MONITORED, Monitored, read_monitored
-from tuchanka.services.zabbix.names import AGENT_PORT, IDENTITY, LOOK, PSK, SERVICES, jobs_section
+from tuchanka.services.zabbix.names import AGENT_PORT, COLLECTOR_PORT, IDENTITY, LOOK, PSK, SERVICES, jobs_section
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports, read_report
 
-ADDRESS, PORT = "127.0.0.1", 9750
+ADDRESS, PORT = "127.0.0.1", COLLECTOR_PORT
 SILENT_S, ANSWER_S = 3, 10
 NOBODY = NodeReport("on", "unknown")
 

@@ -134,6 +134,8 @@ class PacemakerConfiguration:
     members: Members = membership
     roles: Mapping[str, str] = MappingProxyType({})
     needs = staticmethod(membership.needs)
+    list_ports = staticmethod(membership.list_ports)
+    list_paths = staticmethod(membership.list_paths)
 
     def secret_files(self, deployment: Deployment) -> Mapping[str, File]:
         """Return corosync's key."""

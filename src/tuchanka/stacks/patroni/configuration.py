@@ -13,11 +13,13 @@ from typing import Any
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import REWINDER
-from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Migration, Needs, Part, Port
+from tuchanka.base.system_paths import PATHS
+from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Migration, Needs, Part
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.record import REPLACED
 from tuchanka.machines.systems import system_of
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
+from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.stacks.common import replication_tls
 from tuchanka.stacks.patroni import connect_privilege, etcd_tls, lease, operate, planned_work, render
 from tuchanka.stacks.patroni import members as membership
@@ -39,6 +41,7 @@ from tuchanka.stacks.patroni.names import (
 from tuchanka.stacks.patroni.operate import observe, patronictl
 from tuchanka.stacks.patroni.reports import ETCD_S, read_keys
 from tuchanka.topology.endpoint import list_callers
+from tuchanka.topology.remarks import instance_key
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 PARAMETER = "postgresql.parameters."
@@ -99,18 +102,32 @@ class PatroniConfiguration:
 
     def needs(self, topology: Topology, cluster: Cluster, machine: str) -> Needs:
         """Return etcd for its members, and for nodes the rest."""
-        voters, nodes = (
-            tuple(one.name for one in members(topology, cluster)),
-            tuple(one.name for one in cluster.nodes),
-        )
-        ports = [Port("tcp", CLIENT_PORT, nodes), Port("tcp", PEER_PORT, voters)] if machine in voters else []
-        ports += (
-            Port("tcp", InstanceNames(one).api_port, list_callers(one)) for one in instances_on(cluster, machine)
-        )
         packages = system_of(topology).packages.stacks["patroni"]
-        if machine not in nodes:
-            return Needs(packages.witness, tuple(ports), TAKEN)
-        return Needs(packages.node, tuple(ports), TAKEN, watchdog=cluster.patroni.watchdog == "required")
+        if all(node.name != machine for node in cluster.nodes):
+            return Needs(packages.witness, TAKEN)
+        return Needs(packages.node, TAKEN, watchdog=cluster.patroni.watchdog == "required")
+
+    def list_ports(self, topology: Topology, cluster: Cluster, machine: str) -> Iterator[Port]:
+        """Yield etcd's ports on its members, and the port of each instance's REST API."""
+        voters = tuple(member.name for member in members(topology, cluster))
+        if machine in voters:
+            yield Port(CLIENT_PORT, "etcd", tuple(node.name for node in cluster.nodes))
+            yield Port(PEER_PORT, "etcd", voters)
+        for instance in instances_on(cluster, machine):
+            number, key = InstanceNames(instance).api_port, f"{instance_key(cluster, instance)}.port"
+            yield Port(number, "Patroni's REST API", list_callers(instance), (), key, instance.name)
+
+    def list_paths(self, topology: Topology, cluster: Cluster, machine: str) -> Iterator[OwnedPath]:
+        """Yield etcd's data, Patroni's passwords, and the files that Patroni writes for each instance."""
+        del topology
+        yield OwnedPath(ETCD_DATA, "etcd's data")
+        yield OwnedPath(ETCDCTL_ENV, "the settings of etcdctl")
+        if any(node.name == machine for node in cluster.nodes):
+            yield OwnedPath(SECRETS, "the file with Patroni's passwords", "installed")
+        for instance in instances_on(cluster, machine):
+            yield OwnedPath(f"{PATHS.home}/{InstanceNames(instance).scope}.pgpass", "Patroni's password file")
+            for name in ("postgresql.base.conf", "*.conf.backup"):
+                yield OwnedPath(f"{instance.paths.config}/{name}", "a file that Patroni writes")
 
     async def admit(self, deployment: Deployment, cluster: Cluster, machine: str) -> None:
         """Have it speak TLS only as far as the others do; a start replaces a member of etcd that has no data."""

@@ -13,15 +13,16 @@ from pathlib import Path
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.sections import limited, read_sections, side_by_side
 from tuchanka.base.waiting import paced, together
-from tuchanka.cluster.contract.configuration import Port
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.apply.planning.model import Obstacle
+from tuchanka.manage.install.inventory import SETTINGS, list_installed_files, list_ports
 from tuchanka.manage.install.needs import instances_on, needs_of
 from tuchanka.manage.install.supplies import list_required
+from tuchanka.services.claims import Port
 from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
 from tuchanka.topology.inheritance import locate_own_configs
 from tuchanka.topology.types import Topology, Vip
@@ -39,8 +40,9 @@ KNOCK = Path(__file__).with_name("knock.pl").read_text(encoding="utf-8")
 def list_checks(topology: Topology, machine: str, vips: Collection[Vip]) -> dict[str, str]:
     """Return the name of each check of a server → the shell command that performs it. Pure."""
     # Another deployment on the same witness has written the same files for the system.
-    own = (path for path in machine_files(topology, machine) if path not in system_of(topology).files)
-    paths = shlex.join([*own, *_list_password_files(topology, machine)])
+    paths = shlex.join(
+        path for path in list_installed_files(topology, machine) if path not in system_of(topology).files
+    )
     own_configs = (locate_own_configs(instance).get(machine) for instance in instances_on(topology, machine))
     own_config = next(filter(None, own_configs), "-")
     return {
@@ -50,7 +52,7 @@ def list_checks(topology: Topology, machine: str, vips: Collection[Vip]) -> dict
         "hidepid": HIDES_PROCESSES,
         "locales": "locale -a",
         "listening": LISTENING,
-        "claims": claims_command((port.number for port in needs_of(topology, machine).ports), own_config),
+        "claims": claims_command((port.number for port in list_ports(topology, machine)), own_config),
         "taken": needs_of(topology, machine).taken or "true",
         "files": f"set -- {paths}\n{system_of(topology).commands.find_modified}",
     } | _list_vip_checks(vips)
@@ -122,14 +124,25 @@ def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *
         for instance in instances_on(topology, machine)
         if machine in {instance.data_from, *locate_own_configs(instance)}
     }
-    tcp_ports = (port.number for port in needs.ports if port.protocol == "tcp" and port.number not in serving)
-    yield from _report_used_ports(machine, tcp_ports, shown["listening"])
+    tcp_ports = (port.number for port in list_ports(topology, machine) if port.protocol == "tcp")
+    yield from _report_used_ports(machine, (port for port in tcp_ports if port not in serving), shown["listening"])
     yield from _report_foreign_files(machine, shown["files"])
 
 
 def _report_foreign_files(machine: str, paths: str) -> Iterator[Obstacle]:
     for path in paths.splitlines():
         yield Obstacle(machine, f"{path} was not written by tuchanka, and would be replaced", "move the file away")
+
+
+def list_new_files(topology: Topology, earlier: Sequence[Topology], machine: str) -> set[str]:
+    """Return the files that no earlier topology has given a machine, and that may be its owner's. Pure.
+
+    A removed service may have left its secrets in tuchanka's own directory.
+    """
+    had = {path for was in earlier if was.has_machine(machine) for path in list_installed_files(was, machine)}
+    rendered = machine_files(topology, machine)
+    new = {*list_installed_files(topology, machine)} - had if had else set()
+    return {path for path in new if path in rendered or not path.startswith(f"{SETTINGS}/")}
 
 
 async def find_foreign_files(topology: Topology, server: Node, paths: Collection[str]) -> list[Obstacle]:
@@ -147,8 +160,8 @@ async def inspect_deployed_server(
 ) -> tuple[list[Obstacle], list[Obstacle]]:
     """Return obstacles to a deployed server's new ports and VIPs, and warnings about its existing ports."""
     topology = deployment.topology
-    ports = [port.number for port in needs_of(topology, machine).ports]
-    had = {port.number for one in earlier if one.has_machine(machine) for port in needs_of(one, machine).ports}
+    ports = [port.number for port in list_ports(topology, machine)]
+    had = {port.number for one in earlier if one.has_machine(machine) for port in list_ports(one, machine)}
     addresses = {vip.address for one in earlier for c in one.clusters for i in c.instances for vip in i.vips}
     homed = (instance for instance in instances_on(topology, machine) if instance.home == machine)
     vips = [vip for instance in homed for vip in instance.vips if vip.address not in addresses]
@@ -184,7 +197,7 @@ def list_ports_to_try(topology: Topology, machines: Collection[str], bare: Colle
     return {
         machine: [
             replace(port, callers=tuple(name for name in port.callers if name != machine and name in machines))
-            for port in needs_of(topology, machine).ports
+            for port in list_ports(topology, machine)
             if port.protocol == "tcp" or machine in bare
         ]
         for machine in machines

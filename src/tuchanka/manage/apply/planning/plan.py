@@ -34,6 +34,7 @@ from tuchanka.manage.apply.planning.outdated import find_reverts
 from tuchanka.manage.apply.planning.wanted import Wanted, parse_settings, render_wanted, settings_file
 from tuchanka.manage.install.machines import all_secrets, given_secrets, read_proxy_files
 from tuchanka.manage.install.needs import instances_on
+from tuchanka.manage.lint.ownership import check_paths
 from tuchanka.services import registry
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Cluster, Instance, Topology
@@ -56,9 +57,12 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
     seen = {name: shown for name, shown in seen.items() if name not in emptied}
     found = await _compare(with_topology(deployment, topology), earlier, wanted, seen)
     bare = [machine.name for machine in topology.machines if machine.name in {*bare, *emptied}]
-    in_the_way = await _find_obstacles(deployment, topology, bare, new)
+    # Only now are the servers' family and the name of the cluster's password file known.
+    conflicts = (remark for remark in check_paths(topology) if remark.severity == "error")
+    in_the_way = tuple(Obstacle(remark.key, remark.what, remark.instead) for remark in conflicts)
+    in_the_way += await _find_obstacles(deployment, topology, bare, new)
     for machine in (one for one in wanted if one.machine in seen and not topology.environment.owns_machines):
-        coming = machine.files.keys() - set[str]().union(*machine.earlier)
+        coming = bare_servers.list_new_files(topology, earlier, machine.machine)
         there = sorted(coming & seen[machine.machine].files.keys() - {*seen[machine.machine].record})
         in_the_way += (
             *await bare_servers.find_foreign_files(

@@ -3,35 +3,41 @@
 Sources: corosync.conf(5) on what a reload takes; Pacemaker Administration, "Cluster Nodes".
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from pathlib import PurePosixPath
 
 from tuchanka.base.system_paths import list_environments
 from tuchanka.base.waiting import together, wait_until
-from tuchanka.cluster.contract.configuration import Needs, Port
+from tuchanka.cluster.contract.configuration import Needs
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.machines.systems import system_of
+from tuchanka.node.corosync import QNETD_PORT
 from tuchanka.node.crm import CIB
 from tuchanka.node.postgres.identity import forget_identifier
+from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC, COROSYNC_PORT
 from tuchanka.stacks.pacemaker.operate.control import START_S, start_node, stop_node
 from tuchanka.stacks.pacemaker.operate.setup import (
     CLIENT,
+    SERVER,
+    WORK,
     enroll_strangers,
     find_strangers,
     has_certificates,
     install_qnetd,
 )
 from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
+from tuchanka.stacks.pacemaker.render.helpers import FOLDER, PATCHED_PAF
 from tuchanka.stacks.pacemaker.render.role_checks import list_checked
 from tuchanka.topology.endpoint import list_callers
 from tuchanka.topology.network import ROLE_CHECK_OFFSET
+from tuchanka.topology.remarks import instance_key
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 RELOAD = "corosync-cfgtool -R"
-QNETD_PORT = 5403
 QDEVICE, QNETD = "corosync-qdevice", "corosync-qnetd"
 # Debian's package begins with a cluster of one node, which is none.
 NODE_TAKEN = f"""\
@@ -47,15 +53,39 @@ systemctl is-active --quiet {QNETD} && ! grep -qs heartbeat_interval_min {" ".jo
 
 def needs(topology: Topology, cluster: Cluster, machine: str) -> Needs:
     """Return corosync-qnetd for the witness, and for nodes the rest."""
-    nodes = tuple(node.name for node in cluster.nodes)
     known = system_of(topology).packages
-    if machine not in nodes:
-        return Needs(known.stacks["pacemaker"].witness, (Port("tcp", QNETD_PORT, nodes),), WITNESS_TAKEN)
+    if all(node.name != machine for node in cluster.nodes):
+        return Needs(known.stacks["pacemaker"].witness, WITNESS_TAKEN)
     packages = (*known.stacks["pacemaker"].node, *(known.for_fencing(topology) if cluster.fencing.devices else ()))
-    checks = (Port("tcp", one.port + ROLE_CHECK_OFFSET, list_callers(one)) for one in list_checked(cluster, machine))
-    return Needs(
-        packages, (Port("udp", COROSYNC_PORT, nodes), *checks), NODE_TAKEN, watchdog=cluster.fencing.watchdog
-    )
+    return Needs(packages, NODE_TAKEN, watchdog=cluster.fencing.watchdog)
+
+
+def list_ports(topology: Topology, cluster: Cluster, machine: str) -> Iterator[Port]:
+    """Yield the port of corosync-qnetd on the witness, and on a node those of Corosync and the role checks."""
+    del topology
+    nodes = tuple(node.name for node in cluster.nodes)
+    if machine not in nodes:
+        yield Port(QNETD_PORT, QNETD, nodes)
+        return
+    yield Port(COROSYNC_PORT, "Corosync", nodes, protocol="udp")
+    for instance in list_checked(cluster, machine):
+        number, key = instance.port + ROLE_CHECK_OFFSET, f"{instance_key(cluster, instance)}.port"
+        yield Port(number, "the role check", list_callers(instance), (), key, instance.name, bind="address")
+
+
+def list_paths(topology: Topology, cluster: Cluster, machine: str) -> Iterator[OwnedPath]:
+    """Yield the keys and certificates of Corosync, and the state of Corosync, Pacemaker and the agent."""
+    del topology
+    if all(node.name != machine for node in cluster.nodes):
+        yield OwnedPath(SERVER, "the certificates of the quorum device")
+        return
+    yield OwnedPath(COROSYNC_KEY, "Corosync's key", "installed")
+    yield OwnedPath(f"{CLIENT}/nssdb", "the certificates of the quorum device")
+    for path in ("/var/lib/corosync", "/run/corosync*", str(PurePosixPath(CIB).parents[1]), "/run/resource-agents"):
+        yield OwnedPath(path, "the cluster's state")
+    yield OwnedPath(WORK, "the scripts that configure the cluster")
+    yield OwnedPath(PATCHED_PAF, "a part of the resource agent")
+    yield OwnedPath(FOLDER, "the files of the resource agent", "reserved")
 
 
 def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:

@@ -1,0 +1,115 @@
+"""Whether each port and each path in the machines' inventories has a single owner. Pure."""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+from fnmatch import fnmatchcase
+from itertools import count
+
+from tuchanka.base.errors import TopologyError
+from tuchanka.manage.install.inventory import list_paths, list_ports
+from tuchanka.services.claims import OwnedPath, Port
+from tuchanka.topology.remarks import Remark
+from tuchanka.topology.types import Topology
+
+USUAL_PORT, HIGHEST_PORT = 5432, 65535
+LINKED = ((re.compile(r"^/(?=(s?bin|lib|lib64)/)"), "/usr/"), (re.compile(r"^/var/run/"), "/run/"))
+"""The directories that are links on every supported system, and where they lead."""
+
+
+def check_ports(topology: Topology) -> Iterator[Remark]:
+    """Yield a remark for each key that gives a port a second owner, or leads to a port that does not exist."""
+    ports = {machine.name: list_ports(topology, machine.name) for machine in topology.machines}
+    numbers = {port.number for claimed in ports.values() for port in claimed}
+    hint = f"use another port, such as {next(number for number in count(USUAL_PORT) if number not in numbers)}"
+    clashes = defaultdict[tuple[str, str], list[tuple[str, Port, Port]]](list)
+    for machine, claimed in ports.items():
+        for first, second in _find_shared_ports(claimed):
+            blamed, other = (second, first) if second.key else (first, second)
+            clashes[blamed.key, other.key].append((machine, blamed, other))
+    for (key, _), places in clashes.items():
+        _, blamed, other = places[-1]
+        machines = ", ".join(dict.fromkeys(machine for machine, _, _ in places))
+        what = f"{other.owner} and {blamed.owner} both need port {blamed.number} on {machines}"
+        if {blamed.bind, other.bind} == {"address", "loopback"}:
+            yield Remark("warning", key, f"{what}, which works only while their addresses differ", hint)
+        else:
+            yield Remark("error", key, what, hint)
+    too_high = {port.key: port for claimed in ports.values() for port in claimed if port.number > HIGHEST_PORT}
+    for key, port in too_high.items():
+        yield Remark("error", key, f"{port.owner} would need port {port.number}, which does not exist", hint)
+
+
+def _find_shared_ports(ports: tuple[Port, ...]) -> Iterator[tuple[Port, Port]]:
+    """Yield the pairs of claims of one port. A witness has the same claim for each of its clusters."""
+    for index, second in enumerate(ports):
+        for first in ports[:index]:
+            if (first.protocol, first.number) == (second.protocol, second.number) and (first.key or second.key):
+                yield first, second
+
+
+def check_paths(topology: Topology) -> Iterator[Remark]:
+    """Yield a remark for each path that the topology chooses, and that something else owns.
+
+    The topology must be fit to be rendered.
+    """
+    if not _has_chosen_paths(topology):
+        return
+    rivals = defaultdict[OwnedPath, list[OwnedPath]](list)
+    for machine in topology.machines:
+        paths = list_paths(topology, machine.name)
+        for chosen in (owned for owned in paths if owned.key):
+            rivals[chosen] += (owned for owned in paths if _is_rival(chosen, owned))
+    for chosen, found in rivals.items():
+        if found:
+            yield _describe_conflict(chosen, min(found, key=lambda owned: owned.kind == "reserved"))
+
+
+def refuse_path_conflicts(topology: Topology) -> None:
+    """Raise ``TopologyError`` if a path that the topology chooses has another owner."""
+    for remark in check_paths(topology):
+        if remark.severity == "error":
+            raise TopologyError(remark.what, where=f"{topology.source}: {remark.key}", hint=remark.instead)
+
+
+def _has_chosen_paths(topology: Topology) -> bool:
+    """Say whether the topology chooses any path on a machine; otherwise nothing has to be rendered."""
+    instances = (instance for cluster in topology.clusters for instance in cluster.instances)
+    if any(instance.requires or instance.data_directory or instance.wal_directory for instance in instances):
+        return True
+    return bool(topology.archive and topology.archive.directory)
+
+
+def _is_rival(chosen: OwnedPath, other: OwnedPath) -> bool:
+    """Say whether ``chosen`` is to blame for a conflict with ``other``."""
+    if other == chosen:
+        return False
+    if other.kind == "required" and (chosen.kind != "required" or _split(chosen.path) == _split(other.path)):
+        return False  # ``own_files`` compares the contents of two required files with one path
+    if other.key and chosen.key.endswith("_directory") and other.kind != "required":
+        return False  # the loader compares data directories, and the archive's directory gives way
+    return all(map(fnmatchcase, _split(chosen.path), _split(other.path)))
+
+
+def _split(path: str) -> list[str]:
+    return resolve_links(path).split("/")
+
+
+def resolve_links(path: str) -> str:
+    """Return a path without the links at the top of the file system."""
+    for link, target in LINKED:
+        path = link.sub(target, path)
+    return path
+
+
+def _describe_conflict(chosen: OwnedPath, other: OwnedPath) -> Remark:
+    purpose = other.purpose or "a required file"
+    depth = len(_split(chosen.path)) - len(_split(other.path))
+    if other.kind == "reserved" and depth > 0:
+        what = f"{chosen.path} is among {purpose}, where a later version or another key may need that name"
+        return Remark("warning", chosen.key, what, f"choose a path outside {other.path}")
+    if depth == 0:
+        what = f"{chosen.path} is already the path of {purpose}"
+    else:
+        what = f"{chosen.path} overlaps {purpose}, {other.path}"
+    return Remark("error", chosen.key, what, "choose another path")
