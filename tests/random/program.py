@@ -13,6 +13,7 @@ from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
 from tuchanka.machines.providers import registry
+from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.psql import psql
 from tuchanka.topology.types import Cluster, Instance
@@ -41,16 +42,18 @@ class Place(Servers):
 
     async def start_from_archive(
         self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress
-    ) -> None:
+    ) -> list[Recovered]:
         """Do what a cluster does: stop, fill, start as a standby, promote."""
+        recovered = []
         for one in refills:
             instance = cluster.instance(one.instance)
             if await pg_ctl.port(self.node, instance.paths):
                 await pg_ctl.stop(self.node, instance.paths)
             with progress.step("refill", one.node) as note:
-                await one.fill(note)
+                recovered.append(await one.fill(note))
             await pg_ctl.start(self.node, instance.paths)
             await psql(self.node, instance.port, "select pg_promote();")
+        return recovered
 
 
 PACEMAKER = stack.stack_of.__globals__["_stack"]("pacemaker")

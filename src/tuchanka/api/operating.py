@@ -111,10 +111,14 @@ def _restore_from_archive(
 ) -> RestoreResult:
     with call.frontend.show_progress() as progress:
         plan = run(archive.plan_total_loss(deployment, request.cluster, progress, force=request.force))
+    for name, point in plan.points.items():
+        call.frontend.inform(f"{name}: {point.describe()}")
     if not dry_run:
         call.frontend.confirm(f"restore {request.cluster.name} from its archive; this discards {plan.discards}")
         with call.frontend.show_progress() as progress:
-            run(archive.recover_from_archive(deployment, plan, progress))
+            results = run(archive.recover_from_archive(deployment, plan, progress))
+        for name, result in results.items():
+            call.frontend.inform(f"{name}: {result}")
     return RestoreResult(tuple(plan.steps))
 
 

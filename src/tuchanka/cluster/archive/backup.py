@@ -14,7 +14,6 @@ from tuchanka.node.archive.outcomes import decide_expiry
 from tuchanka.node.archive.paths import keeper_unit
 from tuchanka.node.archive.pgbackrest import Backup, Kind
 from tuchanka.node.archive.recovery import REPORTING
-from tuchanka.node.archive.restore import Start, Target, find_start
 from tuchanka.node.postgres.long_work import STILL_S, Meter, psql_long
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.work_state import Note, ignore_note
@@ -34,21 +33,6 @@ def must_be_archived(deployment: Deployment, instance: Instance) -> None:
         raise DeploymentError(what, where=deployment.topology.source, hint=hint, code="no-archive")
 
 
-async def must_reach(
-    deployment: Deployment, instance: Instance, node: str, target: Target, now: float, *, whole: bool = False
-) -> Start:
-    """Return how the archive gets to the target, as a node is told; ``now`` is in seconds since 1970.
-
-    ``whole``: it has everything that was written up to now.
-
-    Raises:
-        InputError: it can't have the target.
-        DeploymentError: the instance isn't archived, the store doesn't answer, or WAL is missing on the way.
-    """
-    must_be_archived(deployment, instance)
-    return await find_start(deployment.machine(node), node, instance.name, target, now, whole=whole)
-
-
 # --- Backups on request: pgBackRest on the primary's node
 
 PUSH_S = 60.0
@@ -59,7 +43,7 @@ BACKING_UP = r"pgbackrest .*--stanza={} .*\bbackup\b"
 SIZE = "select sum(pg_database_size(oid)) from pg_database"
 LOCKED = "unable to acquire lock"
 # What is archived last says little: it may be the history of a timeline, or a part of a file. The commit, of nothing,
-# is later than every time that can be asked for: without one PostgreSQL can't tell that it has come to that time.
+# is later than every time that can be asked for: it proves to a recovery that no WAL is missing.
 SWITCH = """
 select from pg_current_xact_id();
 select from pg_switch_wal();
@@ -133,10 +117,11 @@ async def push_all(machine: Runner, node: str, instance: str, port: int) -> None
     """Have everything that was written up to now archived.
 
     Raises:
+        DeploymentError: the archive refuses a timeline's history.
         DeadlineExceeded: no WAL segment has arrived for a minute.
     """
-    await push_histories(machine, instance, (await psql(machine, port, DATA)).stdout.strip())
     waiting = (await psql(machine, port, SWITCH)).stdout.split()
+    await push_histories(machine, instance, (await psql(machine, port, DATA)).stdout.strip())
     if not waiting:
         return
     question = PUSHED.format(names=",".join(map(literal, waiting)))

@@ -3,19 +3,28 @@
 What happens around that is the stack's: ``Stack.start_from_archive``.
 """
 
-from tuchanka.base.errors import DeploymentError, RestoreRefused
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from tuchanka.base.errors import DeploymentError, InputError, RestoreRefused, TuchankaError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import together
-from tuchanka.cluster.archive.backup import must_reach
+from tuchanka.cluster.archive.backup import must_be_archived, push_all
 from tuchanka.cluster.contract.restore import Refill
+from tuchanka.cluster.contract.stack import observe_for_decision, stack_of
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.cluster.deployment.progress import Note
+from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.cluster.state import InstanceState
 from tuchanka.machines.base import Node, make_ready
-from tuchanka.node.archive.restore import LATEST, RESERVE_BYTES, Target, refill
+from tuchanka.node.archive.contents import list_histories
+from tuchanka.node.archive.recovery import BEGUN
+from tuchanka.node.archive.resolve import check_archive, resolve_target
+from tuchanka.node.archive.restore import RESERVE_BYTES, Recovered, refill
+from tuchanka.node.archive.target import LATEST, RecoveryPoint, Target
 from tuchanka.node.postgres import storage, trial_start
-from tuchanka.node.postgres.controldata import lsn, parse_controldata
+from tuchanka.node.postgres.controldata import ControlData, lsn, parse_controldata
 from tuchanka.node.postgres.data_files import handle
 from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.psql import psql
@@ -23,7 +32,7 @@ from tuchanka.topology.types import Cluster, Instance
 
 # A copy that was half changed when a restore was killed is none.
 CONTROL = '[ -e "$1" ] || LC_ALL=C "$2/pg_controldata" -D "$3" 2>/dev/null'
-USABLE = 'test -e "$1/PG_VERSION" || test -z "$(ls -A "$1" 2>/dev/null)"'
+USABLE = BEGUN + ' || test -z "$(ls -A "$1" 2>/dev/null)"'
 # What is free there, and what the data has that is changed.
 ROOM = """
 folder=$1; while [ ! -e "$folder" ]; do folder=${folder%/*}; done
@@ -32,7 +41,17 @@ du -sB1 "$1" 2>/dev/null || echo 0
 """
 
 
-async def plan_total_loss(deployment: Deployment, cluster: Cluster, *, force: bool, now: float) -> tuple[Refill, ...]:
+@dataclass(frozen=True, slots=True)
+class PlannedRefill:
+    """A ``refill`` and its ``point``, which is ``None`` in a dry run whose target has not been archived yet."""
+
+    refill: Refill
+    point: RecoveryPoint | None
+
+
+async def plan_total_loss(
+    deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool
+) -> tuple[PlannedRefill, ...]:
     """Switch the machines on, and return a copy to fill for each instance that has none left.
 
     Raises:
@@ -40,29 +59,101 @@ async def plan_total_loss(deployment: Deployment, cluster: Cluster, *, force: bo
         DeploymentError: an instance has nothing in the archive either, or the store doesn't answer.
     """
     await together(*map(make_ready, deployment.machines_of((cluster,))))
-    found = []
+    planned = []
     for instance in cluster.instances:
-        left = await _left(deployment, instance)
+        left = await _read_copies(deployment, instance, instance.nodes)
         if left and not force:
-            node, position = max(left.items(), key=lambda one: lsn(one[1]))
+            node = max(left, key=lambda name: lsn(left[name].position))
             raise RestoreRefused(
-                f"{instance.name}: {node} has data up to {position} at least, which may be more than the archive has",
+                f"{instance.name}: {node} has data up to {left[node].position} at least, "
+                "which may be more than the archive has",
                 where=cluster.name,
                 hint=f"run 'tuchanka restore {cluster.name}' to start from that data, or pass --force to discard it",
                 code="newer-than-archive",
             )
-        found.append(await _plan(deployment, instance, LATEST, f"the data on {', '.join(left)}" if left else "", now))
-    return tuple(found)
+        await check_backups(deployment, instance, instance.home, LATEST)
+        with progress.step("target", instance.name) as note:
+            point = await resolve_target(deployment.machine(instance.home), instance.paths, LATEST, note)
+        discards = f"the data on {', '.join(left)}" if left else ""
+        planned.append(await _plan(deployment, instance, LATEST, point, point.backup.size, discards))
+    return tuple(planned)
 
 
-async def plan_point_in_time(deployment: Deployment, instance: Instance, target: Target, now: float) -> Refill:
-    """Return the copy to fill; nothing is changed.
+async def plan_point_in_time(
+    deployment: Deployment, instance: Instance, target: Target, progress: Progress, *, dry_run: bool
+) -> PlannedRefill:
+    """Return the copy to fill; no data is changed.
 
     Raises:
         InputError: the archive can't have the target.
-        DeploymentError: the instance isn't archived, or the store doesn't answer.
+        DeploymentError: the instance isn't archived, the store doesn't answer, or the node can't hold the copy.
     """
-    return await _plan(deployment, instance, target, f"everything that was written after {target}", now)
+    backup_bytes = await check_backups(deployment, instance, instance.home, target)
+    point = await find_point(deployment, instance, instance.home, target, progress, dry_run=dry_run)
+    discards = f"everything that was written after {target}"
+    return await _plan(deployment, instance, target, point, point.backup.size if point else backup_bytes, discards)
+
+
+async def check_backups(deployment: Deployment, instance: Instance, node: str, target: Target) -> int:
+    """Refuse at once a target that no backup can lead to; return the size of the last backup before it, in bytes."""
+    must_be_archived(deployment, instance)
+    return (await check_archive(deployment.machine(node), instance.name, target)).size
+
+
+async def find_point(
+    deployment: Deployment, instance: Instance, node: str, target: Target, progress: Progress, *, dry_run: bool
+) -> RecoveryPoint | None:
+    """Resolve the target on a node. The primary archives its current WAL only if the target needs that WAL.
+
+    A ``dry_run`` archives nothing, and returns ``None`` for such a target.
+    """
+    machine = deployment.machine(node)
+    with progress.step("target", instance.name) as note:
+        if target.kind != "latest":
+            try:
+                return await resolve_target(machine, instance.paths, target, note)
+            except InputError as error:
+                if error.code != "target-after-archive" or not await _find_primary(deployment, instance):
+                    raise
+            if dry_run:
+                return None
+        failure = "" if dry_run else await archive_current_wal(deployment, instance, note)
+        try:
+            return await resolve_target(machine, instance.paths, target, note)
+        except InputError as error:
+            error.what += f", and {failure}" if failure else ""
+            raise
+
+
+async def archive_current_wal(deployment: Deployment, instance: Instance, note: Note) -> str:
+    """Have the primary archive all its WAL, if there is a primary. Return why that has failed, or an empty text."""
+    primary = await _find_primary(deployment, instance)
+    if primary is None:
+        return ""
+    note(f"archiving the current WAL of {primary}")
+    try:
+        await push_all(deployment.machine(primary), primary, instance.name, instance.port)
+    except TuchankaError as error:
+        failure = f"the latest WAL of {primary} could not be archived ({error.what})"
+        note(failure)
+        return failure
+    return ""
+
+
+async def _find_primary(deployment: Deployment, instance: Instance) -> str | None:
+    cluster = deployment.topology.cluster_with_instance(instance.name)
+    return (await observe_for_decision(deployment, cluster)).instance(instance.name).primary
+
+
+def is_only_current_copy(home: str, state: InstanceState, copies: Mapping[str, ControlData]) -> bool:
+    """Say whether the home node has data that no other node has; ``copies`` are those that could be started. Pure."""
+    if home not in copies:
+        return False
+    if state.primary:
+        return state.primary == home and not any(copy.state == "streaming" for copy in state.copies)
+    # A primary that has crashed has WAL beyond the position in its control file.
+    ranks = {node: (data.timeline, data.crashed, lsn(data.position)) for node, data in copies.items()}
+    return all(rank < ranks[home] for node, rank in ranks.items() if node != home)
 
 
 # Temporary slots are those of initial copies.
@@ -83,10 +174,9 @@ async def stays_behind(machine: Runner, port: int) -> tuple[str, ...]:
     )
 
 
-async def _plan(deployment: Deployment, instance: Instance, target: Target, discards: str, now: float) -> Refill:
-    node, paths = instance.home, instance.paths
-    start = await must_reach(deployment, instance, node, target, now)
-    machine = deployment.machine(node)
+async def _check_node(machine: Node, instance: Instance, backup_bytes: int) -> bool:
+    """Refuse a node that could not hold or start the copy; return whether the old data fits beside the copy."""
+    node, paths = machine.name, instance.paths
     await storage.run_as_root(machine, "mount", paths.storage)
     done = await machine.run(["sh", "-c", USABLE, "usable", paths.data], check=False)
     if done.status != 0:
@@ -97,9 +187,9 @@ async def _plan(deployment: Deployment, instance: Instance, target: Target, disc
         machine, ["sh", "-c", ROOM, "room", paths.data], what="the measurement of the data's size", check=False
     )
     free, used = (int(line.split()[0]) for line in shown.stdout.splitlines())
-    if free + used < start.backup.size + RESERVE_BYTES:
+    if free + used < backup_bytes + RESERVE_BYTES:
         raise DeploymentError(
-            f"the backup needs {size(start.backup.size)}, "
+            f"the backup needs {size(backup_bytes)}, "
             f"but only {size(free + used)} would be free after deleting the old data",
             where=node,
             hint="free disk space",
@@ -111,28 +201,65 @@ async def _plan(deployment: Deployment, instance: Instance, target: Target, disc
             where=node,
             hint="correct the cause on that node, then repeat the command",
         )
-
-    async def fill(note: Note) -> None:
-        await refill(deployment.machine(node), paths, instance.port, target, note)
-
-    return Refill(instance.name, node, str(target), fill, alone=target == LATEST, discards=discards)
+    return free >= backup_bytes + RESERVE_BYTES
 
 
-async def _left(deployment: Deployment, instance: Instance) -> dict[str, str]:
-    """Return node → the position that the copy there vouches for, of those that could be started."""
+async def _plan(
+    deployment: Deployment,
+    instance: Instance,
+    target: Target,
+    point: RecoveryPoint | None,
+    backup_bytes: int,
+    discards: str,
+) -> PlannedRefill:
+    """Plan the recovery on the home node, so that the old data outlasts a failure, there or on another node."""
+    node, paths = instance.home, instance.paths
+    machine, cluster = deployment.machine(node), deployment.topology.cluster_with_instance(instance.name)
+    has_space = await _check_node(machine, instance, backup_bytes)
+    state = await stack_of(cluster).observe(deployment, cluster)
+    away = {other.name for other in state.nodes if other.power == "off" or other.silent} - {node}
+    copies = await _read_copies(deployment, instance, [other for other in instance.nodes if other not in away])
+    is_only = is_only_current_copy(node, state.instance(instance.name), copies)
+    is_at_risk = is_only and not has_space
+
+    async def fill(note: Note) -> Recovered:
+        try:
+            # The end of the archive moves until the primary has stopped.
+            final = point if point and target.kind != "latest" else await resolve_target(machine, paths, target, note)
+            newest = max(final.newest_timeline, await _find_newest_timeline(deployment, instance))
+            final = replace(final, newest_timeline=newest)
+            return await refill(machine, paths, instance.port, final, note, keeps_old=is_only and has_space)
+        except TuchankaError as error:
+            if discards and not is_at_risk:
+                back = f"to go on with the old data instead, run 'tuchanka restore {cluster.name}'"
+                error.hint = f"{error.hint or 'repeat the command'}; {back}"
+            raise
+
+    if is_at_risk:
+        discards += f"; if the recovery fails, the only current copy is lost, because {node} has no space to keep it"
+    copy = Refill(instance.name, node, str(target), fill, alone=target == LATEST, discards=discards)
+    return PlannedRefill(copy, point)
+
+
+async def _find_newest_timeline(deployment: Deployment, instance: Instance) -> int:
+    """Return the highest timeline that a node knows, which an archive that can't be written may lack."""
+    histories = await together(
+        *(list_histories(deployment.machine(node), instance.paths.data) for node in instance.nodes)
+    )
+    return max((int(name[:8], 16) for names in histories for name in names), default=1)
+
+
+async def _read_copies(deployment: Deployment, instance: Instance, nodes: Sequence[str]) -> dict[str, ControlData]:
+    """Return node → the control data of the copy there, for the copies that could be started."""
     paths = instance.paths
     command = ["sh", "-c", CONTROL, "control", paths.rewinding, paths.programs, paths.data]
     # A copy on a disk that is not mounted is not lost.
-    await together(
-        *(storage.run_as_root(deployment.machine(node), "mount", paths.storage) for node in instance.nodes)
-    )
-    shown = await together(
-        *(deployment.machine(node).run(command, user="postgres", check=False) for node in instance.nodes)
-    )
+    await together(*(storage.run_as_root(deployment.machine(node), "mount", paths.storage) for node in nodes))
+    shown = await together(*(deployment.machine(node).run(command, user="postgres", check=False) for node in nodes))
     return {
-        node: parse_controldata(one.stdout, where=node).position
-        for node, one in zip(instance.nodes, shown, strict=True)
-        if one.stdout.strip()
+        node: parse_controldata(done.stdout, where=node)
+        for node, done in zip(nodes, shown, strict=True)
+        if done.stdout.strip()
     }
 
 

@@ -7,6 +7,7 @@ from typing import Literal, Protocol
 from tuchanka.cluster.contract.operate import Work
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.node.archive.restore import Recovered
 from tuchanka.topology.types import Cluster, Instance
 
 Purpose = Literal["up", "restore", "start"]
@@ -61,7 +62,7 @@ class Refill:
     instance: str
     node: str
     until: str
-    fill: Callable[[Note], Awaitable[None]]
+    fill: Callable[[Note], Awaitable[Recovered]]
     alone: bool = False
     discards: str = ""
 
@@ -109,11 +110,12 @@ class Restorer(Protocol):
 
     async def start_from_archive(
         self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
-    ) -> None:
+    ) -> list[Recovered]:
         """Stop the instances, restore their copies from the archive, and make the cluster healthy with them.
 
-        After an interruption, the call can be repeated.
+        No other copy of an instance is changed before its ``fill`` has returned. The result has what each ``fill``
+        has returned. After an interruption, the call can be repeated.
 
         Raises:
-            DeploymentError: the WAL ends before what was asked for.
+            DeploymentError: a recovery has not ended at its target.
         """

@@ -1,25 +1,27 @@
 """Makes backups, and restores from the archive: to a temporary server, in place (PITR), or after a total loss."""
 
-import time
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
 
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.cluster.archive import refill
-from tuchanka.cluster.archive.backup import make_backup, must_be_archived, must_reach, push_all
-from tuchanka.cluster.archive.refill import stays_behind
+from tuchanka.cluster.archive.backup import make_backup, must_be_archived
+from tuchanka.cluster.archive.refill import PlannedRefill, stays_behind
 from tuchanka.cluster.contract.restore import PlannedStep, Refill
-from tuchanka.cluster.contract.stack import find_primary_node, observe_for_decision, stack_of
+from tuchanka.cluster.contract.stack import find_primary_node, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.engine import end_revived
 from tuchanka.manage.moves.guards import must_not_undo_hand_over
 from tuchanka.manage.operations.up import prepare_boot
-from tuchanka.node.archive import pgbackrest, restore
+from tuchanka.node.archive import aside as temporary
+from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive.aside import Aside
 from tuchanka.node.archive.contents import ArchiveStatus, archive_status
 from tuchanka.node.archive.pgbackrest import Backup
-from tuchanka.node.archive.restore import Aside, Target
+from tuchanka.node.archive.restore import Recovered
+from tuchanka.node.archive.target import LATEST, RecoveryPoint, Target
 from tuchanka.node.archive.verify import verify_files
 from tuchanka.topology.types import Cluster, Instance
 
@@ -87,40 +89,43 @@ async def verify_archives(deployment: Deployment, name: str | None, progress: Pr
     return found
 
 
-async def check_aside(deployment: Deployment, instance: Instance, target: Target, aside: Aside) -> None:
-    """Refuse a recovery to a temporary server that the archive or the node can't provide; nothing is changed."""
-    start = await must_reach(deployment, instance, aside.node, target, time.time())
-    await restore.check_aside(deployment.machine(aside.node), aside, start.backup.size)
+async def plan_aside(
+    deployment: Deployment, instance: Instance, target: Target, aside: Aside, progress: Progress, *, dry_run: bool
+) -> RecoveryPoint | None:
+    """Resolve the target of a temporary server, or refuse what the archive or the node can't provide."""
+    backup_bytes = await refill.check_backups(deployment, instance, aside.node, target)
+    await temporary.check_aside(deployment.machine(aside.node), aside, backup_bytes)
+    return await refill.find_point(deployment, instance, aside.node, target, progress, dry_run=dry_run)
 
 
 async def restore_aside(
     deployment: Deployment, instance: Instance, target: Target, aside: Aside, progress: Progress
-) -> tuple[str, str]:
-    """Recover to a temporary server, and return its LSN and the time of its last commit."""
-    await check_aside(deployment, instance, target, aside)
-    with progress.step("push", instance.name):
-        await _push_wal(deployment, deployment.topology.cluster_with_instance(instance.name), instance)
+) -> Recovered:
+    """Recover to a temporary server."""
+    point = await plan_aside(deployment, instance, target, aside, progress, dry_run=False)
+    assert point is not None  # noqa: S101 - only a dry run leaves a target unresolved
     with progress.step("aside", aside.node) as note:
         subnet = str(deployment.topology.subnet_of(aside.node))
-        return await restore.make_aside(deployment.machine(aside.node), aside, target, subnet, note)
+        return await temporary.make_aside(deployment.machine(aside.node), aside, point, subnet, note)
 
 
 async def discard_aside(deployment: Deployment, instance: Instance, node: str, progress: Progress) -> bool:
     """Delete the temporary server on the node, and say whether there was one."""
     with progress.step("discard", node):
         aside = Aside(instance.name, instance.postgresql, node, 0, instance.paths.found)
-        return await restore.discard_aside(deployment.machine(node), aside)
+        return await temporary.discard_aside(deployment.machine(node), aside)
 
 
 @dataclass(frozen=True, slots=True)
 class RecoveryPlan:
     """The copies to restore from the archive and promote, up to ``target`` or to the end of the archive.
 
-    ``outside`` says what doesn't go back with them.
+    ``points`` says for each instance where its recovery will end, and ``outside`` what doesn't go back with it.
     """
 
     cluster: Cluster
     refills: tuple[Refill, ...]
+    points: Mapping[str, RecoveryPoint]
     steps: tuple[PlannedStep, ...]
     target: Target | None = None
     outside: tuple[str, ...] = ()
@@ -143,37 +148,49 @@ async def plan_total_loss(
         RestoreRefused: a copy is left; ``force`` gives it up.
     """
     await prepare_boot(deployment, cluster, progress)
-    refills = await refill.plan_total_loss(deployment, cluster, force=force, now=time.time())
-    return RecoveryPlan(cluster, refills, _list_steps(deployment, cluster, refills))
+    return _make_plan(deployment, cluster, await refill.plan_total_loss(deployment, cluster, progress, force=force))
 
 
 async def plan_point_in_time(
-    deployment: Deployment, cluster: Cluster, instance: Instance, target: Target
+    deployment: Deployment,
+    cluster: Cluster,
+    instance: Instance,
+    target: Target,
+    progress: Progress,
+    *,
+    dry_run: bool = False,
 ) -> RecoveryPlan:
-    """Plan the point-in-time recovery of a whole instance; nothing is changed."""
-    if target != restore.LATEST:
+    """Plan the point-in-time recovery of a whole instance; no data is changed."""
+    if target != LATEST:
         must_not_undo_hand_over(record.read_all(deployment.path), instance.name, target.at)
-    refills = (await refill.plan_point_in_time(deployment, instance, target, time.time()),)
-    return RecoveryPlan(
-        cluster,
-        refills,
-        _list_steps(deployment, cluster, refills),
-        target,
-        await _find_left_behind(deployment, cluster, instance),
-    )
+    planned = await refill.plan_point_in_time(deployment, instance, target, progress, dry_run=dry_run)
+    outside = await _find_left_behind(deployment, cluster, instance)
+    return replace(_make_plan(deployment, cluster, [planned]), target=target, outside=outside)
 
 
-async def recover_from_archive(deployment: Deployment, plan: RecoveryPlan, progress: Progress) -> tuple[str, ...]:
-    """Carry out a recovery, wait until the cluster is healthy, and return notes about its databases."""
+async def recover_from_archive(
+    deployment: Deployment, plan: RecoveryPlan, progress: Progress
+) -> dict[str, Recovered]:
+    """Carry out a recovery, wait until the cluster is healthy, and return the result for each instance."""
+    names, warnings = [copy.instance for copy in plan.refills], []
     if plan.target is not None:
-        for copy in plan.refills:
-            instance = plan.cluster.instance(copy.instance)
-            with progress.step("push", instance.name):
-                await _push_wal(deployment, plan.cluster, instance)
-                # The last question before anything is stopped: now the archive has all.
-                await must_reach(deployment, instance, copy.node, plan.target, time.time(), whole=True)
-    await stack_of(plan.cluster).start_from_archive(deployment, plan.cluster, plan.refills, progress)
-    return await end_revived(deployment, plan.refills[0].instance) if plan.target else ()
+        # The commits after the target stay in the archive, if the archive takes them.
+        with progress.step("push", names[0]) as note:
+            if failure := await refill.archive_current_wal(deployment, plan.cluster.instance(names[0]), note):
+                warnings.append(f"{failure}, so its commits can't be recovered any more")
+    results = await stack_of(plan.cluster).start_from_archive(deployment, plan.cluster, plan.refills, progress)
+    if plan.target is not None:
+        warnings += await end_revived(deployment, names[0])
+    return {
+        name: replace(result, warnings=(*result.warnings, *warnings))
+        for name, result in zip(names, results, strict=True)
+    }
+
+
+def _make_plan(deployment: Deployment, cluster: Cluster, planned: Sequence[PlannedRefill]) -> RecoveryPlan:
+    refills = tuple(copy.refill for copy in planned)
+    points = {copy.refill.instance: copy.point for copy in planned if copy.point}
+    return RecoveryPlan(cluster, refills, points, _list_steps(deployment, cluster, refills))
 
 
 def _list_steps(deployment: Deployment, cluster: Cluster, refills: Sequence[Refill]) -> tuple[PlannedStep, ...]:
@@ -201,10 +218,3 @@ async def _find_left_behind(deployment: Deployment, cluster: Cluster, instance: 
     """List the subscriptions and slots that a recovery doesn't set back, if a primary can be asked."""
     primary = (await stack_of(cluster).observe(deployment, cluster)).instance(instance.name).primary
     return await stays_behind(deployment.machine(primary), instance.port) if primary else ()
-
-
-async def _push_wal(deployment: Deployment, cluster: Cluster, instance: Instance) -> None:
-    """Archive the primary's current WAL, if there is a primary, since the recovery target may be in it."""
-    primary = (await observe_for_decision(deployment, cluster)).instance(instance.name).primary
-    if primary is not None:
-        await push_all(deployment.machine(primary), primary, instance.name, instance.port)

@@ -20,11 +20,13 @@ from pathlib import Path
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.node.archive.aside import Aside, check_aside, discard_aside, make_aside
 from tuchanka.node.archive.contents import info
 from tuchanka.node.archive.outcomes import CHECKS, DAY_S, WEEK_S, Check, Outcome, read_outcomes, store_outcome
 from tuchanka.node.archive.paths import KEPT, KeptInstance
 from tuchanka.node.archive.pgbackrest import Info, Unavailable
-from tuchanka.node.archive.restore import LATEST, Aside, check_aside, discard_aside, make_aside
+from tuchanka.node.archive.resolve import resolve_target
+from tuchanka.node.archive.target import LATEST
 from tuchanka.node.archive.verify import verify_files
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.this_machine import ThisMachine
@@ -61,6 +63,11 @@ async def verify_archive(machine: CheckHost, kept: KeptInstance, found: Info) ->
     return "; ".join(damaged[:3]), any(line.startswith((newest, "pgbackrest verify")) for line in damaged)
 
 
+async def _recover_latest(machine: CheckHost, server: Aside) -> None:
+    point = await resolve_target(machine, server.original, LATEST)
+    await make_aside(machine, server, point, "127.0.0.1/32", ignore_note)
+
+
 async def try_restore(machine: CheckHost, kept: KeptInstance, found: Info) -> tuple[str, bool]:
     """Recover to the end of the archive, and delete the result. Return the failure, and whether there was one.
 
@@ -72,7 +79,7 @@ async def try_restore(machine: CheckHost, kept: KeptInstance, found: Info) -> tu
     disk = Path(kept.paths.data).parent
     reserve = int(RESERVE * shutil.disk_usage(disk).total)
     await check_aside(machine, server, found.backups[-1].size + reserve)
-    restoring = asyncio.create_task(make_aside(machine, server, LATEST, "127.0.0.1/32", ignore_note))
+    restoring = asyncio.create_task(_recover_latest(machine, server))
     try:
         while not (await asyncio.wait([restoring], timeout=WATCH_S))[0]:
             if shutil.disk_usage(disk).free < reserve:

@@ -11,7 +11,7 @@ from typing import Any
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.lineage import Lineage, read_lineage, since_set_back, way_at
+from tuchanka.node.archive.lineage import Lineage, read_lineage, since_set_back
 from tuchanka.node.archive.paths import PROBE
 from tuchanka.node.archive.pgbackrest import NOTHING, Backup, Info, Unavailable
 from tuchanka.node.postgres.controldata import lsn, parse_history
@@ -87,31 +87,36 @@ async def list_segments(
     return found
 
 
-async def way_to(machine: Runner, instance: str, found: Info, *, at: float | None, timeline: int | None) -> Lineage:
-    """Return the lineage of ``timeline``, or of the timeline in use ``at`` a time, or of the newest timeline."""
+async def list_timelines(machine: Runner, instance: str, found: Info) -> set[int]:
+    """Return the timelines whose history is in the archive, and the first timeline, which has no history."""
     if not found.archive_id:
-        return Lineage(timeline or 1)
+        return {1}
     listed = await list_folder(machine, pgbackrest.histories_command(instance, found.archive_id))
-    begun = {int(name[:8], 16) for name in listed}
+    return {1, *(int(name[:8], 16) for name in listed)}
 
-    async def way(number: int) -> Lineage:
-        if number not in begun:
-            return Lineage(number)
-        return read_lineage(
-            number, await ask(machine, pgbackrest.history_command(instance, found.archive_id, number))
-        )
 
+async def read_way(machine: Runner, instance: str, found: Info, timeline: int, timelines: Collection[int]) -> Lineage:
+    """Return the lineage of a timeline; ``timelines`` is the result of ``list_timelines``."""
+    if timeline == 1 or timeline not in timelines:
+        return Lineage(timeline)
+    command = pgbackrest.history_command(instance, found.archive_id, timeline)
+    return read_lineage(timeline, await ask(machine, command))
+
+
+def find_newest_timeline(found: Info, timelines: Collection[int]) -> int:
+    """Return the highest timeline of which the archive has a history or a segment."""
     written = parse_segment(found.newest)
-    newest = await way(timeline or max([*begun, written.timeline if written else 1]))
-    if timeline or at is None or all(at <= since for since in newest.set_back.values()):
-        return newest
-    earlier = sorted({1, *begun} - {newest.timeline})
-    ways = {number: await way(number) for number in earlier} | {newest.timeline: newest}
-    ends = {number: (await last_file(machine, instance, found.archive_id, number))[1] for number in earlier}
-    return way_at(ways, ends, at)
+    return max([*timelines, written.timeline if written else 1])
 
 
 HISTORIES = 'ls "$1/pg_wal" | grep -xE "[0-9A-F]{8}[.]history"'
+
+
+async def list_histories(machine: Runner, data: str) -> list[str]:
+    """Return the names of the timeline history files in a data directory, which need not exist."""
+    return (
+        await machine.run(["sh", "-c", HISTORIES, "histories", data], user="postgres", check=False)
+    ).stdout.split()
 
 
 async def push_histories(machine: Runner, instance: str, data: str) -> None:
@@ -126,25 +131,26 @@ async def push_histories(machine: Runner, instance: str, data: str) -> None:
         there = await list_folder(machine, pgbackrest.histories_command(instance, found.archive_id))
     except Unavailable as error:
         raise cannot_ask(machine.name, instance, error) from error
-    here = await machine.run(["sh", "-c", HISTORIES, "histories", data], user="postgres", check=False)
-    for name in here.stdout.split():
+    for name in await list_histories(machine, data):
         if name not in there:
             command = pgbackrest.push_command(instance, f"{data}/pg_wal/{name}")
             try:
                 await machine.run(command, user="postgres", timeout=ASK_S)
-            except CommandFailed as error:
-                raise cannot_ask(machine.name, instance, Unavailable(pgbackrest.reason(error.output))) from error
+            except (CommandFailed, DeadlineExceeded) as error:
+                why = pgbackrest.reason(error.output) if isinstance(error, CommandFailed) else "it does not answer"
+                what = f"the archive of {instance} can't be written: {why}"
+                hint = "run 'tuchanka status' to check the archive's storage"
+                raise DeploymentError(what, where=machine.name, hint=hint, code="archive-unreadable") from error
 
 
-async def last_file(machine: Runner, instance: str, archive_id: str, timeline: int) -> tuple[Segment | None, float]:
-    """Return a timeline's last archived segment, and when it was archived, in seconds since 1970."""
-    folders = await list_folder(machine, pgbackrest.folders_command(instance, archive_id, timeline))
+async def find_last_segment(machine: Runner, instance: str, found: Info, timeline: int) -> Segment | None:
+    """Return a timeline's last archived segment."""
+    folders = await list_folder(machine, pgbackrest.folders_command(instance, found.archive_id, timeline))
     for folder in sorted(folders, reverse=True):  # in a file system, the last folder may have no complete file
-        listed = await list_folder(machine, pgbackrest.list_command(instance, archive_id, folder))
-        if files := pgbackrest.complete_files(listed):
-            last = max(files, key=lambda file: file.number)
-            return last, float(files[last].get("time", 0))
-    return None, 0.0
+        listed = await list_folder(machine, pgbackrest.list_command(instance, found.archive_id, folder))
+        if files := pgbackrest.complete_files(listed, found.segment_bytes):
+            return max(files, key=lambda file: file.number)
+    return None
 
 
 async def list_folder(machine: Runner, command: Sequence[str]) -> dict[str, Any]:
@@ -177,7 +183,8 @@ async def look_at_archive(
     """
     try:
         found = await info(machine, instance)
-        backup = way.last(found)
+        # Without the history of the primary's timeline, a backup would be recovered along an abandoned timeline.
+        backup = way.last(found) if way.timeline in await list_timelines(machine, instance, found) else None
         begins = parse_segment(backup.first, size) if backup else None
         numbers = [number for number in (reached, begins.number if begins else None) if number is not None]
         if not found.archive_id or not numbers:

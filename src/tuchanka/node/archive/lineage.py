@@ -5,29 +5,27 @@ in the archive, but no recovery gets from them to the new one.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
-from datetime import datetime
 
 from tuchanka.node.archive.pgbackrest import Backup, Info
 from tuchanka.node.postgres.controldata import lsn, parse_history
 from tuchanka.node.postgres.wal import parse_segment
 
-# "before 2026-11-27 14:05:09.25+00" or "after LSN 0/3000060"; a promotion without a target says another thing.
-SET_BACK = re.compile(r"^(\d+)\t\S+\t(?:before|after) (.*)$", re.MULTILINE)
+# The reasons of a recovery that has stopped at a target; a promotion says "no recovery target specified".
+SET_BACK = re.compile(r"^(\d+)\t\S+\t(?:before |after |at restore point |reached consistency)", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
 class Lineage:
     """A timeline, and the position where each earlier one on the way to it was left.
 
-    ``set_back`` maps those that were left by a restore to an earlier moment to that moment, in seconds since 1970 (0:
-    not known).
+    ``set_back`` has the timelines that were left by a recovery to an earlier moment.
     """
 
     timeline: int
     left: Mapping[int, str] = field(default_factory=dict)
-    set_back: Mapping[int, float] = field(default_factory=dict)
+    set_back: frozenset[int] = frozenset()
 
     def has(self, backup: Backup) -> bool:
         """Say whether a recovery that begins with the backup can come to the timeline."""
@@ -41,18 +39,34 @@ class Lineage:
         """Return the newest backup with which a recovery can come to the timeline."""
         return next((backup for backup in reversed(found.backups) if self.has(backup)), None)
 
-    def keeps(self, at: float, ends: Mapping[int, float]) -> bool:
-        """Say whether this way has what the instance had at a time: no restore has given that up.
+    def list_sources(self, number: int, segment_bytes: int) -> list[tuple[int, int]]:
+        """Return the timelines whose segment of this number has WAL of the lineage, each with the LSN of its end.
 
-        ``ends`` maps timelines to the last time at which something was written to them.
+        The newest timeline comes first. Its segment begins with a copy of the earlier timelines' WAL.
         """
-        ways = sorted([*self.left, self.timeline])
-        for timeline, since in self.set_back.items():
-            following = ways[ways.index(timeline) + 1]
-            until = max((end for number, end in ends.items() if number < following), default=0.0)
-            if since < at <= until:
-                return False
-        return True
+        begin, end = number * segment_bytes, (number + 1) * segment_bytes
+        left = sorted((timeline, lsn(position)) for timeline, position in self.left.items())
+        sources = []
+        for timeline, position in [*left, (self.timeline, end)]:
+            if position > begin:
+                sources.append((timeline, min(position, end)))
+            if position >= end:
+                break
+        return sources[::-1]
+
+    def find_abandoned(self, timelines: Collection[int]) -> int | None:
+        """Return which of the archive's ``timelines`` the lineage's last recovery has abandoned, if there was any.
+
+        A new timeline gets a number above all that are in use, so the abandoned timeline is the one before.
+        """
+        if not self.set_back:
+            return None
+        begun = min(timeline for timeline in (*self.left, self.timeline) if timeline > max(self.set_back))
+        return max(timeline for timeline in timelines if timeline < begun)
+
+    def is_set_back_between(self, first: int, last: int) -> bool:
+        """Say whether a recovery has cut out the instance's history at an LSN from ``first`` to ``last``."""
+        return any(first <= lsn(self.left[timeline]) <= last for timeline in self.set_back)
 
 
 def since_set_back(found: Info, way: Lineage) -> str:
@@ -66,21 +80,4 @@ def since_set_back(found: Info, way: Lineage) -> str:
 
 def read_lineage(timeline: int, history: str) -> Lineage:
     """Read the history of a timeline."""
-    back = {int(number): _time(words) for number, words in SET_BACK.findall(history)}
-    return Lineage(timeline, parse_history(history), back)
-
-
-def _time(words: str) -> float:
-    try:
-        return datetime.fromisoformat(words.strip()).timestamp()
-    except ValueError:
-        return 0.0
-
-
-def way_at(ways: Mapping[int, Lineage], ends: Mapping[int, float], at: float) -> Lineage:
-    """Return the way to what an instance had at a time: the newest, unless that was given up since."""
-    newest = max(ways)
-    for timeline in sorted(ways, reverse=True):
-        if ways[timeline].keeps(at, ends) and (timeline == newest or at <= ends.get(timeline, 0.0)):
-            return ways[timeline]
-    return ways[newest]
+    return Lineage(timeline, parse_history(history), frozenset(map(int, SET_BACK.findall(history))))

@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from typing import Any, Literal, TypeAlias
 
 from tuchanka.node.archive.paths import REPOSITORY_CONF
-from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment, parse_segment
+from tuchanka.node.postgres.controldata import lsn
+from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment, parse_segment, segment_name
 
 Kind: TypeAlias = Literal["full", "diff", "incr"]
 KINDS: dict[str, Kind] = {"full": "full", "diff": "diff", "incr": "incr"}
@@ -67,6 +68,15 @@ class Info:
         """The newest full backup."""
         return next((backup for backup in reversed(self.backups) if backup.kind == "full"), None)
 
+    @property
+    def segment_bytes(self) -> int:
+        """The size of a WAL segment, as the backups' first LSNs and file names imply it."""
+        begins = [(backup.first, lsn(backup.start)) for backup in self.backups if backup.start]
+        for size in (SEGMENT_BYTES, *(1 << power for power in range(20, 31))):
+            if all(name[8:] == segment_name(Segment(1, start // size), size)[8:] for name, start in begins):
+                return size
+        return SEGMENT_BYTES
+
 
 NOTHING = Info(exists=False, archive_id="", newest="", backups=())
 
@@ -86,6 +96,11 @@ def folders_command(stanza: str, archive_id: str, timeline: int) -> list[str]:
 def history_command(stanza: str, archive_id: str, timeline: int) -> list[str]:
     """Return the command that shows the history of a timeline."""
     return command(stanza, "repo-get", f"archive/{stanza}/{archive_id}/{timeline:08X}.history")
+
+
+def segment_command(stanza: str, archive_id: str, name: str) -> list[str]:
+    """Return the command that prints a WAL segment, decrypted but still compressed; ``name`` is as in a listing."""
+    return command(stanza, "repo-get", f"archive/{stanza}/{archive_id}/{name[:16]}/{name}")
 
 
 ANSWERS = {
@@ -214,12 +229,15 @@ def parse_list(text: str, segment_bytes: int = SEGMENT_BYTES) -> frozenset[Segme
 
 
 def complete_files(listed: Mapping[str, Any], segment_bytes: int = SEGMENT_BYTES) -> dict[Segment, Any]:
-    """Return the WAL files of a listing, which are named ``SEGMENT-HASH.COMPRESSION``, with their entries.
+    """Return the WAL files of a listing, which are named ``SEGMENT-HASH.COMPRESSION``, with entries and names.
 
     In a file system, a push that is under way or was killed has a temporary file, whose name begins alike.
     """
-    named = ((name.partition("-")[0], entry) for name, entry in listed.items() if not name.endswith(TEMPORARY))
-    return {segment: entry for name, entry in named if (segment := parse_segment(name, segment_bytes))}
+    return {
+        segment: {**entry, "name": name}
+        for name, entry in listed.items()
+        if not name.endswith(TEMPORARY) and (segment := parse_segment(name.partition("-")[0], segment_bytes))
+    }
 
 
 def folders(segments: Iterable[str]) -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""Fills a data directory from an archive, and replays its WAL, each in a unit on the node (``work_unit``).
+"""Fills a data directory with a backup from an archive, in a unit on the node (``work_unit``).
 
 pgBackRest writes its recovery settings into ``postgresql.auto.conf``, which overrides the configuration; they are
 removed once the recovery has ended. A restore that is complete leaves ``RESTORED`` in the directory, with the key of
@@ -6,23 +6,23 @@ its backup and target, so that the same command continues with the replay after 
 """
 
 from collections.abc import Sequence
-from contextlib import suppress
-from pathlib import Path
 
+from tuchanka.base.errors import DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
-from tuchanka.base.runner import Completed, Runner
+from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.contents import info, way_to
-from tuchanka.node.archive.lineage import Lineage
-from tuchanka.node.postgres import data_files, pg_ctl, psql, storage
-from tuchanka.node.postgres.long_work import STILL_S, run_long
+from tuchanka.node.archive.contents import cannot_ask, find_newest_timeline, info, list_timelines, read_way
+from tuchanka.node.archive.outage import outlast_outage
+from tuchanka.node.postgres import data_files, pg_ctl, storage
+from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.work_state import Note, ignore_note
 from tuchanka.node.postgres.work_unit import Command, Work, make_key, run_work, wait_for_work
 
 RESTORED = "tuchanka.restored"
 REPORTING = "--log-level-console=detail"
 """Makes pgBackRest report its percentage."""
-WAIT_FOR_REPLAY = Path(__file__).with_name("wait_for_replay.sh").read_text(encoding="utf-8")
+BEGUN = 'test -e "$1/PG_VERSION" || test -e "$1/backup.manifest"'
+"""Whether pgBackRest accepts the directory with --delta; without that option, it demands an empty directory."""
 STRIP = r"""
 set -e
 file=$1/postgresql.auto.conf
@@ -97,7 +97,10 @@ async def restore_backup(
 ) -> None:
     """Run pgBackRest's restore into the instance's data directory, or that of ``aside``; existing files are used.
 
+    After an outage of the archive, the restore goes on with the files that it has copied.
+
     Raises:
+        DeploymentError: the archive can't be read.
         CommandFailed, DeadlineExceeded: the restore failed.
     """
     target = aside or paths
@@ -108,67 +111,49 @@ async def restore_backup(
     await storage.run_as_root(machine, "give", (target.data,))
     await machine.run(["chmod", "700", target.data], user="postgres")
     await forget_restore(machine, target)
-    # Without --delta an empty folder is demanded, and with it one that was a data directory.
-    there = await machine.run(["test", "-e", f"{target.data}/PG_VERSION"], check=False)
-    words = [*(["--delta"] if there.status == 0 else []), f"--pg1-path={target.data}", *map_to, *options]
-    commands = [Command(pgbackrest.command(paths.instance, REPORTING, *words, "restore"))]
-    if target.wal:
-        commands.append(data_files.as_command(paths, "link-wal"))
+    following = [data_files.as_command(paths, "link-wal")] if target.wal else []
     if not aside:
-        commands.append(Command(["sh", "-c", FORGET, "forget", paths.data, paths.rewinding, str(paths.version)]))
-    commands += afterwards
-    work = Work("restore", target, commands, options, program="pgbackrest", total_bytes=total_bytes, throttled=True)
-    await run_work(machine, work, note)
+        following.append(Command(["sh", "-c", FORGET, "forget", paths.data, paths.rewinding, str(paths.version)]))
 
+    async def restore() -> None:
+        is_begun = (await machine.run(["sh", "-c", BEGUN, "begun", target.data], check=False)).status == 0
+        words = [*(["--delta"] if is_begun else []), f"--pg1-path={target.data}", *map_to, *options]
+        commands = [
+            Command(pgbackrest.command(paths.instance, REPORTING, *words, "restore")),
+            *following,
+            *afterwards,
+        ]
+        work = Work(
+            "restore", target, commands, options, program="pgbackrest", total_bytes=total_bytes, throttled=True
+        )
+        await run_work(machine, work, note)
 
-def select_backup(backup: pgbackrest.Backup, way: Lineage) -> list[str]:
-    """Return pgBackRest's options; by itself it may choose a backup of a timeline that was given up."""
-    return [f"--set={backup.label}", f"--target-timeline={way.timeline}"]
+    try:
+        await outlast_outage(machine, paths.instance, restore, note)
+    except pgbackrest.Unavailable as error:
+        raise cannot_ask(machine.name, paths.instance, error) from error
 
 
 async def delta_restore(machine: Runner, paths: InstancePaths, note: Note = ignore_note) -> None:
     """Make the data a standby's copy of the newest backup; until the end, the data is marked as half changed.
 
     Raises:
+        DeploymentError: the archive can't be read, or has no backup that leads to its newest timeline.
         CommandFailed, DeadlineExceeded: the restore failed.
     """
-    options, total = [], 0
-    with suppress(pgbackrest.Unavailable):  # pgBackRest's restore then says why it has no backup
+    try:
         found = await info(machine, paths.instance)
-        way = await way_to(machine, paths.instance, found, at=None, timeline=None)
-        if backup := way.last(found):
-            options, total = select_backup(backup, way), backup.size
+        timelines = await list_timelines(machine, paths.instance, found)
+        way = await read_way(machine, paths.instance, found, find_newest_timeline(found, timelines), timelines)
+    except pgbackrest.Unavailable as error:
+        raise cannot_ask(machine.name, paths.instance, error) from error
+    # By itself, pgBackRest may choose a backup of an abandoned timeline.
+    backup = way.last(found)
+    if backup is None:
+        what = f"{paths.instance} has no backup from which timeline {way.timeline} can be reached"
+        raise DeploymentError(what, where=machine.name, hint="run the command again", code="timeline-unreachable")
+    options = [f"--set={backup.label}", f"--target-timeline={way.timeline}", "--type=standby"]
     await pg_ctl.stop(machine, paths, check=False)  # pgBackRest refuses the postmaster.pid that a power cut has left
     await mark_half_changed(machine, paths)
     finish = strip_command(paths), unmark_command(paths)
-    await restore_backup(machine, paths, [*options, "--type=standby"], note, total_bytes=total, afterwards=finish)
-
-
-async def replay_wal(
-    machine: Runner,
-    paths: InstancePaths,
-    port: int,
-    start: Command,
-    note: Note,
-    *,
-    options: Sequence[str],
-    segments: tuple[int, int],
-    until: str = "",
-    still_s: float = STILL_S,
-) -> Completed:
-    """Start the server unless it runs, and wait until it has ended its recovery, has replayed ``until``, or is gone.
-
-    ``options`` are those of the restore, ``segments`` the numbers of the first and the last WAL segment. The server
-    stays as it is. The result is a failure if ``start`` has failed.
-
-    Raises:
-        DeadlineExceeded: the replay has made no progress for ``still_s`` seconds; the server was killed.
-    """
-    unless_running = ["sh", "-c", f'{pg_ctl.runs(paths.data)} || exec "$@"', "pg_ctl", *start.argv]
-    wait = ["sh", "-c", WAIT_FOR_REPLAY, "wait_for_replay", paths.data, *map(str, segments), until]
-    commands = (
-        Command(unless_running, user=start.user),
-        Command([*wait, *psql.command(port, programs=paths.programs)]),
-    )
-    work = Work("replay", paths, commands, options, server=paths.data, still_s=still_s)
-    return await run_work(machine, work, note, check=False)
+    await restore_backup(machine, paths, options, note, total_bytes=backup.size, afterwards=finish)

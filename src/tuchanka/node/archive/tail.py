@@ -12,7 +12,7 @@ from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import wait_until
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.contents import last_file, list_folder
+from tuchanka.node.archive.contents import find_last_segment, list_folder
 from tuchanka.node.archive.paths import SETTINGS
 from tuchanka.node.archive.pgbackrest import Info
 from tuchanka.node.postgres.wal import Segment, parse_segment
@@ -48,10 +48,10 @@ async def find_end(machine: Runner, instance: str, found: Info, timeline: int, *
     """
     processes = (await machine.run(["sed", "-n", "s/^ASYNC=//p", SETTINGS], check=False)).stdout.strip()
     if not processes.isdecimal():
-        return (await last_file(machine, instance, found.archive_id, timeline))[0]
-    ends = (parse_segment(backup.last) for backup in found.backups)
+        return await find_last_segment(machine, instance, found, timeline)
+    ends = (parse_segment(backup.last, found.segment_bytes) for backup in found.backups)
     floor = max((end.number for end in ends if end and end.timeline == timeline), default=0)
-    arrivals = await _list_arrivals(machine, instance, found.archive_id, timeline)
+    arrivals = await _list_arrivals(machine, instance, found, timeline)
     last = max(arrivals, key=lambda file: file.number, default=None)
     before_hole = find_open_hole(arrivals, int(processes), floor)
     if last is None or before_hole is None:
@@ -60,7 +60,7 @@ async def find_end(machine: Runner, instance: str, found: Info, timeline: int, *
         return before_hole
 
     async def have_arrived() -> bool:
-        numbers = {file.number for file in await _list_arrivals(machine, instance, found.archive_id, timeline)}
+        numbers = {file.number for file in await _list_arrivals(machine, instance, found, timeline)}
         return numbers.issuperset(range(before_hole.number, last.number))
 
     with contextlib.suppress(DeadlineExceeded):  # the caller names the missing file
@@ -70,12 +70,12 @@ async def find_end(machine: Runner, instance: str, found: Info, timeline: int, *
     return last
 
 
-async def _list_arrivals(machine: Runner, instance: str, archive_id: str, timeline: int) -> dict[Segment, float]:
+async def _list_arrivals(machine: Runner, instance: str, found: Info, timeline: int) -> dict[Segment, float]:
     """Return the last files of a timeline, each with the time when it came."""
-    folders = sorted(await list_folder(machine, pgbackrest.folders_command(instance, archive_id, timeline)))
+    folders = sorted(await list_folder(machine, pgbackrest.folders_command(instance, found.archive_id, timeline)))
     arrivals = {}
     for folder in folders[-AHEAD_FOLDERS:]:
-        listed = await list_folder(machine, pgbackrest.list_command(instance, archive_id, folder))
-        for file, entry in pgbackrest.complete_files(listed).items():
+        listed = await list_folder(machine, pgbackrest.list_command(instance, found.archive_id, folder))
+        for file, entry in pgbackrest.complete_files(listed, found.segment_bytes).items():
             arrivals[file] = float(entry.get("time", 0))
     return arrivals

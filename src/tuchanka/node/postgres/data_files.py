@@ -27,6 +27,7 @@ Verb = Literal[
     "take-place",
     "keep-copy",
     "put-aside",
+    "put-back",
     "drop-old",
     "drop-copies",
     "delete",

@@ -97,6 +97,11 @@ join_others() {
     lead "$1" "$3"
     rm -rf "$3/$name.rewinding"
 }
+take_back() {   # the tablespaces of $old, in place of what a failed recovery has left
+    if [ "$2" != "$3" ] && has "$2"; then rm -rf "$3/PG_${version}_"*; fi
+    join_others "$@"
+    rm -rf "$3/$name.old"
+}
 delete_own() { rm -rf "$3/PG_${version}_"* "$3/$name.rewinding"; }
 delete_copying() {
     rm -rf "$3/$name.copying"
@@ -189,6 +194,14 @@ case $verb in
         sync -f "$named_wal"
         ;;
     put-aside) aside ;;
+    put-back)
+        [ -e "$old" ] || exit 0
+        delete
+        each "$old" take_back
+        move_wal "$old" "$(wal_home)"
+        rm -f "$data.wal" "$data.rewinding"
+        mv "$old" "$data"
+        ;;
     part)
         for one in "$@"; do folder "$one"; done
         each "$data" part_from_others

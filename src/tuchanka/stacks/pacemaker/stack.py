@@ -15,6 +15,7 @@ from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.machines.base import Node
 from tuchanka.measure.events.journal import JournalRule
+from tuchanka.node.archive.restore import Recovered
 from tuchanka.services.archive.service import archived_here
 from tuchanka.stacks.common import on_duty
 from tuchanka.stacks.common.proxy_files import render_proxy_files
@@ -204,9 +205,9 @@ class Pacemaker:
 
     async def start_from_archive(
         self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
-    ) -> None:
+    ) -> list[Recovered]:
         """Restore the copies, and make a cold start of the cluster with them."""
-        await from_archive.start_from(deployment, cluster, refills, progress)
+        return await from_archive.start_from(deployment, cluster, refills, progress)
 
     async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:
         """Look at Pacemaker's configuration and counters, the daemons, and every copy."""

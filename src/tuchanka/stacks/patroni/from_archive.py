@@ -8,6 +8,7 @@ from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.machines.base import Node
+from tuchanka.node.archive.restore import Recovered
 from tuchanka.stacks.common.instance import set_passwords
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE, InstanceNames, endpoints
 from tuchanka.stacks.patroni.operate import HEALTHY_S, bring_up, enable, observe, start_etcd, stop_instances
@@ -25,12 +26,14 @@ etcdctl --endpoints="$1" put "$2/failover" "{\\"member\\": \\"$3\\"}" > /dev/nul
 """
 
 
-async def start_from(deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
+async def start_from(
+    deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
+) -> list[Recovered]:
     """Stop each instance, fill its copy, and have the others follow it; a run that was killed is repeated.
 
     Raises:
         RestoreRefused: the cluster is in maintenance.
-        DeploymentError: the log ends before what was asked for.
+        DeploymentError: a recovery has not ended at its target.
         DeadlineExceeded: Patroni didn't promote the copy.
     """
     await start_etcd(deployment, cluster)
@@ -38,18 +41,22 @@ async def start_from(deployment: Deployment, cluster: Cluster, refills: Sequence
         what = f"{', '.join(sorted(paused))} is paused, so Patroni would not promote the restored node"
         hint = f"run 'tuchanka maintenance off {cluster.name}'"
         raise RestoreRefused(what, where=cluster.name, hint=hint, code="patroni-paused")
+    recovered = []
     for one in refills:
         instance = cluster.instance(one.instance)
         with progress.step("stop", instance.name):
+            # A primary that stops first leaves all its WAL to the copies that outlast a failed recovery.
+            await stop_instances(deployment, cluster, [instance], [deployment.machine(one.node)])
             await stop_instances(deployment, cluster, [instance], deployment.nodes(cluster))
         with progress.step("refill", one.node) as note:
-            await one.fill(note)
+            recovered.append(await one.fill(note))
         if one.alone:
             await put_others_aside(deployment, instance, one.node, instance.paths)
         with progress.step("promote", one.node) as note:
             await _promote(deployment, cluster, instance, deployment.machine(one.node), note)
             await set_passwords(deployment, instance, one.node)  # the archive has those of its time
     await bring_up(deployment, cluster, progress)
+    return recovered
 
 
 async def _promote(deployment: Deployment, cluster: Cluster, instance: Instance, node: Node, note: Note) -> None:

@@ -15,6 +15,7 @@ from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.machines.base import Node
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.measure.events.kinds import Event
+from tuchanka.node.archive.restore import Recovered
 from tuchanka.services.monitor import has_monitor
 from tuchanka.stacks.common import audit, on_duty
 from tuchanka.stacks.common.monitor_files import render_monitor_files
@@ -197,9 +198,9 @@ class Patroni:
 
     async def start_from_archive(
         self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
-    ) -> None:
+    ) -> list[Recovered]:
         """Restore the copies from the archive; the cluster's other instances keep running."""
-        await from_archive.start_from(deployment, cluster, refills, progress)
+        return await from_archive.start_from(deployment, cluster, refills, progress)
 
     async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:
         """Look at Patroni's configuration, the daemons, and every copy."""

@@ -20,8 +20,10 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.operations import archive
 from tuchanka.manage.operations.archive import select_archived_instances
 from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive.aside import Aside
 from tuchanka.node.archive.contents import ArchiveStatus
-from tuchanka.node.archive.restore import Aside, Target, make_target
+from tuchanka.node.archive.restore import Recovered
+from tuchanka.node.archive.target import RecoveryPoint, Target, make_target
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.ui.cli.context import call_of, tell
 from tuchanka.ui.cli.options import settings
@@ -215,17 +217,20 @@ def _restore_aside(
 ) -> None:
     began = time.monotonic()
     if dry_run:
-        run(archive.check_aside(deployment, instance, target, aside))
+        with TerminalProgress() as progress:
+            point = run(archive.plan_aside(deployment, instance, target, aside, progress, dry_run=True))
+        _tell_point(instance, point)
         show(f"would restore {instance.name} up to {target} to a temporary server on {aside.node}, port {aside.port}")
         return
     with TerminalProgress() as progress:
-        position, last = run(archive.restore_aside(deployment, instance, target, aside, progress))
-    took = time.monotonic() - began
+        result = run(archive.restore_aside(deployment, instance, target, aside, progress))
+    took, kept = time.monotonic() - began, result.point.kept
     if settings(context).json:
-        show_json({**asdict(aside), "position": position, "last_commit": last, "seconds": round(took, 2)})
+        last = f"{kept.time}+00" if kept else ""
+        show_json({**asdict(aside), **_summarize(result), "last_commit": last, "seconds": round(took, 2)})
         return
-    until = f", last commit {last}" if last else ""
-    show(f"{instance.name} as it was: {aside.node}, port {aside.port}, at {position}{until}; {took:.1f} s")
+    show(Text(f"{instance.name}: {result}"))
+    show(f"{instance.name} as it was: {aside.node}, port {aside.port}; {took:.1f} s")
     show(f"  to connect:  tuchanka exec {aside.node} -- runuser -u postgres -- psql -p {aside.port}")
     show(f"  to delete:   tuchanka archive discard {instance.name} {aside.node}")
 
@@ -240,8 +245,10 @@ def _restore_all(
     dry_run: bool,
     yes: bool,
 ) -> None:
-    plan = run(archive.plan_point_in_time(deployment, cluster, instance, target))
+    with TerminalProgress() as progress:
+        plan = run(archive.plan_point_in_time(deployment, cluster, instance, target, progress, dry_run=dry_run))
     steps = plan.steps
+    _tell_point(instance, plan.points.get(instance.name))
     for line in plan.outside:
         typer.echo(f"{instance.name}: {line}", err=True)
     if dry_run:
@@ -250,11 +257,23 @@ def _restore_all(
         return
     sure(f"{steps[0].text} and set {instance.name} back to {target}; this discards {plan.discards}", yes=yes)
     with TerminalProgress() as progress:
-        remarks = run(archive.recover_from_archive(deployment, plan, progress))
-    for line in remarks:
-        typer.echo(f"{instance.name}: {line}", err=True)
+        result = run(archive.recover_from_archive(deployment, plan, progress))[instance.name]
     if settings(context).json:
-        show_json([asdict(step) for step in steps])
+        for warning in result.warnings:
+            typer.echo(f"{instance.name}: {warning}", err=True)
+        show_json([asdict(step) | (_summarize(result) if step.action == "refill" else {}) for step in steps])
+    else:
+        show(Text(f"{instance.name}: {result}"))
+
+
+def _tell_point(instance: Instance, point: RecoveryPoint | None) -> None:
+    """Say on standard error where a planned recovery will end."""
+    unresolved = "the target is in WAL that the primary would archive first"
+    typer.echo(f"{instance.name}: {point.describe() if point else unresolved}", err=True)
+
+
+def _summarize(result: Recovered) -> dict[str, object]:
+    return {**result.point.summarize(), "warnings": result.warnings}
 
 
 @archive_app.command("discard")

@@ -14,6 +14,7 @@ from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.machines.base import Power, make_ready
+from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.postgres import storage
 from tuchanka.node.postgres.identity import forget_identifier
 from tuchanka.stacks.common.instance import set_passwords
@@ -30,18 +31,21 @@ sync "${1%/*}"
 LET_GO = '[ "$(cat "$1" 2>/dev/null)" != held ] || rm "$1"; sync "${1%/*}"'
 
 
-async def start_from(deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
+async def start_from(
+    deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
+) -> list[Recovered]:
     """Stop the cluster, fill the copies, and bring the cluster up with them; a run that was killed is repeated.
 
     Raises:
-        DeploymentError: the log ends before the target.
+        DeploymentError: a recovery has not ended at its target.
     """
     await together(*map(make_ready, deployment.machines_of((cluster,))))
     await _stop(deployment, cluster, refills, progress)
+    recovered = []
     for one in refills:
         instance = cluster.instance(one.instance)
         with progress.step("refill", one.node) as note:
-            await one.fill(note)
+            recovered.append(await one.fill(note))
         await together(*(forget_identifier(deployment.machine(node), one.instance) for node in instance.nodes))
         if one.alone:
             await put_others_aside(deployment, instance, one.node, instance.paths)
@@ -56,6 +60,7 @@ async def start_from(deployment: Deployment, cluster: Cluster, refills: Sequence
     await bring_up.restore_all(deployment, cluster, state, progress, force=True)
     with progress.step("healthy", cluster.name) as note:
         await control.wait_healthy(deployment, cluster, note=note)
+    return recovered
 
 
 def _held(cluster: Cluster, refills: Sequence[Refill]) -> tuple[tuple[str, str], ...]:

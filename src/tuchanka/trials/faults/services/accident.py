@@ -12,8 +12,8 @@ from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.machines.base import Machine, Power
 from tuchanka.manage.operations import archive
 from tuchanka.measure.events.kinds import PointRestored
-from tuchanka.node.archive.restore import Aside
-from tuchanka.node.archive.restore import Target as PointInTime
+from tuchanka.node.archive.aside import Aside
+from tuchanka.node.archive.target import Target as PointInTime
 from tuchanka.topology.types import Instance
 from tuchanka.trials.faults.conditions import needs_standby
 from tuchanka.trials.faults.fault import Fault, HealRank, Target

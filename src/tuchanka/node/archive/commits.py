@@ -1,0 +1,176 @@
+"""Finds, in a few archived WAL segments, the last commit up to a limit and the first commit after that limit.
+
+This module's text is sent with each call, so that a recovery needs no ``apply`` first. It therefore imports only the
+standard library, and keeps to Python 3.6. It runs as postgres, and prints its result as JSON.
+
+``pgbackrest archive-get`` needs a data directory of the same system, which a lost node lacks. ``repo-get`` does not,
+but leaves the file compressed.
+"""
+
+import ctypes
+import fcntl
+import hashlib
+import json
+import os
+import re
+import subprocess
+import sys
+import zlib
+from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, NamedTuple
+
+FETCHERS = 4
+NO_RECORD = "could not find a valid record after"
+COMMIT = re.compile(
+    r"rmgr: Transaction +len \(rec/tot\): +\d+/ *(?P<length>\d+), tx: +(?P<transaction>\d+), "
+    r"lsn: (?P<high>\w+)/(?P<low>\w+), prev \S+ desc: (?P<kind>COMMIT|PREPARE|COMMIT_PREPARED|ABORT_PREPARED) "
+    r"(?:(?P<prepared>\d+): |gid .*?: )?(?P<time>\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6})"
+)
+
+
+class Request(NamedTuple):
+    """Consecutive segments from number ``first`` on, each with its name in the archive and the command that gets it.
+
+    The WAL counts up to the LSN ``end``. A commit is wanted unless it is later than ``time`` or ``position``.
+    """
+
+    directory: str
+    waldump: str
+    segment_bytes: int
+    first: int
+    files: "list[tuple[str, list[str]]]"
+    end: int
+    time: str
+    position: int
+
+
+class Unreadable(Exception):
+    """A segment can't be fetched or decoded; the text says why."""
+
+
+def parse_commit(line: str) -> "dict[str, Any] | None":
+    """Return the fields of ``target.Commit`` if this line of pg_waldump is a commit."""
+    found = COMMIT.match(line)
+    if found is None:
+        return None
+    return {
+        "kind": found["kind"],
+        "transaction": int(found["prepared"] or found["transaction"]),
+        "begin": (int(found["high"], 16) << 32) + int(found["low"], 16),
+        "length": int(found["length"]),
+        "time": found["time"],
+    }
+
+
+def split_commits(lines: "Iterable[str]", time: str, position: int) -> "dict[str, Any]":
+    """Return the first commit that is later than ``time`` or ``position``, and the commit before it."""
+    kept = None
+    for commit in filter(None, map(parse_commit, lines)):
+        if commit["time"] > time or commit["begin"] > position:
+            return {"kept": kept, "discarded": commit}
+        kept = commit
+    return {"kept": kept, "discarded": None}
+
+
+def decompress(name: str, data: bytes, size: int) -> bytes:
+    """Return a segment's content. pgBackRest itself depends on libzstd; a damaged file gives a wrong checksum."""
+    if name.endswith(".zst"):
+        segment = ctypes.create_string_buffer(size)
+        ctypes.CDLL("libzstd.so.1").ZSTD_decompress(segment, ctypes.c_size_t(size), data, ctypes.c_size_t(len(data)))
+        return segment.raw
+    return zlib.decompress(data, wbits=31) if name.endswith(".gz") else data
+
+
+def fetch_segment(request: Request, number: int) -> None:
+    """Store a segment under the name that it would have on timeline 1, since pg_waldump reads only one timeline."""
+    name, command = request.files[number - request.first]
+    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, check=False)  # noqa: UP022
+    if done.returncode:
+        raise Unreadable(done.stderr.decode(errors="replace"))
+    try:
+        segment = decompress(name, done.stdout, request.segment_bytes)
+        if hashlib.sha1(segment).hexdigest() not in name:  # noqa: S324 - pgBackRest's checksum
+            raise Unreadable("its checksum is wrong")
+        high, low = divmod(number, (1 << 32) // request.segment_bytes)
+        Path(request.directory, f"{1:08X}{high:08X}{low:08X}").write_bytes(segment)
+    except (OSError, zlib.error) as error:
+        raise Unreadable(str(error)) from error
+
+
+def fetch_segments(request: Request) -> "tuple[int, str]":
+    """Return the number of the first segment that was not fetched, and why not if it was requested."""
+    numbers = range(request.first, request.first + len(request.files))
+    with ThreadPoolExecutor(FETCHERS) as pool:
+        fetches = [pool.submit(fetch_segment, request, number) for number in numbers]
+    for number in numbers:
+        try:
+            fetches[number - request.first].result()
+        except Unreadable as error:
+            return number, str(error)
+    return numbers.stop, ""
+
+
+def start_waldump(request: Request, number: int, end: int, *options: str) -> "subprocess.Popen[str]":
+    """Start pg_waldump at the first record that begins in a segment; its errors come with its output."""
+    begin = number * request.segment_bytes
+    span = [f"--start={begin >> 32:X}/{begin & 0xFFFFFFFF:X}", f"--end={end >> 32:X}/{end & 0xFFFFFFFF:X}"]
+    return subprocess.Popen(
+        [request.waldump, f"--path={request.directory}", "--timeline=1", *span, *options],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        encoding="latin-1",
+        env={**os.environ, "TZ": "UTC", "LC_ALL": "C"},
+    )
+
+
+def read_commits(request: Request, end: int) -> "dict[str, Any]":
+    """Return the commits around the limit, and pg_waldump's complaint if the WAL breaks off before either."""
+    last_line = ""
+
+    def remember(line: str) -> str:
+        nonlocal last_line
+        last_line = line
+        return line
+
+    with start_waldump(request, request.first, end, "--rmgr=Transaction") as waldump:
+        found = split_commits(map(remember, waldump.stdout or ()), request.time, request.position)
+        if found["discarded"]:
+            waldump.kill()
+    is_broken = waldump.returncode and not found["discarded"] and NO_RECORD not in last_line
+    return {**found, "damage": last_line.strip() or "pg_waldump has failed" if is_broken else ""}
+
+
+def find_resumption(request: Request, unread: int, end: int) -> int:
+    """Return the last segment in which a whole record begins; a record that is cut off at ``end`` comes later."""
+    for number in range(unread - 1, request.first, -1):
+        if start_waldump(request, number, end, "--limit=1").communicate()[0].startswith("rmgr:"):
+            return number
+    return request.first
+
+
+def search(request: Request) -> "dict[str, Any]":
+    """Fetch and read the segments. One search at a time uses the directory, and empties it afterwards."""
+    directory = Path(request.directory)
+    directory.mkdir(mode=0o700, exist_ok=True)
+    fcntl.flock(os.open(directory, os.O_RDONLY), fcntl.LOCK_EX)
+    try:
+        unread, failure = fetch_segments(request)
+        end = min(request.end, unread * request.segment_bytes)
+        found = read_commits(request, end) if unread > request.first else {"kept": None, "discarded": None}
+        return {
+            "damage": "",
+            **found,
+            "failure": failure,
+            "unread": unread,
+            "resume": find_resumption(request, unread, end),
+        }
+    finally:
+        for file in directory.iterdir():
+            file.unlink()
+
+
+def print_result(request: str) -> None:
+    """Search as the JSON text of a ``Request`` says."""
+    json.dump(search(Request(**json.loads(request))), sys.stdout)

@@ -1,0 +1,277 @@
+"""Resolves a recovery target to a timeline and an LSN, by reading the archived WAL around the target.
+
+PostgreSQL's own time target stops before the first later commit, so it replays whatever that transaction has done to
+files, such as DROP DATABASE. It also can't tell a quiet database from an archive that ends too early. Here, a time is
+reached only if a later commit proves that no WAL is missing, and the recovery stops after the last wanted commit.
+"""
+
+import json
+import time
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+from tuchanka.base.errors import CommandFailed, DeploymentError, InputError, TuchankaError
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.base.system_paths import PATHS
+from tuchanka.node.archive import commits, pgbackrest
+from tuchanka.node.archive.contents import (
+    cannot_ask,
+    find_newest_timeline,
+    info,
+    list_folder,
+    list_timelines,
+    must_answer,
+    read_way,
+)
+from tuchanka.node.archive.lineage import Lineage
+from tuchanka.node.archive.outage import outlast_outage
+from tuchanka.node.archive.pgbackrest import Backup, Info, Unavailable
+from tuchanka.node.archive.tail import find_end
+from tuchanka.node.archive.target import Commit, RecoveryPoint, Target, check_target
+from tuchanka.node.postgres.controldata import lsn, position_text
+from tuchanka.node.postgres.long_work import PYTHON, run_long
+from tuchanka.node.postgres.wal import Segment, segment_name
+from tuchanka.node.postgres.work_state import Note, ignore_note
+
+SEARCH = Path(__file__).with_name("commits.py").read_text(encoding="utf-8")
+DIRECTORY = f"{PATHS.home}/.wal-search"
+BATCH_BYTES = 128 << 20
+"""So much WAL is on the node's disk at a time."""
+CLOCKS_S = 300
+"""A segment that was archived so long before a time has no commit after that time, even if the clocks differ."""
+UNLIMITED = 1 << 64
+TELLING = {"archive-gap": 0, "target-after-archive": 1}
+"""Where several lineages fail to reach a target, these reasons are reported first."""
+
+
+@dataclass(frozen=True, slots=True)
+class ArchivedFile:
+    """A segment in the archive; ``arrived`` is in seconds since 1970. Its WAL counts up to the LSN ``end``."""
+
+    segment: Segment
+    name: str
+    arrived: float
+    end: int
+
+
+@dataclass(slots=True)
+class ArchivedWal:
+    """The unbroken run of segments from a backup along a lineage, which is listed only as far as it is needed.
+
+    ``last`` is the number of the last segment that the lineage has in the archive.
+    """
+
+    machine: Runner
+    paths: InstancePaths
+    found: Info
+    way: Lineage
+    first: int
+    last: int
+    files: list[ArchivedFile] = field(default_factory=list)
+    listings: dict[str, dict[Segment, Any]] = field(default_factory=dict)
+
+    @property
+    def end(self) -> int:
+        """The LSN up to which the run has been listed."""
+        return self.files[-1].end if self.files else self.first * self.found.segment_bytes
+
+    async def get(self, number: int) -> ArchivedFile | None:
+        """Return the segment with this number, or ``None`` if the run ends before it."""
+        while number >= (following := self.first + len(self.files)):
+            is_whole = self.end == following * self.found.segment_bytes
+            file = await self._find(following) if is_whole else None
+            if file is None:
+                return None
+            self.files.append(file)
+        return self.files[number - self.first]
+
+    async def _find(self, number: int) -> ArchivedFile | None:
+        size = self.found.segment_bytes
+        for timeline, end in self.way.list_sources(number, size):
+            segment = Segment(timeline, number)
+            folder = segment_name(segment, size)[:16]
+            if folder not in self.listings:
+                command = pgbackrest.list_command(self.paths.instance, self.found.archive_id, folder)
+                listed = await list_folder(self.machine, command)
+                self.listings[folder] = pgbackrest.complete_files(listed, size)
+            if entry := self.listings[folder].get(segment):
+                return ArchivedFile(segment, entry["name"], float(entry.get("time", 0)), end)
+        return None
+
+    def find_gap(self) -> Segment | None:
+        """Return the segment at which the run has ended, if the archive has later WAL."""
+        size = self.found.segment_bytes
+        number = self.end // size
+        return Segment(self.way.list_sources(number, size)[0][0], number) if number <= self.last else None
+
+
+@dataclass(frozen=True, slots=True)
+class Reading:
+    """The commits around a target. Without a ``discarded`` commit, the WAL has been read up to the LSN ``end``.
+
+    ``failure`` says why the WAL after ``end`` can't be read; it is empty if the run of segments ends there.
+    """
+
+    kept: Commit | None = None
+    discarded: Commit | None = None
+    end: int = 0
+    failure: str = ""
+
+
+async def check_archive(machine: Runner, instance: str, target: Target) -> Backup:
+    """Refuse at once a target that no backup can lead to, and return the newest backup before the target.
+
+    Raises:
+        InputError: the archive can't have the target.
+        DeploymentError: the archive can't be read.
+    """
+    return check_target(target, await must_answer(machine, machine.name, instance), time.time(), instance)
+
+
+async def resolve_target(
+    machine: Runner, paths: InstancePaths, target: Target, note: Note = ignore_note
+) -> RecoveryPoint:
+    """Return the point that the target stands for; nothing is changed, and an outage of the archive is waited out.
+
+    Raises:
+        InputError: the target is before the first backup, or after the end of the archive.
+        DeploymentError: the archive can't be read, or lacks WAL that the target needs.
+    """
+    try:
+        return await outlast_outage(machine, paths.instance, lambda: _resolve(machine, paths, target, note), note)
+    except Unavailable as error:
+        raise cannot_ask(machine.name, paths.instance, error) from error
+
+
+async def _resolve(machine: Runner, paths: InstancePaths, target: Target, note: Note) -> RecoveryPoint:
+    """Try the newest lineage. A time that an earlier recovery has cut out is on the lineage that it has abandoned."""
+    found = await info(machine, paths.instance)
+    timelines = await list_timelines(machine, paths.instance, found)
+    newest = find_newest_timeline(found, timelines)
+    refusals: list[TuchankaError] = []
+    timeline: int | None = target.timeline or newest
+    while timeline:
+        way = await read_way(machine, paths.instance, found, timeline, timelines)
+        timeline = way.find_abandoned(timelines) if target.at and not target.timeline else None
+        try:
+            backup, wal, reading = await _search_lineage(machine, paths, found, way, target, note)
+        except InputError as refusal:
+            refusals.append(refusal)
+            continue
+        stop = max(lsn(backup.stop), reading.kept.begin if reading.kept else 0)
+        if not way.is_set_back_between(stop, reading.discarded.begin if reading.discarded else UNLIMITED):
+            timeline = None
+        if shortfall := _find_shortfall(wal, backup, reading, target, is_newest=way.timeline == newest):
+            refusals.append(shortfall)
+        elif not timeline:
+            return _make_point(wal, backup, reading, target, newest)
+    raise min(reversed(refusals), key=lambda refusal: TELLING.get(refusal.code, len(TELLING)))
+
+
+async def _search_lineage(
+    machine: Runner, paths: InstancePaths, found: Info, way: Lineage, target: Target, note: Note
+) -> tuple[Backup, ArchivedWal, Reading]:
+    """Choose a backup, and read the WAL around the target; further back for as long as that has no wanted commit."""
+    size, backup = found.segment_bytes, check_target(target, found, time.time(), paths.instance, way)
+    last = await find_end(machine, paths.instance, found, way.timeline, is_target=target.kind == "latest")
+    # A new timeline has no file yet, and its first segment was not complete on the earlier timeline.
+    last_number = last.number if last else max(map(lsn, way.left.values()), default=0) // size - 1
+    wal = ArchivedWal(machine, paths, found, way, lsn(backup.start) // size, last_number)
+    start, step = await _find_first_to_read(wal, target), 1
+    while (reading := await _read(wal, start, target, note)).kept is None and start > wal.first:
+        start, step = max(start - step, wal.first), step * 4
+    if reading.discarded and reading.discarded.begin < lsn(backup.stop):  # the clock was set back during the backup
+        earlier = replace(found, backups=found.backups[: found.backups.index(backup)])
+        return await _search_lineage(machine, paths, earlier, way, target, note)
+    return backup, wal, reading
+
+
+async def _find_first_to_read(wal: ArchivedWal, target: Target) -> int:
+    """Return the number of a segment shortly before the target, so that the search does not grow with the archive."""
+    number = wal.first
+    while file := await wal.get(number):
+        if target.at and file.arrived > target.at.timestamp() - CLOCKS_S:
+            return number
+        if target.position and file.end > lsn(target.position):
+            return number
+        number += 1
+    return max(number - 1, wal.first)
+
+
+async def _read(wal: ArchivedWal, start: int, target: Target, note: Note) -> Reading:
+    """Read from a segment on, in batches, until a commit is later than the target or no more WAL can be read."""
+    size, unread, count = wal.found.segment_bytes, start, 2
+    reading = Reading(end=start * size)
+    while not (reading.discarded or reading.failure) and await wal.get(unread):
+        await wal.get(unread + count - 1)
+        files = wal.files[start - wal.first : unread + count - wal.first]
+        note(f"reading the WAL from {segment_name(files[0].segment, size)}")
+        result = await _search_files(wal, files, target)
+        kept, discarded = (result[key] and Commit(**result[key]) for key in ("kept", "discarded"))
+        end, failure = min(result["unread"] * size, files[-1].end), ""
+        if result["damage"]:
+            end, failure = reading.end, result["damage"]
+        elif result["failure"]:
+            failure = f"{files[result['unread'] - start].name[:24]}: {pgbackrest.reason(result['failure'])}"
+        reading = Reading(kept or reading.kept, discarded, end, failure)
+        start, unread, count = result["resume"], result["unread"], min(2 * count, max(BATCH_BYTES // size - 1, 1))
+    if reading.failure and not _is_reached(reading, target):
+        raise Unavailable(reading.failure)
+    return reading
+
+
+async def _search_files(wal: ArchivedWal, files: list[ArchivedFile], target: Target) -> Any:
+    instance, archive_id = wal.paths.instance, wal.found.archive_id
+    request = commits.Request(
+        directory=DIRECTORY,
+        waldump=f"{wal.paths.programs}/pg_waldump",
+        segment_bytes=wal.found.segment_bytes,
+        first=files[0].segment.number,
+        files=[(file.name, pgbackrest.segment_command(instance, archive_id, file.name)) for file in files],
+        end=files[-1].end,
+        time=f"{target.at:%Y-%m-%d %H:%M:%S.%f}" if target.at else "9999",
+        position=lsn(target.position) if target.position else UNLIMITED,
+    )
+    program = f"{SEARCH}\nprint_result({json.dumps(request._asdict())!a})\n".encode()
+    try:
+        done = await run_long(wal.machine, PYTHON, stdin=program, user="postgres", what="the search in the WAL")
+    except CommandFailed as error:
+        what = f"the archived WAL of {instance} can't be searched: {error.output.strip().splitlines()[-1]}"
+        raise DeploymentError(what, where=wal.machine.name, hint="correct the cause on that node") from error
+    return json.loads(done.stdout)
+
+
+def _is_reached(reading: Reading, target: Target) -> bool:
+    """Say whether the WAL that was read proves that it has every commit up to a time or an LSN."""
+    return reading.discarded is not None or (bool(target.position) and reading.end >= lsn(target.position))
+
+
+def _find_shortfall(
+    wal: ArchivedWal, backup: Backup, reading: Reading, target: Target, *, is_newest: bool
+) -> TuchankaError | None:
+    """Return the error for a run of segments that ends before the target, with the target that it does reach."""
+    if _is_reached(reading, target):
+        return None
+    instance, gap = wal.paths.instance, wal.find_gap()
+    timeline = "" if is_newest else f" --timeline {wal.way.timeline}"
+    is_consistent = reading.end >= lsn(backup.stop)
+    if target.kind == "latest" and is_consistent and gap is None:
+        return None
+    if gap or not is_consistent:
+        name = segment_name(gap, wal.found.segment_bytes) if gap else backup.last
+        what = f"the archive of {instance} lacks {name}, which the recovery to {target} needs"
+        hint = f"pass '--lsn {position_text(reading.end)}{timeline}' to recover up to the gap"
+        hint = hint if is_consistent else f"choose a target before the backup {backup.label}"
+        return DeploymentError(what, where=wal.machine.name, hint=hint, code="archive-gap")
+    last = f", whose last commit is at {reading.kept.time} UTC" if reading.kept else ""
+    hint = f"pass '--latest{timeline}' to restore to the end of the archive"
+    return InputError(f"{target} is after the end of the archive{last}", hint=hint, code="target-after-archive")
+
+
+def _make_point(wal: ArchivedWal, backup: Backup, reading: Reading, target: Target, newest: int) -> RecoveryPoint:
+    size = wal.found.segment_bytes
+    last = max((lsn(backup.stop) - 1) // size, reading.kept.find_last_segment(size) if reading.kept else 0)
+    segments = tuple(file.segment for file in wal.files[: last + 1 - wal.first])
+    return RecoveryPoint(target, backup, segments, size, reading.kept, reading.discarded, newest)
