@@ -128,6 +128,19 @@ def test_a_copy_takes_the_datas_place_wherever_the_run_before_was_killed(disk: D
     assert (disk.location / "somebody's").read_text() == "mine"
 
 
+def test_the_old_data_is_put_back_wherever_the_run_before_was_killed(disk: Disk) -> None:
+    kill_at, ended = 0, False
+    while not ended:
+        disk.do("put-aside")
+        disk.make(disk.data, "half recovered")
+        ended = disk.do("put-back", kill_at=kill_at)
+        assert disk.do("put-back")
+        assert (disk.content(disk.data), disk.content(disk.old), left(disk)) == ("old", None, {VERSION})
+        assert {path.name for path in disk.wal_disk.iterdir()} == {"krogan2"}
+        kill_at += 1
+    assert kill_at > 8
+
+
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to mount a file system of its own")
 def test_a_disk_that_is_mounted_right_at_the_wal_takes_the_copy_s_too(disk: Disk) -> None:
     shutil.rmtree(disk.wal_disk / "krogan2")

@@ -18,7 +18,9 @@ from tuchanka.cluster.archive.backup import make_backup, push_all
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.node.archive import restore
-from tuchanka.node.archive.restore import LATEST, Aside, Target
+from tuchanka.node.archive.aside import Aside, discard_aside, make_aside
+from tuchanka.node.archive.resolve import resolve_target
+from tuchanka.node.archive.target import LATEST, Target
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.psql import psql
 
@@ -92,21 +94,23 @@ class Archived:
 
         async def made() -> None:
             await push_all(self.node, servers.NODE, "v17", PORT)
-            await restore.make_aside(self.node, ASIDE, target, SUBNET, _silent)
+            point = await resolve_target(self.node, self.instance.paths, target)
+            await make_aside(self.node, ASIDE, point, SUBNET, _silent)
 
         asyncio.run(made())
         try:
             return look()
         finally:
-            asyncio.run(restore.discard_aside(self.node, ASIDE))
+            asyncio.run(discard_aside(self.node, ASIDE))
 
     def back(self, target: Target) -> None:
         """Set the server back, and promote it as a cluster would."""
 
         async def done() -> None:
             await push_all(self.node, servers.NODE, "v17", PORT)
+            point = await resolve_target(self.node, self.instance.paths, target)
             await pg_ctl.stop(self.node, self.instance.paths)
-            await restore.refill(self.node, self.instance.paths, PORT, target, _silent)
+            await restore.refill(self.node, self.instance.paths, PORT, point, _silent)
             await servers.start(self.lab, self.instance, settings=ARCHIVED)
 
         asyncio.run(done())
@@ -171,7 +175,7 @@ def test_an_instance_goes_back_again_and_again(archived: Archived) -> None:
         archived.sql(STEP.format(literal(what)))
         return archived.now()
 
-    # The first backup knows nothing of the tablespace. What was written up to the next commit is replayed, too.
+    # The first backup knows nothing of the tablespace.
     size = "select pg_relation_size('orders')"
     one, before = step("one"), archived.sql(size)
     step("a commit")
@@ -202,16 +206,17 @@ def test_an_interrupted_restore_goes_on_without_fetching_the_backup_again(archiv
 
     async def interrupt_and_repeat() -> None:
         await push_all(node, servers.NODE, "v17", PORT)
+        point = await resolve_target(node, paths, target)
         await pg_ctl.stop(node, paths)
 
         def cancel_at_replay(text: str) -> None:
             if text == "replaying the WAL":
                 first.cancel()
 
-        first = asyncio.create_task(restore.refill(node, paths, PORT, target, cancel_at_replay))
+        first = asyncio.create_task(restore.refill(node, paths, PORT, point, cancel_at_replay))
         await asyncio.wait([first])
         assert first.cancelled()
-        await restore.refill(node, paths, PORT, target, notes.append)
+        await restore.refill(node, paths, PORT, point, notes.append)
         await servers.start(archived.lab, archived.instance, settings=ARCHIVED)
 
     asyncio.run(interrupt_and_repeat())

@@ -6,24 +6,25 @@ from pathlib import Path
 import pytest
 
 from tests import clock
+from tests.cluster.archive.test_target import POINT
 from tests.fake_machines import Answer, FakeMachine, FakeProvider, Step
 from tests.refusals import raises_code
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.archive.backup import make_backup, push_all
-from tuchanka.node.archive import restore
+from tuchanka.node.archive.aside import Aside, check_aside, discard_aside, make_aside
 from tuchanka.node.archive.contents import info, look_at_archive, push_histories
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.pgbackrest import Unavailable
 from tuchanka.node.archive.recovery import delta_restore
-from tuchanka.node.archive.restore import LATEST, Aside, Target, refill
+from tuchanka.node.archive.restore import refill
 from tuchanka.node.archive.verify import verify_files
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
 
 INFO = Path(__file__).with_name("info.json").read_text(encoding="utf-8")
 PATHS = InstancePaths(17, "krogan2")
-TARGET = Target("lsn", position="0/4000060")
+EXACT = "00000004|1\t0/3000000\tno recovery target specified\n\n2\t0/4000128\tafter LSN 0/4000100\n"
 ASIDE = Aside("krogan2", 17, "a", 5499)
 FILES = '{"000000010000000000000003-aa.zst":{},"000000010000000000000004-bb.zst":{}}'
 BROKEN = CommandFailed("a", "pgbackrest", 25, "2026 P00  ERROR: [025]: unable to open\n")
@@ -80,60 +81,77 @@ def test_one_that_fails_leaves_the_mark():
 
 
 def test_an_empty_folder_is_restored_without_delta():
-    made = machine(*STORE, ("test -e", Completed(1, "", "")))
+    made = machine(*STORE, ("begun", Completed(1, "", "")))
     clock.run(delta_restore(made, PATHS))
     assert asked(made, ("--delta",)) == []
 
 
-def test_a_refill_up_to_a_target_ends_as_a_stopped_standby():
-    made = machine(*STORE, ("psql", says("f\n")))
-    clock.run(refill(made, PATHS, 5432, TARGET, nothing))
-    words = (
-        *('mv "$2.new"', "--type=lsn --target=0/4000060 --target-action=promote restore"),
-        *("hot_standby=off", "select pg_is_in_recovery", "sed -i", "standby.signal", "&& rm -f "),
-    )
-    assert asked(made, words) == list(words)
-    started = next(step.what for step in made.provider.steps if "hot_standby=off" in step.what)
-    assert "-c archive_mode=off " in started
-    assert "-c max_worker_processes=0 " in started
+def test_a_delta_restore_does_not_guess_its_backup():
+    made = machine((" info", BROKEN))
+    with raises_code(DeploymentError, "archive-unreadable", "unable to open"):
+        clock.run(delta_restore(made, PATHS))
+    assert asked(made, (" restore", "rewinding")) == []
 
 
-def test_log_that_ends_before_the_target_is_all_that_there_was_by_then():
-    fatal = "recovery ended before configured recovery target was reached"
-    script = (*STORE, ("pg_ctl status", Completed(3, "", "")), ("journalctl", says(f"FATAL:  {fatal}\n")))
-    whole: list[Step] = []
+def recovering(result: str, *script: tuple[str, Answer], invalid: str = "") -> FakeMachine:
+    """Return a machine whose server answers the verification with ``result``."""
 
     def answer(step: Step) -> Answer | None:
-        whole.extend([step] if "/^recovery_target_" in step.what else [])
-        if "psql" in step.what:
-            return says("f\n") if whole else Completed(2, "", "no server")
-        return next((found for words, found in script if words in step.what), None)
+        if "psql" in step.what and "wait_for_replay" not in step.what:
+            return says(invalid if "datconnlimit" in step.stdin else result)
+        return next((found for words, found in (*script, *STORE) if words in step.what), None)
 
     made = FakeProvider(answer).machine("a")
     clock.run(made.power_on())
-    clock.run(refill(made, PATHS, 5432, TARGET, nothing))
-    assert asked(made, ("hot_standby=off", "&& rm -f ")) == ["hot_standby=off", "hot_standby=off", "&& rm -f "]
+    return made
 
 
-def test_a_recovery_that_fails_is_one_line():
-    fatal = "could not open directory"
-    made = machine(
-        *STORE,
-        ("psql", Completed(2, "", "no server")),
-        ("pg_ctl status", Completed(3, "", "")),
-        ("journalctl", says(f"FATAL:  {fatal}\n")),
+NOT_SET_ASIDE = ("test -e /var/lib/postgresql/17/krogan2.old", Completed(1, "", ""))
+
+
+def test_a_refill_becomes_a_stopped_standby_only_after_its_verification():
+    made = recovering(EXACT, NOT_SET_ASIDE)
+    assert clock.run(refill(made, PATHS, 5432, POINT, nothing)).warnings == ()
+    words = (
+        *('mv "$2.new"', "--type=lsn --target=0/4000100 --target-action=promote"),
+        *("hot_standby=off", "pg_walfile_name", "sed -i", "standby.signal", "&& rm -f "),
     )
-    with pytest.raises(DeploymentError) as caught:
-        clock.run(refill(made, PATHS, 5432, TARGET, nothing))
-    assert str(caught.value).startswith(f"a: krogan2: the recovery did not reach 0/4000060: {fatal}; ")
-    assert asked(made, ("&& rm -f ",)) == []
+    assert asked(made, words) == list(words)
+    started = next(step.what for step in made.provider.steps if "hot_standby=off" in step.what)
+    assert {"--archive_mode=off", "--max_worker_processes=0", "--listen_addresses="} <= set(started.split())
 
 
-def test_a_refill_up_to_the_end_replays_everything_that_the_archive_has():
-    made = machine(*STORE, ("psql", says("0/4000050\n")))
-    clock.run(refill(made, PATHS, 5432, LATEST, nothing))
-    words = ("--type=standby restore", "pg_last_wal_replay_lsn", "&& rm -f ")
-    assert list(dict.fromkeys(asked(made, words))) == list(words)
+def test_a_server_that_accepts_writes_elsewhere_than_at_the_target_is_a_failure():
+    made = recovering(EXACT.replace("after LSN 0/4000100", "no recovery target specified"), NOT_SET_ASIDE)
+    with raises_code(DeploymentError, "target-not-reached", "instead of 0/4000100 on timeline 2"):
+        clock.run(refill(made, PATHS, 5432, POINT, nothing))
+    assert asked(made, ("standby.signal", "&& rm -f ", "archive-push", "put-back")) == []
+
+
+def test_a_failed_replay_is_reported_by_its_first_cause_and_the_old_data_is_put_back():
+    log = "FATAL:  000000020000000000000004 can't be fetched: refused\nFATAL:  could not restore file\n"
+    made = recovering("", ("wait_for_replay", Completed(1, "", "")), ("tail -n 200", says(log)))
+    with raises_code(
+        DeploymentError, "target-not-reached", "the end of the archive: 0+20+4 can't be fetched: refused; "
+    ):
+        clock.run(refill(made, PATHS, 5432, POINT, nothing, keeps_old=True))
+    words = ["sh -s put-aside", "--type=lsn", "sh -s put-back"]
+    assert asked(made, [*words, "standby.signal"]) == words
+
+
+def test_an_archive_that_can_not_be_written_does_not_fail_a_recovery():
+    made, notes = (
+        recovering(EXACT, NOT_SET_ASIDE, ("archive-push", BROKEN), ("histories", says("00000004.history"))),
+        [],
+    )
+    clock.run(refill(made, PATHS, 5432, POINT, notes.append))
+    assert "can't be written: unable to open" in notes[-1]
+    assert asked(made, ("&& rm -f ",))
+
+
+def test_a_database_that_was_being_dropped_at_the_target_is_named():
+    (warning,) = clock.run(refill(recovering(EXACT, invalid="ledger\n"), PATHS, 5432, POINT, nothing)).warnings
+    assert "ledger is invalid" in warning
 
 
 @pytest.mark.parametrize(
@@ -147,18 +165,14 @@ def test_a_refill_up_to_the_end_replays_everything_that_the_archive_has():
 def test_what_can_not_stand_aside(answer: str, what: str):
     made = machine(("ls -d", says(answer)))
     with pytest.raises(DeploymentError, match=what):
-        clock.run(restore.check_aside(made, ASIDE, 1 << 30))
+        clock.run(check_aside(made, ASIDE, 1 << 30))
     assert [step.verb for step in made.provider.steps].count("put") == 0
 
 
 def test_a_server_aside_touches_nothing_of_the_instance():
-    made = machine(
-        ("ls -d", says("@@\n@@\n99999999999\n")),
-        *STORE,
-        ("psql", says("f\n")),
-    )
-    clock.run(restore.check_aside(made, ASIDE, 1 << 20))
-    clock.run(restore.make_aside(made, ASIDE, TARGET, "10.0.0.0/24", nothing))
+    made = recovering(EXACT, ("ls -d", says("@@\n@@\n99999999999\n")))
+    clock.run(check_aside(made, ASIDE, 1 << 20))
+    clock.run(make_aside(made, ASIDE, POINT, "10.0.0.0/24", nothing))
     conf = made.files["/etc/postgresql/17/krogan2.aside/postgresql.conf"].content
     assert "include '/etc/postgresql/17/krogan2/postgresql.conf'" in conf
     assert "data_directory = '/var/lib/postgresql/17/krogan2.aside'" in conf
@@ -170,7 +184,7 @@ def test_a_server_aside_touches_nothing_of_the_instance():
 
 def test_it_can_be_discarded_twice():
     made = machine(("test -e", Completed(1, "", "")))
-    assert clock.run(restore.discard_aside(made, ASIDE)) is False
+    assert clock.run(discard_aside(made, ASIDE)) is False
     assert asked(made, ("systemctl stop", "rm -rf -- /var/lib/postgresql/17/krogan2.aside")) == [
         *("systemctl stop", "rm -rf -- /var/lib/postgresql/17/krogan2.aside")
     ]
@@ -281,7 +295,9 @@ def test_a_store_that_can_not_be_asked(answer: Answer, why: str):
 
 def test_what_an_archive_has_for_a_copy():
     files = '{"000000010000000000000003-aa.zst":{},"000000010000000000000004-bb.zst":{}}'
-    made = machine((" info", says(INFO)), ("repo-ls", says(files)))
+    made = machine((" info", says(INFO)), ("history", says("{}")), ("repo-ls", says(files)))
     seen = clock.run(look_at_archive(made, "krogan2", Lineage(1), 4, 9, size=SEGMENT_BYTES))
     assert seen.segments == {Segment(1, 3), Segment(1, 4)}
     assert (seen.backup, seen.begins) == ("20261127-191051F_20261127-191052D", Segment(1, 3))
+    unarchived = Lineage(2, {1: "0/5000000"})
+    assert clock.run(look_at_archive(made, "krogan2", unarchived, 4, 9, size=SEGMENT_BYTES)).backup == ""

@@ -3,10 +3,9 @@
 from dataclasses import replace
 from pathlib import Path
 
-from tuchanka.node.archive.lineage import Lineage, read_lineage, way_at
+from tuchanka.node.archive.lineage import Lineage, read_lineage
 from tuchanka.node.archive.pgbackrest import parse_info
-from tuchanka.node.archive.restore import LATEST, Start, Target, check_target, way_through
-from tuchanka.node.postgres.wal import Segment
+from tuchanka.node.archive.target import LATEST, Target, check_target
 
 INFO = parse_info(Path(__file__).with_name("info.json").read_text(encoding="utf-8"))
 FULL, DIFF = INFO.backups
@@ -31,22 +30,22 @@ def test_a_restore_begins_with_a_backup_on_the_way():
     assert check_target(Target("lsn", position="0/5000000"), both, 0, "k", WAY) == FULL
 
 
-def test_a_time_is_that_of_the_timeline_that_was_written_to():
-    """Timeline 1 failed over to 2 at 200; at 300 the instance was set back to 100 (timeline 3), at 400 to 350 (4)."""
-    ways = {
-        1: Lineage(1),
-        2: Lineage(2, {1: "0/2000"}),
-        3: Lineage(3, {1: "0/1000"}, {1: 100.0}),
-        4: Lineage(4, {1: "0/1000", 3: "0/1500"}, {1: 100.0, 3: 350.0}),
-    }
-    # What the old primary had not archived came later.
-    ends = {1: 210.0, 2: 300.0, 3: 400.0}
-    found = {at: way_at(ways, ends, at).timeline for at in (50, 150, 205, 250, 320, 370, 450)}
-    assert found == {50: 4, 150: 2, 205: 2, 250: 2, 320: 4, 370: 3, 450: 4}
+def test_a_segment_comes_from_the_newest_timeline_that_has_begun_in_it():
+    size = 16 << 20
+    assert WAY.list_sources(2, size) == [(1, 3 * size)]
+    assert WAY.list_sources(3, size) == [(2, 4 * size), (1, 0x3000060)]
+    assert WAY.list_sources(7, size) == [(2, 8 * size)]
+    assert WAY.list_sources(8, size) == [(3, 9 * size)]
 
 
-def test_the_way_goes_from_timeline_to_timeline():
-    start = Start(FULL, WAY, Segment(3, 10))
-    through = way_through(start, LATEST, INFO.backups)
-    assert through == (Segment(1, 2), *(Segment(2, at) for at in range(3, 8)), Segment(3, 8), Segment(3, 9))
-    assert way_through(start, Target("lsn", position="0/4000000"), INFO.backups) == through[:2]
+def test_only_a_recovery_cuts_out_history():
+    assert WAY.is_set_back_between(0x3000000, 0x3000060)
+    assert not WAY.is_set_back_between(0x3000061, 0x9000000)
+    assert read_lineage(2, "1\t0/20\treached consistency\n").set_back == {1}
+
+
+def test_a_recovery_has_abandoned_the_timeline_before_its_own():
+    """Timeline 1 failed over to 2; a recovery went back into 1 and began 4, which failed over to 5."""
+    way = read_lineage(5, "1\t0/1000\tafter LSN 0/FD8\n\n\n4\t0/3000\tno recovery target specified\n")
+    assert way.find_abandoned({1, 2, 4, 5}) == 2
+    assert Lineage(2, {1: "0/2000"}).find_abandoned({1, 2}) is None

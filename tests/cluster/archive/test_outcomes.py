@@ -58,7 +58,7 @@ def test_a_test_restore_gives_way_to_the_cluster(
     discard = AsyncMock()
     for name, value in {"check_aside": AsyncMock(), "store_outcome": AsyncMock(), "discard_aside": discard}.items():
         monkeypatch.setattr(checker, name, value)
-    monkeypatch.setattr(checker, "make_aside", lambda *_: asyncio.sleep(60))
+    monkeypatch.setattr(checker, "_recover_latest", lambda *_: asyncio.sleep(60))
     monkeypatch.setattr(checker, "WATCH_S", 0)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=100, free=free))
     kept = replace(KEPT, data_directory=str(tmp_path))

@@ -21,7 +21,7 @@ from tuchanka.node.archive import contents, keeper
 from tuchanka.node.archive.outcomes import Outcome, read_outcomes, store_outcome
 from tuchanka.node.archive.paths import KeptInstance
 from tuchanka.node.archive.pgbackrest import Unavailable, push_command
-from tuchanka.node.archive.restore import Target, find_start
+from tuchanka.node.archive.target import Target, check_target
 from tuchanka.services.archive.service import LEAST_VERSION_WITH_HOST
 
 pytestmark = [pytest.mark.slow, NEEDS_PGBACKREST]
@@ -226,9 +226,9 @@ def test_the_keeper_makes_a_backup_from_which_a_point_in_time_is_recovered(
         assert asyncio.run(contents.archive_status(node, node.name, STANZA, kept.port)).findings == ()
         assert lost in node.archived()
         target = Target("lsn", position=str(position))
-        start = asyncio.run(find_start(node, node.name, STANZA, target, time.time()))
+        backup = check_target(target, asyncio.run(contents.info(node, STANZA)), time.time(), STANZA)
         node.server.stop()
-        node.pgbackrest("--delta", *start.options, *target.options, "restore")
+        node.pgbackrest("--delta", f"--set={backup.label}", "--type=lsn", f"--target={position}", "restore")
         (node.server.data / "postgresql.auto.conf").write_text(f"recovery_target_lsn = '{position}'\n")
         node.server.start()
         until(lambda: node.sql("select pg_is_wal_replay_paused()") == [(True,)], "the end of the replay")

@@ -6,11 +6,8 @@ import pytest
 
 from tests import clock
 from tests.cluster.archive.test_acts import INFO, machine, says
-from tests.refusals import raises_code
-from tuchanka.base.errors import DeploymentError
-from tuchanka.node.archive.pgbackrest import parse_list
-from tuchanka.node.archive.restore import LATEST, Target, find_start
-from tuchanka.node.archive.tail import find_open_hole
+from tuchanka.node.archive.pgbackrest import parse_info, parse_list
+from tuchanka.node.archive.tail import find_end, find_open_hole
 from tuchanka.node.postgres.wal import Segment
 
 
@@ -34,20 +31,12 @@ def test_a_temporary_file_is_not_archived():
     assert parse_list(json.dumps({name: {} for name in names})) == {Segment(1, 3)}
 
 
-def find_newest(target: Target, processes: str) -> int:
+@pytest.mark.parametrize(("is_target", "processes", "end"), [(True, "2\n", 6), (True, "", 8), (False, "2\n", 8)])
+def test_the_archive_of_a_lost_primary_ends_before_a_push_that_was_under_way(
+    is_target: bool, processes: str, end: int
+):
     files = json.dumps({f"00000001{number:016X}-aa.zst": {"time": 5} for number in (3, 4, 5, 6, 8)})
-    folders = ("--filter=", says('{"0000000100000000":{}}'))
     node = machine(
-        ("ASYNC", says(processes)), (" info", says(INFO)), ("history", says("{}")), folders, ("repo-ls", says(files))
+        ("ASYNC", says(processes)), ("--filter=", says('{"0000000100000000":{}}')), ("repo-ls", says(files))
     )
-    return clock.run(find_start(node, "a", "krogan2", target, 2e9)).newest.number
-
-
-def test_the_archive_of_a_lost_primary_ends_before_a_push_that_was_under_way():
-    assert find_newest(LATEST, "2\n") == 6
-
-
-@pytest.mark.parametrize(("target", "processes"), [(LATEST, ""), (Target("lsn", position="0/8000060"), "2\n")])
-def test_no_other_restore_passes_over_a_hole(target: Target, processes: str):
-    with raises_code(DeploymentError, "archive-gap", "000000010000000000000007"):
-        find_newest(target, processes)
+    assert clock.run(find_end(node, "krogan2", parse_info(INFO), 1, is_target=is_target)) == Segment(1, end)

@@ -5,13 +5,20 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.node.archive.pgbackrest import NOTHING, parse_info
-from tuchanka.node.archive.restore import LATEST, Target, check_target, make_target
+from tuchanka.node.archive.target import (
+    LATEST,
+    Commit,
+    RecoveryPoint,
+    Target,
+    check_target,
+    find_deviation,
+    make_target,
+)
+from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
 
 INFO = parse_info(Path(__file__).with_name("info.json").read_text(encoding="utf-8"))
 FIRST = INFO.backups[0].ended
@@ -27,16 +34,9 @@ def test_a_time_without_a_zone_is_the_topology_s():
     assert str(target("2026-11-27 14:05:00.250")) == "2026-11-27 13:05:00.25 UTC"
 
 
-@given(st.datetimes(datetime(2020, 1, 1), datetime(2040, 1, 1)))  # noqa: DTZ001 - what a user writes
-def test_a_time_keeps_its_microseconds(time: datetime):
-    (option,) = [one for one in target(f"{time.isoformat()}+00:00").options if one.startswith("--target=")]
-    assert datetime.fromisoformat(option.removeprefix("--target=")) == time.replace(tzinfo=UTC)
-
-
 def test_positions_and_the_end():
-    assert target(position="0/3000abc").options == ["--type=lsn", "--target=0/3000ABC", "--target-action=promote"]
+    assert target(position="0/3000abc").position == "0/3000ABC"
     assert target(latest=True) == LATEST
-    assert LATEST.options == ["--type=default"]
     assert str(LATEST) == "the end of the archive"
 
 
@@ -47,6 +47,7 @@ def test_positions_and_the_end():
         ("2026-11-27", "0/1", False, "no recovery target"),
         (None, "0/1", True, "no recovery target"),
         ("yesterday", None, False, "is not a valid time"),
+        ("0001-01-01T00:00+05:00", None, False, "is not a valid time"),
         (None, "0/1; drop", False, "is not an LSN"),
         (None, "0/123456789", False, "is not an LSN"),
     ],
@@ -84,3 +85,60 @@ def test_what_it_can_have():
     # A backup of before positions were recorded says nothing of them.
     old = replace(INFO, backups=(replace(INFO.backups[0], stop=""),))
     check_target(Target("lsn", position="0/1"), old, FIRST, "krogan2")
+
+
+COMMIT = Commit("COMMIT", 740, 0x4000100, 34, "2026-11-27 19:11:00.250000")
+POINT = RecoveryPoint(LATEST, INFO.backups[1], (Segment(1, 3), Segment(2, 4)), SEGMENT_BYTES, COMMIT, None, 3)
+IDLE = replace(POINT, kept=replace(COMMIT, begin=0x3000100))
+
+
+def test_a_recovery_stops_after_its_last_commit_but_not_before_the_end_of_its_backup():
+    assert POINT.options[1:] == ["--target-timeline=2", "--type=lsn", "--target=0/4000100", "--target-action=promote"]
+    for idle in (IDLE, replace(POINT, kept=None)):
+        assert (idle.options[1], idle.position) == ("--type=immediate", "0/4000050")
+
+
+def test_a_point_names_the_commits_on_both_sides():
+    point = replace(POINT, discarded=Commit("COMMIT_PREPARED", 741, 0x4000200, 34, "2026-11-27 19:11:02.000000"))
+    assert point.describe().splitlines() == [
+        "the recovery will end on timeline 2 at LSN 0/4000100",
+        "  last commit kept:      2026-11-27 19:11:00.250000 UTC, transaction 740",
+        "  first commit not kept: 2026-11-27 19:11:02.000000 UTC, transaction 741 (COMMIT PREPARED)",
+    ]
+    assert datetime.fromisoformat(point.summarize()["last_kept"]["time"]).timestamp() == 1795806660.25
+
+
+@pytest.mark.parametrize(
+    ("before_end", "length", "segments"),
+    [(40, 40, 0), (32, 34, 1), (8192 + 8, 8 + 8168, 0), (8192 + 8, 8 + 8169, 1), (8, SEGMENT_BYTES, 2)],
+)
+def test_page_headers_can_push_a_record_into_the_next_segment(before_end: int, length: int, segments: int):
+    commit = replace(COMMIT, begin=SEGMENT_BYTES - before_end, length=length)
+    assert commit.find_last_segment(SEGMENT_BYTES) == segments
+
+
+@pytest.mark.parametrize(
+    ("point", "timeline", "entry", "is_exact"),
+    [
+        (POINT, 4, "2\t0/4000128\tafter LSN 0/4000100\n", True),
+        (POINT, 4, "2\t0/04000128\tafter LSN 0/04000100\n", True),
+        (POINT, 4, "2\t0/4000228\tafter LSN 0/4000200\n", False),
+        (POINT, 4, "2\t0/4000100\tbefore LSN 0/4000100\n", False),
+        (POINT, 4, "2\t0/4000128\tno recovery target specified\n", False),
+        (POINT, 4, "1\t0/4000128\tafter LSN 0/4000100\n", False),
+        (POINT, 3, "2\t0/4000128\tafter LSN 0/4000100\n", False),
+        (IDLE, 4, "2\t0/4000050\treached consistency\n", True),
+        (IDLE, 4, "2\t0/3000120\treached consistency\n", False),
+        (IDLE, 4, "2\t0/4000050\tno recovery target specified\n", False),
+    ],
+)
+def test_only_a_stop_at_the_point_on_a_new_timeline_is_a_success(
+    point: RecoveryPoint, timeline: int, entry: str, is_exact: bool
+):
+    history = f"1\t0/3000000\tno recovery target specified\n\n{entry}"
+    assert (find_deviation(point, timeline, history) == "") == is_exact
+
+
+@pytest.mark.parametrize(("name", "size"), [("000000010000000000000002", 16), ("000000010000000000000020", 1)])
+def test_the_segment_size_follows_from_a_backup(name: str, size: int):
+    assert replace(INFO, backups=(replace(INFO.backups[0], first=name),)).segment_bytes == size << 20

@@ -1,16 +1,17 @@
 """An accident and a total loss: what is done to machines, and that the healing touches nothing else."""
 
 import asyncio
+import json
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.cluster.archive.test_target import POINT
 from tests.fake_machines import FakeProvider, Step, use_stack
 from tests.postgres.test_controldata import PRIMARY
 from tests.trials.faults.test_services import target_of
@@ -20,6 +21,7 @@ from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.measure.events.kinds import CopiesLost, Event, PointRestored, RestoreStarted
+from tuchanka.node.archive.restore import Recovered
 from tuchanka.stacks.pacemaker.stack import Pacemaker
 from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.catalogue import CATALOGUE
@@ -29,6 +31,9 @@ from tuchanka.trials.faults.services.accident import differences
 INFO = (Path(__file__).parents[2] / "cluster/archive" / "info.json").read_text(encoding="utf-8")
 BEGUN = [1_900_000_000 + number / 10 for number in range(40)]
 DELETED = 1_900_000_004.3
+LATER = {"kind": "COMMIT", "transaction": 9, "begin": 0x4000100, "length": 34, "time": "2030-03-17 17:46:45.000000"}
+FOUND = json.dumps({"kept": None, "discarded": LATER, "damage": "", "failure": "", "unread": 5, "resume": 4})
+VERIFIED = "00000002|1\t0/4000050\treached consistency"
 FILES = {
     "history": "{}",
     "--filter=": '{"0000000100000000":{}}',
@@ -61,6 +66,8 @@ def servers(step: Step) -> Completed | None:
     beside = "-p 5499" in step.what
     rows = [one for one in BEGUN if not beside or one <= 1_900_000_003]
     answers = {
+        "print_result(": FOUND,
+        "pg_read_file('pg_wal/' || left(file, 8) || '.history', 0, 1 << 20, true), '')\n  from": VERIFIED,
         " info": INFO,
         **FILES,
         "df -B1": f"@@\n@@\n{1 << 40}",
@@ -68,7 +75,6 @@ def servers(step: Step) -> Completed | None:
         "from pg_stat_archiver": "t",
         "select pg_is_in_recovery()": "f",
         "SELECT pg_is_in_recovery()": "f" if step.machine == "tuchanka2a" else "t",
-        "select pg_current_wal_lsn()": "0/9000000|",
         accident.ROWS: "\n".join(f"{one:.1f}" for one in rows),
         accident.DELETE: str(DELETED),
     }
@@ -78,8 +84,6 @@ def servers(step: Step) -> Completed | None:
 
 def test_an_accident_is_looked_at_and_taken_away(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("tuchanka.trials.faults.services.accident.time.time", lambda: DELETED + 1)
-    state = SimpleNamespace(instance=lambda _: SimpleNamespace(primary="tuchanka2a"))
-    monkeypatch.setattr("tuchanka.manage.operations.archive.observe_for_decision", AsyncMock(return_value=state))
     provider, fault = FakeProvider(servers), CATALOGUE["accident"]
     recorded: list[Event] = []
     target = replace(target_of(tmp_path, provider, fault), record=recorded.append)
@@ -117,9 +121,13 @@ class Restores(Pacemaker):
 
     async def start_from_archive(
         self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress
-    ) -> None:
+    ) -> list[Recovered]:
         del lab, cluster, progress
         self.asked += refills
+        return [Recovered(POINT) for _ in refills]
+
+    async def observe(self, *_: object) -> SimpleNamespace:
+        return SimpleNamespace(nodes=(), instance=lambda _: SimpleNamespace(primary=None))
 
 
 def test_everything_is_lost_at_once_and_restored_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
@@ -130,6 +138,8 @@ def test_everything_is_lost_at_once_and_restored_once(tmp_path: Path, monkeypatc
         """Have a copy left from the second time on."""
         if "pg_controldata" in step.what and stack.asked:
             return says(PRIMARY)
+        if "print_result(" in step.stdin:
+            return says(FOUND)
         if "df -B1" in step.what:
             return says(f"{1 << 40}\n0")
         return next((says(found) for words, found in {" info": INFO, **FILES}.items() if words in step.what), None)

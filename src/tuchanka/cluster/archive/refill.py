@@ -226,8 +226,9 @@ async def _plan(
         try:
             # The end of the archive moves until the primary has stopped.
             final = point if point and target.kind != "latest" else await resolve_target(machine, paths, target, note)
-            newest = max(final.newest_timeline, await _find_newest_timeline(deployment, instance))
-            final = replace(final, newest_timeline=newest)
+            if target != LATEST:  # otherwise the other copies are put aside, and may be of another system
+                newest = max(final.newest_timeline, await _find_newest_timeline(deployment, instance))
+                final = replace(final, newest_timeline=newest)
             return await refill(machine, paths, instance.port, final, note, keeps_old=is_only and has_space)
         except TuchankaError as error:
             if discards and not is_at_risk:

@@ -274,4 +274,8 @@ def _make_point(wal: ArchivedWal, backup: Backup, reading: Reading, target: Targ
     size = wal.found.segment_bytes
     last = max((lsn(backup.stop) - 1) // size, reading.kept.find_last_segment(size) if reading.kept else 0)
     segments = tuple(file.segment for file in wal.files[: last + 1 - wal.first])
-    return RecoveryPoint(target, backup, segments, size, reading.kept, reading.discarded, newest)
+    point = RecoveryPoint(target, backup, segments, size, reading.kept, reading.discarded, newest)
+    if point.is_end_of_backup:  # pgBackRest then stays on the backup's timeline, which has all of that backup's WAL
+        own = (replace(segment, timeline=int(backup.first[:8], 16)) for segment in segments)
+        return replace(point, segments=tuple(own))
+    return point

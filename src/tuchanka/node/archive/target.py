@@ -164,8 +164,9 @@ class RecoveryPoint:
     @property
     def options(self) -> list[str]:
         """PgBackRest's options for the restore."""
-        stop = ["--type=immediate"] if self.is_end_of_backup else ["--type=lsn", f"--target={self.position}"]
-        return [f"--set={self.backup.label}", f"--target-timeline={self.timeline}", *stop, "--target-action=promote"]
+        stop = [f"--target-timeline={self.timeline}", "--type=lsn", f"--target={self.position}"]
+        stop = ["--type=immediate"] if self.is_end_of_backup else stop
+        return [f"--set={self.backup.label}", *stop, "--target-action=promote"]
 
     def describe(self, verb: str = "will end") -> str:
         """Return three lines that tell an administrator exactly where the recovery ends."""

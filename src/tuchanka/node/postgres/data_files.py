@@ -82,6 +82,7 @@ async def handle(
     - ``name-wal-copy``: only return that directory.
     - ``take-place``: have that copy, ``DATA.copying``, take the data's place, which is kept as ``DATA.old``.
     - ``keep-copy``: copy the data to ``DATA.old``. ``put-aside``: rename it to that. ``drop-old``: delete that.
+    - ``put-back``: delete the data, and rename ``DATA.old`` back.
     - ``drop-copies``: delete copies that never became whole. ``delete``: delete the data itself.
     - ``link-wal``: move a ``pg_wal`` that pgBackRest has made to the topology's WAL directory.
     - ``part`` its tablespaces from all else in their locations, and ``join`` them again: pg_rewind takes everything

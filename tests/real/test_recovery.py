@@ -1,0 +1,96 @@
+"""PITR of a live pair whose repository is on its witness: the recovery is exact, or the old data is still there."""
+
+import json
+from collections.abc import Iterator
+
+import pytest
+
+from tests.conftest import ROOT
+from tests.real.conftest import Watched
+from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, RealLab, wait_for
+from tests.real.test_healing import start_lab
+
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+
+EXAMPLES = {"pacemaker": "pair.toml", "patroni": "patroni.toml"}
+ARCHIVE = '\n[archive]\nhost = "witness"\n'
+REPOSITORY = "/var/lib/postgresql/archive"
+RESTORE = ("archive", "restore", INSTANCE, "--yes", "--at")
+ORDERS = "select string_agg(id::text, ' ' order by id) from orders"
+
+
+@pytest.fixture(scope="module", params=EXAMPLES)
+def pair(
+    request: pytest.FixtureRequest, watched: Watched, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[RealLab]:
+    assert watched
+    text = (ROOT / "examples" / EXAMPLES[request.param]).read_text() + ARCHIVE
+    with start_lab(text, tmp_path_factory.mktemp("recovery")) as lab:
+        lab.run("archive", "backup", INSTANCE)
+        yield lab
+
+
+def have_accident(lab: RealLab) -> str:
+    """Write orders into three segments, then drop a database and delete the orders; return the time between."""
+    primary = lab.primary
+    lab.sql(primary, "drop table if exists orders; create table orders (id int)")
+    lab.sql(primary, "drop database if exists ledger")
+    lab.sql(primary, "create database ledger")
+    for number in (1, 2, 3):
+        lab.sql(primary, f"insert into orders values ({number})")  # noqa: S608
+        lab.sql(primary, "select pg_switch_wal()")
+    target = lab.sql(primary, "select clock_timestamp()")
+    lab.sql(primary, "drop database ledger")
+    lab.sql(primary, "delete from orders; insert into orders values (-1)")
+    return target
+
+
+def assert_recovered(lab: RealLab) -> None:
+    for node in NODES:
+        assert lab.sql(node, ORDERS) == "1 2 3"
+        assert lab.sql(node, "select 1", database="ledger") == "1"
+
+
+def test_a_recovery_outlasts_an_outage_of_the_repository_during_its_replay(pair: RealLab) -> None:
+    restore = pair.start(*RESTORE, have_accident(pair))
+    fetching = ("sh", "-c", "pgrep -f 'tuchanka[.]fetch 0000.*[0-9A-F] '")
+    restore.wait_for(lambda: pair.execute(NODES[0], *fetching, status=None), "the replay")
+    pair.execute("witness", "systemctl", "stop", "archive-repository")
+    try:
+        pausing = ("sh", "-c", "pgrep -P $(pgrep -d , -f 'tuchanka[.]fetch') -x sleep")
+        restore.wait_for(lambda: pair.execute(NODES[0], *pausing, status=None).isdecimal(), "a failed fetch")
+    finally:
+        pair.execute("witness", "systemctl", "start", "archive-repository")
+    assert restore.end() == 0, restore.output
+    assert restore.says("first commit not kept:")
+    assert_recovered(pair)
+
+
+def test_a_recovery_that_fails_leaves_the_old_data_to_go_on_with(pair: RealLab) -> None:
+    target = have_accident(pair)
+    bundles = f"find {REPOSITORY} -path '*/backup/*' -name bundle"
+    pair.execute("witness", "sh", "-c", f"{bundles} -exec chmod 000 {{}} +")
+    try:
+        failed = pair.run(*RESTORE, target, status=3, seconds=UP_S)
+    finally:
+        pair.execute("witness", "sh", "-c", f"{bundles} -prune -exec chmod 750 {{}} +")
+    assert f"tuchanka restore {CLUSTER}" in failed.stderr
+    pair.run("restore", CLUSTER, "--yes", seconds=UP_S)
+    wait_for(pair.is_healthy, "health", every=2)
+    assert [pair.sql(node, ORDERS) for node in NODES] == ["-1", "-1"]
+
+
+def test_an_archive_that_can_not_be_written_is_enough_for_a_recovery(pair: RealLab) -> None:
+    target = have_accident(pair)
+    pair.sql(pair.primary, "select pg_switch_wal()")
+    waiting = "select count(*) from pg_ls_archive_statusdir() where name like '%.ready'"
+    wait_for(lambda: pair.sql(pair.primary, waiting) == "0", "the archiving", every=1)
+    pair.execute("witness", "chmod", "-R", "a-w", REPOSITORY)
+    try:
+        steps = json.loads(pair.run("--json", *RESTORE, target, seconds=UP_S).stdout)
+    finally:
+        pair.execute("witness", "chmod", "-R", "u+w", REPOSITORY)
+    (result,) = (step for step in steps if step["action"] == "refill")
+    assert result["last_kept"]["time"] < target.replace(" ", "T") < result["first_discarded"]["time"]
+    assert "could not be archived" in result["warnings"][0]
+    assert_recovered(pair)
