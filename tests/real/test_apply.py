@@ -66,7 +66,7 @@ def reset_after_s(lab: RealLab, node: str) -> float:
 def test_another_profile_is_in_force_and_goes_again(own: RealLab, tmp_path: Path) -> None:
     apply(own, *applying(tmp_path, profile="steady"))
     assert [own.execute(node, *TOKEN).split()[-1] for node in NODES] == 2 * ["3000"]
-    assert on_both(own, "show wal_sender_timeout") == 2 * ["10s"]
+    assert all("wal_sender_timeout=10000 " in login for login in on_both(own, "show primary_conninfo"))
     lost = own.primary
     assert reset_after_s(own, lost) >= 5
     wait_for(lambda: own.sql(*{*NODES} - {lost}, "select pg_is_in_recovery()") == "f", "the failover", every=0.5)

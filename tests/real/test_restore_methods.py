@@ -10,6 +10,7 @@ CUT = """table inet cut {
     chain out { type filter hook output priority 0; oif != lo tcp sport 5432 drop; }
     chain in { type filter hook input priority 0; iif != lo tcp dport 5432 drop; }
 }"""
+SENDERS = "select pid from pg_stat_replication"
 ROWS = "select count(*) from rows"
 INSERT = "insert into rows select generate_series(1, {})"
 
@@ -40,9 +41,8 @@ def fail_over(lab: RealLab, *, lose: int = 0) -> tuple[str, str]:
     lab.sql(primary, INSERT.format(10))
     wait_for_rows(lab, standby, primary)
     if lose:
-        # PAF doesn't promote a standby that it has seen disconnected. A rewind or a copy undoes this setting.
-        lab.sql(primary, "alter system set wal_sender_timeout = 0")
-        lab.sql(primary, "select pg_reload_conf()")
+        # PAF doesn't promote a standby that it has seen disconnected. A stopped WAL sender does not time out.
+        lab.execute(primary, "sh", "-c", 'kill -STOP "$@"', "kill", *lab.sql(primary, SENDERS).split())
         lab.execute(primary, "nft", CUT)
         lab.sql(primary, INSERT.format(lose))
     lab.run("power-off", primary)

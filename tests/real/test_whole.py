@@ -128,11 +128,11 @@ def agree(lab: ManyLab, cluster: str) -> bool:
 def test_the_most_advanced_of_three_standbys_is_promoted_at_once(shaken: ManyLab) -> None:
     # Two standbys are cut off at different moments, which the primary doesn't notice. The first in the alphabet has
     # least, the last has everything; PAF's own order would try them in this order.
-    setting = "alter system set wal_sender_timeout = '{}'"
-    shaken.sql("tuchanka4a", setting.format("10min"))
-    shaken.sql("tuchanka4a", "select pg_reload_conf()")
+    sender = "select pid from pg_stat_replication where application_name = '{}'"
     shaken.sql("tuchanka4a", "create table filled as select repeat('x', 1000) from generate_series(1, 100)")
     for node in ("tuchanka4b", "tuchanka4c"):
+        # A stopped WAL sender does not time out.
+        shaken.execute("tuchanka4a", "sh", "-c", f"kill -STOP {shaken.sql('tuchanka4a', sender.format(node))}")
         shaken.execute(node, "sh", "-c", CUT_OFF)
         fill = "insert into filled select repeat('x', 1000) from generate_series(1, 9000)"
         shaken.sql("tuchanka4a", f"set synchronous_commit = local; {fill}")

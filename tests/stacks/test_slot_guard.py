@@ -46,7 +46,7 @@ def test_only_a_slot_of_the_cluster_that_keeps_much_wal_is_dropped(
 
 
 def test_each_stack_names_the_slots_of_the_other_nodes() -> None:
-    assert machine_files(load(None), "tuchanka2a")[UNIT].content.count(" 5432:copy_on_tuchanka2b\n") == 1
+    assert machine_files(load(None), "tuchanka2a")[UNIT].content.count(" 5432:copy_on_tuchanka2b ") == 1
     assert machine_files(changed(("tuchanka2b", "far-away")), "tuchanka2a")[UNIT].content.count(":far_away\n") == 1
 
 

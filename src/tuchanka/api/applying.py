@@ -18,6 +18,7 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.shared_state import reach_like
 from tuchanka.cluster.deployment.watchdogs import factors_of, record_applied, record_begun
+from tuchanka.cluster.logical_slots import describe_slot_losses
 from tuchanka.manage.apply import adopted
 from tuchanka.manage.apply.apply import Outcome, apply_topology, settle_earlier_change, wait_healthy
 from tuchanka.manage.apply.changes import (
@@ -28,7 +29,7 @@ from tuchanka.manage.apply.changes import (
 )
 from tuchanka.manage.apply.planning.model import Difference
 from tuchanka.manage.apply.planning.rehearsal import rehearse_work
-from tuchanka.manage.apply.planning.steps import Work, decide_steps
+from tuchanka.manage.apply.planning.steps import Step, Work, decide_steps
 from tuchanka.manage.apply.replication_mode import verify_replication
 from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import Survey, measure_server, plan_with_watchdogs
@@ -216,6 +217,8 @@ class _Change:
         work = decide_steps(
             found.plan, *topologies, take_over=options.take_over, prune=options.prune, renew=options.renew
         )
+        for line in run(_describe_slot_losses(self.deployment, work.steps)):
+            self.call.frontend.warn(line)  # the confirmation of the plan covers that loss
         return (found, work), Proposal(found.topology, found.plan, work.steps), work.clusters
 
     def _compare(self, options: ApplyOptions) -> Survey:
@@ -229,6 +232,18 @@ class _Change:
                     measure=options.measure_watchdogs,
                 )
             )
+
+
+async def _describe_slot_losses(deployment: Lab | Servers, steps: Sequence[Step]) -> list[str]:
+    """Return a warning for each failover slot that the steps would lose by moving its primary."""
+    lines = []
+    for cluster in deployment.topology.clusters:
+        absent = {node for step in steps if step.action == "restart stack" for node in step.nodes}
+        for instance in cluster.instances:
+            own = (step for step in steps if step.instance == instance.name)
+            left = {step.where for step in own if step.action in {"switchover", "hand over"}}
+            lines += await describe_slot_losses(deployment, [instance], absent | left)
+    return lines
 
 
 def _pick_worst_gaps(first: Mapping[str, Gap], second: Mapping[str, Gap]) -> dict[str, Gap]:

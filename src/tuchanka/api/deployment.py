@@ -212,15 +212,30 @@ class Deployment:
             downtime={name: _convert_gap(gap) for name, gap in done.gaps.items()},
         )
 
-    def switchover(self, instance: str, *, to: str | None = None, prewarm_s: float = PREWARM_S) -> results.Switchover:
+    def switchover(
+        self,
+        instance: str,
+        *,
+        to: str | None = None,
+        prewarm_s: float = PREWARM_S,
+        confirm: bool | Callable[[str], bool] = False,
+    ) -> results.Switchover:
         """Move an instance's primary to the node ``to`` or to the best standby, and wait for a healthy cluster.
 
-        The standby first reads the blocks that the primary has cached, for at most ``prewarm_s`` seconds.
+        The standby first reads the blocks that the primary has cached, for at most ``prewarm_s`` seconds. The loss
+        of a failover slot needs ``confirm``: ``True``, or a function that accepts or rejects a description of it.
+
+        Raises:
+            NotConfirmed: the switchover would lose a failover slot, and wasn't confirmed.
         """
         from tuchanka.api.operating import switch_primary
 
         report = self._output.show_switchover
-        done = self._call("switchover", lambda call: switch_primary(call, instance, to, report, prewarm_s=prewarm_s))
+        done = self._call(
+            "switchover",
+            lambda call: switch_primary(call, instance, to, report, prewarm_s=prewarm_s),
+            confirm=confirm,
+        )
         downtime = _convert_gap(done.gap) if done.gap else None
         return results.Switchover(done.result.source, done.result.target, downtime)
 

@@ -1,7 +1,9 @@
 """Switches an instance over, and restores nodes and clusters."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
+from functools import partial
+from typing import Any, TypeVar
 
 from tuchanka.api.call import Call
 from tuchanka.api.opening import lock_deployment
@@ -11,6 +13,8 @@ from tuchanka.cluster.contract.operate import Switch
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.logical_slots import MAY_BE_LOST, SlotLossNotConfirmed
 from tuchanka.manage.operations import archive, restore
 from tuchanka.manage.operations.outage import Watched
 from tuchanka.manage.operations.restore import RestoreRequest
@@ -18,6 +22,24 @@ from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.manage.operations.up import wait_healthy
 from tuchanka.postgres.prewarm import PREWARM_S
 from tuchanka.topology.types import Cluster
+
+T = TypeVar("T")
+
+
+def run_planned_work(call: Call, work: Callable[[Progress], Coroutine[Any, Any, T]]) -> T:
+    """Run work that moves a primary. If it stops to spare a failover slot, ask the frontend, and run it again."""
+    accepted: frozenset[tuple[str, str]] = frozenset()
+    while True:
+        before = MAY_BE_LOST.set(accepted)
+        try:
+            with call.frontend.show_progress() as progress:
+                return run(work(progress))
+        except SlotLossNotConfirmed as loss:
+            call.frontend.confirm(loss.action)
+            call.frontend.warn(f"this will {loss.action}")
+            accepted |= loss.slots
+        finally:
+            MAY_BE_LOST.reset(before)
 
 
 def switch_primary(
@@ -34,18 +56,8 @@ def switch_primary(
     """
     with lock_deployment(call) as deployment:
         cluster = deployment.topology.cluster_with_instance(instance)
-        with call.frontend.show_progress() as progress:
-            done = run(
-                switch_over(
-                    deployment,
-                    cluster,
-                    cluster.instance(instance),
-                    progress,
-                    to=to,
-                    prewarm_s=prewarm_s,
-                    is_repeatable=True,
-                )
-            )
+        switch = partial(switch_over, deployment, cluster, cluster.instance(instance))
+        done = run_planned_work(call, partial(switch, to=to, prewarm_s=prewarm_s, is_repeatable=True))
         report(done)
         with call.frontend.show_progress() as progress:
             run(wait_healthy(deployment, cluster, progress))

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from tuchanka.cluster.health import NO_HINDRANCE, list_reported_problems
+from tuchanka.cluster.health import NO_HINDRANCE, list_endangered_slots, list_reported_problems
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, PairState
 from tuchanka.postgres.readiness import Kind
 from tuchanka.topology.types import Cluster
@@ -51,6 +51,7 @@ HELP = {
     "tuchanka_instance_backup_problems": "Faulty backups, and failures of the archive or of its scheduled checks.",
     "tuchanka_instance_certificates_expiring": "Certificates that have expired, or soon will, on all copies.",
     "tuchanka_instance_slots_holding_vacuum": "Replication slots that hold back VACUUM, on all copies.",
+    "tuchanka_instance_slots_at_risk": "Failover slots that would not survive a failover.",
     "tuchanka_archive_verify_passed_seconds": "When the archive last passed its verification, in seconds since 1970.",
     "tuchanka_archive_verify_duration_seconds": "The duration of the last successful verification.",
     "tuchanka_archive_restore_passed_seconds": "When a test restore last succeeded, in seconds since 1970.",
@@ -80,6 +81,7 @@ COUNTED: Mapping[Kind, str] = {
     "vacuum": "tuchanka_instance_slots_holding_vacuum",
 }
 """The kind of a finding → the metric that counts such findings."""
+SLOTS_AT_RISK = "tuchanka_instance_slots_at_risk"
 
 
 def figures_of(
@@ -165,6 +167,8 @@ def _count_findings(instance: InstanceState, labels: dict[str, str]) -> Iterator
     for kind, name in COUNTED.items():
         findings = _list_findings(instance, kind)
         yield Figure(name, labels, len(findings), findings)
+    slots = list_endangered_slots(instance)
+    yield Figure(SLOTS_AT_RISK, labels, len(slots), slots)
     gauges = {name: value for copy in instance.copies for name, value in copy.gauges.items()}
     yield from (Figure(f"tuchanka_{name}", labels, value) for name, value in gauges.items())
 
@@ -336,6 +340,12 @@ ALARMS = (
         *("SlotFailing", "warning", "tuchanka_copy_slots_failing", ">", 0, 60),
         says="has a replication slot that has lost required WAL, or soon will",
         todo="run 'tuchanka status' to identify the slot, then reconnect its client or drop the slot",
+    ),
+    Alarm(
+        *("SlotAtRisk", "warning", SLOTS_AT_RISK, ">", 0, 300),
+        says="has a failover slot that would not survive a failover: its consumer would have to be reinitialised",
+        todo="run 'tuchanka status' to identify the slot and the cause",
+        unless=("NoQuorum", "NoPrimary"),
     ),
     Alarm(
         *("ChecksumFailure", "critical", "tuchanka_instance_damaged_databases", ">", 0, 30),

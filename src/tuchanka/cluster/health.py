@@ -43,7 +43,7 @@ def problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
 
 
 def list_reported_problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
-    """Return ``problems``, the state of each rejoin, and the ``ADVISORY`` findings."""
+    """Return ``problems``, the state of each rejoin, the ``ADVISORY`` findings, and endangered failover slots."""
     risks = (
         f"{instance.name} on {copy.node} {reason.says}: {reason.todo}"
         for instance in state.instances
@@ -57,7 +57,16 @@ def list_reported_problems(state: ClusterState, cluster: Cluster) -> tuple[str, 
         for node in state.nodes
         if found and node.rejoin
     )
-    return (*found, *rejoins, *risks)
+    slots = (line for instance in state.instances for line in list_endangered_slots(instance))
+    return (*found, *rejoins, *risks, *slots)
+
+
+def list_endangered_slots(instance: InstanceState) -> tuple[str, ...]:
+    """Return a line for each failover slot that would not survive, unless there is no standby to fail over to."""
+    if not any(copy.role == "standby" for copy in instance.copies):
+        return ()
+    lost = (slot for slot in instance.slots if slot.failover and not slot.survives)
+    return tuple(f"{instance.name} has the failover slot {slot.name}, which {slot.says}" for slot in lost)
 
 
 def _serving_alone(state: ClusterState, cluster: Cluster) -> Iterator[str]:

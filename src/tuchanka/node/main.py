@@ -12,6 +12,7 @@ PROGRAMS = {
     "proxy": "tuchanka.node.proxy.control",
     "rejoin": "tuchanka.node.rejoin.main",
     "restore": "tuchanka.node.restore.node_command",
+    "rewind-check": "tuchanka.node.guard.rewind",
     "role-check": "tuchanka.node.role_check.server",
     "roles-sync": "tuchanka.node.roles.sync",
     "slot-guard": "tuchanka.node.slot_guard",

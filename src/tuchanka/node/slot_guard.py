@@ -16,6 +16,7 @@ from tuchanka.node.session import Session
 from tuchanka.node.slots.leftovers import drop_former_slots, drop_stream_slots, find_data
 from tuchanka.node.slots.rules import SyncSettings
 from tuchanka.node.slots.sync import SlotSync
+from tuchanka.node.slots.timeouts import TimeoutKeeper, TimeoutSettings
 
 EVERY_S, QUERY_S = 5, 600
 # A slot is "extended" when it keeps more than max_wal_size.
@@ -69,12 +70,15 @@ def main() -> int:
     """Run until a thread fails.
 
     Arguments: the reserve in percent, the socket directory, and PORT:SLOT,SLOT of each instance. An instance with
-    failover slots has the file of its ``SyncSettings`` as a third field.
+    failover slots has the file of its ``SyncSettings`` as a third field. An argument that is a path is the file
+    of an instance's ``TimeoutSettings``.
     """
     reserve_percent, sockets, *arguments = sys.argv[1:]
-    instances = [argument.split(":") for argument in arguments]
+    instances = [argument.split(":") for argument in arguments if not argument.startswith("/")]
+    timeouts = [TimeoutSettings(**json.loads(Path(file).read_bytes())) for file in arguments if file.startswith("/")]
     settings = [SyncSettings(**json.loads(Path(file).read_bytes())) for fields in instances for file in fields[2:]]
     threads = [Thread(target=SlotSync(sockets, copy).watch, daemon=True) for copy in settings]
+    threads += [Thread(target=TimeoutKeeper(sockets, copy).watch, daemon=True) for copy in timeouts]
     for thread in threads:
         thread.start()
     while all(thread.is_alive() for thread in threads):

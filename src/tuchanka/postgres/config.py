@@ -7,9 +7,10 @@ from typing import Literal, Protocol
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.node.postgres.replicator import verifying
+from tuchanka.node.slots.timeouts import DEFAULT_MS, TimeoutSettings
 from tuchanka.postgres import log_files, rewind, tls
 from tuchanka.postgres.hba import split_local_rules
-from tuchanka.postgres.logical_slots import derive_sync_settings
+from tuchanka.postgres.logical_slots import TIMEOUT_OVERRIDES, derive_sync_settings
 from tuchanka.postgres.proxy_access import render_server_rules
 from tuchanka.postgres.sizing import sized_settings
 from tuchanka.services import registry
@@ -68,11 +69,13 @@ def instance_files(
     manager: Literal["Pacemaker", "Patroni"] = "Pacemaker",
     overrides: str = "",
     following: str = "",
+    spares_consumers: bool = False,
 ) -> dict[str, File]:
     """Return path → file of one instance on one of its nodes.
 
     ``manager``: Patroni itself says whom a standby follows, and asks its own server as a standby would.
-    ``overrides`` and ``following`` are files that postgresql.conf includes last, if they exist.
+    ``overrides`` and ``following`` are files that postgresql.conf includes last, if they exist. With
+    ``spares_consumers``, the standbys ask for the cluster's ``wal_sender_timeout``, and others get the default.
     """
     paths = instance.paths
     members = [cluster.node(name) for name in instance.nodes]
@@ -97,6 +100,8 @@ def instance_files(
             manager=manager,
             overrides=overrides,
             following=following,
+            timeouts=f"{TIMEOUT_OVERRIDES}{instance.port}.conf" if spares_consumers else "",
+            default_ms=DEFAULT_MS,
             slot_sync=derive_sync_settings(instance, node, stack_has_slots=manager == "Patroni"),
             # PostgreSQL takes no less than a second, and has a minute as its default.
             authentication_s=max(1, min(timing.stop_timeout_s // 2, 60)),
@@ -162,6 +167,18 @@ def list_secret_settings(instance: Instance) -> list[str]:
         for name, value in instance.settings.items()
         if value and (SECRET_PARAMETER.search(name) or SECRET_VALUE.search(value))
     ]
+
+
+def derive_timeout_settings(
+    cluster: Cluster, instance: Instance, node: str, sender_timeout_ms: int, *, is_patroni: bool
+) -> TimeoutSettings | None:
+    """Return what slot-guard is told about a copy's timeouts. Under Patroni only a synchronous instance has any."""
+    peers = [str(cluster.node(name).address) for name in instance.nodes if name != node]
+    if is_patroni:
+        return TimeoutSettings(instance.port, sender_timeout_ms, peers) if instance.synchronous else None
+    login = f"user={instance.paths.replicator} passfile={instance.paths.pgpass} dbname=replication replication=true"
+    login += verifying(instance.name) if tls.offers_tls(instance) else ""
+    return TimeoutSettings(instance.port, sender_timeout_ms, peers, f"{TIMEOUT_OVERRIDES}{instance.port}.conf", login)
 
 
 def locate_primary(cluster: Cluster, instance: Instance, node: str) -> str:

@@ -12,7 +12,7 @@ RELOAD = "'select pg_reload_conf()' on that server"
 def find_unsafe_settings(server: Facts, accepted: Collection[str] = ()) -> Iterator[Reason]:
     """Yield each such setting with the command that removes it, except for the ``accepted`` parameters.
 
-    The settings of roles and databases are replicated, so they are reported for the primary only.
+    The settings of roles, databases and subscriptions are replicated, so they are reported for the primary only.
     """
     in_files = (server.files or {}).get("durability_in_files", ())
     reported = set()
@@ -28,6 +28,22 @@ def find_unsafe_settings(server: Facts, accepted: Collection[str] = ()) -> Itera
         scope = "every role" if target == "role all" else f"the {target or 'whole server'}"
         todo = f"run 'alter {target} reset {name}', then reconnect the clients" if target else _advise_reset(setting)
         yield Reason("durability", f"has {name} = {value} for {scope} ({loss.consequence})", todo)
+    if "synchronous_commit" not in accepted and not server.in_recovery:
+        yield from _find_unsafe_subscriptions(server)
+
+
+def _find_unsafe_subscriptions(server: Facts) -> Iterator[Reason]:
+    """A subscription ignores the server's ``synchronous_commit``, and its own default is ``off``."""
+    guarded = GUARDED["synchronous_commit"]
+    for subscription in server.subscriptions:
+        name, database, value = subscription["name"], subscription["database"], guarded.read(subscription["value"])
+        if value in guarded.losses:
+            yield Reason(
+                "durability",
+                f"has synchronous_commit = {value} for the subscription {name} in the database {database} (it "
+                "confirms rows before they are on a standby's disk, and its publisher does not send them again)",
+                f"run 'alter subscription {name} set (synchronous_commit = on)' in the database {database}",
+            )
 
 
 def _format_target(setting: Mapping[str, Any]) -> str:

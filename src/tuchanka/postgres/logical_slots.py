@@ -11,7 +11,9 @@ from tuchanka.node.slots.rules import STREAM_SLOT, SyncSettings
 from tuchanka.topology.types import Instance
 
 SYNC_SINCE = 17
+LOST = "would not survive a failover: "
 SLOT_OVERRIDES = f"{PG_SOCKETS}/slot-guard-"
+TIMEOUT_OVERRIDES = f"{PG_SOCKETS}/timeouts-"
 WITHOUT_SYNC = {"primary_slot_name": "", "sync_replication_slots": "off", "synchronized_standby_slots": ""}
 """The settings of a server that reads an instance's files, but runs on another port, where no slot-guard works."""
 TRANSIENT = re.compile(r"tuchanka_[0-9a-f]{16}_[0-9a-f]{16}|pg_\d+_sync_.*")
@@ -50,12 +52,16 @@ def derive_sync_settings(instance: Instance, node: str, *, stack_has_slots: bool
 
 @dataclass(frozen=True, slots=True)
 class SlotState:
-    """A logical slot of the primary; ``says`` completes "the slot NAME …". ``syncing``: it should survive soon."""
+    """A logical slot of the primary; ``says`` completes "the slot NAME …".
+
+    ``syncing``: it should survive soon. ``failover``: the slot has that option, so it is meant to survive.
+    """
 
     name: str
     survives: bool
     says: str
     syncing: bool = False
+    failover: bool = False
 
 
 def judge_slots(
@@ -72,10 +78,11 @@ def judge_slots(
         obstacle = _find_lasting_obstacle(instance, slot)
         says = "would survive a failover"
         if not survives:
-            says = f"would not survive a failover: {obstacle or _describe_delay(slot, lacking)}"
+            says = LOST + (obstacle or _describe_delay(slot, lacking))
         if absent and slot.get("failover"):
             says += f"; its consumer waits for the standby of the slot {absent}"
-        states.append(SlotState(slot["name"], survives, says, syncing=bool(lacking) and not obstacle))
+        is_syncing = bool(lacking) and not obstacle
+        states.append(SlotState(slot["name"], survives, says, is_syncing, bool(slot.get("failover"))))
     return tuple(sorted(states, key=lambda state: state.name))
 
 

@@ -12,13 +12,16 @@ from tuchanka.node.postgres.discarded_wal import SAVED
 
 READ_S = 3
 """``status`` has to answer soon, so a longer WAL is counted only in part."""
+ACKNOWLEDGED = "COMMIT|PREPARE|ABORT_PREPARED"
+"""The WAL records for which a client waits as for a commit."""
 # Arguments: pg_waldump, the directory, the timeline, the position.
 COMMITS = f"""\
 export TZ=UTC LC_ALL=C
 {{ timeout {READ_S} "$1" --path="$2" --timeline="$3" --start="$4" --rmgr=Transaction; echo "end $?"; }} |
-    awk '/desc: COMMIT/ {{ if (!count++) print; last = $0 }} /^end / {{ print last; print count + 0, $2 }}'
+    awk '/desc: ({ACKNOWLEDGED})/ {{ if (!count++) print; last = $0 }}
+        /^end / {{ print last; print count + 0, $2 }}'
 """
-COMMIT = re.compile(r"lsn: (\w+/\w+),.*desc: COMMIT.*? (\d{4}-\d\d-\d\d [\d:.]+)")
+COMMIT = re.compile(rf"lsn: (\w+/\w+),.*desc: (?:{ACKNOWLEDGED}).*? (\d{{4}}-\d\d-\d\d [\d:.]+) UTC")
 TIMED_OUT = "124"
 
 

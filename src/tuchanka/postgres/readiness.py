@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from tuchanka.base.sizes import size
+from tuchanka.node.postgres.written import OWN_SUBSCRIPTION
 
 Kind = Literal[
     "settings",
@@ -163,6 +164,9 @@ OF_SERVER = {
      select lower(split_part(entry, '=', 1)), split_part(entry, '=', 2), 'catalog', null,
          nullif(setrole, 0)::regrole::text, (select quote_ident(datname) from pg_database where oid = setdatabase)
        from pg_db_role_setting, unnest(setconfig) entry) found where name in {DURABILITY})""",  # noqa: S608
+    "subscriptions": f"""(select coalesce(json_agg(json_build_object('name', quote_ident(subname),
+     'database', quote_ident(datname), 'value', subsynccommit) order by datname, subname), '[]')
+   from pg_subscription join pg_database on pg_database.oid = subdbid where subname !~ '{OWN_SUBSCRIPTION}')""",  # noqa: S608
 }
 """Fact → the SQL that tells it, to any role or to ``pg_monitor``; ``FACTS`` is all of it at once."""
 # A value that waits for a restart "could not be applied" either, and is right all the same. After a crash a server
@@ -233,7 +237,8 @@ class Facts:
     ``pending`` are the settings that change with the next restart. ``sync_names`` is the list of the standbys that a
     commit waits for, ``sync_standbys`` how many of them are there. ``oldest`` is a database not frozen in time,
     ``sorts`` are databases whose text it sorts otherwise than their indexes do, and ``writes`` is the oldest
-    transaction that has written. ``durability`` has each value of the ``DURABILITY`` parameters, with its source.
+    transaction that has written. ``durability`` has each value of the ``DURABILITY`` parameters, with its source,
+    and ``subscriptions`` each subscription's own ``synchronous_commit``.
     """
 
     version: int
@@ -254,6 +259,7 @@ class Facts:
     holders: Sequence[Mapping[str, Any]] = ()
     slots: Sequence[Mapping[str, Any]] = ()
     durability: Sequence[Mapping[str, Any]] = ()
+    subscriptions: Sequence[Mapping[str, Any]] = ()
     files: Mapping[str, Any] | None = None
 
 

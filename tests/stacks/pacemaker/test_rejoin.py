@@ -34,6 +34,11 @@ from tuchanka.topology.load import load, parse
 (PAIR,) = load(ROOT / "examples/pair.toml").clusters
 ROOMY = changed(LOST, room=Room(data=1 << 30, free=1 << 40, primary=1 << 30))
 AHEAD = changed(ROOMY, tail=Tail(1, 1, last="2026-12-20 20:25:18.803486"))
+SUBSCRIBED = replace(
+    changed(AHEAD, needed_standbys=0, marks=Marks(known=True, watched_timeline=1)),
+    tail=replace(AHEAD.tail, origins={1: 1}),
+    source=replace(AHEAD.source, origins=[{"id": 1, "name": "the subscription feed", "is_asynchronous": True}]),
+)
 
 
 def plan_alone(seen: Seen) -> list[str]:
@@ -45,11 +50,13 @@ PROCEEDS = {
     "WAL without commits": ROOMY,
     "an accepted loss": replace(AHEAD, needed_standbys=0),
     "a pair that has waited": changed(AHEAD, needed_standbys=0, marks=Marks(known=True, watched_timeline=1)),
+    "a subscription with an accepted loss": replace(SUBSCRIBED, accepts_loss=True),
     "enough standbys": replace(AHEAD, needed_standbys=1, source=replace(AHEAD.source, standbys=1)),
 }
 WAITS = {
     "asynchronous commits": AHEAD,
     "a standby that may have confirmed": replace(AHEAD, needed_standbys=1),
+    "commits that a subscription has confirmed": SUBSCRIBED,
     "no data directory": changed(ROOMY, data=None),
     "promoted by hand": changed(ROOMY, stray=True),
     "no room for both copies": changed(LOST, room=Room(data=1 << 40, free=1 << 39, primary=1 << 40)),

@@ -177,9 +177,11 @@ def passing_slot(database: str) -> str:
 def keep_from_now(name: str) -> str:
     """Return the statements that let a slot keep what is written from now on, and nothing of before.
 
-    What was replicated is committed without waiting for the disk, or for a standby: the message does that for all.
+    What was replicated is committed without waiting for the disk, or for a standby: the message does that for all,
+    whatever ``synchronous_commit`` the database or the role has.
     """
     return (
+        "set synchronous_commit = on;\n"
         f"select pg_logical_emit_message(true, '{NAME}', '');\n"
         f"select pg_replication_slot_advance({literal(name)}, pg_current_wal_flush_lsn());\n"
     )

@@ -5,11 +5,13 @@ from dataclasses import dataclass, replace
 from tuchanka.base.errors import InputError
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.logical_slots import refuse_leaving_slots
 from tuchanka.cluster.recording import record_nodes
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.plan import begin_move, find_request
 from tuchanka.manage.moves.record import Move
+from tuchanka.manage.moves.side import side_of
 from tuchanka.manage.upgrade import in_place, logical, vip_exchange
 
 
@@ -63,6 +65,8 @@ async def cut_over(
     deployment, move = await settle_move(deployment, record.find(deployment.path, what), progress)
     if move.serving == (move.source if back else move.target):
         return Cutover(deployment, move, None)
+    serving = await side_of(deployment, move.serving)
+    await refuse_leaving_slots(serving.machine, serving.instance, move.databases)
     if not back and not move.upgrades:
         move = replace(move, vips=await vip_exchange.vip_pairs(deployment, move) if take_vip else {})
     if endpoint := in_place.endpoint_of(deployment, move):

@@ -6,6 +6,7 @@ from tuchanka.cluster.contract.operate import Unfinished
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.logical_slots import check_slots_before_absence
 from tuchanka.cluster.state import ClusterState
 from tuchanka.manage.operations.restore import RestoreRequest, plan_restore, restore_copies
 from tuchanka.topology.types import Cluster
@@ -18,6 +19,7 @@ async def put_in_standby(deployment: Deployment, cluster: Cluster, node: str, pr
         SwitchoverRefused: no other node could take over the node's resources; nothing was changed.
     """
     work = await stack_of(cluster).put_in_standby(deployment, cluster, node)
+    await check_slots_before_absence(deployment, cluster, [node], progress)
     with progress.step("standby", node) as note:
         return await work(note)
 

@@ -17,6 +17,7 @@ from tuchanka.cluster.contract.stack import observe_for_decision, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
+from tuchanka.cluster.logical_slots import check_slots_before_absence
 from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import Node, Power
 from tuchanka.machines.systems import find_upgrades, system_of
@@ -80,6 +81,7 @@ async def update_cluster(
         CommandFailed: the installation failed; its node is in standby, and the next run goes on there.
     """
     names = order_nodes(await observe_for_decision(deployment, cluster)) if planned is None else planned
+    await check_slots_before_absence(deployment, cluster, names, progress)
     gaps: dict[str, Gap] = {}
 
     async def update_nodes(leave: Callable[[Absence], Awaitable[object]]) -> None:
@@ -118,6 +120,7 @@ async def reboot_node(deployment: Deployment, cluster: Cluster, name: str, progr
         SwitchoverRefused: no standby could take over what the node has.
     """
     absence = await stack_of(cluster).plan_absence(deployment, cluster, name)
+    await check_slots_before_absence(deployment, cluster, [name], progress)
     gaps = await measure_work(deployment, cluster, partial(absence.leave, progress), progress)
     await reboot_machine(deployment.machine(name), progress)
     with progress.step("healthy", cluster.name) as note:

@@ -11,10 +11,12 @@ from tuchanka.cluster.deployment.folder import keep_topology, with_version
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.recorded import as_applied
+from tuchanka.cluster.logical_slots import refuse_leaving_slots
 from tuchanka.cluster.recording import record_nodes
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.record import Move
+from tuchanka.manage.moves.side import side_of
 from tuchanka.manage.operations.archive import back_up
 from tuchanka.manage.operations.outage import Gap, Watched, watch_outage
 from tuchanka.manage.upgrade import in_place, link, logical
@@ -97,11 +99,15 @@ async def upgrade_online(
 
     The old version follows then; ``move`` has the way back, and the end.
     """
-    move = _find_begun_move(deployment, request) or await _begin(deployment, request, progress)
+    move = _find_begun_move(deployment, request)
+    if move is None:
+        await _refuse_leaving_slots(deployment, request.instance.name)
+        move = await _begin(deployment, request, progress)
     deployment, move = await in_place.settle(deployment, move, logical.versions(deployment, move), progress)
     if move.serving == move.target:
         cutover = Watched((deployment, move, 0.0), time.monotonic(), None)
     else:
+        await _refuse_leaving_slots(deployment, move.serving)
         move = await logical.ensure(deployment, move, progress)
         if request.method == "physical" and not move.timelines:
             move = await logical.copy_data_files(deployment, move, progress)
@@ -113,6 +119,11 @@ async def upgrade_online(
     await record_nodes(deployment, deployment.topology.cluster_with_instance(move.name))
     handed = Handed(gap_s, *await engine.compare_served(deployment, move, progress))
     return Watched((move, handed), cutover.began, cutover.gap)
+
+
+async def _refuse_leaving_slots(deployment: Deployment, serving: str) -> None:
+    side = await side_of(deployment, serving)
+    await refuse_leaving_slots(side.machine, side.instance)
 
 
 @dataclass(frozen=True, slots=True)

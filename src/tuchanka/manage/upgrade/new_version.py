@@ -20,6 +20,7 @@ from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.replicator import tls_options
 from tuchanka.node.postgres.work_state import ignore_note
 from tuchanka.node.postgres.work_unit import stop_work, wait_for_work
+from tuchanka.node.slots.timeouts import DEFAULT_MS
 from tuchanka.postgres.logical_slots import SYNC_SINCE, WITHOUT_SYNC
 from tuchanka.postgres.readiness import COPY_SLOT
 from tuchanka.services.archive.service import SERVER
@@ -186,6 +187,8 @@ async def start_servers(deployment: Deployment, new: Instance, primary: str, nam
     async def on_machine(name: str) -> None:
         tls = await tls_options(deployment.machine(name), new.paths)
         follows = f"-c primary_conninfo='{source} application_name={name}{tls}'"
+        # The primary subscribes to the old version, and slot-guard does not watch this port.
+        follows += f" -c wal_receiver_timeout={DEFAULT_MS}" if name == primary else ""
         await pg_ctl.start_to_stay(deployment.machine(name), new.paths, settings=f"{options} {follows}")
 
     await together(*map(on_machine, names))

@@ -224,7 +224,7 @@ sub find_caught_up_standby {
         my ( undef, $timeline, $lsn ) = split /\|/, Server::query_other_node( $conninfo, 3, 'IDENTIFY_SYSTEM' );
         next if !$lsn;
         my $records = Server::run_program( 3, 'pg_waldump', '--path', $WAL, '--timeline', $timeline, '--start', $lsn, '--rmgr', 'Transaction' );
-        return $standby if $records !~ /desc: (?:COMMIT|PREPARE)|could not (?:find|open|read) file|was killed/;
+        return $standby if $records !~ /desc: (?:COMMIT|PREPARE|ABORT_PREPARED)|could not (?:find|open|read) file|was killed/;
     }
     return;
 }

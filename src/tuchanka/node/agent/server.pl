@@ -418,9 +418,16 @@ sub list_foreign_streams {
     return map { $_->[0] } grep { !is_among( $_->[1], @nodes ) } fetch_rows('SELECT pid, application_name FROM pg_stat_replication');
 }
 
+my $CONSUMERS_S = 2;
+
 # After its shutdown checkpoint, a server waits until every WAL client has confirmed all WAL. A foreign client may never do so.
+# For a logical consumer it waits before that checkpoint, and consumers have a long wal_sender_timeout.
 sub unblock_stop {
     my ( $watch, $elapsed_s ) = @_;
+    if ( $elapsed_s >= $CONSUMERS_S && !$watch->{has_ended_consumers}++ ) {
+        my @consumers = grep { read_title($_) =~ /\bwalsender\b.*START_REPLICATION/ } @{ $watch->{streams} };
+        log_warning("ended logical consumers that delayed the shutdown: @consumers") if @consumers && kill 'TERM', @consumers;
+    }
     return if !@{ $watch->{streams} } || !is_in_state( $SHUT_DOWN, $SHUT_DOWN_STANDBY );
     return if $elapsed_s < ( $watch->{shut_down_s} //= $elapsed_s ) + 0.3;
     my $ended = kill 'TERM', grep { read_title($_) =~ /\bwalsender\b/ } splice @{ $watch->{streams} };

@@ -1,4 +1,6 @@
 # Counts the commits in the output of pg_waldump, and the rows that they changed. Variables: stopped (0 or 1), since.
+# PREPARE and ROLLBACK PREPARED are acknowledged like commits, and count as such. The last field has the number of
+# commits of each replication origin, such as a subscription.
 # Rows count when their transaction commits. Relations below OID 16384 are catalogs, and do not count.
 {
     at = index($0, "desc: "); if (!at) next
@@ -12,16 +14,22 @@ did == "CHECKPOINT_SHUTDOWN" { stopped = 1 }
     if (did == "MULTI_INSERT" && match(said, /[0-9]+/)) number = substr(said, RSTART, RLENGTH)
     if (rel[3] + 0 >= 16384) rows[tx] += number
 }
-did ~ /^COMMIT/ && match(said, /[0-9]+-[0-9]+-[0-9]+ [0-9:.]+/) {
-    time = substr(said, RSTART, RLENGTH)
+did ~ /^(COMMIT|PREPARE|ABORT_PREPARED)/ && match(said, /[0-9][0-9][0-9][0-9]-[0-9][0-9]-[0-9][0-9] [0-9:.]+ UTC/) {
+    time = substr(said, RSTART, RLENGTH - 4)
     changed += rows[tx]; delete rows[tx]
     if (match(said, /subxacts:[ 0-9]+/)) {
         number = split(substr(said, RSTART + 9, RLENGTH - 9), sub_tx, " ")
         for (i = 1; i <= number; i++) changed += rows[sub_tx[i] + 0]
     }
-    commits++; if (stopped) { again++; if (!restarted) restarted = time }
+    if (match(said, /; origin: node [0-9]+/)) origins[substr(said, RSTART + 15, RLENGTH - 15)]++
+    if (did == "PREPARE") prepared[tx]
+    is_new = !(did ~ /_PREPARED/ && (word[2] + 0) in prepared)
+    commits += is_new; if (stopped) { again += is_new; if (!restarted) restarted = time }
     if (!first) first = time
     if (time > since && !after) after = time
     last = time
 }
-END { printf "%d|%d|%d|%s|%s|%s\n", commits, changed, again, restarted, after, last }
+END {
+    for (origin in origins) counts = counts " " origin ":" origins[origin]
+    printf "%d|%d|%d|%s|%s|%s|%s\n", commits, changed, again, restarted, after, last, counts
+}

@@ -1,9 +1,11 @@
 """What was written to a copy after a position of its log, and whether a failover explains it."""
 
 import re
-from dataclasses import dataclass, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from pathlib import Path
+from typing import Any
 
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
@@ -16,6 +18,14 @@ BRIEF_S = 10.0
 # what is written beside it: no commit fits in between.
 STOPPED_BYTES = 200
 COUNT = Path(__file__).with_name("written.awk").read_text(encoding="utf-8")
+OWN_SUBSCRIPTION = "^tuchanka_move(_[0-9]+)?$"
+"""A move's subscriptions. A move copies again after a failover, and its cutover waits for the standby."""
+ORIGINS = f"""(select coalesce(json_agg(json_build_object('id', roident::bigint,
+    'name', coalesce('the subscription ' || quote_ident(subname), 'the replication origin ' || roname),
+    'is_asynchronous', lower(subsynccommit) in ('off', 'false', 'no', '0', 'local'))), '[]')
+  from pg_replication_origin left join pg_subscription on roname ~ ('^pg_' || pg_subscription.oid || '(_|$)')
+  where subname is null or subname !~ '{OWN_SUBSCRIPTION}')"""  # noqa: S608 - constants
+"""SQL for the replication origins of users, which any role may run."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +35,7 @@ class Tail:
     ``again``: how many of them came after a start, the first of them at ``restarted``. ``after``: the time of the
     first one since the failover, ``last`` of the last one, by the node's own clock; empty where there is none.
     ``since``: when the failover was, if that is known. ``cut``: the log of what came first is gone.
+    ``origins`` maps a replication origin's ID to the number of commits that were replicated from it.
     """
 
     commits: int = 0
@@ -35,6 +46,20 @@ class Tail:
     last: str = ""
     since: str = ""
     cut: bool = False
+    origins: Mapping[int, int] = field(default_factory=dict)
+
+    def describe_confirmed(self, origins: Sequence[Mapping[str, Any]]) -> str:
+        """Name the commits that may have been confirmed to a publisher, given the primary's answer to ``ORIGINS``.
+
+        A worker that waits for the standby is at most one commit ahead of it. More commits prove that the worker
+        did not wait, even if the subscription has been corrected since.
+        """
+        counts = ((self.origins.get(origin["id"], 0), origin) for origin in origins)
+        return " and ".join(
+            f"{count} commit{'s' * (count != 1)} of {origin['name']}"
+            for count, origin in counts
+            if count > (0 if origin["is_asynchronous"] else 1)
+        )
 
     @property
     def unexplained(self) -> str:
@@ -69,8 +94,11 @@ def _seconds(begin: str, end: str) -> float:
 
 def parse_count(text: str) -> Tail:
     """Read what ``COUNT`` prints."""
-    found = re.search(r"^(\d+)\|(\d+)\|(\d+)\|([^|\n]*)\|([^|\n]*)\|([^|\n]*)$", text, re.MULTILINE)
-    return Tail(int(found[1]), int(found[2]), int(found[3]), found[4], found[5], found[6]) if found else NO_TAIL
+    found = re.search(r"^(\d+)\|(\d+)\|(\d+)\|([^|\n]*)\|([^|\n]*)\|([^|\n]*)\|(.*)$", text, re.MULTILINE)
+    if not found:
+        return NO_TAIL
+    origins = {int(origin): int(count) for origin, count in re.findall(r"(\d+):(\d+)", found[7])}
+    return Tail(int(found[1]), int(found[2]), int(found[3]), found[4], found[5], found[6], origins=origins)
 
 
 async def written_after(

@@ -1,8 +1,8 @@
 """The input of a restore's plan: the node, its copies, their primaries, and what the restorer can do."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Literal, get_args
+from typing import Any, Literal, get_args
 
 from tuchanka.node.archive.contents import ArchiveSeen
 from tuchanka.node.pair.marks import Marks
@@ -97,7 +97,8 @@ class PrimarySeen:
     ``segments`` is its WAL: ``None`` where a node itself asked, over the replication protocol, which doesn't say.
     ``archive``: ``None`` without one. ``bytes``: of its data, 0 where that isn't known. ``tablespaces`` maps the
     location of each to its bytes, which count in ``bytes``. ``began`` maps a timeline to when it began, in UTC.
-    ``standbys`` is the number of the other nodes that stream from it.
+    ``standbys`` is the number of the other nodes that stream from it. ``origins`` is its answer to
+    ``written.ORIGINS``.
     """
 
     timeline: int
@@ -110,6 +111,7 @@ class PrimarySeen:
     began: Mapping[int, str] = field(default_factory=dict)
     archive: ArchiveSeen | None = None
     standbys: int = 0
+    origins: Sequence[Mapping[str, Any]] = ()
 
 
 NO_PRIMARY = PrimarySeen(0, "0/0", {}, "", ())
@@ -121,7 +123,7 @@ class Seen:
 
     ``takes_writes``: the server there is no standby. ``tried``: the methods that have failed. ``tail``: the commits
     after the primary left this timeline. ``other_log``: the WAL differs from the primary's at the same LSN.
-    ``KeptInstance`` describes ``needed_standbys``.
+    ``KeptInstance`` describes ``needed_standbys`` and ``accepts_loss``.
     """
 
     instance: str
@@ -135,6 +137,7 @@ class Seen:
     tail: Tail = NO_TAIL
     other_log: bool = False
     needed_standbys: int | None = None
+    accepts_loss: bool = False
 
     @property
     def reached(self) -> str:

@@ -31,7 +31,8 @@ class KeptInstance:
 
     ``others`` maps the other nodes that keep it to their addresses; ``home`` is the node that it was made on.
     ``directories`` are those that the topology names. The rest is set for the automatic rejoin: the node discards its
-    own commits only while ``needed_standbys`` other nodes stream from the primary, and with ``None`` never.
+    own commits only while ``needed_standbys`` other nodes stream from the primary, and with ``None`` never. It
+    discards commits that a subscription has confirmed only if it ``accepts_loss``.
     """
 
     name: str
@@ -42,6 +43,7 @@ class KeptInstance:
     directories: dict[str, str] = field(default_factory=dict)
     is_archived: bool = False
     needed_standbys: int | None = None
+    accepts_loss: bool = False
 
     @property
     def paths(self) -> InstancePaths:
@@ -84,6 +86,8 @@ def write_settings(settings: NodeSettings) -> str:
     for kept in fields["instances"]:
         if not kept["directories"]:
             del kept["directories"]
+        if not kept["accepts_loss"]:
+            del kept["accepts_loss"]
         if not settings.rejoins:
             del kept["is_archived"], kept["needed_standbys"]
     if not settings.rejoins:

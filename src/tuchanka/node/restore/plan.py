@@ -277,6 +277,7 @@ def check_unattended(seen: Seen, choice: MethodChoice, capabilities: Capabilitie
     """Raise ``NeedsAdministrator`` for a plan that has passed ``check``, but that a node may not carry out alone."""
     copy, needed = seen.copy, seen.needed_standbys
     has_commits = not copy.half_rewound and bool(seen.tail.commits or seen.tail.cut)
+    confirmed = "" if seen.accepts_loss else seen.tail.describe_confirmed(seen.source.origins)
     if choice.method == "restart":
         return
     if not capabilities.can_rewind:
@@ -285,6 +286,8 @@ def check_unattended(seen: Seen, choice: MethodChoice, capabilities: Capabilitie
         what = "has no readable data directory, so its disk may be damaged or not mounted"
     elif copy.stray:
         what = "was promoted by hand"
+    elif has_commits and confirmed:
+        what = f"has {confirmed} that the primary lacks, and that the publisher may not send again"
     elif has_commits and (needed is None or seen.source.standbys < needed):
         what = f"has {seen.tail.words} that the primary lacks, and that may have been acknowledged"
     elif choice.method == "base-backup" and copy.room.too_small_for_both:
@@ -430,5 +433,7 @@ def _describe_discarded(seen: Seen) -> str:
     if left and lsn(seen.reached) > lsn(left):
         beyond = lsn(seen.reached) - lsn(left)
         counted = f", with {seen.tail.words}" if seen.tail.commits else ""
+        if confirmed := seen.tail.describe_confirmed(seen.source.origins):
+            counted += f"; the publisher may not send {confirmed} again"
         return f" (discards at least {beyond} bytes of WAL that were never replicated, written after {left}{counted})"
     return f" (replaces its data of timeline {seen.copy.data.timeline})"

@@ -16,12 +16,13 @@ from tuchanka.node.postgres.long_work import psql_long, run_long
 from tuchanka.node.postgres.pg_rewind import FUNCTIONS, run_rewind
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, segments
 from tuchanka.node.postgres.work_state import Note
+from tuchanka.node.postgres.written import ORIGINS
 from tuchanka.node.restore.facts import CopySeen, PrimarySeen
 from tuchanka.node.restore.node_state import KeptInstance
 
 # The control file's timeline is the old one until the first checkpoint after a promotion; the log's own is right.
 # (Before PostgreSQL 16 the whole of a file that may be missing can't be asked for without its length.)
-SQL = """
+SQL = f"""
 select json_build_object(
  'timeline', left(file, 8),
  'position', position,
@@ -30,16 +31,17 @@ select json_build_object(
  'standbys', array(select application_name from pg_stat_replication where state = 'streaming'),
  'system', (select system_identifier::text from pg_control_system()),
  'began', (select coalesce(json_object_agg(
-    name, to_char(modification at time zone 'UTC', 'YYYY-MM-DD HH24:MI:SS')), '{}')
+    name, to_char(modification at time zone 'UTC', 'YYYY-MM-DD HH24:MI:SS')), '{{}}')
     from pg_ls_waldir() where name like '%.history'),
- 'tablespaces', (select coalesce(json_object_agg(pg_tablespace_location(oid), pg_tablespace_size(oid)), '{}')
+ 'tablespaces', (select coalesce(json_object_agg(pg_tablespace_location(oid), pg_tablespace_size(oid)), '{{}}')
     from pg_tablespace where pg_tablespace_location(oid) <> ''),
  'bytes', (select sum(pg_database_size(oid)) from pg_database)
     + least((select sum(size) from pg_ls_waldir()), pg_size_bytes(current_setting('max_wal_size'))),
+ 'origins', {ORIGINS},
  'files', (select json_agg(name) from pg_ls_waldir()))
 from (select position, pg_walfile_name(position) as file
       from (select pg_current_wal_lsn() as position) as now) as here
-"""
+"""  # noqa: S608 - constants
 # Before PostgreSQL 16, pg_rewind takes the primary's timeline from its last checkpoint.
 LACKS_CHECKPOINT = """current_setting('server_version_num')::int < 160000
  and (pg_control_checkpoint()).timeline_id < ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int"""
@@ -80,6 +82,7 @@ async def read_primary(
         tablespaces=answer.get("tablespaces", {}),
         began={int(name[:8], 16): when for name, when in answer.get("began", {}).items()},
         standbys=len(kept.others.keys() & answer.get("standbys", ())),
+        origins=answer.get("origins", ()),
     )
     if not archived:
         return seen

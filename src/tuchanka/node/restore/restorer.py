@@ -122,6 +122,7 @@ class Restorer(ABC):
             copy=replace(copy, room=await copy_facts.measure_free_space(machine, paths, copy, source)),
             source=source,
             needed_standbys=kept.needed_standbys,
+            accepts_loss=kept.accepts_loss,
             tried=frozenset(self.failed_methods[kept.name]),
             tail=await copy_facts.count_own_commits(machine, paths, copy, source),
             other_log=await copy_facts.has_other_wal(machine, paths, copy, source, address, kept.port),

@@ -1,1 +1,1 @@
-"""The work of slot-guard on logical replication slots."""
+"""The work of slot-guard on logical replication slots and their consumers."""

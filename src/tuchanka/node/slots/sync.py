@@ -102,7 +102,7 @@ class SlotSync:
         if settings.passfile and Path(settings.cluster_passfile).exists():
             # The cluster's line matches only replication connections, and the worker connects to a database.
             lines = Path(settings.cluster_passfile).read_text(encoding="utf-8")
-            _update_file(settings.passfile, lines.replace(":replication:", ":*:"))
+            update_file(settings.passfile, lines.replace(":replication:", ":*:"))
         row = self._session.ask(self._query, prepare=True) if data else None
         if not data or not row:
             self._handle_silence(data)
@@ -126,12 +126,12 @@ class SlotSync:
         """Prepare a stopped server's start, and end the consumers for which a shutdown would wait without limit."""
         if data is None:
             self._loaded = ""
-            _update_file(self._settings.overrides, render_overrides(self._settings, self._standbys))
+            update_file(self._settings.overrides, render_overrides(self._settings, self._standbys))
             return
         is_late = time.monotonic() > self._answered_at + STOP_S
         if self._consumers and is_late and b"\nstopping" in (data / "postmaster.pid").read_bytes():
             while self._consumers:
-                _send_signal(self._consumers.pop(), data, signal.SIGTERM)
+                send_signal(self._consumers.pop(), data, signal.SIGTERM)
 
     def _renew_stream_slots(self, look: Look) -> None:
         """Keep a slot for each other node. A new slot retains neither WAL nor rows until its standby connects."""
@@ -158,14 +158,14 @@ class SlotSync:
             self._worker_free_at = now
         if look.worker and (is_stuck or now > self._woken_at + WAKE_S):
             self._woken_at = now
-            _send_signal(look.worker, data, signal.SIGTERM if is_stuck else signal.SIGUSR1)
+            send_signal(look.worker, data, signal.SIGTERM if is_stuck else signal.SIGUSR1)
 
     def _configure(self, text: str) -> None:
-        if _update_file(self._settings.overrides, text) or text != self._loaded:
+        if update_file(self._settings.overrides, text) or text != self._loaded:
             self._loaded = text if self._session.ask("select pg_reload_conf()") else ""
 
 
-def _update_file(path: str, text: str) -> bool:
+def update_file(path: str, text: str) -> bool:
     """Write a file unless it has this text, and return whether it was written."""
     file = Path(path)
     if file.exists() and file.read_text(encoding="utf-8") == text:
@@ -174,7 +174,7 @@ def _update_file(path: str, text: str) -> bool:
     return True
 
 
-def _send_signal(pid: int, data: Path, number: signal.Signals) -> None:
+def send_signal(pid: int, data: Path, number: signal.Signals) -> None:
     """Signal a process of the server, unless that process has ended."""
     with suppress(FileNotFoundError, ProcessLookupError):
         if data.samefile(f"/proc/{pid}/cwd"):

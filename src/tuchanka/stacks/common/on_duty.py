@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from tuchanka.cluster.alarms import COUNTED, figures, judged
+from tuchanka.cluster.alarms import COUNTED, SLOTS_AT_RISK, figures, judged
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.service_health import around
 from tuchanka.cluster.deployment.service_health import problems as of_services
@@ -22,5 +22,5 @@ async def alarms(
     services = await of_services(deployment, (name for name in around(deployment, cluster) if name not in away))
     wrong = (*problems(state, cluster), *(line for lines in services.values() for line in lines))
     measured = figures(cluster, state, wrong, services)
-    found = judged(figure for figure in measured if figure.name not in COUNTED.values())
+    found = judged(figure for figure in measured if figure.name not in {*COUNTED.values(), SLOTS_AT_RISK})
     return [f"{one.alarm.name} ({one.about})" for one in found if one.on], wrong

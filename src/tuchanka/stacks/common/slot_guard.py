@@ -6,6 +6,7 @@ from dataclasses import asdict
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.postgres.config import derive_timeout_settings
 from tuchanka.postgres.logical_slots import derive_sync_settings
 from tuchanka.services.node_package import render_program
 from tuchanka.topology.types import Cluster
@@ -33,9 +34,18 @@ test ! -e {UNITS}/{NAME} || systemctl restart {NAME}"""
 
 
 def guard_files(
-    cluster: Cluster, node: str, stack_unit: str, slot_of: Callable[[str], str], *, stack_has_slots: bool = False
+    cluster: Cluster,
+    node: str,
+    stack_unit: str,
+    slot_of: Callable[[str], str],
+    sender_timeout_ms: int | None,
+    *,
+    stack_has_slots: bool = False,
 ) -> dict[str, File]:
-    """Return path → file of a node. ``stack_unit`` starts the guard; ``slot_of`` names the slot of a node."""
+    """Return path → file of a node. ``stack_unit`` starts the guard; ``slot_of`` names the slot of a node.
+
+    Without ``sender_timeout_ms``, the guard leaves the timeouts alone.
+    """
     instances, files = [], {}
     for instance in (instance for instance in cluster.instances if node in instance.nodes):
         slots, suffix = [slot_of(other) for other in instance.nodes if other != node], ""
@@ -44,6 +54,14 @@ def guard_files(
             files[path], suffix = File(json.dumps(asdict(sync), indent=2) + "\n"), f":{path}"
             slots += sync.standbys.values()
         instances.append(f"{instance.port}:{','.join(dict.fromkeys(slots))}{suffix}")
+        if sender_timeout_ms is None:
+            continue
+        if timeouts := derive_timeout_settings(
+            cluster, instance, node, sender_timeout_ms, is_patroni=stack_has_slots
+        ):
+            path = f"{SETTINGS}{instance.name}.timeouts.json"
+            files[path] = File(json.dumps(asdict(timeouts), indent=2) + "\n")
+            instances.append(path)
     if not instances:
         return {}
     unit = UNIT.format(program=PROGRAM, reserve=RESERVE_PERCENT, sockets=PG_SOCKETS, instances=" ".join(instances))

@@ -12,6 +12,7 @@ from typing import Any, Literal
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.sections import knock, limited
 from tuchanka.node.postgres.psql import as_account, skip_to_json
+from tuchanka.node.slots.timeouts import SERVER_TIMEOUT_MS
 from tuchanka.topology.values import SECRET_NAME, is_setting
 
 Table = dict[str, Any]
@@ -26,7 +27,8 @@ select json_build_object(
  'primary', not pg_is_in_recovery(),
  'standbys', array(select application_name from pg_stat_replication),
  'locale', (select datcollate from pg_database where datname = 'template1'),
- 'values', (select json_object_agg(lower(name), setting) from pg_settings where name in ('TimeZone', 'archive_mode',
+ 'values', (select json_object_agg(lower(name), case name when 'wal_sender_timeout' then {SERVER_TIMEOUT_MS}::text
+    else setting end) from pg_settings where name in ('TimeZone', 'archive_mode',
     'wal_sender_timeout', 'wal_receiver_timeout', 'wal_retrieve_retry_interval', 'synchronous_standby_names')),
  'settings', (select json_object_agg(lower(name),
     case when name ~ '^tcp_' then reset_val else current_setting(name) end order by lower(name)) from pg_settings

@@ -86,6 +86,11 @@ class InstanceNames:
         return f"/etc/patroni/{self.scope}.pg_isready"
 
     @property
+    def pg_rewind(self) -> str:
+        """The script that Patroni runs instead of pg_rewind."""
+        return f"/etc/patroni/{self.scope}.pg_rewind"
+
+    @property
     def http_relay(self) -> str:
         """The unit of that relay."""
         return f"patroni-http@{self.scope}.service"

@@ -68,6 +68,7 @@ Source: Patroni, "Patroni configuration".
 UNITS = "/etc/systemd/system"
 DROP_INS = f"{UNITS}/patroni@.service.d"
 VIP_CHECK = "/etc/patroni/vip-check"
+REWIND_CHECK = "/etc/patroni/rewind-check"
 WATCHDOG_UNIT = f"{DROP_INS}/watchdog.conf"
 HTTP_RELAY, HTTP_UNIT = "/usr/lib/tuchanka/patroni-http", f"{UNITS}/patroni-http@.service"
 FOR_ETCDCTL = f"export ETCDCTL_CACERT={PATRONI_CA} ETCDCTL_CERT={PATRONI_CERTIFICATE} ETCDCTL_KEY={ETCD_KEY}\n"
@@ -113,7 +114,9 @@ def node_files(topology: Topology, cluster: Cluster, name: str) -> dict[str, Fil
         files |= render_guard_files(topology, cluster, instance, name)
         files |= storage_files(topology, instance, [InstanceNames(instance).patroni])
     return files | guard_files(
-        cluster, name, "patroni@.service", lambda member: member.replace("-", "_"), stack_has_slots=True
+        *(cluster, name, "patroni@.service", lambda member: member.replace("-", "_")),
+        1000 * sender_timeout_s(settings_of(cluster)),
+        stack_has_slots=True,
     )
 
 
@@ -176,6 +179,11 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
         names.config: File(patroni_config(topology, cluster, instance, here)),
         **({names.vip_config: File(vip_config(topology, cluster, instance, here))} if instance.has_vip else {}),
         names.pg_isready: File(fill(PACKAGE, "pg_isready.j2", instance=instance), mode=0o755),
+        names.pg_rewind: File(
+            fill(PACKAGE, "pg_rewind.j2", instance=instance, here=here, scope=names.scope, program=REWIND_CHECK),
+            mode=0o755,
+        ),
+        **render_program("rewind-check", REWIND_CHECK),
         f"{UNITS}/patroni@.service": File(fill(PACKAGE, "patroni_service.j2", secrets=SECRETS)),
         f"{UNITS}/vip-manager@.service": File(fill(PACKAGE, "vip_manager_service.j2")),
         HTTP_RELAY: File(choose_python + read_node_file("http_relay.py")),

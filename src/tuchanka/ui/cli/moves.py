@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -10,6 +11,7 @@ from rich.table import Table
 from rich.text import Text
 
 from tuchanka.api.opening import load_topology, locate_lab, lock_deployment, open_as_deployed
+from tuchanka.api.operating import run_planned_work
 from tuchanka.api.running import run
 from tuchanka.base.errors import DeploymentBusy
 from tuchanka.base.sizes import size
@@ -25,6 +27,7 @@ from tuchanka.manage.moves.side import PATIENCE_S
 from tuchanka.manage.operations import move as moving
 from tuchanka.topology.remarks import counted
 from tuchanka.ui.cli.context import call_of
+from tuchanka.ui.cli.operations import LoseSlots
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
@@ -152,26 +155,30 @@ def move_cut(
     take_vip: Annotated[
         bool, typer.Option("--take-vip", help="Swap the VIPs of both instances, so that clients follow.")
     ] = False,
+    yes: LoseSlots = False,
 ) -> None:
     """Cut over to the target; the source then replicates from the target.
 
     Example: [bold]tuchanka move cut krogan2.shop[/]
     """
-    _hand(context, what, budget, back=False, take_vip=take_vip)
+    _hand(context, what, budget, back=False, take_vip=take_vip, yes=yes)
 
 
 @move_app.command("back")
-def move_back(context: typer.Context, what: What, budget: Budget = 2.0) -> None:
+def move_back(context: typer.Context, what: What, budget: Budget = 2.0, yes: LoseSlots = False) -> None:
     """Cut back to the source, keeping all writes since the cutover.
 
     Example: [bold]tuchanka move back krogan2.shop[/]
     """
-    _hand(context, what, budget, back=True)
+    _hand(context, what, budget, back=True, yes=yes)
 
 
-def _hand(context: typer.Context, what: str, budget: float, *, back: bool, take_vip: bool = False) -> None:
-    with lock_deployment(call_of(context)) as deployment, TerminalProgress() as progress:
-        done = run(moving.cut_over(deployment, what, budget, progress, back=back, take_vip=take_vip))
+def _hand(context: typer.Context, what: str, budget: float, *, back: bool, yes: bool, take_vip: bool = False) -> None:
+    call = call_of(context, yes=yes)
+    with lock_deployment(call) as deployment:
+        done = run_planned_work(
+            call, partial(moving.cut_over, deployment, what, budget, back=back, take_vip=take_vip)
+        )
     if done.handed is None:
         _print(context, done.move, f"{what}: nothing to do, {done.move.serving} serves")
     else:

@@ -1,12 +1,14 @@
 """Commands for the administrator's day: planned moves of primaries, nodes and whole clusters."""
 
 from dataclasses import asdict, dataclass
+from functools import partial
 from typing import Annotated, Literal
 
 import typer
 
 from tuchanka.api.deployment import Output, open_for_command
 from tuchanka.api.opening import lock_deployment
+from tuchanka.api.operating import run_planned_work
 from tuchanka.api.running import run
 from tuchanka.cluster.contract.operate import Switch
 from tuchanka.manage.operations.outage import Gap, Watched
@@ -18,6 +20,7 @@ from tuchanka.ui.cli.output import show, show_json
 from tuchanka.ui.cli.progress import TerminalProgress
 
 Node = Annotated[str, typer.Argument(help="The name of a node.")]
+LoseSlots = Annotated[bool, typer.Option("--yes", help="Don't ask before a failover slot is lost.")]
 
 
 def add_to(app: typer.Typer) -> None:
@@ -36,12 +39,13 @@ def switchover(
             min=0, metavar="SECONDS", help="Time limit for reading the primary's cached blocks on the standby first."
         ),
     ] = PREWARM_S,
+    yes: LoseSlots = False,
 ) -> None:
     """Move an instance's primary to a standby, and measure the write outage.
 
     Example: [bold]tuchanka switchover krogan2[/]
     """
-    deployment = open_for_command(call_of(context), _SwitchoverOutput(instance, settings(context).json))
+    deployment = open_for_command(call_of(context, yes=yes), _SwitchoverOutput(instance, settings(context).json))
     downtime = deployment.switchover(instance, to=to, prewarm_s=prewarm).downtime
     if downtime is not None and downtime.lost:
         raise typer.Exit(1)
@@ -79,15 +83,16 @@ def words(gap: Gap) -> str:
     return f"{writes}, {reads}; {counts}"
 
 
-def standby(context: typer.Context, node: Node) -> None:
+def standby(context: typer.Context, node: Node, yes: LoseSlots = False) -> None:
     """Put a node in standby mode, which moves all primaries and VIPs off the node.
 
     Example: [bold]tuchanka standby tuchanka2a[/]
     """
-    with lock_deployment(call_of(context)) as deployment:
-        cluster = deployment.topology.cluster_of(node)
-        with TerminalProgress() as progress:
-            state = run(put_in_standby(deployment, cluster, node, progress))
+    call = call_of(context, yes=yes)
+    with lock_deployment(call) as deployment:
+        state = run_planned_work(
+            call, partial(put_in_standby, deployment, deployment.topology.cluster_of(node), node)
+        )
     primaries = {instance.name: instance.primary for instance in state.instances}
     if settings(context).json:
         show_json({"node": node, "standby": True, "primaries": primaries})

@@ -2,20 +2,23 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
+from functools import partial
 from typing import Annotated
 
 import typer
 
 from tuchanka.api.opening import lock_deployment
+from tuchanka.api.operating import run_planned_work
 from tuchanka.api.running import run
 from tuchanka.base.errors import InputError
 from tuchanka.cluster.contract.stack import stack_of
+from tuchanka.cluster.logical_slots import describe_slot_losses
 from tuchanka.machines.systems.system import Change
 from tuchanka.manage.operations import update as rolling_update
 from tuchanka.manage.operations.outage import Gap
 from tuchanka.manage.operations.reboot import refuse_without_spare_vote
 from tuchanka.ui.cli.context import call_of
-from tuchanka.ui.cli.operations import words
+from tuchanka.ui.cli.operations import LoseSlots, words
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json
 from tuchanka.ui.cli.progress import TerminalProgress
@@ -33,24 +36,29 @@ def update(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list the packages of each node.")] = False,
     reboot: Annotated[bool, typer.Option("--reboot", help="Reboot each machine after updating it.")] = False,
     witness: Annotated[bool, typer.Option("--witness", help="Also update the witness, after the nodes.")] = False,
+    yes: LoseSlots = False,
 ) -> None:
     """Update a cluster's packages node by node, the primary last.
 
     Example: [bold]tuchanka update tuchanka2[/]
     """
-    with lock_deployment(call_of(context)) as deployment, TerminalProgress() as progress:
+    call = call_of(context, yes=yes)
+    with lock_deployment(call) as deployment:
         chosen = deployment.topology.cluster(cluster)
         voters = [deployment.topology.witness.name] if chosen.witness and deployment.topology.witness else []
         included, skipped = (voters, []) if witness else ([], voters)
         gaps: dict[str, Gap] = {}
-        nodes = run(rolling_update.plan_update(deployment, chosen, progress, reboot=reboot))
-        due = run(rolling_update.find_reboots_due(deployment, included)) if reboot else []
-        others = {name: run(rolling_update.plan_witness(deployment, name, progress)) for name in included}
+        with TerminalProgress() as progress:
+            nodes = run(rolling_update.plan_update(deployment, chosen, progress, reboot=reboot))
+            due = run(rolling_update.find_reboots_due(deployment, included)) if reboot else []
+            others = {name: run(rolling_update.plan_witness(deployment, name, progress)) for name in included}
         others = {name: changes for name, changes in others.items() if changes or name in due}
         if nodes and not dry_run:
-            gaps = run(rolling_update.update_cluster(deployment, chosen, nodes, progress, reboot=reboot))
+            work = partial(rolling_update.update_cluster, deployment, chosen, nodes, reboot=reboot)
+            gaps = run_planned_work(call, work)
         for name in () if dry_run else others:
-            run(rolling_update.update_witness(deployment, name, progress, reboot=reboot))
+            with TerminalProgress() as progress:
+                run(rolling_update.update_witness(deployment, name, progress, reboot=reboot))
         due = run(rolling_update.find_reboots_due(deployment, [*(node.name for node in chosen.nodes), *included]))
     planned = nodes | others
     if settings(context).json:
@@ -93,19 +101,23 @@ def reboot(
     context: typer.Context,
     node: Annotated[str, typer.Argument(help="A node, or the witness.")],
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only check that a reboot is safe now.")] = False,
+    yes: LoseSlots = False,
 ) -> None:
     """Reboot a node while the other nodes serve, and wait until it has rejoined.
 
     Example: [bold]tuchanka reboot tuchanka2a[/]
     """
-    with lock_deployment(call_of(context)) as deployment, TerminalProgress() as progress:
+    call = call_of(context, yes=yes)
+    with lock_deployment(call) as deployment:
         topology, gaps = deployment.topology, dict[str, Gap]()
         if topology.is_node(node):
             cluster = topology.cluster_of(node)
             if dry_run:
                 run(stack_of(cluster).plan_absence(deployment, cluster, node))
+                for line in run(describe_slot_losses(deployment, cluster.instances, [node])):
+                    call.frontend.warn(line)
             else:
-                gaps = run(rolling_update.reboot_node(deployment, cluster, node, progress))
+                gaps = run_planned_work(call, partial(rolling_update.reboot_node, deployment, cluster, node))
         elif topology.machine(node) != topology.witness:
             raise InputError(
                 "is neither a node nor the witness",
@@ -115,7 +127,8 @@ def reboot(
         elif dry_run:
             run(refuse_without_spare_vote(deployment, node))
         else:
-            run(rolling_update.reboot_witness(deployment, node, progress))
+            with TerminalProgress() as progress:
+                run(rolling_update.reboot_witness(deployment, node, progress))
     if settings(context).json:
         instances = {name: asdict(gap) for name, gap in gaps.items()}
         show_json({"node": node, "rebooted": not dry_run, "instances": instances})

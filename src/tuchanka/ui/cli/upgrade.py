@@ -2,12 +2,14 @@
 
 import time
 from dataclasses import asdict
+from functools import partial
 from typing import Annotated, Literal
 
 import typer
 from rich.text import Text
 
 from tuchanka.api.opening import lock_deployment
+from tuchanka.api.operating import run_planned_work
 from tuchanka.api.running import run
 from tuchanka.cluster.deployment.folder import version_key
 from tuchanka.cluster.deployment.model import Deployment
@@ -52,7 +54,7 @@ def upgrade(
 
     Example: [bold]tuchanka upgrade shop1 --to 17[/]
     """
-    with lock_deployment(call_of(context)) as deployment:
+    with lock_deployment(call_of(context, yes=yes)) as deployment:
         cluster = deployment.topology.cluster_with_instance(instance)
         request = UpgradeRequest(cluster, cluster.instance(instance), to, method, budget)
         if not settings(context).json:
@@ -105,8 +107,7 @@ def _by_link(
 
 def _online(context: typer.Context, deployment: Deployment, request: UpgradeRequest) -> None:
     began, name = time.monotonic(), request.instance.name
-    with TerminalProgress() as progress:
-        done = run(upgrading.upgrade_online(deployment, request, progress))
+    done = run_planned_work(call_of(context), partial(upgrading.upgrade_online, deployment, request))
     (_, handed), gap = done.result, done.gap
     took = round(time.monotonic() - began, 1)
     if settings(context).json:

@@ -16,7 +16,7 @@ from tuchanka.manage.apply.planning.server import SYSTEM, Server, Setting
 from tuchanka.manage.apply.planning.wanted import PROGRAMS, Wanted
 from tuchanka.node.slots.rules import SLOT_PARAMETERS
 from tuchanka.postgres.known import Parameter, in_unit
-from tuchanka.postgres.logical_slots import SLOT_OVERRIDES
+from tuchanka.postgres.logical_slots import SLOT_OVERRIDES, TIMEOUT_OVERRIDES
 from tuchanka.services.node_package import LINK
 
 SECRET = re.compile(
@@ -182,6 +182,7 @@ def compare_settings(wanted: WantedSettings, server: Server) -> Iterator[Differe
     """Yield each parameter that a server runs with another value, or that another file overrides."""
     has_slot_sync = any(line.file.startswith(SLOT_OVERRIDES) for line in server.lines)
     ignored = {*wanted.ignored, *(SLOT_PARAMETERS if has_slot_sync else ())}
+    ignored |= {line.name for line in server.lines if line.file.startswith(TIMEOUT_OVERRIDES)}
     for name in sorted({*wanted.values, *server.settings, *(line.name for line in server.lines)}):
         setting, value = server.setting(name), wanted.values.get(name)
         by_stack = name in wanted.of_stack or name in ignored

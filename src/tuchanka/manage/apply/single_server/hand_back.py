@@ -27,6 +27,7 @@ from tuchanka.node.postgres import data_files, pg_ctl, storage
 from tuchanka.node.postgres.long_work import psql_long
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.work_unit import stop_work
+from tuchanka.node.slots.timeouts import RESET_ROLE_DEFAULT
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.logical_slots import list_guard_state, name_stream_slot
 from tuchanka.postgres.single_server import MARK
@@ -251,7 +252,7 @@ async def _drop_objects(servers: Servers, planned: HandBack) -> None:
         f" where datname = '{instance.paths.heartbeat}'"
         f" and datdba in (select oid from pg_roles where {ours}) \\gexec\n"
         "select format('drop owned by %I', rolname), format('drop role %I', rolname)"
-        f" from pg_roles where {ours} \\gexec\n"
+        f" from pg_roles where {ours} \\gexec\n{RESET_ROLE_DEFAULT}"
     )
     await psql_long(
         servers.machine(planned.node), instance.port, statements, what="the removal of the cluster's roles"

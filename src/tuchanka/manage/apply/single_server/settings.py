@@ -36,7 +36,7 @@ REASONS = {
     "ssl": "replication is encrypted",
     "synchronous_standby_names": "see the instance's synchronous",
     "wal_level": "moves and upgrades use logical replication",
-    "wal_sender_timeout": "a lost standby must be noticed; this also applies to subscribers",
+    "wal_sender_timeout": "a lost standby must be noticed; subscribers get 60 s",
     FOR_REWIND: "pg_rewind needs it",
     SLOT_BOUND: "a lost standby must not fill the disk; this also limits the existing slots",
 }

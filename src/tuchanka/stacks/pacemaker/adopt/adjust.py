@@ -16,6 +16,7 @@ from xml.etree.ElementTree import fromstring, tostring
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import File
+from tuchanka.base.quoting import literal
 from tuchanka.base.sections import limited, read_sections, side_by_side
 from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.contract.adopted import Adjustment, Comparison, describe_change
@@ -23,6 +24,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.node.postgres.psql import psql
+from tuchanka.node.slots.timeouts import DEFAULT_MS, SERVER_TIMEOUT_MS, SET_ROLE_DEFAULT
 from tuchanka.stacks.common.replacing import keep_file_of_postgres, keep_output, replace_files
 from tuchanka.stacks.common.survey import ASK_S
 from tuchanka.stacks.pacemaker import cib, configuration
@@ -41,6 +43,8 @@ from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 OF_POSTGRES = ("wal_receiver_timeout", "wal_retrieve_retry_interval", "wal_sender_timeout")
+READ_TIMEOUTS = f"""select name, case name when 'wal_sender_timeout' then {SERVER_TIMEOUT_MS}::text else reset_val end
+ from pg_settings where name in {OF_POSTGRES};"""  # noqa: S608 - constants
 NEEDED = ("/usr/sbin/nft", "/usr/lib/pacemaker/pacemaker-controld")
 """The programs that the helpers expect in these places."""
 OF_DEVICE = {"qdevice_timeout_ms": "HB interval", "qdevice_sync_timeout_ms": "Sync HB interval"}
@@ -154,17 +158,22 @@ def _adjust_corosync(
 async def _adjust_server(machine: Node, instance: Instance, timing: Timing) -> list[Adjustment]:
     paths = instance.paths
     ask = partial(psql, machine, instance.port, programs=paths.programs, sockets=paths.sockets)
-    told = await ask(f"select name, reset_val from pg_settings where name in {OF_POSTGRES};")  # noqa: S608 - constants
+    told = await ask(READ_TIMEOUTS)
     found = dict(line.split("|") for line in told.stdout.split())
     wanted = {name: value for name in OF_POSTGRES if found[name] != (value := str(getattr(timing, f"{name}_ms")))}
     system = f"{paths.data}/postgresql.auto.conf"
+    # With the stock agent, a hung consumer with a long timeout would make a stop fail.
+    spares_consumers = timing.helpers.first_aid and int(wanted.get("wal_sender_timeout", DEFAULT_MS)) < DEFAULT_MS
 
     async def run(kept: str) -> None:
         await keep_file_of_postgres(machine, kept, system)
+        if spares_consumers:
+            await ask(f"select {literal(SET_ROLE_DEFAULT)} where not pg_is_in_recovery() \\gexec\n")
         statements = "".join(f"alter system set {name} = '{value}ms';\n" for name, value in wanted.items())
         await ask(f"{statements}select pg_reload_conf();")
 
     lines = tuple(describe_change(name, f"{found[name]} ms", f"{value} ms") for name, value in wanted.items())
+    lines += ("logical consumers get 60 s by ALTER ROLE ALL",) if spares_consumers else ()
     subject = "the replication timeouts"
     adjustment = Adjustment("configure", machine.name, subject, "reload", lines, run, (system,), instance.name)
     return [adjustment] if wanted else []

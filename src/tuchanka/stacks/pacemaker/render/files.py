@@ -124,6 +124,7 @@ def add_rejoin_settings(settings: NodeSettings, topology: Topology, cluster: Clu
             kept,
             is_archived=topology.archive is not None and cluster.instance(kept.name).archive,
             needed_standbys=count_needed_standbys(cluster.instance(kept.name)),
+            accepts_loss=cluster.instance(kept.name).accept_loss,
         )
         for kept in settings.instances
     )
@@ -242,13 +243,18 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
         script = report_script(cluster, machine, thorough=True)
         files |= render_monitor_files(topology, machine, "tuchanka.stacks.pacemaker.monitor", script)
     if topology.helpers.first_aid or any(instance.failover_slots for instance in cluster.instances):
-        files |= guard_files(cluster, machine, "pacemaker.service", slot_name)
+        sender_timeout_ms = timing.wal_sender_timeout_ms if topology.helpers.first_aid else None
+        files |= guard_files(cluster, machine, "pacemaker.service", slot_name, sender_timeout_ms)
     for instance in cluster.instances:
         if machine in instance.nodes:
             overrides = PairFiles(instance.name).names if instance.is_pair else ""
             following = FOLLOWING.format(instance.name) if is_told_primary(instance) else ""
             files |= instance_files(
-                topology, cluster, instance, machine, timing, overrides=overrides, following=following
+                *(topology, cluster, instance, machine, timing),
+                overrides=overrides,
+                following=following,
+                # With the stock agent, a hung consumer with a long timeout would make a stop fail.
+                spares_consumers=topology.helpers.first_aid,
             )
             units = ["pacemaker.service", *([on_boot.ON_BOOT] if has_boot_unit(cluster) else [])]
             files |= storage_files(topology, instance, units)

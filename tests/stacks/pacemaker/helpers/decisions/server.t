@@ -145,11 +145,15 @@ table list_foreign_streams => { fetch_rows => list( [ 8, 'b' ], [ 9, 'backup' ] 
     [ 'a standby is no foreign client',     '= 9', meta_notify_slave_uname => 'b' ],
     [ 'without the nodes none is foreign',  '=' ];
 
+my $consumer = 'postgres: db: walsender feed shop 10.0.0.9(4711) START_REPLICATION';
 sub stop_at { return ( args => [ { streams => [9], shut_down_s => 0 }, @_ ] ) }
 table unblock_stop => { stop_at(1), control(1), read_title => 'postgres: walsender', acts => 'kill() log_warning' },
     [ 'a client that never confirms is ended', 'kill(TERM 9), log_warning, =' ],
     [ 'not before the shutdown checkpoint',    '=',             control(3) ],
     [ 'not before it has had time',            '=',             stop_at(0.1) ],
+    [ 'a consumer is ended before the checkpoint', 'kill(TERM 9), log_warning, =', control(3), stop_at(2), read_title => $consumer ],
+    [ 'but not at once',                       '=',             control(3), read_title => $consumer ],
+    [ 'a physical client is not',              '=',             control(3), stop_at(2) ],
     [ 'no other process is ended',             'kill(TERM), =', read_title => 'sshd', kill => 0 ];
 
 table note_successors => { 'run/db.successors' => 'old' },

@@ -1,0 +1,49 @@
+"""Decides whether Patroni may rewind a copy by itself: not if that discards confirmed commits of a subscription."""
+
+import asyncio
+import json
+import sys
+from pathlib import Path
+
+from tuchanka.base.errors import TuchankaError
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.node.postgres.controldata import parse_controldata, parse_history
+from tuchanka.node.postgres.discarded_wal import DiscardedWal
+from tuchanka.node.postgres.this_machine import ThisMachine
+from tuchanka.node.postgres.written import ORIGINS, written_after
+
+# The role for pg_rewind may call this form of pg_read_binary_file.
+SQL = f"""select json_build_object('origins', {ORIGINS}, 'history', encode(pg_read_binary_file(
+ 'pg_wal/' || left(pg_walfile_name(pg_current_wal_lsn()), 8) || '.history', 0, 1 << 20, true), 'escape'))"""
+
+
+async def find_objection(machine: ThisMachine, paths: InstancePaths, source: str) -> str:
+    """Return why the stopped copy must not be rewound to the server ``source``; empty if it may be.
+
+    ``tuchanka restore`` consents by saving the WAL. Without an answer, any of the commits may be confirmed.
+    """
+    control = await machine.run(["env", "LC_ALL=C", f"{paths.programs}/pg_controldata", "-D", paths.data])
+    data = parse_controldata(control.stdout, where=machine.name)
+    answer = json.loads((await machine.run([f"{paths.programs}/psql", "-XAtqw", "-d", source, "-c", SQL])).stdout)
+    begin = parse_history(answer["history"] or "").get(data.timeline)
+    if begin is None:
+        return ""
+    if Path(DiscardedWal(paths.instance, data.system, data.timeline, begin, data.segment_bytes).directory).exists():
+        return ""
+    tail = await written_after(machine, paths, data.timeline, begin, stopped=False, since="")
+    confirmed = tail.describe_confirmed(answer["origins"])
+    return confirmed and f"has {confirmed} that the primary lacks, and that the publisher may not send again"
+
+
+def main() -> int:
+    """Arguments: the node, the instance, its version and its data directory, and then those of pg_rewind."""
+    node, instance, version, data, *arguments = sys.argv[1:]
+    paths = InstancePaths(int(version), instance, found={"data": data})
+    source = arguments[arguments.index("--source-server") + 1]
+    try:
+        objection = asyncio.run(find_objection(ThisMachine(node), paths, source))
+    except TuchankaError as error:
+        objection = f"may have confirmed commits of a subscription, which can't be checked: {error.what}"
+    if objection:
+        sys.stdout.write(f"{instance} {objection}, so Patroni is stopped; run 'tuchanka restore {node}'\n")
+    return int(bool(objection))

@@ -1,0 +1,149 @@
+"""Keeps the cluster's short replication timeouts away from consumers and subscriptions.
+
+PostgreSQL takes ``wal_sender_timeout`` from a connection's options, or from the settings of roles if the connection
+names a database, as a logical consumer does. Before version 19, ``wal_receiver_timeout`` is a setting of the server.
+"""
+
+import os
+import signal
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NoReturn
+
+from tuchanka.base.errors import HostError
+from tuchanka.node.session import Session
+from tuchanka.node.slots.leftovers import find_data
+from tuchanka.node.slots.sync import send_signal, update_file
+
+DEFAULT_MS, DEFAULT_SHOWN = 60000, "1min"
+"""PostgreSQL's default of both timeouts, and how SHOW prints it."""
+EVERY_S, ASK_EVERY_S = 1.0, 5.0
+ROLE_DEFAULT = """select from pg_db_role_setting, unnest(setconfig) entry
+ where setrole = 0 and setdatabase = 0 and entry like 'wal_sender_timeout=%'"""
+SET_ROLE_DEFAULT = f"""do $$ begin if not exists ({ROLE_DEFAULT}) then
+ set local synchronous_commit = local; alter role all set wal_sender_timeout = '{DEFAULT_MS}ms'; end if; end $$;"""
+"""Gives logical consumers the default timeout on a server with a short timeout, unless a value has been chosen."""
+RESET_ROLE_DEFAULT = (
+    "select 'alter role all reset wal_sender_timeout'"
+    f" where exists ({ROLE_DEFAULT} and entry like '%={DEFAULT_MS}ms') \\gexec\n"
+)
+SERVER_TIMEOUT_MS = f"""(select case when source !~ 'global|database|user' then setting::bigint else coalesce((
+   select extract(epoch from regexp_replace(setting, '(\\d)$', '\\1ms')::interval) * 1000 from pg_file_settings
+    where name = 'wal_sender_timeout' order by seqno desc limit 1), {DEFAULT_MS})::bigint end
+ from pg_settings where name = 'wal_sender_timeout')"""  # noqa: S608 - constants
+"""SQL for the server's own ``wal_sender_timeout``, which a setting of roles hides from a session."""
+
+
+@dataclass(frozen=True, slots=True)
+class TimeoutSettings:
+    """One copy, the cluster's ``wal_sender_timeout``, and the addresses of the other copies.
+
+    Under Pacemaker, postgresql.conf includes ``overrides``, and ``login`` is for a replication connection to a peer.
+    """
+
+    port: int
+    sender_timeout_ms: int
+    peers: Sequence[str]
+    overrides: str = ""
+    login: str = ""
+
+
+def render_timeouts(settings: TimeoutSettings, *, is_primary: bool, has_outdated_peer: bool) -> str:
+    """Return the included file. On a primary, ``wal_receiver_timeout`` applies only to subscriptions.
+
+    A standby of an earlier version does not ask for the cluster's timeout, so the whole server keeps that timeout.
+    """
+    if not is_primary:
+        return ""
+    text = f"wal_receiver_timeout = '{DEFAULT_MS}ms'\n"
+    return f"{text}wal_sender_timeout = '{settings.sender_timeout_ms}ms'\n" if has_outdated_peer else text
+
+
+def is_logical_consumer(title: str, peers: Sequence[str]) -> bool:
+    """Say whether a process title is that of a WAL sender for a logical consumer outside the cluster."""
+    return " walsender " in title and "START_REPLICATION" in title and not any(f" {peer}(" in title for peer in peers)
+
+
+class TimeoutKeeper:
+    """Watches one copy."""
+
+    def __init__(self, sockets: str, settings: TimeoutSettings) -> None:
+        self._sockets, self._settings = sockets, settings
+        self._peer_timeouts: dict[str, str] = {}
+        self._next_question_at, self._has_role_default = 0.0, False
+
+    def watch(self) -> NoReturn:
+        """Maintain the copy until the unit is stopped."""
+        reported = None
+        while True:
+            try:
+                self.maintain()
+                reported = None
+            except (OSError, HostError) as error:
+                if str(error) != reported:
+                    sys.stderr.write(f"cannot maintain the timeouts on port {self._settings.port}: {error}\n")
+                reported = str(error)
+            time.sleep(EVERY_S)
+
+    def maintain(self) -> None:
+        """Look at the server's files once, and do what its role requires."""
+        data = find_data(self._sockets, self._settings.port)
+        pid, state = _read_postmaster(data) if data else (0, "")
+        is_primary = data is not None and state == "ready" and not any(data.glob("*.signal"))
+        if self._settings.overrides:
+            if is_primary and self._is_question_due():
+                self._ask_peers()
+            is_outdated = any(value != DEFAULT_SHOWN for value in self._peer_timeouts.values())
+            text = render_timeouts(self._settings, is_primary=is_primary, has_outdated_peer=is_outdated)
+            if update_file(self._settings.overrides, text) and data and pid:
+                send_signal(pid, data, signal.SIGHUP)
+        elif is_primary:
+            self._set_role_default()
+        else:
+            self._has_role_default = False  # the data may be replaced
+            if data and state == "stopping":
+                self._end_consumers(data, pid)
+
+    def _is_question_due(self) -> bool:
+        if time.monotonic() < self._next_question_at:
+            return False
+        self._next_question_at = time.monotonic() + ASK_EVERY_S
+        return True
+
+    def _ask_peers(self) -> None:
+        """Ask each peer until it has this version's configuration, whose server-wide timeout is the default."""
+        settings = self._settings
+        for peer in (peer for peer in settings.peers if self._peer_timeouts.get(peer) != DEFAULT_SHOWN):
+            with closing(Session(peer, settings.port, "slot-guard", settings.login)) as session:
+                answers = (session.ask("SHOW wal_sender_timeout") for _ in range(3))  # a busy peer connects slowly
+                if row := next(filter(None, answers), None):
+                    self._peer_timeouts[peer] = row[0]
+
+    def _set_role_default(self) -> None:
+        """Patroni writes ``primary_conninfo`` without options, so its standbys need the server's timeout."""
+        if not self._has_role_default and self._is_question_due():
+            with closing(Session(self._sockets, self._settings.port, "slot-guard")) as session:
+                self._has_role_default = session.ask(SET_ROLE_DEFAULT) is not None
+
+    def _end_consumers(self, data: Path, postmaster: int) -> None:
+        """Let a consumer delay a shutdown only for the cluster's timeout. Under Pacemaker the agent does that."""
+        with suppress(FileNotFoundError, ProcessLookupError):  # the server has stopped
+            if time.time() < (data / "postmaster.pid").stat().st_mtime + self._settings.sender_timeout_ms / 1000:
+                return
+            for child in Path(f"/proc/{postmaster}/task/{postmaster}/children").read_text(encoding="ascii").split():
+                if is_logical_consumer(
+                    os.fsdecode(Path(f"/proc/{child}/cmdline").read_bytes()), self._settings.peers
+                ):
+                    send_signal(int(child), data, signal.SIGTERM)
+
+
+def _read_postmaster(data: Path) -> tuple[int, str]:
+    """Return the postmaster's process ID and status, or 0 and nothing if the file does not have them yet."""
+    with suppress(FileNotFoundError, IndexError):
+        lines = (data / "postmaster.pid").read_text(encoding="utf-8", errors="replace").splitlines()
+        return int(lines[0]), lines[7].strip()
+    return 0, ""
