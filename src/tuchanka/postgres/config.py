@@ -7,7 +7,7 @@ from typing import Literal, Protocol
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.node.postgres.replicator import verifying
-from tuchanka.node.slots.timeouts import DEFAULT_MS, TimeoutSettings
+from tuchanka.node.slots.timeouts import DEFAULT_MS
 from tuchanka.postgres import log_files, rewind, tls
 from tuchanka.postgres.hba import split_local_rules
 from tuchanka.postgres.logical_slots import TIMEOUT_OVERRIDES, derive_sync_settings
@@ -167,18 +167,6 @@ def list_secret_settings(instance: Instance) -> list[str]:
         for name, value in instance.settings.items()
         if value and (SECRET_PARAMETER.search(name) or SECRET_VALUE.search(value))
     ]
-
-
-def derive_timeout_settings(
-    cluster: Cluster, instance: Instance, node: str, sender_timeout_ms: int, *, is_patroni: bool
-) -> TimeoutSettings | None:
-    """Return what slot-guard is told about a copy's timeouts. Under Patroni only a synchronous instance has any."""
-    peers = [str(cluster.node(name).address) for name in instance.nodes if name != node]
-    if is_patroni:
-        return TimeoutSettings(instance.port, sender_timeout_ms, peers) if instance.synchronous else None
-    login = f"user={instance.paths.replicator} passfile={instance.paths.pgpass} dbname=replication replication=true"
-    login += verifying(instance.name) if tls.offers_tls(instance) else ""
-    return TimeoutSettings(instance.port, sender_timeout_ms, peers, f"{TIMEOUT_OVERRIDES}{instance.port}.conf", login)
 
 
 def locate_primary(cluster: Cluster, instance: Instance, node: str) -> str:

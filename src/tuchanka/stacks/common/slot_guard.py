@@ -6,10 +6,12 @@ from dataclasses import asdict
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
-from tuchanka.postgres.config import derive_timeout_settings
-from tuchanka.postgres.logical_slots import derive_sync_settings
+from tuchanka.node.postgres.replicator import verifying
+from tuchanka.node.slots.timeouts import TimeoutSettings
+from tuchanka.postgres.logical_slots import TIMEOUT_OVERRIDES, derive_sync_settings
+from tuchanka.postgres.tls import offers_tls
 from tuchanka.services.node_package import render_program
-from tuchanka.topology.types import Cluster
+from tuchanka.topology.types import Cluster, Instance
 
 RESERVE_PERCENT = 10
 PROGRAM = "/usr/lib/tuchanka/slot-guard"
@@ -71,6 +73,18 @@ def guard_files(
         f"{UNITS}/{NAME}": File(unit),
         f"{UNITS}/{stack_unit}.d/{DROP_IN}": File(f"[Unit]\nWants={NAME}\n"),
     }
+
+
+def derive_timeout_settings(
+    cluster: Cluster, instance: Instance, node: str, sender_timeout_ms: int, *, is_patroni: bool
+) -> TimeoutSettings | None:
+    """Return what slot-guard is told about a copy's timeouts. Under Patroni only a synchronous instance has any."""
+    peers = [str(cluster.node(name).address) for name in instance.nodes if name != node]
+    if is_patroni:
+        return TimeoutSettings(instance.port, sender_timeout_ms, peers) if instance.synchronous else None
+    login = f"user={instance.paths.replicator} passfile={instance.paths.pgpass} dbname=replication replication=true"
+    login += verifying(instance.name) if offers_tls(instance) else ""
+    return TimeoutSettings(instance.port, sender_timeout_ms, peers, f"{TIMEOUT_OVERRIDES}{instance.port}.conf", login)
 
 
 def is_guard_file(path: str) -> bool:
