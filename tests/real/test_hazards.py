@@ -100,6 +100,7 @@ def test_an_expiring_certificate_is_reported_until_the_server_has_reloaded(pair:
     expect(pair, "CertificateExpiring", "still presents")
     pair.sql(STANDBY, "select pg_reload_conf()")
     assert "CertificateExpiring" not in pair.run("--json", "alarms", status=None).stdout
+    pair.sql(STANDBY, "alter system reset ssl_cert_file")
 
 
 def test_a_slot_that_holds_back_vacuum_is_named(pair: RealLab) -> None:

@@ -56,13 +56,14 @@ def test_after_a_clean_stop_no_standby_is_promoted_without_the_last_record(distu
 def test_a_promotion_that_is_forced_names_what_it_has_lost(disturbed: RealLab) -> None:
     lab = disturbed
     primary, standby = lab.primary, lab.standby
-    # An automatic ANALYZE would be a third commit. The rewind undoes this setting.
+    # An automatic ANALYZE would be a third commit.
     for statement in ("alter system set autovacuum = off", "select pg_reload_conf()"):
         lab.sql(primary, statement)
     ask = (*AS_POSTGRES, "psql", "-XAtc", "select pg_is_in_recovery()")  # a refused promotion restarts the server
     with without_replication(lab, primary, standby):
         for table in ("first", "second"):
             lab.sql(primary, f"create table lost_{table} ()")
+        lab.sql(primary, "alter system reset autovacuum")  # for the next start
         lab.execute(primary, "pcs", "node", "standby", primary)
         wait_for(lambda: "is not promoted" in status(lab), "the withheld promotion", every=0.3)
         set_score(lab, standby, ANYWAY)

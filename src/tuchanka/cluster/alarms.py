@@ -47,6 +47,7 @@ HELP = {
     "tuchanka_instance_primaries": "Nodes that accept writes; should be 1.",
     "tuchanka_instance_commits_blocked": "1 while commits wait for a synchronous standby that does not confirm them.",
     "tuchanka_instance_unsafe_settings": "Settings that let a synchronous instance lose acknowledged commits.",
+    "tuchanka_instance_settings_differing": "Settings of ALTER SYSTEM that a failover would change, on all standbys.",
     "tuchanka_instance_damaged_databases": "Databases with a checksum failure in the last 28 days, on all copies.",
     "tuchanka_instance_backup_problems": "Faulty backups, and failures of the archive or of its scheduled checks.",
     "tuchanka_instance_certificates_expiring": "Certificates that have expired, or soon will, on all copies.",
@@ -75,6 +76,7 @@ HELP = {
 }
 COUNTED: Mapping[Kind, str] = {
     "durability": "tuchanka_instance_unsafe_settings",
+    "drift": "tuchanka_instance_settings_differing",
     "checksum": "tuchanka_instance_damaged_databases",
     "backup": "tuchanka_instance_backup_problems",
     "expiry": "tuchanka_instance_certificates_expiring",
@@ -366,6 +368,11 @@ ALARMS = (
         *("VacuumHeldBack", "warning", "tuchanka_instance_slots_holding_vacuum", ">", 0, 600),
         says="has a replication slot that holds back VACUUM: dead rows accumulate",
         todo="run 'tuchanka status' to identify the slot, then let its client catch up or drop the slot",
+    ),
+    Alarm(
+        *("SettingsDiffer", "warning", "tuchanka_instance_settings_differing", ">", 0, 300),
+        says="has ALTER SYSTEM settings that differ between its nodes: a failover would change them",
+        todo="run 'tuchanka status' to identify the parameters, then set them in the topology or on every node",
     ),
     Alarm(
         *("ConstraintLeft", "warning", "tuchanka_cluster_constraints", ">", 0, 30),

@@ -16,7 +16,7 @@ BUSY_LAG_S, BUSY_LAG_BYTES = 2.0, 256 << 20
 # What a switchover waits for, or what doesn't concern it.
 NOT_PLANNED = frozenset({"query", "behind", "file", "certificate", "slot", "boot"})
 # What is reported, but stops no operation.
-ADVISORY = frozenset({"durability", "checksum", "backup", "expiry", "vacuum"})
+ADVISORY = frozenset({"durability", "drift", "checksum", "backup", "expiry", "vacuum"})
 # What keeps no copy from taking over, nor from starting again.
 NO_HINDRANCE = frozenset({"closed", *ADVISORY})
 CATCHING_UP = "is catching up"

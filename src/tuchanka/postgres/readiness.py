@@ -45,6 +45,7 @@ Kind = Literal[
     "read-only",
     "commits",
     "durability",
+    "drift",
     "wraparound",
     "checksum",
     "backup",
@@ -215,7 +216,16 @@ OF_FILES = {
     where file <> all (names))""",
 }
 """What a superuser is told of a server's files; ``FILES`` is all of it at once."""
-FACTS, FILES = together(OF_SERVER), together(OF_FILES)
+# A string may be a secret, and so may a parameter that the server does not know. These are sent as short digests.
+IN_FILES = """(select json_object_agg(name, json_strip_nulls(json_build_object(
+     'altered', nullif(sourcefile like '%/postgresql.auto.conf', false), 'value', case when is_plain then setting end,
+     'digest', case when not is_plain then left(encode(sha256(convert_to(
+       (pg_control_system()).system_identifier || name || setting, getdatabaseencoding())), 'hex'), 8) end)))
+   from (select distinct on (1) lower(name) as name, setting, sourcefile,
+       lower(name) in (select lower(name) from pg_settings where vartype <> 'string') as is_plain
+     from pg_file_settings where name is not null order by 1, seqno desc) last)"""
+"""The value that the files give each parameter, for ``postgres.drift``."""
+FACTS, FILES = together(OF_SERVER), together(OF_FILES | {"settings": IN_FILES})
 
 
 @dataclass(frozen=True, slots=True)

@@ -168,7 +168,7 @@ class Instance:
     accept: Annotated[
         tuple[str, ...],
         Key(
-            "the parameters in `settings` that are allowed to weaken a guarantee, such as durability",
+            "the parameters that may weaken a guarantee, such as durability, or differ between the nodes",
             "ParameterName",
             default=[],
             change="in place",

@@ -93,9 +93,10 @@ def test_ports_that_something_else_may_have():
 
 
 def test_what_can_not_be_accepted():
-    (error,) = found(accept='["work_mem"]')
+    assert not found(accept='["work_mem", "TimeZone", "app.region"]')
+    (error,) = found(accept='["wrok_mem"]')
     assert (error.severity, error.key) == ("error", f"{KEY}.accept[0]")
-    assert error.instead == f"choose from: {', '.join(GUARDED)}"
+    assert error.instead.endswith(f"choose from: {', '.join(GUARDED)}")
     (warning,) = found(accept='["fsync"]')
     assert (warning.severity, warning.key) == ("warning", f"{KEY}.accept[0]")
     twice = found("fsync = false", accept='["fsync", "fsync"]')

@@ -47,5 +47,6 @@ def new_setting(world: Cluster, value: Which, killed: Killed) -> str:
     """The administrator changes a setting on the primary, which is another one soon."""
     world.lab.sql(world.primary, f"alter system set work_mem = '{value + 1}MB'")
     world.lab.sql(world.primary, "select pg_reload_conf()")
+    world.lab.sql(world.primary, "alter system reset work_mem")  # or status would report the difference
     why = world.command("switchover", INSTANCE, moments=killed)
     return f"work_mem is {value + 1}MB, and the roles change places{f': {why}' if why else ''}"

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from tuchanka.node.slots.rules import SLOT_PARAMETERS
 from tuchanka.postgres import log_files
 from tuchanka.postgres.effective import GUARDED, boolean, guarded, weaknesses
-from tuchanka.postgres.known import locales, objection
+from tuchanka.postgres.known import locales, objection, parameters
 from tuchanka.postgres.logical_slots import SYNC_SINCE
 from tuchanka.postgres.tls import offers_tls
 from tuchanka.services import registry
@@ -145,13 +145,15 @@ def _accepted(key: str, instance: Instance) -> Iterator[Remark]:
     weak = {weakness.parameter for weakness in weaknesses(instance)}
     if instance.synchronous:
         weak.add("synchronous_commit")  # a role or a database may have it, which the topology does not show
+    known = parameters(instance.paths.version)
     for index, name in enumerate(instance.accept):
-        if guarded(name) is None:
-            what = f"no guarantee depends on {name}"
-            yield Remark("error", f"{key}.accept[{index}]", what, f"choose from: {', '.join(GUARDED)}")
+        if guarded(name) is None and "." not in name and known and name.lower() not in known:
+            what = f"PostgreSQL {instance.paths.version} has no parameter {name}"
+            hint = f"name a parameter that may differ between the nodes, or choose from: {', '.join(GUARDED)}"
+            yield Remark("error", f"{key}.accept[{index}]", what, hint)
         elif name in instance.accept[:index]:
             yield Remark("warning", f"{key}.accept[{index}]", f"{name} is listed twice", "remove the duplicate")
-        elif name not in weak:
+        elif guarded(name) and name not in weak:
             what = f"the value of {name} weakens no guarantee, so there is nothing to accept"
             yield Remark("warning", f"{key}.accept[{index}]", what, "remove it")
 

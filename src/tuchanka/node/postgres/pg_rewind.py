@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
-from tuchanka.node.postgres import data_files
+from tuchanka.node.postgres import data_files, own_files
 from tuchanka.node.postgres.discarded_wal import drop_later_timelines_command
 from tuchanka.node.postgres.work_state import Note
 from tuchanka.node.postgres.work_unit import Command, Work, run_work
@@ -32,6 +32,7 @@ async def run_rewind(
     if archived:
         command = ["env", PATIENT, *command, "--restore-target-wal"]
     commands = (
+        own_files.as_command(paths, "save"),
         # Data that crashed is recovered first, by a single-user server, which can't be a standby.
         Command(["sh", "-c", f"touch {mark} && sync -f {mark} && rm -f {signal}"]),
         data_files.as_command(paths, "part", locations),
@@ -39,6 +40,7 @@ async def run_rewind(
         Command(["sh", "-ec", FLUSH, paths.data]),
         data_files.as_command(paths, "join"),
         Command(drop_later_timelines_command(paths)),
+        own_files.as_command(paths, "put-back"),
         Command(["sh", "-c", f"touch {signal} && sync -f {signal} && rm -f {mark} && sync {paths.data}/.."]),
         Command(["rm", "-f", paths.rewinder], cleanup=True),
     )

@@ -14,7 +14,7 @@ from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentErro
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import wait_until
 from tuchanka.node.archive.recovery import delta_restore
-from tuchanka.node.postgres import pg_ctl, replicator, trial_start
+from tuchanka.node.postgres import own_files, pg_ctl, replicator, trial_start
 from tuchanka.node.postgres.base_backup import base_backup
 from tuchanka.node.postgres.data_files import handle
 from tuchanka.node.postgres.discarded_wal import save_wal
@@ -233,19 +233,23 @@ class Restorer(ABC):
                 await pg_ctl.stop(machine, paths)
             case "restart":
                 await handle(machine, paths, "drop-copies")
+                await own_files.handle(machine, paths, "put-back")  # after an interrupted restore
                 await make_standby(machine, paths)
             case "recover":
                 await recover(machine, paths)
             case "keep-copy":
                 await handle(machine, paths, "keep-copy", note=note)
             case "delete-data":
+                await own_files.handle(machine, paths, "save-before-deletion")
                 await handle(machine, paths, "delete")
             case "delta":
                 address = kept.others[await self.locate_primary(kept)]
                 await handle(
                     machine, paths, "prepare", await replicator.tablespaces(machine, paths, address, kept.port)
                 )
+                await own_files.handle(machine, paths, "save")
                 await delta_restore(machine, paths, note)
+                await own_files.handle(machine, paths, "put-back")
             case "base-backup":
                 await self.copy_data(kept, await self.locate_primary(kept), note)
             case "drop-old":
@@ -255,11 +259,12 @@ class Restorer(ABC):
                 raise AssertionError(f"{step.action} was planned without the capability for it")
 
     async def copy_data(self, kept: KeptInstance, primary: str, note: Note) -> None:
-        """Take a base backup, and remove the records of the old data."""
+        """Take a base backup, give it the node's own files, and remove the records of the old data."""
         forget = [Command(argv, user=None) for argv in (forget_identifier_command(kept.name), flush_command(RECORDS))]
-        forget.append(Command(["rm", "-f", kept.paths.rewinder]))
+        finish = (*forget, Command(["rm", "-f", kept.paths.rewinder]), own_files.as_command(kept.paths, "put-back"))
+        await own_files.handle(self.machine, kept.paths, "save")
         try:
-            await base_backup(self.machine, kept.paths, kept.others[primary], kept.port, note=note, afterwards=forget)
+            await base_backup(self.machine, kept.paths, kept.others[primary], kept.port, note=note, afterwards=finish)
         except CommandFailed as error:
             if file := find_unreadable_file(error.output):
                 raise explain_unreadable_file(primary, kept.name, file) from error

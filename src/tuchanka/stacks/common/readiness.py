@@ -16,6 +16,7 @@ from tuchanka.node.postgres.complaints import complaints
 from tuchanka.node.postgres.psql import as_owner, command
 from tuchanka.node.postgres.trial_start import glance, read_glance
 from tuchanka.postgres.dependencies import Inventory, compare_inventories, parse_inventory, render_probe
+from tuchanka.postgres.drift import find_drift
 from tuchanka.postgres.durability import find_unsafe_settings
 from tuchanka.postgres.logical_slots import SlotState, judge_slots
 from tuchanka.postgres.readiness import (
@@ -269,6 +270,15 @@ def check_durability(instance: Instance, here: Inspected | None) -> Iterator[Rea
     """Yield the settings of a copy that defeat synchronous replication, unless the topology accepts them."""
     if instance.synchronous and here and here.facts:
         yield from find_unsafe_settings(here.facts, instance.accept)
+
+
+def check_drift(
+    instance: Instance, copy: Copy, primary: str | None, inspected: Mapping[str, Inspected]
+) -> Iterator[Reason]:
+    """Yield the settings that a failover to a standby would change, unless the topology accepts them."""
+    here, there = (inspected.get(node or "", Inspected()).facts for node in (copy.node, primary))
+    if copy.role == "standby" and here and there:
+        yield from find_drift(here, there, instance.accept)
 
 
 def of_machine(here: Inspected) -> Iterator[Reason]:

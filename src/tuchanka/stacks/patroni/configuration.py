@@ -172,7 +172,7 @@ class PatroniConfiguration:
                 return usages[path]
         if path.endswith((".vip", "/postgresql.conf")):  # of an instance that goes
             return OF_VIP if path.endswith(".vip") else ChangeImpact("service", new_path=_base(path))
-        if path.endswith((".http", ".pg_isready", ".pg_rewind", "/rewind-check")):
+        if path.endswith((".http", ".pg_isready", ".pg_rewind", "/rewind-check", ".pg_basebackup", ".own-files")):
             return READ_AT_EACH_USE
         return next((usage for begin, usage in USAGES.items() if path.startswith(begin)), None)
 

@@ -86,6 +86,16 @@ class InstanceNames:
         return f"/etc/patroni/{self.scope}.pg_isready"
 
     @property
+    def pg_basebackup(self) -> str:
+        """The script that Patroni runs instead of pg_basebackup."""
+        return f"/etc/patroni/{self.scope}.pg_basebackup"
+
+    @property
+    def own_files(self) -> str:
+        """The script that keeps the node's own files in a rewind or a copy."""
+        return f"/etc/patroni/{self.scope}.own-files"
+
+    @property
     def pg_rewind(self) -> str:
         """The script that Patroni runs instead of pg_rewind."""
         return f"/etc/patroni/{self.scope}.pg_rewind"

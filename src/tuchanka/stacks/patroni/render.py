@@ -9,6 +9,7 @@ from tuchanka.base.system_paths import PATHS
 from tuchanka.cluster.deployment.late_address import LATE_ADDRESS, wait_for_address
 from tuchanka.machines.systems import system_of
 from tuchanka.node.archive.paths import SETTINGS as ARCHIVE_SETTINGS
+from tuchanka.node.postgres import own_files
 from tuchanka.node.postgres.replicator import trust_file
 from tuchanka.postgres.config import instance_files
 from tuchanka.postgres.tls import listen_addresses, offers_tls
@@ -146,6 +147,7 @@ def patroni_config(
         PACKAGE,
         "patroni.yml.j2",
         home=PATHS.home,
+        **_locate_own_files(instance),
         **_facts(topology, cluster, instance, here),
         settings=settings_of(cluster),
         namespace=NAMESPACE,
@@ -179,10 +181,7 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
         names.config: File(patroni_config(topology, cluster, instance, here)),
         **({names.vip_config: File(vip_config(topology, cluster, instance, here))} if instance.has_vip else {}),
         names.pg_isready: File(fill(PACKAGE, "pg_isready.j2", instance=instance), mode=0o755),
-        names.pg_rewind: File(
-            fill(PACKAGE, "pg_rewind.j2", instance=instance, here=here, scope=names.scope, program=REWIND_CHECK),
-            mode=0o755,
-        ),
+        **_render_copy_scripts(instance, here),
         **render_program("rewind-check", REWIND_CHECK),
         f"{UNITS}/patroni@.service": File(fill(PACKAGE, "patroni_service.j2", secrets=SECRETS)),
         f"{UNITS}/vip-manager@.service": File(fill(PACKAGE, "vip_manager_service.j2")),
@@ -209,6 +208,29 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
     if settings_of(cluster).watchdog != "off":
         files[WATCHDOG_UNIT] = File(fill(PACKAGE, "watchdog.j2"))
     return files
+
+
+def _render_copy_scripts(instance: Instance, here: Node) -> dict[str, File]:
+    """Return the scripts through which Patroni rewinds and copies, and the script that keeps the node's own files."""
+    names = InstanceNames(instance)
+    rewind, copy = (
+        fill(PACKAGE, "keep_own_files.j2", instance=instance, program=program, **_locate_own_files(instance))
+        for program in ("pg_rewind", "pg_basebackup")
+    )
+    check = "#!/bin/sh\n"
+    if instance.synchronous and not instance.accept_loss:
+        check = fill(PACKAGE, "pg_rewind.j2", instance=instance, here=here, scope=names.scope, program=REWIND_CHECK)
+    scripts = {
+        names.own_files: own_files.SCRIPT,
+        names.pg_rewind: check + rewind,
+        names.pg_basebackup: f"#!/bin/sh\n{copy}",
+    }
+    return {path: File(text, mode=0o755) for path, text in scripts.items()}
+
+
+def _locate_own_files(instance: Instance) -> dict[str, str]:
+    arguments = " ".join(own_files.list_arguments(instance.paths))
+    return {"own_files": InstanceNames(instance).own_files, "arguments": arguments}
 
 
 def etcd_files(topology: Topology, machine: str) -> dict[str, File]:

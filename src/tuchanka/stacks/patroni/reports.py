@@ -491,6 +491,7 @@ def _findings(
     if copy.role == "primary" and here.facts:
         yield from race.dropped(here.facts.slots)
     yield from readiness.check_durability(race.names.instance, here)
+    yield from readiness.check_drift(race.names.instance, copy, leader, looks)
     yield from readiness.of_machine(here)
     yield from readiness.check_dependencies(copy.node, leader, looks)
     yield from readiness.of_last_words(copy, here, leader)

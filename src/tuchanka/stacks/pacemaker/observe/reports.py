@@ -17,7 +17,7 @@ from tuchanka.node.crm import CrmView, device_resource, parse, read_quorum
 from tuchanka.node.postgres.work_state import WorkState, read_running
 from tuchanka.postgres.tls import listen_addresses
 from tuchanka.stacks.common.copies import Answer, copies, read_answers
-from tuchanka.stacks.common.readiness import check_durability, list_slots, list_unchecked, pending
+from tuchanka.stacks.common.readiness import check_drift, check_durability, list_slots, list_unchecked, pending
 from tuchanka.stacks.pacemaker.observe.journal import recent_fencings
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport, judge_pair, read_keepers
 from tuchanka.stacks.pacemaker.observe.readiness import Inspected, findings, read_constraints, read_inspected
@@ -240,6 +240,7 @@ def _instance(
                 found=(
                     *findings(state, one, inspected, constraints, instance.found, listens[one.node]),
                     *check_durability(instance, inspected.get(one.node)),
+                    *check_drift(instance, one, state.primary, inspected),
                 ),
                 pending=pending(inspected.get(one.node)),
                 gauges=inspected.get(one.node, Inspected()).hazards.gauges,
