@@ -39,7 +39,7 @@ def server() -> Iterator[Server]:
 
 def read(server: Server, seconds: int = 600, which: str = "changed") -> Inventory:
     words = map(str, (server.programs / "psql", server.folder, server.port, seconds, which))
-    argv = ["env", "PGUSER=postgres", "perl", "-", "read", *words]
+    argv = ["env", "PGUSER=postgres", *dependencies.READ, *words]
     done = asyncio.run(HERE.run(argv, stdin=dependencies.PROBE.encode(), user="postgres"))
     assert done.stderr == ""
     return parse_inventory(done.stdout)

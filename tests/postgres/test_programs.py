@@ -11,11 +11,13 @@ from tests.fake_machines import FakeMachine, FakeProvider, Script, Step
 from tuchanka.base.errors import CommandFailed
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Completed
+from tuchanka.node.postgres import replicator
 from tuchanka.node.postgres.base_backup import base_backup
 from tuchanka.node.postgres.pg_ctl import START
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.recover import recover
 from tuchanka.node.postgres.supervisor import MARK
+from tuchanka.node.restore.node_state import KeptInstance, ask
 from tuchanka.postgres.rewind import rewind
 
 PATHS = InstancePaths(17, "krogan2")
@@ -75,7 +77,7 @@ def test_a_server_that_does_not_start_says_why(tmp_path: Path):
     log = tmp_path / "log"
     log.write_text("LOG:  of another start\n")
     fails = f"echo 'FATAL:  no my_audit' >>{log}; echo 'Examine the log output.' >&2; exit 1"
-    command = ["sh", "-c", START, "start", log, "sh", "-c", fails]
+    command = ["sh", "-c", f"id() {{ echo 1; }}; {START}", "start", log, "sh", "-c", fails]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (1, "Examine the log output.\nFATAL:  no my_audit\n")
     assert CommandFailed("pg1", "pg_ctl start", 1, done.stderr).what.endswith("status 1: FATAL:  no my_audit")
@@ -113,3 +115,12 @@ def test_a_base_backup_that_fails_touches_no_data():
         asyncio.run(base_backup(node, PATHS, "192.168.89.12", 5432))
     assert "/pg_basebackup -d" in node.provider.commands()[-1]
     assert "prepare" in node.provider.commands()[-2]
+
+
+def test_every_login_at_another_node_verifies_the_server():
+    node, kept = machine(), KeptInstance("krogan2", 17, 5432, {"tuchanka2b": "192.0.2.2"})
+    asyncio.run(ask(node, kept, "tuchanka2b", "IDENTIFY_SYSTEM"))
+    asyncio.run(replicator.refusal(node, "192.0.2.2", 5432, PATHS))
+    asyncio.run(replicator.tablespaces(node, PATHS, "192.0.2.2", 5432))
+    logins = [command for command in node.provider.commands() if "192.0.2.2" in command]
+    assert ["sslmode=verify-ca" in login for login in logins] == 3 * [True]

@@ -16,13 +16,14 @@ from pathlib import Path
 
 from tests.real.servers import NODE, Container, image
 from tests.real.servers import topology as of_versions
+from tests.users_psql import psql
 from tuchanka.base.files import File
 from tuchanka.cluster.contract.blueprint import profile_timeouts
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import ensure_secrets
 from tuchanka.node.postgres import pg_ctl
-from tuchanka.node.postgres.psql import AS_POSTGRES, psql
+from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.stacks.common.instance import initdb, replicator_sql
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology

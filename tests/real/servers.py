@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from tests.fake_machines import replace_stack
+from tests.users_psql import psql
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.cluster.contract.stack import machine_files
@@ -27,7 +28,7 @@ from tuchanka.machines.providers.machine import Executor, not_ended
 from tuchanka.machines.providers.provider import LabProvider
 from tuchanka.machines.providers.registry import make
 from tuchanka.node.postgres import pg_ctl
-from tuchanka.node.postgres.psql import AS_POSTGRES, psql
+from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.stacks.common.instance import initdb, replicator_sql
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Cluster, Instance, Topology

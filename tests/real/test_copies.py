@@ -12,6 +12,7 @@ import pytest
 
 from tests.real import servers
 from tests.real.conftest import Watched
+from tests.users_psql import psql
 from tuchanka.base.files import File
 from tuchanka.base.quoting import literal
 from tuchanka.cluster.archive.backup import make_backup, push_all
@@ -22,7 +23,6 @@ from tuchanka.node.archive.aside import Aside, discard_aside, make_aside
 from tuchanka.node.archive.resolve import resolve_target
 from tuchanka.node.archive.target import LATEST, Target
 from tuchanka.node.postgres import pg_ctl
-from tuchanka.node.postgres.psql import psql
 
 pytestmark = pytest.mark.lab
 

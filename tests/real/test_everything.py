@@ -15,6 +15,7 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.everything import MAKE, SCHEMA, Client, extension, writing
 from tests.real.servers import NODE, errors, instances, serve, servers, start
+from tests.users_psql import psql, session
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
@@ -24,9 +25,7 @@ from tuchanka.manage.moves.plan import begin_move, examine, find_request
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.statements import USER_TABLES
 from tuchanka.node.postgres import pg_ctl
-from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres import pg_upgrade
-from tuchanka.postgres.session import session
 from tuchanka.stacks.common.instance import initdb
 from tuchanka.topology.types import Instance
 

@@ -9,6 +9,7 @@ import pytest
 
 from tests.real.conftest import Watched
 from tests.real.servers import NODE, ask, instances, servers, start
+from tests.users_psql import session
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.deployment.model import Lab
@@ -22,7 +23,6 @@ from tuchanka.manage.moves.side import side_of
 from tuchanka.manage.moves.statements import OURS
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.postgres import pg_upgrade
-from tuchanka.postgres.session import session
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]
 

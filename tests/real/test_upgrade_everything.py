@@ -11,8 +11,8 @@ from tests.real.conftest import Watched
 from tests.real.everything import MAKE, SCHEMA, extension, writing
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, machine, new_lab
 from tests.real.upgrades import ASKS_FOR_VERSIONS, VERSIONS
+from tests.users_psql import psql
 from tuchanka.base.runner import Completed
-from tuchanka.node.postgres.psql import psql
 from tuchanka.topology.load import default_text
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]

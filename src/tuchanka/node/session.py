@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cache
 
+from tuchanka.base.connections import format_conninfo
+
 ASK_S = 1.0
 CONNECT_S = 30.0
 """A busy server may need several calls to accept a connection; the attempt is kept for so long."""
@@ -16,11 +18,16 @@ FAILED, READING, WRITING, CONNECTED = 0, 1, 2, 3
 """libpq's PostgresPollingStatusType."""
 SUCCEEDED = (1, 2)
 """PGRES_COMMAND_OK and PGRES_TUPLES_OK."""
-OPTIONS = (
-    "-c synchronous_commit=on -c default_transaction_read_only=off "
-    "-c statement_timeout=0 -c log_statement=none -c log_min_duration_statement=-1 -c log_duration=off"
+SUPERUSER = "user=postgres dbname=postgres " + format_conninfo(
+    synchronous_commit="on",
+    default_transaction_read_only="off",
+    statement_timeout="0",
+    log_statement="none",
+    log_min_duration_statement="-1",
+    log_duration="off",
 )
-SUPERUSER = f"user=postgres dbname=postgres options='{OPTIONS}'"
+CONSOLE = "user=pgbouncer dbname=pgbouncer"
+"""PgBouncer's console runs no SQL, and refuses options."""
 _find_user = cache(pwd.getpwnam)
 
 
@@ -53,7 +60,8 @@ class Session:
 
     def __init__(self, sockets: str, port: int, name: str, login: str = SUPERUSER) -> None:
         self._libpq = _load_libpq()
-        self._target = f"host={sockets} port={port} application_name={name} {login}"
+        options = "" if login in {SUPERUSER, CONSOLE} else format_conninfo()
+        self._target = f"host={sockets} port={port} application_name={name} {login} {options}"
         self._connection: ctypes.c_void_p | None = None
         self._state, self._began = FAILED, 0.0
         self._prepared = ""
@@ -131,7 +139,8 @@ class Session:
             self._state = WRITING if self._libpq.PQsocket(self._connection) >= 0 else FAILED
             self._began = time.monotonic()
         while self._state in {READING, WRITING} and self._wait(self._state, end):
-            self._state = self._libpq.PQconnectPoll(self._connection)
+            with as_postgres():  # libpq opens the files that a server's primary_conninfo names
+                self._state = self._libpq.PQconnectPoll(self._connection)
         if self._state == FAILED or (self._state != CONNECTED and time.monotonic() > self._began + CONNECT_S):
             self.close()
         return self._state == CONNECTED

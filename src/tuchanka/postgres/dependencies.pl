@@ -219,9 +219,10 @@ sub is_outside {
 sub read_server {
     my ($program, $sockets, $port, $seconds, $which) = @_;
     @psql = ($program, '-XAtqwz0', '-v', 'ON_ERROR_STOP=1', '-h', $sockets, '-p', $port);
-    # These options override what a database's owner has set.
-    local $ENV{PGOPTIONS} = join ' ', map { "-c $_" } "statement_timeout=${ANSWER_S}s",
-        qw(search_path=pg_catalog role=none jit=off client_min_messages=error log_min_messages=fatal),
+    # These options override what a database's owner has set. The caller's options have the search path.
+    my $options = $ENV{PGOPTIONS} // die "PGOPTIONS is not set\n";
+    local $ENV{PGOPTIONS} = join ' ', $options, map { "-c $_" } "statement_timeout=${ANSWER_S}s",
+        qw(jit=off client_min_messages=error log_min_messages=fatal),
         'default_transaction_isolation=read\ committed';
     local $ENV{PGCLIENTENCODING} = 'SQL_ASCII';
     my ($rows, $said) = finish_query(start_query('postgres', $OF_SERVER), 3);

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import unquote
 
+from tuchanka.base.connections import format_environment
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import printable
 from tuchanka.base.instance_paths import PG_SOCKETS
@@ -19,6 +20,7 @@ from tuchanka.topology.inheritance import PRELOADED, split_list
 from tuchanka.topology.types import Instance
 
 PROBE = Path(__file__).with_name("dependencies.pl").read_text(encoding="utf-8")
+READ = ("env", format_environment(), "perl", "-", "read")
 GLANCE_S, COMPLETE_S, ANSWER_S = 2, 150, 40
 NOUNS = {"module": "library", "preload": "library", "dictionary": "text search file", "log": "directory"}
 NEEDED_TO_START = frozenset({"preload", "certificate"})
@@ -74,7 +76,7 @@ class Inventory:
 def render_probe(instance: Instance, *, is_complete: bool = False) -> str:
     """Return root's shell command that prints a copy's inventory; unless it ``is_complete``, it uses the cache."""
     paths, extent = instance.paths, (str(COMPLETE_S), "all") if is_complete else (str(GLANCE_S), "changed")
-    argv = ["perl", "-", "read", f"{paths.programs}/psql", paths.sockets, str(instance.port), *extent]
+    argv = [*READ, f"{paths.programs}/psql", paths.sockets, str(instance.port), *extent]
     return f"{as_owner(paths)} {shlex.join(argv)} <<'PROBE'\n{PROBE}PROBE"
 
 
@@ -118,7 +120,7 @@ async def read_inventory(machine: Runner, instance: Instance) -> Inventory:
 
 async def read_port_inventory(machine: Runner, port: int, programs: str) -> Inventory:
     """Read every database of a server that is no instance of a topology."""
-    argv = ["perl", "-", "read", f"{programs}/psql", PG_SOCKETS, str(port), str(COMPLETE_S), "all"]
+    argv = [*READ, f"{programs}/psql", PG_SOCKETS, str(port), str(COMPLETE_S), "all"]
     done = await machine.run(argv, stdin=PROBE.encode(), user="postgres", timeout=COMPLETE_S + ANSWER_S)
     return parse_inventory(done.stdout)
 

@@ -7,6 +7,7 @@ old data can be served again; from its first start on there is no way back.
 import re
 from collections.abc import Awaitable
 
+from tuchanka.base.connections import format_environment
 from tuchanka.base.errors import CommandFailed, DeploymentError
 from tuchanka.base.instance_paths import PG_SOCKETS, InstancePaths
 from tuchanka.base.runner import Runner
@@ -28,7 +29,10 @@ select 'slot ' || slot_name from pg_replication_slots where slot_type = 'logical
  select 'subscription ' || subname from pg_subscription order by 1;
 """
 # What a database or a role has for its clients doesn't end an upgrade.
-PATIENT = ("env", "PGOPTIONS=-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0")
+PATIENT = (
+    "env",
+    format_environment(statement_timeout="0", lock_timeout="0", idle_in_transaction_session_timeout="0"),
+)
 # pg_upgrade writes the script where an extension has a newer version. Arguments: the script, sockets and port.
 UPDATE_EXTENSIONS = 'test ! -e "$0" || exec psql -Xq -h "$1" -p "$2" -d postgres -f "$0"'
 

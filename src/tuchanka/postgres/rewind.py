@@ -15,7 +15,7 @@ from tuchanka.base.runner import Runner
 from tuchanka.machines.base import Copier
 from tuchanka.node.postgres.pg_rewind import FUNCTIONS, run_rewind
 from tuchanka.node.postgres.psql import psql
-from tuchanka.node.postgres.replicator import LOCATIONS, tls_options
+from tuchanka.node.postgres.replicator import LOCATIONS, locate_server
 from tuchanka.node.postgres.work_state import Note, ignore_note
 from tuchanka.node.postgres.work_unit import find_work
 from tuchanka.postgres.checkpoint import checkpoint
@@ -81,8 +81,8 @@ async def rewind(
     name = role(machine.name)
     password = secrets.token_urlsafe(24)
     line = f"*:{port}:postgres:{name}:{password}\n"
-    server = f"host={address} port={port} dbname=postgres connect_timeout=10 user={name} passfile={paths.rewinder}"
-    server += await tls_options(machine, paths)
+    server = await locate_server(machine, paths, address, port, name)
+    server += f" dbname=postgres connect_timeout=10 passfile={paths.rewinder}"
     # The control file of a primary that was promoted just now names the new timeline only after a checkpoint.
     await checkpoint(source, paths, port)
     try:

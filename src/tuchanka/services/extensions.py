@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 
+from tuchanka.base.connections import format_statements
 from tuchanka.base.quoting import identifier, literal
 from tuchanka.services.base import Service, Sql, unless_there
 from tuchanka.topology.inheritance import list_preloaded
@@ -17,6 +18,13 @@ PURGE = Job(
     "delete from cron.job_run_details where start_time < now() - interval '30 days'",
 )
 """pg_cron itself keeps a row of every run, without end."""
+IN_DEFAULT_SCHEMA = f"""\
+reset search_path;
+select coalesce(pg_catalog.current_schema(), 'public') as default_schema \\gset
+set search_path = :"default_schema";
+{{}}{format_statements()};
+"""
+"""An extension is created in the first schema of the search path, which must not be the catalog."""
 
 
 class Extensions(Service):
@@ -77,7 +85,7 @@ def created(instance: Instance) -> tuple[Sql, ...]:
     everywhere = "".join(f"create extension if not exists {name} cascade;\n" for name in names)
     cron = f"create extension if not exists {CRON};\n" if CRON in instance.extensions else ""
     found = (Sql(TEMPLATE, everywhere), Sql("postgres", everywhere + cron))
-    return tuple(one for one in found if one.statements)
+    return tuple(Sql(sql.database, IN_DEFAULT_SCHEMA.format(sql.statements)) for sql in found if sql.statements)
 
 
 def scheduled(job: Job) -> str:

@@ -13,7 +13,7 @@ DATABASE = USER = HEARTBEAT
 # One row per beat. ``written_mono`` is the recorder's own CLOCK_MONOTONIC when it sent the row: the age of what a
 # reader sees is then a difference on one clock, whatever the nodes' clocks say.
 CREATE_TABLE = """\
-CREATE TABLE IF NOT EXISTS beat (
+CREATE TABLE IF NOT EXISTS public.beat (
     run          text             NOT NULL,
     seq          bigint           NOT NULL,
     written_mono double precision NOT NULL,
@@ -26,7 +26,10 @@ PASSWORD = "heartbeat"  # noqa: S105 - the name of a secret
 
 def grants(user: str) -> tuple[str, ...]:
     """Return the statements that let ``user`` do all that the recorder does."""
-    return f"GRANT SELECT, INSERT ON beat TO {identifier(user)}", f"GRANT pg_read_all_stats TO {identifier(user)}"
+    return (
+        f"GRANT SELECT, INSERT ON public.beat TO {identifier(user)}",
+        f"GRANT pg_read_all_stats TO {identifier(user)}",
+    )
 
 
 class Heartbeat(Service):

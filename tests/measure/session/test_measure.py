@@ -236,12 +236,14 @@ def test_one_server_with_two_names_is_one_primary(server: Server, tmp_path: Path
 
 @pytest.mark.parametrize("refusal", ["insufficient_privilege", "object_not_in_prerequisite_state"])
 def test_a_node_that_hides_its_wal_has_a_role(server: Server, tmp_path: Path, refusal: str):
+    server.sql(f"CREATE DATABASE {refusal} OWNER {USER}")
     server.sql(
-        "CREATE OR REPLACE FUNCTION public.pg_current_wal_lsn() RETURNS pg_lsn LANGUAGE plpgsql AS "
+        "ALTER FUNCTION pg_current_wal_lsn RENAME TO hidden",
+        "CREATE FUNCTION pg_catalog.pg_current_wal_lsn() RETURNS pg_lsn LANGUAGE plpgsql AS "
         f"$$BEGIN RAISE {refusal}; END$$",
-        database="postgres",
+        database=refusal,
     )
-    there = conninfo(server, more="options=-csearch_path=public,pg_catalog")
+    there = conninfo(server, more=f"dbname={refusal}")
     with Measurement(tmp_path, there, "--node", f"pg1={there}") as measurement:
         measurement.until("first write was acknowledged")
         wait(lambda: '"role":"primary"' in (measurement.out / "history.jsonl").read_text())

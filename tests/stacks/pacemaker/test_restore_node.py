@@ -148,7 +148,7 @@ class Copy:
         if "crm_mon" in step.stdin:
             return Completed(0, self.here, "")
         if "replication=true" in step.what:
-            return Completed(0, self.over_replication(step.what.partition(" -c ")[2]), "")
+            return Completed(0, self.over_replication(step.what.rpartition(" -c ")[2]), "")
         if step.machine == PRIMARY and "pg_ls_waldir" in step.stdin:
             return Completed(0, self.as_superuser + "\n", "")
         return None

@@ -3,6 +3,7 @@
 import shlex
 from functools import partial
 
+from tuchanka.base.connections import FOR_TRANSACTION
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
@@ -48,7 +49,7 @@ async def prepare_heartbeat(deployment: Deployment, cluster: Cluster, instance: 
     target = (
         f"host={instance.primary_vip.address} port={instance.port} dbname={DATABASE} user={USER} connect_timeout=10"
     )
-    login = f"PGPASSWORD=$(cat) exec {shlex.join([f'{paths.programs}/psql', '-Xw', '-c', '', target])}"
+    login = f"PGPASSWORD=$(cat) exec {shlex.join([f'{paths.programs}/psql', '-Xw', '-c', FOR_TRANSACTION, target])}"
     done = await deployment.machine(primary.name if client.name not in instance.nodes else client.name).run(
         ["sh", "-c", login], stdin=password.encode(), user="postgres", check=False
     )

@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import Any, TypeAlias
 
+from tuchanka.base.connections import format_environment
 from tuchanka.manage.moves.global_objects import Globals, create_database
 from tuchanka.manage.moves.side import Side
 from tuchanka.manage.moves.statements import OURS
@@ -26,13 +27,13 @@ async def make_database(source: Side, target: Side, database: str, of_source: Gl
         target.machine, target.port, create_database(database, of_source.databases[database]), what="CREATE DATABASE"
     )
     text = await dump_schema(source, target, database)
-    making = ["env", "PGOPTIONS=-c session_replication_role=replica", *command(target.port, database)]
+    making = ["env", format_environment(session_replication_role="replica"), *command(target.port, database)]
     await run_long(target.machine, making, stdin=text, user="postgres", port=target.port, what="the schema's restore")
 
 
 async def dump_schema(source: Side, target: Side, database: str, *options: str) -> bytes:
     """Return the database's definitions as the target needs them; ``options`` are for pg_dump."""
-    dumping = [f"{source.paths.programs}/pg_dump", "--schema-only", *options]
+    dumping = ["env", format_environment(), f"{source.paths.programs}/pg_dump", "--schema-only", *options]
     dumping += ["-p", str(source.port), "--", dbname(database)]
     dump = await run_long(source.machine, [*AS_BYTES, *dumping], user="postgres", port=source.port, what="pg_dump")
     text = base64.b64decode(dump.stdout)

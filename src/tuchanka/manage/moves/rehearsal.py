@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from tuchanka.base.connections import format_options
 from tuchanka.base.quoting import identifier
 from tuchanka.manage.moves.definitions import dump_schema
 from tuchanka.manage.moves.global_objects import Globals, create_database
@@ -47,7 +48,8 @@ async def rehearse_schemas(
         script += f"\\connect rehearsal\n\\encoding UTF8\n{OURS}{views}{REFRESH}".encode()
         script += b"\\connect postgres\ndrop database rehearsal with (force);\n"
     libraries = (await psql(target.machine, target.port, "show shared_preload_libraries;\n")).stdout.strip()
-    argv = ["sh", "-c", SCRIPT, "rehearsal", target.paths.programs, libraries]
+    options = format_options(session_replication_role="replica")
+    argv = ["sh", "-c", SCRIPT, "rehearsal", target.paths.programs, libraries, options]
     done = await run_long(target.machine, argv, stdin=script, user="postgres", what="the rehearsal of the schema")
     return dict(zip(databases, map(read_errors, done.stdout.split(NEXT_DATABASE)[1:]), strict=True))
 

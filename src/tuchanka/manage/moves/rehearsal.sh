@@ -1,6 +1,6 @@
 #!/bin/sh
 # Runs the SQL on standard input in a temporary server without a TCP port, and prints psql's messages.
-# Arguments: the directory of PostgreSQL's programs, and the value of shared_preload_libraries.
+# Arguments: the directory of PostgreSQL's programs, the value of shared_preload_libraries, and psql's options.
 set -eu
 directory=$(mktemp -d /var/tmp/tuchanka-rehearsal.XXXXXX)
 server=
@@ -21,5 +21,4 @@ until "$1/pg_isready" --quiet --host="$directory" --port=5432; do
     fi
     sleep 0.1
 done
-PGOPTIONS='-c session_replication_role=replica' \
-    "$1/psql" -Xq --echo-errors --host="$directory" --port=5432 --output=/dev/null postgres 2>&1
+PGOPTIONS=$3 "$1/psql" -Xq --echo-errors --host="$directory" --port=5432 --output=/dev/null postgres 2>&1

@@ -13,6 +13,7 @@ since PostgreSQL 17. From then on it follows like any other copy. Source: pg_cre
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
+from tuchanka.base.connections import format_conninfo
 from tuchanka.base.errors import DeploymentError, InputError, TuchankaError
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS, InstancePaths
@@ -173,7 +174,7 @@ FOLLOWS = "tuchanka.follows"
 """In the new version's data directory from when its primary follows the old version until it has its standbys."""
 TABLESPACES = "select spcname from pg_tablespace where pg_tablespace_location(oid) <> '' limit 1"
 # The publisher's own user, by its socket; what a move holds there holds not us.
-PUBLISHER = f"host={PG_SOCKETS} port={{port}} user=postgres options='-c session_replication_role=replica'"
+PUBLISHER = f"host={PG_SOCKETS} port={{port}} user=postgres {format_conninfo(session_replication_role='replica')}"
 CONF = """\
 # A copy of {instance} on its way to a newer version.
 include '{config}/postgresql.conf'

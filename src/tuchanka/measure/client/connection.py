@@ -22,6 +22,7 @@ from typing import Any, Literal
 from psycopg import OperationalError, pq
 from psycopg.conninfo import make_conninfo
 
+from tuchanka.base.connections import FOR_TRANSACTION
 from tuchanka.measure.client.beat import of_commit, outcome_of, rolled_back
 from tuchanka.measure.client.target import Attempt, Target, host_and_port
 from tuchanka.measure.events.kinds import Outcome
@@ -204,12 +205,14 @@ class Connection:
             self._warnings.append(" ".join(part.decode(errors="replace") for part in parts if part))
 
     async def ask(self, statement: str, deadline: Deadline) -> Answer:
-        """Send a statement and return what came in time.
+        """Send a statement, which qualifies all names outside the catalog, and return what came in time.
 
         Where the answer is late the connection stays as it is: ``late`` goes on waiting for it.
         """
         loop = asyncio.get_running_loop()
         self._warnings.clear()
+        if self.pg.transaction_status == pq.TransactionStatus.IDLE:
+            statement = FOR_TRANSACTION + statement
         try:
             self.pg.send_query(statement.encode())
             sent = loop.time()

@@ -144,5 +144,5 @@ def ranges_query(run: str) -> str:
     """
     return (
         "SELECT min(seq), max(seq) FROM (SELECT seq, seq - row_number() OVER (ORDER BY seq) AS island "  # noqa: S608 - check_run allows nothing that ends a literal
-        f"FROM beat WHERE run = '{check_run(run)}') AS numbered GROUP BY island ORDER BY 1"
+        f"FROM public.beat WHERE run = '{check_run(run)}') AS numbered GROUP BY island ORDER BY 1"
     )

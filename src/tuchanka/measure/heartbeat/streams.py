@@ -13,10 +13,10 @@ from tuchanka.measure.client.target import Target
 from tuchanka.measure.heartbeat.config import InstanceConfig
 
 APPLICATION_NAME = "tuchanka-heartbeat"
-INSERT = "INSERT INTO beat (run, seq, written_mono) VALUES ($1, $2, $3)"
+INSERT = "INSERT INTO public.beat (run, seq, written_mono) VALUES ($1, $2, $3)"
 WRITE = f"{INSERT} RETURNING {SERVER}"
 WRITE_ONCE = Statement("beat", f"{INSERT} ON CONFLICT DO NOTHING", is_prepared=False)
-READ_NEWEST = "SELECT seq, written_mono FROM beat WHERE run = $1 ORDER BY seq DESC LIMIT 1"
+READ_NEWEST = "SELECT seq, written_mono FROM public.beat WHERE run = $1 ORDER BY seq DESC LIMIT 1"
 POOLED, LOGINS_APART_S = 16, 0.5
 """PgBouncer holds each login until it has a primary. With a login for each beat, all of them would fall due at that
 moment, and delay the first commit."""

@@ -9,10 +9,12 @@ BRANCHES, TELLERS, ACCOUNTS = 100, 1_000, 100_000
 SPARE_CONNECTIONS = 10
 
 TABLES = f"""\
-CREATE TABLE branch (id integer PRIMARY KEY, balance bigint NOT NULL DEFAULT 0);
-CREATE TABLE teller (id integer PRIMARY KEY, balance bigint NOT NULL DEFAULT 0);
-CREATE TABLE account (id integer PRIMARY KEY, balance bigint NOT NULL DEFAULT 0, filler char(84) NOT NULL DEFAULT '');
-CREATE TABLE history (
+CREATE TABLE public.branch (id integer PRIMARY KEY, balance bigint NOT NULL DEFAULT 0);
+CREATE TABLE public.teller (id integer PRIMARY KEY, balance bigint NOT NULL DEFAULT 0);
+CREATE TABLE public.account (
+    id integer PRIMARY KEY, balance bigint NOT NULL DEFAULT 0, filler char(84) NOT NULL DEFAULT ''
+);
+CREATE TABLE public.history (
     number     bigint PRIMARY KEY,
     account    integer NOT NULL,
     teller     integer NOT NULL,
@@ -20,23 +22,23 @@ CREATE TABLE history (
     delta      bigint NOT NULL,
     written_at timestamptz NOT NULL DEFAULT clock_timestamp()
 );
-INSERT INTO branch SELECT generate_series(1, {BRANCHES});
-INSERT INTO teller SELECT generate_series(1, {TELLERS});
-INSERT INTO account SELECT generate_series(1, {ACCOUNTS});
+INSERT INTO public.branch SELECT generate_series(1, {BRANCHES});
+INSERT INTO public.teller SELECT generate_series(1, {TELLERS});
+INSERT INTO public.account SELECT generate_series(1, {ACCOUNTS});
 VACUUM (ANALYZE);
 """
 
 # One statement, so that its answer is that of the commit: what was sent and never answered is indeterminate.
 TRANSACTION = """\
 WITH
-    of_account AS (UPDATE account SET balance = balance + $5 WHERE id = $2),
-    of_teller AS (UPDATE teller SET balance = balance + $5 WHERE id = $3),
-    of_branch AS (UPDATE branch SET balance = balance + $5 WHERE id = $4)
-INSERT INTO history (number, account, teller, branch, delta) VALUES ($1, $2, $3, $4, $5)"""
+    of_account AS (UPDATE public.account SET balance = balance + $5 WHERE id = $2),
+    of_teller AS (UPDATE public.teller SET balance = balance + $5 WHERE id = $3),
+    of_branch AS (UPDATE public.branch SET balance = balance + $5 WHERE id = $4)
+INSERT INTO public.history (number, account, teller, branch, delta) VALUES ($1, $2, $3, $4, $5)"""
 
 FOUND = """\
 SELECT min(number), max(number) FROM (
-    SELECT number, number - row_number() OVER (ORDER BY number) AS island FROM history
+    SELECT number, number - row_number() OVER (ORDER BY number) AS island FROM public.history
 ) AS numbered GROUP BY island ORDER BY 1;
 """
 

@@ -7,6 +7,7 @@ so that the table stays small however long it is written to, and still says of e
 import re
 from dataclasses import dataclass, replace
 
+from tuchanka.base.connections import CONFIGURED_PATH, FOR_TRANSACTION
 from tuchanka.base.errors import InputError
 from tuchanka.base.quoting import identifier, literal
 from tuchanka.measure.client.identity import SERVER, TIMELINE
@@ -14,7 +15,7 @@ from tuchanka.measure.client.streams import role_query
 
 SCHEMA = "tuchanka_measure"
 COLUMNS = """\
-run text NOT NULL, first bigint NOT NULL, last bigint NOT NULL, written double precision NOT NULL,
+run pg_catalog.text NOT NULL, first bigint NOT NULL, last bigint NOT NULL, written double precision NOT NULL,
     PRIMARY KEY (run, first)"""
 _NAME = re.compile(r'(?:"[^"]+"|[^\s".;]+)(?:\.(?:"[^"]+"|[^\s".;]+))?')
 
@@ -71,9 +72,16 @@ class Table:
     def make(self) -> str:
         """SQL that makes the schema and the table, in one transaction."""
         return (
-            f"CREATE SCHEMA IF NOT EXISTS {self.schema}; CREATE TABLE {self.name} ({COLUMNS}); "
+            f"{CONFIGURED_PATH}CREATE SCHEMA IF NOT EXISTS {self.schema}; CREATE TABLE {self.name} ({COLUMNS}); "
             f"COMMENT ON TABLE {self.name} IS {literal(self.owner)}"
         )
+
+    @property
+    def qualification(self) -> str:
+        """SQL for the full name of a table that the user has given, which the account's search path finds."""
+        table = f"{literal(self.name)}::pg_catalog.regclass::pg_catalog.oid"
+        find = f"SELECT pg_catalog.set_config('tuchanka.table', {table}::pg_catalog.text, true)"
+        return f"{CONFIGURED_PATH}{find}; {FOR_TRANSACTION}SELECT current_setting('tuchanka.table')::oid::regclass"
 
     @property
     def remove(self) -> tuple[str, ...]:
@@ -100,7 +108,7 @@ class Table:
     def _ours(self) -> str:
         return (
             "FROM pg_stat_activity WHERE state = 'active' AND pid <> pg_backend_pid() AND usename = current_user "
-            f"AND query LIKE 'INSERT %' AND strpos(query, {literal(self.run)}) > 0"
+            f"AND starts_with(query, '{FOR_TRANSACTION}INSERT ') AND strpos(query, {literal(self.run)}) > 0"
         )
 
     @property
@@ -166,9 +174,9 @@ PUBLISHED = "SELECT pubname FROM pg_publication WHERE puballtables ORDER BY 1 LI
 
 def drop(table: str) -> str:
     """SQL that takes a table away."""
-    return f"{LOCAL}DROP TABLE IF EXISTS {table}"
+    return f"{CONFIGURED_PATH}{LOCAL}DROP TABLE IF EXISTS {table}"
 
 
 def drop_schema(table: str) -> str:
     """SQL that takes away the schema that one of our tables was in; it fails while another one is there."""
-    return f"{LOCAL}DROP SCHEMA IF EXISTS {table.rpartition('.')[0]}"
+    return f"{CONFIGURED_PATH}{LOCAL}DROP SCHEMA IF EXISTS {table.rpartition('.')[0]}"

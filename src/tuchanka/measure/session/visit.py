@@ -1,6 +1,7 @@
 """Being a guest in a database: the first connection, the table, the counts, and taking all of it away."""
 
 import asyncio
+from dataclasses import replace
 
 from tuchanka.base.errors import MachineError
 from tuchanka.measure.client.connection import LOGIN_S, Answer, Connection, Deadline, Rows, Unreachable, connect
@@ -35,6 +36,7 @@ HINTS = {
 """What stands in an error → what to do about it."""
 STATES = {
     "42501": "have a DBA create a table for you: see --table",
+    "3F000": "create the table first: see --table in the manual",
     "42P01": "create the table first: see --table in the manual",
     "42703": "the table lacks a column: see --table in the manual",
     "53100": "free disk space on the server",
@@ -105,6 +107,8 @@ class Visit:
 
     async def _make(self, user: str) -> None:
         if not self.table.own:
+            ((name,),) = await self.do(self.table.qualification)
+            self.table = replace(self.table, name=name or self.table.name)
             for statement in (self.table.write(0, 0.0), self.table.newest, *self.table.remove):
                 await self.do(statement)
             return
@@ -196,7 +200,7 @@ class Visit:
                 if (await self._asked(statement)).rows is not None:
                     removed.append(name)
             else:
-                kept.append(words.in_use(name, who, statement.removeprefix(guest.LOCAL)))
+                kept.append(words.in_use(name, who, statement.partition(guest.LOCAL)[2]))
         for name in removed if self.table.own else ():
             await self._asked(guest.drop_schema(name))
         return removed, kept

@@ -7,6 +7,7 @@ from contextlib import closing
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
+from tuchanka.base.connections import CONFIGURED_PATH
 from tuchanka.base.errors import MachineError
 from tuchanka.measure.analysis.transactions.history import History
 from tuchanka.measure.analysis.transactions.judge import Found
@@ -127,7 +128,7 @@ class Beside:
         return gone
 
     async def _remove(self) -> bool:
-        drop = f"{LOCAL}SET LOCAL lock_timeout = '{DROP_S}s'; DROP TABLE IF EXISTS {self.names}"
+        drop = f"{CONFIGURED_PATH}{LOCAL}SET LOCAL lock_timeout = '{DROP_S}s'; DROP TABLE IF EXISTS {self.names}"
         try:
             await ask(self.work.target, "; ".join([*(table.release for table in self.tables), drop]), DROP_S + 1)
         except MachineError:  # the service is away: who measures there next removes them

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Literal, Self, get_args
 
+from tuchanka.base.connections import CONFIGURED_PATH, FOR_TRANSACTION
 from tuchanka.base.errors import InputError
 from tuchanka.base.quoting import literal
 
@@ -146,8 +147,10 @@ class Table:
             f"INSERT INTO {self.name} SELECT key, {OPENING}, '{{}}' FROM generate_series(0, {LISTS - 1}) AS key; "
         )
         return (
-            f"CREATE TABLE {self.name} (list int PRIMARY KEY, balance bigint NOT NULL, elements int[] NOT NULL); "
-            f"{filled if self.kind == 'bank' else ''}COMMENT ON TABLE {self.name} IS {literal(self.owner)}"
+            f"{CONFIGURED_PATH}CREATE TABLE {self.name} "
+            "(list int PRIMARY KEY, balance bigint NOT NULL, elements int[] NOT NULL); "
+            f"COMMENT ON TABLE {self.name} IS {literal(self.owner)}; "
+            f"{FOR_TRANSACTION}{filled if self.kind == 'bank' else ''}"
         )
 
     @property

@@ -26,6 +26,9 @@ our $SOCKETS  = $ENV{OCF_RESKEY_pghost}      || '/tmp';
 our $PORT     = $ENV{OCF_RESKEY_pgport}      || 5432;
 our $USER     = $ENV{OCF_RESKEY_system_user} || 'postgres';
 
+# The options of every connection. With any other search path, a role's own functions could run as the superuser.
+our $OPTIONS = '-c search_path=pg_catalog,pg_temp -c role=none';
+
 our ( $PID_FILE, $STANDBY_SIGNAL, $AUTO_CONF, $WAL, $STRAY_MARK ) =
     map { "$DATA/$_" } qw(postmaster.pid standby.signal postgresql.auto.conf pg_wal tuchanka.promoted-by-hand);
 our ( $SOCKET, $SOCKET_LOCK ) = map { "$SOCKETS/.s.PGSQL.$PORT$_" } '', '.lock';

@@ -14,6 +14,8 @@ import time
 from pathlib import Path
 
 OK, ERR_GENERIC, ERR_UNIMPLEMENTED, NOT_RUNNING = 0, 1, 3, 7
+DATABASE = "dbname=postgres options='-c search_path=pg_catalog,pg_temp -c role=none'"
+"""With any other search path, a role's own functions could run as the superuser."""
 MOST_UNKNOWN = 10
 """A yes outlives so many monitors without an answer: nothing streams while the primary moves here, and a 0 would send
 the primary back. PAF forbids the promotion of a disconnected standby in any case."""
@@ -44,7 +46,7 @@ primary, or streams and has replayed everything that the primary has.</longdesc>
 
 def _query_server(query: str) -> str:
     argv = ["timeout", "3", "setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "psql", "-XAtq"]
-    argv += ["-h", os.environ["OCF_RESKEY_socket"], "-p", os.environ["OCF_RESKEY_port"], "-d", "postgres"]
+    argv += ["-h", os.environ["OCF_RESKEY_socket"], "-p", os.environ["OCF_RESKEY_port"], "-d", DATABASE]
     return subprocess.run([*argv, "-c", query], capture_output=True, text=True, check=False).stdout.strip()
 
 

@@ -276,10 +276,12 @@ To set or delete an attribute costs two processes, and to read it costs one. The
 + select( undef, undef, undef, $has_shortcuts ? 0.01 : 0.1 );
 
 psql(1) costs 50 ms of CPU time, and pg_isready(1) 10 ms. They still run unless the server gives a plain answer.
+psql(1) then gets the agent's search path.
 @ query-without-psql
 - sub _query {
 + <old>
 +     return 0 if $has_shortcuts && Server::run_query(@_);
++     local $ENV{PGOPTIONS} = $Common::OPTIONS;
 
 @ ready-without-pg-isready
 - sub paf_pg_isready {

@@ -43,7 +43,7 @@ sub open_session {
         socket( my $socket, $AF_UNIX, $SOCK_STREAM, 0 ) or return 0;
         set_timeout( $socket, $read_timeout_s = $timeout_s );
         do { local $> = $uid; $> == $uid && connect $socket, pack_address($SOCKET) } or return 0;
-        send_message( $socket, '', pack( 'N', 196_608 ) . join "\0", user => $USER, database => @{$login}, '', '' );
+        send_message( $socket, '', pack( 'N', 196_608 ) . join "\0", user => $USER, options => $OPTIONS, database => @{$login}, '', '' );
         my $sqlstate = '';
         $session = read_rows( $socket, \$sqlstate ) && $socket;
         return 1 if $session;
@@ -114,10 +114,15 @@ sub read_bytes {
 }
 
 # Returns all output of one of PostgreSQL's programs. It ends with "was killed" unless the program has ended by itself in time.
+# The program runs as the server's user, who controls the files and the connection strings that the program reads.
 sub run_program {
     my ( $timeout_s, $name, @arguments ) = @_;
+    my ( $uid, $gid, $home ) = ( getpwnam $USER )[ 2, 3, 7 ];
+    return "was killed\n" if !defined $uid;
+    local @ENV{qw(HOME PGOPTIONS)} = ( $home, $OPTIONS );
+    my @as_owner = $> == 0 ? ( 'setpriv', "--reuid=$uid", "--regid=$gid", '--init-groups' ) : ();
     my $script = 'timeout --signal=KILL "$@" 2>&1 || [ $? -lt 124 ] || echo was killed';
-    open my $output, '-|', 'sh', '-c', $script, 'sh', $timeout_s, "$BINDIR/$name", @arguments or return "was killed\n";
+    open my $output, '-|', 'sh', '-c', $script, 'sh', $timeout_s, @as_owner, "$BINDIR/$name", @arguments or return "was killed\n";
     return join '', readline $output;
 }
 

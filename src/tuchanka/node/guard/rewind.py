@@ -5,6 +5,7 @@ import json
 import sys
 from pathlib import Path
 
+from tuchanka.base.connections import format_environment
 from tuchanka.base.errors import TuchankaError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.node.postgres.controldata import parse_controldata, parse_history
@@ -24,7 +25,8 @@ async def find_objection(machine: ThisMachine, paths: InstancePaths, source: str
     """
     control = await machine.run(["env", "LC_ALL=C", f"{paths.programs}/pg_controldata", "-D", paths.data])
     data = parse_controldata(control.stdout, where=machine.name)
-    answer = json.loads((await machine.run([f"{paths.programs}/psql", "-XAtqw", "-d", source, "-c", SQL])).stdout)
+    psql = ["env", format_environment(), f"{paths.programs}/psql", "-XAtqw", "-d", source, "-c", SQL]
+    answer = json.loads((await machine.run(psql)).stdout)
     begin = parse_history(answer["history"] or "").get(data.timeline)
     if begin is None:
         return ""

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres import data_files
-from tuchanka.node.postgres.replicator import tablespaces, tls_options
+from tuchanka.node.postgres.replicator import locate_server, tablespaces
 from tuchanka.node.postgres.work_state import Note, ignore_note
 from tuchanka.node.postgres.work_unit import MAX_RATE, Command, Work, run_work
 
 # The cluster's wal_sender_timeout is a few seconds, and one slow write would end a copy of many hours.
-PATIENT = "options='-c wal_sender_timeout=60s'"
+SENDER_TIMEOUT = "60s"
 # Arguments: the data directory, then the command. The old data may have been used while the copy ran unattended.
 COPY = """\
 data=$1; shift
@@ -41,9 +41,9 @@ async def base_backup(
     Raises:
         CommandFailed, DeadlineExceeded: the copy failed; the machine's data is unchanged.
     """
-    tls = await tls_options(machine, paths)
-    source = f"host={primary} port={port} user={user or paths.replicator} passfile={paths.pgpass}{tls} {PATIENT}"
-    locations = await tablespaces(machine, paths, primary, port, user=user, tls=tls)
+    source = await locate_server(machine, paths, primary, port, user, wal_sender_timeout=SENDER_TIMEOUT)
+    source += f" passfile={paths.pgpass}"
+    locations = await tablespaces(machine, paths, primary, port, user=user)
     await data_files.make_directories(machine, paths, locations)
     wal = await data_files.handle(machine, paths, "name-wal-copy")
     command = [f"{paths.programs}/pg_basebackup", "-d", source, "-D", paths.copying, "--progress"]

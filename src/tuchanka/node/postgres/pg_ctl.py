@@ -10,15 +10,18 @@ from tuchanka.base.waiting import UNLIMITED_S, paced
 from tuchanka.node.postgres.long_work import PROGRAM, SERVER_STILL_S, wait_for_servers
 from tuchanka.node.postgres.psql import AS_POSTGRES
 
-RESTART = Path(__file__).with_name("restart_server.sh").read_text(encoding="utf-8")
+AS_OWNER = f'as_owner() {{ if [ "$(id -u)" = 0 ]; then {AS_POSTGRES} "$@"; else "$@"; fi; }}'
+"""A shell function for reading the server's files: root would follow a link of postgres to any file."""
+RESTART = f"{AS_OWNER}\n" + Path(__file__).with_name("restart_server.sh").read_text(encoding="utf-8")
 WAIT = ("-w", "-s", "-t", f"{UNLIMITED_S:.0f}")
 """Recovery and the shutdown checkpoint grow with the data, so pg_ctl waits for as long as they make progress."""
 # Where Debian's own programs have it, too, and logrotate finds it. The server writes there until it has read where it
 # is to log. Arguments: that file, and the command that starts the server; what was added there is why it failed.
-START = """\
-from=$(stat -c %s "$1" 2>/dev/null || echo 0); log=$1; shift
+START = f"""\
+{AS_OWNER}
+from=$(as_owner stat -c %s "$1" 2>/dev/null || echo 0); log=$1; shift
 "$@" && exit
-status=$?; tail -c "+$((from + 1))" "$log" >&2; exit $status
+status=$?; as_owner tail -c "+$((from + 1))" "$log" >&2; exit $status
 """
 
 
@@ -110,6 +113,6 @@ def restart_command(paths: InstancePaths, stop_s: float) -> list[str]:
 
 async def port(machine: Runner, paths: InstancePaths) -> int | None:
     """Return the port of the server that has the data directory, if one runs."""
-    command = f"{runs(paths.data)} && sed -n 4p {paths.data}/postmaster.pid"
+    command = f"{AS_OWNER}; {runs(paths.data)} && as_owner sed -n 4p {paths.data}/postmaster.pid"
     done = await machine.run(["sh", "-c", command], check=False)
     return int(done.stdout) if done.status == 0 and done.stdout.strip() else None

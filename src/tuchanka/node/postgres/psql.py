@@ -2,6 +2,7 @@
 
 import shlex
 
+from tuchanka.base.connections import format_statements
 from tuchanka.base.instance_paths import PG_SOCKETS, InstancePaths
 from tuchanka.base.runner import Completed, Runner
 
@@ -11,7 +12,7 @@ ANSWER_S = 60.0
 NOT_CONNECTED = 2
 """Status of psql when it had no connection."""
 # A limit for the clients' statements isn't meant for what looks after the server, which has deadlines of its own.
-PATIENT = "set statement_timeout = 0; set client_encoding = 'UTF8'"
+OPENING = format_statements(statement_timeout="0", client_encoding="'UTF8'")
 
 
 def as_account(user: str) -> str:
@@ -32,14 +33,14 @@ def dbname(database: str) -> str:
 
 
 def command(port: int, database: str = "postgres", *, programs: str = "", sockets: str = PG_SOCKETS) -> list[str]:
-    """Return psql's command line; statements come by standard input, never as an argument.
+    """Return psql's command line; statements come by standard input, and qualify all names outside the catalog.
 
     Without the folder of PostgreSQL's ``programs`` it is Debian's ``psql``: a Perl script that finds the real one,
     and takes several times as long as that. What is asked again and again should name the folder.
     """
     psql = f"{programs}/psql" if programs else "psql"
     there = ["-h", sockets, "-p", str(port), "-d", dbname(database)]
-    return [psql, "-XAtq", "-v", "ON_ERROR_STOP=1", *there, "-c", PATIENT, "-f", "-"]
+    return [psql, "-XAtq", "-v", "ON_ERROR_STOP=1", *there, "-c", OPENING, "-f", "-"]
 
 
 def skip_to_json(output: str) -> str:

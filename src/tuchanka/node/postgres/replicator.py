@@ -2,6 +2,7 @@
 
 import re
 
+from tuchanka.base.connections import format_conninfo
 from tuchanka.base.directories import parent_of
 from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.instance_paths import SPARE_PGPASS, InstancePaths
@@ -74,10 +75,17 @@ async def tls_options(machine: Runner, paths: InstancePaths) -> str:
     return "" if missing else verifying(paths.instance)
 
 
-async def refusal(machine: Runner, address: str, port: int, paths: InstancePaths, *, verifies: bool = False) -> str:
+async def locate_server(
+    machine: Runner, paths: InstancePaths, address: str, port: int, user: str = "", **settings: str
+) -> str:
+    """Return the connection string, without a database and a password, by which a node logs in at another node."""
+    tls = await tls_options(machine, paths)
+    return f"host={address} port={port} user={user or paths.replicator}{tls} {format_conninfo(**settings)}"
+
+
+async def refusal(machine: Runner, address: str, port: int, paths: InstancePaths) -> str:
     """Log in at the primary at this address, as a standby does; return its words if it refuses."""
-    server = f"host={address} port={port} user={paths.replicator} dbname=replication replication=true"
-    server += await tls_options(machine, paths) if verifies else ""
+    server = f"{await locate_server(machine, paths, address, port)} dbname=replication replication=true"
     argv = ["psql", "-XAtqw", "-d", f"{server} passfile={paths.pgpass} connect_timeout=5", "-c", "IDENTIFY_SYSTEM"]
     try:
         done = await machine.run(argv, user="postgres", timeout=ASK_S, check=False)
@@ -97,10 +105,10 @@ def why_not_in(stderr: str) -> str:
 
 
 async def tablespaces(
-    machine: Runner, paths: InstancePaths, address: str, port: int, *, user: str = "", tls: str = ""
+    machine: Runner, paths: InstancePaths, address: str, port: int, *, user: str = ""
 ) -> tuple[str, ...]:
     """Return the primary's tablespace directories; none if it refuses. A timeout raises ``DeadlineExceeded``."""
-    server = f"host={address} port={port} user={user or paths.replicator} dbname=postgres connect_timeout=5{tls}"
+    server = f"{await locate_server(machine, paths, address, port, user)} dbname=postgres connect_timeout=5"
     done = await machine.run(
         ["sh", "-c", QUERY, "tablespaces", server, paths.pgpass, LOCATIONS],
         user="postgres",
@@ -119,8 +127,8 @@ async def differs(
     """
     begin = max(end % size - COMPARED_BYTES, 0)
     before, file = (segment_name(Segment(segment.timeline, segment.number - back), size) for back in (1, 0))
-    server = f"host={address} port={port} user={paths.replicator} dbname=replication connect_timeout=5"
-    server += f" passfile={paths.pgpass}{await tls_options(machine, paths)}"
+    server = await locate_server(machine, paths, address, port)
+    server += f" dbname=replication connect_timeout=5 passfile={paths.pgpass}"
     # pg_receivewal stops only beyond its end position, and an idle server sends nothing after ``end``.
     told = [paths.programs, server, str(size), before, position_text(max(end - 1, 0)), f"{paths.data}/pg_wal", file]
     argv = ["sh", "-c", DIFFERS, "compare", *told, str(begin), str(end % size - begin)]

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Restarts a server, and waits for as long as its stop and its start make progress. Runs as root.
+# Restarts a server, and waits for as long as its stop and its start make progress. Runs as root, after pg_ctl.AS_OWNER.
 # Arguments: long_work.PROGRAM, the data directory, the log, the seconds without progress after which the stop
 # becomes immediate, those after which the start has failed, and the command that runs pg_ctl as postgres.
 set -e
@@ -14,7 +14,7 @@ has_progressed() {    # a wait for the disk counts ten times in a row
     flushes=$((flushes + 1))
     [ "$measured" != "$steps" ] && [ "$flushes" -le 10 ]
 }
-is_ready() { sed -n 8p "$data/postmaster.pid" 2> /dev/null | grep -qE '^(ready|standby)'; }
+is_ready() { as_owner sed -n 8p "$data/postmaster.pid" 2> /dev/null | grep -qE '^(ready|standby)'; }
 
 "$@" status
 # A WAL client that confirms nothing holds up a fast stop.
@@ -26,7 +26,7 @@ done
 "$@" start --log "$log" --timeout 10 && exit
 waited=0
 until is_ready; do
-    "$@" status || { tail -n 5 "$log"; exit 1; }
+    "$@" status || { as_owner tail -n 5 "$log"; exit 1; }
     sleep 1
     waited=$((waited + 1))
     [ "$((waited % start_s))" != 0 ] || has_progressed || { echo "error: the start makes no progress"; exit 1; }

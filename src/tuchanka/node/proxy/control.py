@@ -8,11 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
+from tuchanka.base.connections import FOR_TRANSACTION
 from tuchanka.node.proxy.haproxy import find_worker
 from tuchanka.node.proxy.lease import Lease
 from tuchanka.node.proxy.names import CHECK_ROLE, ProxyNames, Settings
 from tuchanka.node.proxy.watch import find_objection, prepare_route, watch_haproxy
-from tuchanka.node.session import Session
+from tuchanka.node.session import CONSOLE, Session
 
 LOOK_EVERY_S, UNIT_ENDS_S = 0.02, 86400.0
 LOGIN_S, CONFIRM_S = 5.0, 1.5
@@ -50,7 +51,7 @@ def resume_clients(console: Session) -> bool:
 def try_login(names: ProxyNames, address: str, port: int) -> str:
     """Log in as a client does and run a query; return the error, or nothing."""
     target = f"host={address} port={port} user={CHECK_ROLE} dbname=postgres passfile={names.find_config('pgpass')}"
-    psql = ["psql", "-XAtw", f"{target} gssencmode=disable", "-c", "select pg_is_in_recovery()"]
+    psql = ["psql", "-XAtqw", f"{target} gssencmode=disable", "-c", f"{FOR_TRANSACTION}select pg_is_in_recovery()"]
     try:
         done = subprocess.run(psql, capture_output=True, text=True, errors="replace", timeout=LOGIN_S, check=False)
     except subprocess.TimeoutExpired:
@@ -105,7 +106,7 @@ def read_settings(names: ProxyNames) -> Settings:
 
 def open_console(names: ProxyNames, port: int) -> Session:
     """Return a session with PgBouncer's console, which connects when it is first used."""
-    return Session(names.console, port, "proxy-control", "user=pgbouncer dbname=pgbouncer")
+    return Session(names.console, port, "proxy-control", CONSOLE)
 
 
 def main() -> int:

@@ -21,7 +21,7 @@ from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sectio
 from tuchanka.node.crm import CrmView, parse, read_quorum
 from tuchanka.node.postgres.controldata import lsn, parse_history
 from tuchanka.node.postgres.psql import AS_POSTGRES, command
-from tuchanka.node.postgres.replicator import tablespaces
+from tuchanka.node.postgres.replicator import locate_server, tablespaces
 from tuchanka.node.restore.facts import NodeSeen, PrimarySeen, ServerSeen
 
 
@@ -193,7 +193,7 @@ async def inspect_peer(machine: Runner, kept: KeptInstance, primary: str) -> Pri
 
 async def ask(machine: Runner, kept: KeptInstance, node: str, *questions: str, name: str = "") -> str:
     """Ask another node's server over its replication protocol; empty where it doesn't answer."""
-    server = f"host={kept.others[node]} port={kept.port} user={kept.paths.replicator}"
+    server = await locate_server(machine, kept.paths, kept.others[node], kept.port)
     server += " dbname=replication replication=true"
     server += name and f" application_name={name}"
     argv = [f"{kept.paths.programs}/psql", "-XAtqw", "-d", f"{server} passfile={kept.paths.pgpass} connect_timeout=3"]

@@ -57,7 +57,7 @@ select 'grant connect on database postgres to ' || :'role'
  where not has_database_privilege(:'role', 'postgres', 'connect') \\gexec
 select 'checkpoint' where {LACKS_CHECKPOINT} \\gexec
 """  # noqa: S608 - constants
-PATIENT = "options='-c statement_timeout=0' connect_timeout=5 keepalives_idle=10 keepalives_interval=2"
+PATIENT = "connect_timeout=5 keepalives_idle=10 keepalives_interval=2"
 
 
 async def prepare_primary(machine: Runner, kept: KeptInstance) -> None:
@@ -119,5 +119,7 @@ async def rewind_as_replicator(machine: Runner, kept: KeptInstance, primary: str
 
 
 async def _locate(machine: Runner, kept: KeptInstance, primary: str) -> str:
-    tls = await replicator.tls_options(machine, kept.paths)
-    return f"host={kept.others[primary]} port={kept.port} user={kept.paths.replicator} dbname=postgres {PATIENT}{tls}"
+    server = await replicator.locate_server(
+        machine, kept.paths, kept.others[primary], kept.port, statement_timeout="0"
+    )
+    return f"{server} dbname=postgres {PATIENT}"

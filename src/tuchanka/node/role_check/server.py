@@ -29,6 +29,8 @@ from tuchanka.node.systemd import notify_systemd
 HANDSHAKE = b"\x16"
 """The first byte of a TLS connection (RFC 8446, 5.1)."""
 CLIENT_S, PEER_S = 5.0, 0.5
+"""A client has ``CLIENT_S`` for its whole request, however slowly it sends."""
+MOST_CLIENTS = 64
 FRESH_S = 1.0
 """A node that has not heard from its server and from Corosync for so long is not sure."""
 UNPRIVILEGED = "nobody"
@@ -73,8 +75,16 @@ def _load_context(pem: str) -> ssl.SSLContext:
     return context
 
 
+def _disconnect(connection: socket.socket) -> None:
+    with suppress(OSError):  # the client has gone already
+        connection.shutdown(socket.SHUT_RDWR)
+
+
 class RoleServer(socketserver.ThreadingTCPServer):
-    """Answers each connection in a thread of its own."""
+    """Answers each connection in a thread of its own, up to ``MOST_CLIENTS``.
+
+    A further client displaces the oldest, so that idle connections cannot lock a load balancer out.
+    """
 
     # A second process shares the port while the unit restarts: see restart.sh.
     allow_reuse_address = allow_reuse_port = daemon_threads = True
@@ -85,6 +95,8 @@ class RoleServer(socketserver.ThreadingTCPServer):
         self._context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
         self._context.load_cert_chain(settings.certificate, settings.key)
         self._trusted = ssl.create_default_context(cafile=settings.authority)
+        self._clients: dict[object, tuple[float, socket.socket]] = {}
+        self._changed = threading.Condition()
         super().__init__((settings.address, settings.port), RoleHandler)
 
     @property
@@ -103,10 +115,35 @@ class RoleServer(socketserver.ThreadingTCPServer):
             except ssl.SSLError as error:  # for example, only one of the two files has been replaced yet
                 sys.stderr.write(f"the previous certificate stays in use: {error}\n")
 
+    def process_request(self, request: Any, client_address: Any) -> None:
+        """Start a thread for the connection as soon as there is room for it."""
+        with self._changed:
+            if len(self._clients) >= MOST_CLIENTS:
+                _disconnect(next(iter(self._clients.values()))[1])
+            if not self._changed.wait_for(lambda: len(self._clients) < MOST_CLIENTS, CLIENT_S):
+                self.shutdown_request(request)
+                return
+            self._clients[request] = (time.monotonic() + CLIENT_S, request.dup())  # TLS detaches the original
+        super().process_request(request, client_address)
+
+    def shutdown_request(self, request: Any) -> None:
+        """Close the connection, and make room for the next client."""
+        super().shutdown_request(request)
+        with self._changed:
+            if client := self._clients.pop(request, None):
+                client[1].close()
+            self._changed.notify()
+
+    def service_actions(self) -> None:
+        """Disconnect the clients whose time is over; ``serve_forever`` calls this at least twice a second."""
+        with self._changed:
+            for deadline, connection in self._clients.values():
+                if time.monotonic() > deadline:
+                    _disconnect(connection)
+
     def finish_request(self, request: Any, client_address: Any) -> None:
         """Answer one connection, with TLS if the client begins with a handshake."""
         with suppress(OSError):  # load balancers reset their connections
-            request.settimeout(CLIENT_S)
             if request.recv(1, socket.MSG_PEEK) != HANDSHAKE:
                 RoleHandler(request, client_address, self)
                 return

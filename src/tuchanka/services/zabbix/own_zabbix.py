@@ -35,7 +35,8 @@ MACROS = {
 }
 """Of the template for machines, what is different in a lab."""
 UNREAD = (
-    "select r.error from items i join item_rtdata r using (itemid) where i.key_ = 'tuchanka.metrics' and r.state = 1"
+    "select r.error from public.items i join public.item_rtdata r using (itemid) "
+    "where i.key_ = 'tuchanka.metrics' and r.state = 1"
 )
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from importlib import resources
 from typing import Any
 
+from tuchanka.base.connections import format_environment
 from tuchanka.base.files import File
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service, and_then_primary
 from tuchanka.services.bundle import program
@@ -286,7 +287,7 @@ class ZabbixService(Service):
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return the script that makes the server's database."""
-        return _fill("prepare.sh.j2") if self._here(topology, machine) else ""
+        return _fill("prepare.sh.j2", options=format_environment()) if self._here(topology, machine) else ""
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return what starts on boot."""
@@ -305,7 +306,7 @@ class ZabbixService(Service):
 
     def check(self, topology: Topology, machine: str) -> str:
         """Return a script that looks at every part, and asks the API."""
-        return f"{OWN_PROGRAM} check" if self._here(topology, machine) else ""
+        return f"env '{format_environment()}' {OWN_PROGRAM} check" if self._here(topology, machine) else ""
 
     def _here(self, topology: Topology, machine: str) -> bool:
         return any(one.name == machine and ZABBIX in one.runs for one in topology.services)

@@ -28,7 +28,7 @@ select json_build_object(
  'streaming', array(select application_name from pg_stat_replication where state = 'streaming'),
  'checksum_failures', (select coalesce(sum(checksum_failures), 0) from pg_stat_database),
  'rows', (select json_build_array(count(*), coalesce(sum(hashtextextended(beat::text, 0)), 0)::text)
-    from beat where written_at <= to_timestamp(%(cut).3f)));
+    from public.beat where written_at <= to_timestamp(%(cut).3f)));
 """
 
 # Files that wait, their bytes; the settings; the disk; what was dropped; what the keeper did. A line each, or more.

@@ -9,6 +9,7 @@ from ipaddress import IPv4Address, IPv4Interface
 from posixpath import join, normpath
 from typing import Any, Literal
 
+from tuchanka.base.connections import format_conninfo
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.sections import knock, limited
 from tuchanka.node.postgres.psql import as_account, skip_to_json
@@ -204,7 +205,8 @@ def postgres_sections(instance: str, found: Table) -> dict[str, str]:
     data, programs = found["data"], found["programs"]
     pid = shlex.quote(f"{data}/postmaster.pid")
     sockets = f'"$(cd {shlex.quote(data)} && readlink -m "$(sed -n 5p {pid})")"'
-    psql = f'{shlex.quote(programs)}/psql -XAtqw -d postgres -p "$(sed -n 4p {pid})" -h {sockets}'
+    database = shlex.quote(f"dbname=postgres {format_conninfo()}")
+    psql = f'{shlex.quote(programs)}/psql -XAtqw -d {database} -p "$(sed -n 4p {pid})" -h {sockets}'
     become = becoming(shlex.quote(found.get("user") or "postgres"))
     return {
         f"version {instance}": f"cat {shlex.quote(data)}/PG_VERSION || {shlex.quote(programs)}/pg_ctl --version",

@@ -32,13 +32,13 @@ from tuchanka.trials.faults.power import power_on
 DATABASE = "tuchanka_trial"
 # Each row of the second table takes a second to be copied, so that there is a middle for a fault to come in.
 CONTENTS = """
-create table kept as select g as n, md5(g::text) as text from generate_series(1, 20000) g;
-alter table kept add primary key (n);
-create table slow (n int primary key);
-insert into slow select generate_series(1, 8);
-create function wait() returns trigger language plpgsql as 'begin perform pg_sleep(1); return new; end';
-create trigger wait before insert on slow for each row execute function wait();
-alter table slow enable always trigger wait;
+create table public.kept as select g as n, md5(g::text) as text from generate_series(1, 20000) g;
+alter table public.kept add primary key (n);
+create table public.slow (n int primary key);
+insert into public.slow select generate_series(1, 8);
+create function public.wait() returns trigger language plpgsql as 'begin perform pg_sleep(1); return new; end';
+create trigger wait before insert on public.slow for each row execute function public.wait();
+alter table public.slow enable always trigger wait;
 """
 COPYING_S = 60.0
 # How long writes may wait for a cutover: one that can't be made in time, and one that can.

@@ -18,7 +18,7 @@ from tuchanka.trials.faults.resources import DISKS
 NEEDS = (Runner, Power)
 DELAY_MS = 100
 DELETE = 'rm -rf "$@" && for data; do sync "${data%/*}"; done'
-DROP_TABLE = "DROP TABLE IF EXISTS tuchanka_damaged"
+DROP_TABLE = "DROP TABLE IF EXISTS public.tuchanka_damaged"
 # PostgreSQL's count of checksum failures would keep the alarm on for weeks.
 RESET_STATISTICS = "SELECT pg_stat_reset()"
 CORRUPTED = "table-corrupted"
@@ -150,17 +150,17 @@ async def slow_disk(target: Target) -> float:
 
 # A table of a hundred pages or so, used only by this fault.
 MAKE_TABLE = """\
-CREATE EXTENSION IF NOT EXISTS pg_buffercache;
-CREATE TABLE IF NOT EXISTS tuchanka_damaged AS
+CREATE EXTENSION IF NOT EXISTS pg_buffercache SCHEMA public;
+CREATE TABLE IF NOT EXISTS public.tuchanka_damaged AS
     SELECT n, repeat('x', 500) AS text FROM generate_series(1, 1500) AS n;
 CHECKPOINT;
 """
-WHERE = "SELECT pg_relation_filepath('tuchanka_damaged')"
+WHERE = "SELECT pg_relation_filepath('public.tuchanka_damaged')"
 EVICT = """\
-SELECT count(pg_buffercache_evict(bufferid)) FROM pg_buffercache
-    WHERE relfilenode = pg_relation_filenode('tuchanka_damaged')
+SELECT count(public.pg_buffercache_evict(bufferid)) FROM public.pg_buffercache
+    WHERE relfilenode = pg_relation_filenode('public.tuchanka_damaged')
 """
-READ = "SELECT count(*) FROM tuchanka_damaged"
+READ = "SELECT count(*) FROM public.tuchanka_damaged"
 REPLAYED_S = 30.0
 
 

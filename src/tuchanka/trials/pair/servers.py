@@ -12,6 +12,7 @@ from typing import Any, LiteralString
 import psycopg
 from psycopg.conninfo import make_conninfo
 
+from tuchanka.base.connections import format_options
 from tuchanka.base.errors import CommandFailed, HostError, InputError, MachineError
 from tuchanka.base.waiting import both, wait_until
 from tuchanka.measure.application.program import Lifeline, open_lifeline
@@ -61,6 +62,8 @@ class Server:
     async def connect(self, role: str = ADMIN) -> psycopg.AsyncConnection[tuple[Any, ...]]:
         """Connect to a role's database without a proxy. The commits never wait for a standby."""
         conninfo = _make_conninfo(role, host=str(self.data.parent), hostaddr="", port=self.address.port)
+        if role == ADMIN:  # the application's role runs the user's queries
+            conninfo = make_conninfo(conninfo, options=f"{NOT_INHERITED['options']} {format_options()}")
         return await psycopg.AsyncConnection.connect(conninfo, autocommit=True, connect_timeout=int(STEP_S))
 
     async def ask(self, *statements: str) -> Any:

@@ -13,6 +13,7 @@ import pytest
 
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.helpers.paf import install_imitation
+from tuchanka.base.connections import format_options
 from tuchanka.stacks.pacemaker.render.helpers import text
 
 pytestmark = pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")
@@ -94,7 +95,7 @@ def test_an_answer_is_what_paf_would_make_of_psql_s(tmp_path: Path, answer: byte
     server.start()
     assert ask(tmp_path) == rows
     server.join(10)
-    hello = struct.pack("!i", 196608) + f"user\0{USER}\0database\0postgres\0\0".encode()
+    hello = struct.pack("!i", 196608) + f"user\0{USER}\0options\0{format_options()}\0database\0postgres\0\0".encode()
     question = message(b"Q", b"SELECT 1\0")
     assert server.heard == struct.pack("!i", 4 + len(hello)) + hello + question + message(b"X", b"")
 

@@ -7,15 +7,18 @@ import socket
 import ssl
 import subprocess
 import sys
-from contextlib import suppress
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
 
-from tests.patience import state_of, until
+from tests.patience import HANGS_S, state_of, until
 from tests.topology.test_endpoint import ROUTED
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import authority, certificate_files, forget_certificates
+from tuchanka.node.role_check import server
 from tuchanka.topology.load import parse
 
 PROGRAM = """
@@ -58,3 +61,38 @@ def test_only_an_unprivileged_process_listens_and_it_presents_a_renewed_certific
         root.stdin.write(b"\n")
         until(is_presented, "the renewed certificate")
     until(lambda: state_of(child) in {"", "Z"}, "the end of the serving process")
+
+
+@pytest.fixture
+def place(tmp_path: Path) -> Iterator[tuple[str, int]]:
+    state, topology = StateFolder(tmp_path), parse(ROUTED, "routed.toml")
+    certificate_files(state, topology, topology.machine("pg1"))
+    files = (state.secrets / "pg1.pem", state.secrets / "pg1.key", authority(state, topology))
+    with server.RoleServer(server.Settings("shop", "pg1", "127.0.0.1", 0, [], "", 0, *map(str, files))) as checks:
+        threading.Thread(target=checks.serve_forever, args=(0.01,), daemon=True).start()
+        yield checks.server_address
+        checks.shutdown()
+
+
+def test_a_further_client_displaces_the_oldest(place: tuple[str, int], monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(server, "CLIENT_S", 10 * HANGS_S)
+    with ExitStack() as stack:
+        oldest, *_, newest = (
+            stack.enter_context(socket.create_connection(place, HANGS_S)) for _ in range(server.MOST_CLIENTS + 1)
+        )
+        newest.sendall(b"GET /primary HTTP/1.0\r\n\r\n")
+        assert (newest.recv(12), oldest.recv(1)) == (b"HTTP/1.0 503", b"")
+
+
+@pytest.mark.parametrize("start", [b"GET /", b"\x16\x03\x01\x3f\xff"])
+def test_a_slow_request_ends(place: tuple[str, int], monkeypatch: pytest.MonkeyPatch, start: bytes):
+    monkeypatch.setattr(server, "CLIENT_S", 0.3)
+
+    def is_disconnected() -> bool:
+        with suppress(ConnectionError):
+            return not client.send(b"a")
+        return True
+
+    with socket.create_connection(place) as client:
+        client.sendall(start)
+        until(is_disconnected, "the disconnection")

@@ -117,7 +117,7 @@ async def _copy(deployment: Deployment, instance: Instance, node: str, note: Not
     await refuse_other_data(deployment, instance, node)
     if await _is_half_deleted(machine, instance):
         await data_files.handle(machine, paths, "delete")
-    if why := await refusal(machine, address, instance.port, paths, verifies=True):
+    if why := await refusal(machine, address, instance.port, paths):
         hint = f"see the server's log on {source}"
         raise DeploymentError(f"can't replicate from {source}: {why}", where=node, hint=hint)
     if not await copies.read_system_identifier(machine, paths):

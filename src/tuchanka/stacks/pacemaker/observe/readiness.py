@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from xml.etree import ElementTree
 
+from tuchanka.base.connections import format_environment
 from tuchanka.base.instance_paths import HELPERS_RUN, REPLICATOR, ROLE_PREFIX, SPARE_PGPASS, locate_pgpass
 from tuchanka.base.sections import knock, limited
 from tuchanka.base.waiting import paced
@@ -107,7 +108,7 @@ def _of_instance(cluster: Cluster, one: Instance, node: str) -> dict[str, str]:
     # It connects, and asks nothing: what a standby asks is written to the server's log.
     login = f"port={one.port} dbname=replication replication=true connect_timeout={paced(2):.0f}"
     user = f'" user=${{prefix}}{REPLICATOR} passfile={locate_pgpass("${prefix}")}"'
-    ask = f"{AS_POSTGRES} {one.paths.programs}/psql -XAtqw -c '\\q'"
+    ask = f"{AS_POSTGRES} env '{format_environment()}' {one.paths.programs}/psql -XAtqw -c '\\q'"
     tls = f'"$([ ! -e {trust_file(one.name)} ] || echo "{verifying(one.name)}")"'
     alone = f"{HELPERS_RUN}/{one.name}.alone"
 

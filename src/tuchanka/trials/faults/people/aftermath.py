@@ -32,12 +32,12 @@ EMPTY = f"find {PATHS.home} -mindepth 1 -delete; chown root: {PATHS.home}; chmod
 START = f"""\
 log={PATHS.logs}/$instance-by-hand.log
 $as_postgres "$programs/pg_ctl" -s -w -l "$log" -D "$config" start || {{ tail "$log" >&2; exit 1; }}
-sql -c 'create table if not exists tuchanka_people (n int)' \\
-    -c 'insert into tuchanka_people select generate_series(1, 1000)'
+sql -c 'create table if not exists public.tuchanka_people (n int)' \\
+    -c 'insert into public.tuchanka_people select generate_series(1, 1000)'
 """
 PROMOTE = """\
-sql -c 'select pg_promote()' -c 'create table if not exists tuchanka_people (n int)' \\
-    -c 'insert into tuchanka_people select generate_series(1, 1000)'
+sql -c 'select pg_promote()' -c 'create table if not exists public.tuchanka_people (n int)' \\
+    -c 'insert into public.tuchanka_people select generate_series(1, 1000)'
 """
 STOP = """\
 ! systemctl --quiet is-active pacemaker || exit 0

@@ -9,6 +9,7 @@ from pathlib import Path
 from time import monotonic
 from typing import Literal
 
+from tuchanka.base.connections import format_environment
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.quoting import with_variables
 from tuchanka.base.runner import Runner
@@ -88,6 +89,7 @@ async def run_script(target: Target, node: str, instance: Instance, script: str)
         as_postgres=AS_POSTGRES,
         sockets=PG_SOCKETS,
         database=paths.heartbeat,
+        options=format_environment(),
         replicator=paths.replicator,
     )
     # The password comes by standard input, with the script. No command of it reads from there: it is read as a whole.
@@ -238,7 +240,11 @@ cd "$data/pg_wal"
 ls | grep -xE '[0-9A-F]{24}' | sed "/^$newest$/,\\$ d" | xargs rm && sync .
 """
 DROP_SLOT = """\
-serves || exit 0
+if ! serves; then
+    file=$data/postgresql.auto.conf
+    [ ! -e "$file" ] || $as_postgres sed -i -E "/^(max_slot_wal_keep_size = '32MB'|wal_keep_size = '0')/d" "$file"
+    exit 0
+fi
 sql -c 'alter system reset max_slot_wal_keep_size' -c 'alter system reset wal_keep_size' \\
     -c 'select pg_reload_conf()' \\
     -c "select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name = 'tuchanka_people'"
@@ -250,16 +256,17 @@ MAKE_FOLDER = "install -d -o postgres -g postgres -m 700 /srv/tuchanka-people"
 MAKE_TABLESPACE = """\
 [ "$(sql -c "select count(*) from pg_tablespace where spcname = 'tuchanka_people'")" = 1 ] ||
     sql -c "create tablespace tuchanka_people location '/srv/tuchanka-people'"
-sql -c 'create table if not exists tuchanka_outside tablespace tuchanka_people as select generate_series(1, 100000) n'
+sql -c 'create table if not exists public.tuchanka_outside tablespace tuchanka_people
+    as select generate_series(1, 100000) n'
 """
 DROP_TABLESPACE = """\
-! is_primary || sql -c 'drop table if exists tuchanka_outside' -c 'drop tablespace if exists tuchanka_people'
+! is_primary || sql -c 'drop table if exists public.tuchanka_outside' -c 'drop tablespace if exists tuchanka_people'
 """
 
 # What applications, reports and backup clients do to a server that works
 
 TABLE = """\
-sql -c 'create table if not exists tuchanka_people as select generate_series(1, 1000) n'
+sql -c 'create table if not exists public.tuchanka_people as select generate_series(1, 1000) n'
 sleep 1
 """
 # The report has read the table when the table changes; the standby can't replay that while the report goes on.
@@ -267,14 +274,14 @@ REPORT = """\
 begin <<END
 \\$PSQL -d $database <<'SQL'
 begin isolation level repeatable read;
-select count(*) from tuchanka_people;
+select count(*) from public.tuchanka_people;
 select pg_sleep(900);
 SQL
 END
 sleep 2
 """
 ALTER = """\
-sql -c 'alter table tuchanka_people add column if not exists more int default 1'
+sql -c 'alter table public.tuchanka_people add column if not exists more int default 1'
 sleep 2
 """
 CROWD = """\
@@ -397,7 +404,7 @@ MISTAKES = (
         name="report",
         does="runs a long query on a standby, while the queried table is altered on the primary",
         steps=(("primary", TABLE), ("standby", REPORT), ("primary", ALTER)),
-        undo="end; ! is_primary || sql -c 'drop table if exists tuchanka_people'",
+        undo="end; ! is_primary || sql -c 'drop table if exists public.tuchanka_people'",
         alone="clients of the primary are not affected; reads on the standby are stale",
         then_primary="the query does not delay the promotion",
         told=False,

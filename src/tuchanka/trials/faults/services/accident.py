@@ -25,19 +25,19 @@ from tuchanka.trials.faults.storage import ask, copies, primary_machine
 NAME, PORT = "accident", 5499
 # Each row is a commit of its own. They are written for about four seconds: some on either side of the time.
 WRITE = """\
-DROP TABLE IF EXISTS tuchanka_accident;
-CREATE TABLE tuchanka_accident (begun timestamptz);
+DROP TABLE IF EXISTS public.tuchanka_accident;
+CREATE TABLE public.tuchanka_accident (begun timestamptz);
 DO $$ BEGIN
     FOR i IN 1..80 LOOP
-        INSERT INTO tuchanka_accident VALUES (clock_timestamp());
+        INSERT INTO public.tuchanka_accident VALUES (clock_timestamp());
         COMMIT;
         PERFORM pg_sleep(0.05);
     END LOOP;
 END $$;
 """
-ROWS = "SELECT extract(epoch FROM begun) FROM tuchanka_accident ORDER BY begun"
-DELETE = "SELECT extract(epoch FROM clock_timestamp()); DELETE FROM tuchanka_accident"
-DROP = "DROP TABLE IF EXISTS tuchanka_accident"
+ROWS = "SELECT extract(epoch FROM begun) FROM public.tuchanka_accident ORDER BY begun"
+DELETE = "SELECT extract(epoch FROM clock_timestamp()); DELETE FROM public.tuchanka_accident"
+DROP = "DROP TABLE IF EXISTS public.tuchanka_accident"
 
 
 def differences(begun: Sequence[float], at: float, found: Collection[float]) -> tuple[int, int, int]:
