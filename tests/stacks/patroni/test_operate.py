@@ -72,7 +72,7 @@ def test_a_machine_that_is_off_is_asked_nothing(tmp_path: Path) -> None:
 def test_a_server_that_outlived_its_patroni_is_stopped_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """With a killed Patroni systemd has nothing to stop, and the primary would go on taking writes."""
     monkeypatch.setattr(operate, "observe", crosswise)
-    provider = FakeProvider([(rf"{A} .*krogan2.* && sed -n 4p", Completed(0, "5432\n", ""))])
+    provider = FakeProvider([(rf"{A} .*krogan2.* && as_owner sed -n 4p", Completed(0, "5432\n", ""))])
     lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
     for node in (A, B):
         provider.machine(node).on = True

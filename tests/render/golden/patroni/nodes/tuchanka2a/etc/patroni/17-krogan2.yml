@@ -54,11 +54,19 @@ postgresql:
   connect_address: 192.168.98.11:5432
   use_unix_socket: true
   data_dir: /var/lib/postgresql/17/krogan2
+  # The methods before basebackup only prepare for it, and decline. The first runs before Patroni deletes the data.
+  create_replica_methods: [keep_own_files, basebackup]
+  keep_own_files:
+    command: sh -c '/etc/patroni/17-krogan2.own-files save-before-deletion /var/lib/postgresql/17/krogan2 /var/lib/postgresql/discarded-wal/krogan2; exit 1'
+    keep_data: true
+    no_params: true
   basebackup:
   - checkpoint: fast
   bin_dir: /usr/lib/postgresql/17/bin
   bin_name:
     pg_isready: /etc/patroni/17-krogan2.pg_isready
+    pg_rewind: /etc/patroni/17-krogan2.pg_rewind
+    pg_basebackup: /etc/patroni/17-krogan2.pg_basebackup
   config_dir: /etc/postgresql/17/krogan2
   pgpass: /var/lib/postgresql/17-krogan2.pgpass
   authentication:
