@@ -16,6 +16,7 @@ from tuchanka.cluster.alarms import ALARMS
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
 from tuchanka.measure.analysis.transactions.judge import ANOMALIES, MODELS, STRONG
 from tuchanka.measure.events.kinds import KINDS
+from tuchanka.measure.load.habits import HABITS
 from tuchanka.postgres.effective import GUARDED
 from tuchanka.stacks.pacemaker.timing.derive import KEYS, timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import PROFILES, Timing
@@ -109,6 +110,10 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "faults of a pair": lambda: table(
         ["fault", "effect", "exposes a client that"],
         ([f"`{fault.name}`", fault.effect, fault.exposes] for fault in PAIR_FAULTS.values()),
+    ),
+    "habits": lambda: table(
+        ["habit", "each round", "invariant"],
+        ([f"`{name}`" + "†" * habit.is_heavy, habit.does, habit.invariant] for name, habit in HABITS.items()),
     ),
     "checks": lambda: table(["check", "guarantee"], ([one.name, one.promise] for one in EXAMINERS)),
     "events": lambda: table(["kind", "meaning"], events()),

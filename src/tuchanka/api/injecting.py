@@ -8,6 +8,7 @@ from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.machines.base import Missing
 from tuchanka.machines.providers.machine import track_machines
+from tuchanka.trials.campaign.loaded import remove_leftovers
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import Fault, find
 from tuchanka.trials.faults.injection import forget_injected, heal, heal_all, inject
@@ -57,3 +58,5 @@ def heal_faults(call: Call, target: str | None) -> None:
 async def _heal_everything(lab: Lab) -> None:
     await heal_all(lab)
     await forget_injected(lab)
+    for cluster in lab.topology.clusters:
+        await remove_leftovers(lab, cluster)

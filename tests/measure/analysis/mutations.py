@@ -39,6 +39,8 @@ OF_SOME = {
     "point in time",
     "lost log",
     "changes",
+    "invariants",
+    "amcheck",
     "move",
     "move taken back",
 }

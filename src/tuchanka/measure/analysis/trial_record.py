@@ -20,6 +20,7 @@ from tuchanka.measure.events.drill import (
     DrillStarted,
     KeysCompared,
 )
+from tuchanka.measure.events.habits import AmcheckRun, HabitsChosen, InvariantChecked
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.measure.events.kinds import (
     AlarmsSeen,
@@ -127,6 +128,9 @@ class TrialRecord:
     keys: KeysCompared | None = None
     application_log: tuple[str, ...] = ()
     rejoin: RejoinAwaited | None = None
+    habits: HabitsChosen | None = None
+    invariants: tuple[InvariantChecked, ...] = ()
+    amchecks: tuple[AmcheckRun, ...] = ()
 
     @property
     def own(self) -> Watched:
@@ -265,6 +269,9 @@ def _record(every: _Beats, own: _Numbered, losses: tuple[Loss, ...] | None) -> T
     return TrialRecord(
         started=started,
         rejoin=next(iter(own.of(RejoinAwaited)), None),
+        habits=next(iter(own.of(HabitsChosen)), None),
+        invariants=own.of(InvariantChecked),
+        amchecks=own.of(AmcheckRun),
         writes=ours.writes,
         reads=ours.reads,
         probes=ours.probes,

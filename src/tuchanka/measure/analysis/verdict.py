@@ -11,6 +11,7 @@ from statistics import median
 from tuchanka.measure.analysis.application import ApplicationFigures, application_figures
 from tuchanka.measure.analysis.checks import CheckResult
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS, Examiner, examine
+from tuchanka.measure.analysis.checks.habits import HabitResult, judge_habits
 from tuchanka.measure.analysis.checks.safety import times_back
 from tuchanka.measure.analysis.checks.service import blind_s
 from tuchanka.measure.analysis.commits import LoadFigures, commits, load_figures, seqs
@@ -142,6 +143,7 @@ class Verdict:
     fencing: tuple[Fencing, ...] = ()
     checks: tuple[CheckResult, ...] = ()
     problems: tuple[str, ...] = ()
+    habits: tuple[HabitResult, ...] = ()
 
     @property
     def recovered(self) -> bool:
@@ -194,6 +196,7 @@ def judge_trial(
         application=application_figures(trial),
         fencing=_since_fault(trial),
         checks=checks,
+        habits=judge_habits(trial),
         problems=tuple(_problems(trial, checks)),
     )
 

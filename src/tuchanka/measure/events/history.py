@@ -10,7 +10,7 @@ from typing import Any, get_args
 from tuchanka.base.errors import InputError
 from tuchanka.base.files import encoding_of
 from tuchanka.base.limits import read_lines
-from tuchanka.measure.events import drill  # noqa: F401 - its events register themselves
+from tuchanka.measure.events import drill, habits  # noqa: F401 - their events register themselves
 from tuchanka.measure.events.kinds import (
     KINDS,
     CampaignPlanned,

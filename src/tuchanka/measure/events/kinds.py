@@ -84,7 +84,7 @@ class CampaignPlanned(Event):
 
     Each of ``trials`` is number, cluster, instance, fault and target as asked for (a role or a name). ``rounds`` and
     ``duration_s`` (seconds) are null where nothing was said. ``command`` is the command line that repeats it all.
-    ``load`` is what the instances had to serve meanwhile, as "transactions a second:clients"; empty: nothing.
+    ``load`` is what the instances had to serve meanwhile, as ``--load`` takes it; empty: nothing.
     ``workload`` are the transactions that were judged, as "kind:transactions a second:isolation"; empty: none.
     """
 

@@ -6,40 +6,66 @@ from dataclasses import asdict, dataclass, field
 from typing import Self
 
 from tuchanka.base.errors import InputError
+from tuchanka.base.sizes import size
+from tuchanka.measure.load.habits import ALL, DISK_SHARE, DRAWN, HABITS
 
-CLIENTS = 4
+RATE, CLIENTS = 50, 4
 MOST_RATE, MOST_CLIENTS = 10_000, 50
+UNITS = {"MB": 1 << 20, "GB": 1 << 30}
 
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """So many transactions a second, by so many clients."""
+    """So many transactions a second, by so many clients.
+
+    ``habits`` are names of habits, or the words for a mix. ``table_bytes`` is the size of their large table, or 0.
+    """
 
     rate: int
     clients: int = CLIENTS
+    habits: tuple[str, ...] = ()
+    table_bytes: int = 0
 
     def __str__(self) -> str:
         """Return the load as ``of`` reads it."""
-        return f"{self.rate}:{self.clients}"
+        sizes = [f"{self.table_bytes // UNITS['MB']}MB"] if self.table_bytes else []
+        return ",".join((f"{self.rate}:{self.clients}", *self.habits, *sizes))
 
     @classmethod
     def of(cls, text: str) -> Self:
-        """Read ``200`` or ``200:8``.
+        """Read ``200``, ``200:8``, ``habits`` or ``200:8,batch,copy,500MB``.
 
         Raises:
             InputError: it is no load, or out of bounds.
         """
-        found = re.fullmatch(r"(\d{1,9})(?::(\d{1,9}))?", text)
-        rate, clients = (int(found[1]), int(found[2] or CLIENTS)) if found else (0, 0)
-        if not (0 < rate <= MOST_RATE and 0 < clients <= MOST_CLIENTS):
-            raise InputError(
-                f"{text!r} is not a valid load",
-                where="--load",
-                hint=f"use RATE or RATE:CLIENTS, such as 200:8; at most {MOST_RATE} per second and "
-                f"{MOST_CLIENTS} clients",
-                code="invalid-load",
+        words = text.split(",")
+        rate, clients, table_bytes = RATE, CLIENTS, 0
+        if found := re.fullmatch(r"(\d{1,9})(?::(\d{1,9}))?", words[0]):
+            rate, clients, words = int(found[1]), int(found[2] or CLIENTS), words[1:]
+        if words[1:] and (found := re.fullmatch(r"([1-9]\d{0,8})(MB|GB)", words[-1])):
+            table_bytes, words = int(found[1]) * UNITS[found[2]], words[:-1]
+        known = (DRAWN, ALL, *HABITS)
+        unknown = [word for word in words if word not in known]
+        if unknown or not (0 < rate <= MOST_RATE and 0 < clients <= MOST_CLIENTS):
+            hint = (
+                f"use RATE[:CLIENTS] (at most {MOST_RATE} per second and {MOST_CLIENTS} clients), habits, or both, "
+                "such as 200:8 or 200:8,habits,500MB"
             )
-        return cls(rate, clients)
+            if unknown and unknown[0][:1].isalpha():
+                hint = f"choose from {', '.join(known)}"
+            raise InputError(f"{text!r} is not a valid load", where="--load", hint=hint, code="invalid-load")
+        return cls(rate, clients, tuple(dict.fromkeys(words)), table_bytes)
+
+    def check_room(self, disk_bytes: int) -> None:
+        """Refuse a large table whose rewrites would fill the data disk.
+
+        Raises:
+            InputError: the disk is too small.
+        """
+        if self.table_bytes * DISK_SHARE > disk_bytes:
+            what = f"a table of {size(self.table_bytes)} needs a data disk of {size(self.table_bytes * DISK_SHARE)}"
+            hint = f"choose at most {disk_bytes // DISK_SHARE // UNITS['MB']}MB, or raise machine.data_disk"
+            raise InputError(what, where="--load", hint=hint, code="invalid-load")
 
 
 # --- What the load's process is told: one line of JSON on its standard input, the only way that the password travels
@@ -62,7 +88,7 @@ class Config:
 
 def to_json(config: Config) -> str:
     """Return the config as one line of JSON, without the line's end. It holds the password."""
-    return json.dumps(asdict(config), separators=(",", ":"))
+    return json.dumps(asdict(config) | {"load": str(config.load)}, separators=(",", ":"))
 
 
 def from_json(line: str) -> Config:
@@ -73,6 +99,6 @@ def from_json(line: str) -> Config:
     """
     try:
         values = json.loads(line)
-        return Config(load=Load(**values.pop("load")), **values)
+        return Config(load=Load.of(values.pop("load")), **values)
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise InputError("not a config of the load", where="standard input") from error

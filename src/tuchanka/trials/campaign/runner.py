@@ -27,6 +27,7 @@ from tuchanka.topology.prediction import Prediction
 from tuchanka.topology.types import Cluster, Topology
 from tuchanka.trials.campaign.evidence import keep_evidence, run_started
 from tuchanka.trials.campaign.history import History
+from tuchanka.trials.campaign.loaded import remove_leftovers
 from tuchanka.trials.campaign.plan import CampaignOptions, Planned, dice, durations, in_words, left_s, predicted_s
 from tuchanka.trials.campaign.trial import Trial, run_trial
 from tuchanka.trials.faults.catalogue import CATALOGUE
@@ -207,6 +208,7 @@ class _Campaign:
             workload=self.todo.options.workload,
             application=self.todo.application,
             objectives=self.todo.objectives,
+            seed=self.todo.options.seed,
         )
 
     async def _healthy(self, cluster: Cluster, number: int) -> None:
@@ -218,6 +220,7 @@ class _Campaign:
             return
         try:
             await bring_up(self.deployment, cluster, self.progress)
+            await remove_leftovers(self.deployment, cluster)
         except TuchankaError:
             await self._keep(cluster, number)
             await self._roll_back(cluster, number)

@@ -3,8 +3,8 @@
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Sequence
-from contextlib import nullcontext
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass, field
 from itertools import chain
 
@@ -21,6 +21,7 @@ from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.analysis.checks import audit as of_audit
 from tuchanka.measure.analysis.checks.audit import unsettled
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
+from tuchanka.measure.analysis.checks.habits import AMCHECK, INVARIANTS
 from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.application.program import Application
 from tuchanka.measure.events.kinds import (
@@ -38,6 +39,7 @@ from tuchanka.measure.events.kinds import (
     TrialStarted,
 )
 from tuchanka.measure.load.config import Load
+from tuchanka.measure.load.habits import draw_mix
 from tuchanka.measure.transactions.work import Wanted
 from tuchanka.services import registry
 from tuchanka.topology.prediction import Prediction
@@ -54,7 +56,7 @@ from tuchanka.trials.campaign.evidence import (
     waiting_log_sampled,
 )
 from tuchanka.trials.campaign.history import History
-from tuchanka.trials.campaign.loaded import loaded
+from tuchanka.trials.campaign.loaded import TrialHabits, loaded, remove_leftovers
 from tuchanka.trials.campaign.pinned import pin_writer, run_cancelling_client
 from tuchanka.trials.campaign.plan import INTERRUPTED
 from tuchanka.trials.campaign.promises import BY_NAME, instances_of, promises
@@ -64,6 +66,7 @@ from tuchanka.trials.faults.fault import Fault, Spot, Target
 from tuchanka.trials.faults.injection import inject, take_back
 
 ISOLATED = {"transactions": BY_NAME["transactions"]}
+OF_HABITS = {name: BY_NAME[name] for name in (INVARIANTS, AMCHECK)}
 OF_LABS = frozenset({"bystanders", "fencing", "VIPs", "watchdog"})
 """The checks that need a view from outside: of a machine's power, its watchdog, or its network."""
 OF_OWN_FILES = frozenset({"margin", *(one.name for one in EXAMINERS if one.examine.__module__ == of_audit.__name__)})
@@ -91,7 +94,7 @@ class Trial:
     The verdict is about ``instance``; ``target_role`` is its role on the target. ``failover`` is predicted for a
     power loss of the primary: a fault without an outage is watched for that long. ``load`` is what the instance
     has to serve beside the heartbeat, ``workload`` the transactions that are judged, ``application`` the user's
-    program.
+    program. ``seed`` selects the load's habits.
     """
 
     number: int
@@ -106,6 +109,7 @@ class Trial:
     workload: Wanted | None = None
     application: Application | None = None
     objectives: Objectives = field(default_factory=Objectives)
+    seed: int = 0
 
 
 @dataclass(slots=True)
@@ -154,6 +158,7 @@ async def run_trial(deployment: Deployment, trial: Trial, history: History, prog
     finally:
         if not state.healed:
             await _heal_at_any_rate(trial, state, progress)
+        await _remove_load(deployment, trial, state)
         await _keep_journals(deployment, trial, began, state, history)
         history.add(TrialEnded(time.monotonic(), trial.number, "; ".join(state.problems), state.interrupted))
     return state.healthy
@@ -168,6 +173,7 @@ def _promises(deployment: Deployment, trial: Trial) -> dict[str, str]:
         primary=trial.target.primary,
         services=registry.promises(deployment.topology, trial.cluster, trial.instance),
     ) | (ISOLATED if trial.workload else {})
+    promised |= OF_HABITS if trial.load and trial.load.habits else {}
     # The slot of a killed drill would retain WAL on servers.
     omitted = frozenset() if deployment.topology.environment.is_disposable else OF_LABS | {"changes"}
     omitted |= OF_OWN_FILES if deployment.topology.adopted else frozenset()
@@ -189,6 +195,23 @@ async def _heal_at_any_rate(trial: Trial, state: _TrialState, progress: Progress
             await within(HEAL_S, take_back(trial.fault, trial.target), what="the healing")
     except TuchankaError as error:
         state.problems.append(f"healing failed: {error}")
+
+
+def _keep_load(
+    deployment: Deployment, trial: Trial, history: History, progress: Progress
+) -> AbstractAsyncContextManager[Callable[[], Awaitable[None]]]:
+    habits = None
+    if trial.load and trial.load.habits:
+        mix = draw_mix(trial.load.habits, trial.seed, trial.number)
+        habits = TrialHabits(mix, "commits" in _promises(deployment, trial), trial.fault.name == "upgrade")
+    return loaded(deployment, trial.cluster, trial.instance, trial.load, trial.number, history.add, progress, habits)
+
+
+async def _remove_load(deployment: Deployment, trial: Trial, state: _TrialState) -> None:
+    try:
+        await within(HEAL_S, remove_leftovers(deployment, trial.cluster), what="the removal of the load")
+    except TuchankaError as error:
+        state.problems.append(f"the load could not be removed: {error}")
 
 
 async def _break_and_repair(
@@ -214,7 +237,7 @@ async def _break_and_repair(
     application = TrialApplication(trial.application, trial.objectives, number, history, progress)
     try:
         async with (
-            loaded(deployment, cluster, trial.instance, trial.load, number, history.add, progress),
+            _keep_load(deployment, trial, history, progress) as start_habits,
             transacting(deployment, cluster, trial.instance, trial.workload, number, history, keeps_all=keeps_all),
             pin_writer(deployment, cluster, trial.instance, pinned, number, history.add),
             cancelling if "retries" in _promises(deployment, trial) else nullcontext(),
@@ -225,6 +248,7 @@ async def _break_and_repair(
         ):
             with progress.step("heartbeat", cluster.name):
                 await wait_until(truth(lambda: are_steady(watches)), deadline_s=STEADY_S, what="a steady heartbeat")
+            await start_habits()
             with progress.step(trial.fault.name, trial.target.name) as note:
                 returned = await _break(deployment, trial, state, watches, history, note)
                 if returned:
@@ -245,8 +269,7 @@ async def _break_and_repair(
             await _recover(deployment, trial, () if returned else watches, history, progress)
             history.add(Healthy(time.monotonic(), number, cluster.name))
             await alarms_closed(deployment, cluster, number, history.add)
-            settled = time.monotonic() + AFTERMATH_S
-            await wait_until(truth(lambda: time.monotonic() >= settled), deadline_s=2 * AFTERMATH_S, what="the end")
+            await _watch_aftermath()
             await application.wait_for_recovery()
     finally:
         for watch in watches:
@@ -259,6 +282,11 @@ async def _break_and_repair(
     for event in await audit(number, unsettled):
         history.add(event)
     state.healthy = True
+
+
+async def _watch_aftermath() -> None:
+    settled = time.monotonic() + AFTERMATH_S
+    await wait_until(truth(lambda: time.monotonic() >= settled), deadline_s=2 * AFTERMATH_S, what="the end")
 
 
 async def _recover(

@@ -176,7 +176,15 @@ def try_faults(
         str | None, typer.Option(help="How long to run trials: 90s, 20m, 1h30m.", show_default="no limit")
     ] = None,
     seed: Annotated[int | None, typer.Option(help="Seed of the random choices.", show_default="random")] = None,
-    load_: LoadText = None,
+    load_: Annotated[
+        str | None,
+        typer.Option(
+            "--load",
+            metavar="LOAD",
+            help="Background load: TPS[:CLIENTS], 'habits', or both, such as 200:8,habits.",
+            show_default="none",
+        ),
+    ] = None,
     workload: WorkloadText = None,
     isolation: IsolationText = None,
     probe: Probe = None,
@@ -243,6 +251,9 @@ def _options_of(
     Raises:
         UnknownName: there is no such cluster, fault or target.
     """
+    wanted = None if load_ is None else Load.of(load_)
+    if wanted:
+        wanted.check_room(topology.limits.data_disk_bytes)
     chosen = select_clusters(topology, clusters or _around(topology, target))
     names = _available(topology, faults)
     for cluster in chosen if target not in ROLES else ():
@@ -256,7 +267,7 @@ def _options_of(
         seed=SystemRandom().randrange(1_000_000) if seed is None else seed,
         rounds=rounds,
         duration_s=None if duration is None else seconds_of(duration),
-        load=None if load_ is None else Load.of(load_),
+        load=wanted,
     )
 
 
@@ -389,6 +400,9 @@ def patience(
     """
     kinds = (kind,) if kind else KINDS
     wanted = None if load is None else Load.of(load)
+    if wanted and wanted.habits:
+        hint = "give only a rate, or use 'tuchanka test'"
+        raise InputError("patience runs no habits", where="--load", hint=hint, code="invalid-load")
     with lock_lab(call_of(context)) as lab, TerminalProgress() as progress:
         chosen = lab.topology.cluster(cluster)
         folder = out if resume and out else new_folder(out, "patience")

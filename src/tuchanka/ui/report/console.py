@@ -21,7 +21,16 @@ from tuchanka.ui.report.groups import groups_of
 from tuchanka.ui.report.measured import HEAD as OUTAGES
 from tuchanka.ui.report.measured import is_measured, measured
 from tuchanka.ui.report.runs import Report
-from tuchanka.ui.report.tables import LOAD_HEAD, LoadRow, fencing_line, group_rows, loads_of_groups, loads_of_trials
+from tuchanka.ui.report.tables import (
+    HABITS_HEAD,
+    LOAD_HEAD,
+    LoadRow,
+    fencing_line,
+    group_rows,
+    list_habit_rows,
+    loads_of_groups,
+    loads_of_trials,
+)
 from tuchanka.ui.report.transactions import summary
 from tuchanka.ui.report.wording import NONE, away, clean, count, ratio, seconds, signed, title
 
@@ -52,6 +61,8 @@ def results(report: Report) -> list[RenderableType]:
     loads = loads_of_trials(report.verdicts) if few else loads_of_groups(groups_of(report))
     if loads:
         found.append(load_table(loads))
+    if habits := list_habit_rows(report.verdicts):
+        found.append(habits_table(habits))
     if not report.compare:
         found += map(Text, summary(judged for trial in report.trials for judged in trial.recorded.transactions))
         found += drill_results(report)
@@ -154,6 +165,15 @@ def load_table(loads: Sequence[LoadRow]) -> RenderableType:
         cells = zip(LOAD_HEAD, one.cells, strict=True)
         harm = "" if one.safe else "bold red"
         table.add_row(Text(one.name), *(Text(cell, harm if name == "lost" else "") for name, cell in cells))
+    return table
+
+
+def habits_table(habits: Sequence[LoadRow]) -> RenderableType:
+    """Return how the invariants of the load's habits came out."""
+    table = Table(*HABITS_HEAD, title="Habits of the load", title_justify="left")
+    table.columns[1].justify = "right"
+    for row in habits:
+        table.add_row(*(Text(cell, "" if row.safe else "bold red") for cell in (row.name, *row.cells)))
     return table
 
 

@@ -32,12 +32,14 @@ from tuchanka.ui.report.runs import Report, ReportedTrial
 from tuchanka.ui.report.story import Story, story
 from tuchanka.ui.report.summary import totals
 from tuchanka.ui.report.tables import (
+    HABITS_HEAD,
     LOAD_HEAD,
     LOAD_NOTE,
     GroupRow,
     fencing_line,
     fencing_rows,
     group_rows,
+    list_habit_rows,
     loads_of_groups,
     tally,
 )
@@ -138,6 +140,8 @@ def render_html(report: Report) -> str:
         loads=loads_of_groups(groups),
         load_head=LOAD_HEAD,
         load_note=LOAD_NOTE,
+        habits=list_habit_rows(report.verdicts),
+        habits_head=HABITS_HEAD,
         phase_names=phases.group_names(groups),
         shown=lambda one: _shown(report, one),
         open=len(verdicts) <= OPEN,

@@ -8,7 +8,16 @@ from tuchanka.ui.report.groups import figures_elsewhere, groups_of
 from tuchanka.ui.report.measured import HEAD as OUTAGES
 from tuchanka.ui.report.measured import is_measured, measured
 from tuchanka.ui.report.runs import Report
-from tuchanka.ui.report.tables import LOAD_HEAD, LOAD_NOTE, GroupRow, fencing_rows, group_rows, loads_of_groups
+from tuchanka.ui.report.tables import (
+    HABITS_HEAD,
+    LOAD_HEAD,
+    LOAD_NOTE,
+    GroupRow,
+    fencing_rows,
+    group_rows,
+    list_habit_rows,
+    loads_of_groups,
+)
 from tuchanka.ui.report.wording import (
     NONE,
     clean,
@@ -92,6 +101,9 @@ def render_markdown(report: Report) -> str:
     if loads := loads_of_groups(groups):
         rows = [[escape_text(one.name), *one.cells] for one in loads]
         parts += ["", "## Under load", "", *format_table(("trials", *LOAD_HEAD), rows), "", LOAD_NOTE]
+    if habits := list_habit_rows(report.verdicts):
+        rows = [[escape_text(cell) for cell in (row.name, *row.cells)] for row in habits]
+        parts += ["", "## Habits of the load", "", *format_table(HABITS_HEAD, rows)]
     failed = [one for one in report.verdicts if not one.recovered]
     if failed:
         parts += ["", "## Failed trials", ""]

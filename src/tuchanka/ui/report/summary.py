@@ -43,6 +43,7 @@ def _trial(verdict: Verdict) -> dict[str, Any]:
         "unattended": verdict.restoration.unattended,
         **asdict(verdict.recording),
         "load": None if verdict.load is None else asdict(verdict.load),
+        "habits": [asdict(habit) for habit in verdict.habits],
         "application": asdict(application) | {"recovered": application.recovered} if application else None,
         "outage_s": verdict.recovery.outage_s,
         "lost_s": verdict.recovery.lost_s,

@@ -4,9 +4,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from statistics import median
 
+from tuchanka.measure.analysis.checks.habits import HabitResult
 from tuchanka.measure.analysis.commits import LoadFigures, Served
 from tuchanka.measure.analysis.verdict import Verdict
 from tuchanka.measure.events.journal import SELF, Fencing
+from tuchanka.topology.remarks import counted
 from tuchanka.ui.report.groups import Group, Key, Spread, spread
 from tuchanka.ui.report.wording import (
     NONE,
@@ -84,7 +86,7 @@ LOAD_NOTE = (
 
 @dataclass(frozen=True, slots=True)
 class LoadRow:
-    """A trial with a load, or those of one kind; ``cells`` are those of ``LOAD_HEAD``. ``safe``: nothing was lost."""
+    """A trial with a load, those of one kind, or a habit, with its further cells. ``safe``: no harm was done."""
 
     name: str
     cells: tuple[str, ...]
@@ -105,6 +107,31 @@ def loads_of_groups(groups: Iterable[Group]) -> list[LoadRow]:
         if loads:
             found.append(_load_row(clean(", ".join(filter(None, names))), loads))
     return found
+
+
+HABITS_HEAD = ("habit", "rounds", "invariant")
+
+
+def list_habit_rows(verdicts: Iterable[Verdict]) -> list[LoadRow]:
+    """Return a row for each habit of the load; ``safe`` means that no trial violated or failed to check it."""
+    trials: dict[str, list[tuple[int, HabitResult]]] = {}
+    for verdict in verdicts:
+        for result in verdict.habits:
+            trials.setdefault(result.name, []).append((verdict.subject.trial, result))
+    rows = []
+    for name, results in sorted(trials.items()):
+        outcomes = [result.outcome for _, result in results]
+        words = [f"kept in {counted(outcomes.count('kept'), 'trial')}"] if "kept" in outcomes else []
+        words += [
+            f"{outcome} in trial {', '.join(str(number) for number, result in results if result.outcome == outcome)}"
+            for outcome in ("violated", "not checked")
+            if outcome in outcomes
+        ]
+        words += dict.fromkeys(f"left out: {result.detail}" for _, result in results if result.outcome == "left out")
+        rounds = sum(result.rounds for _, result in results)
+        cells = (count(rounds) if rounds else "", clean("; ".join(words)))
+        rows.append(LoadRow(clean(name), cells, set(outcomes) <= {"kept", "left out"}))
+    return rows
 
 
 def _load_row(name: str, loads: Sequence[LoadFigures]) -> LoadRow:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from tuchanka.measure.analysis.checks import CheckResult, Judgement, audit, drill, safety, service
+from tuchanka.measure.analysis.checks import CheckResult, Judgement, audit, drill, habits, safety, service
 from tuchanka.measure.analysis.trial_record import TrialRecord
 
 
@@ -67,6 +67,20 @@ EXAMINERS: tuple[Examiner, ...] = (
     Examiner("most advanced", "the promoted standby has at least as much WAL as any other", safety.most_advanced),
     Examiner("rows", "every server has the same rows", audit.rows),
     Examiner("checksums", "no page has a wrong checksum", audit.checksums),
+    Examiner(
+        habits.INVARIANTS,
+        "the invariant of each habit of the load holds",
+        habits.check_invariants,
+        always=False,
+        about="instance",
+    ),
+    Examiner(
+        habits.AMCHECK,
+        "pg_amcheck finds no corruption in the load's databases on any copy",
+        habits.check_amcheck,
+        always=False,
+        about="instance",
+    ),
     Examiner("timelines", "all servers are on the primary's timeline, a descendant of the last", audit.timelines),
     Examiner("redundancy", "every standby streams again", service.redundant),
     Examiner("replication", "every standby has replayed the primary's WAL", audit.replication),
