@@ -144,7 +144,7 @@ class LoadSite:
 
 
 async def refuse_taken_names(site: LoadSite, primary: str) -> None:
-    """Refuse a load whose database or tablespace would replace somebody else's.
+    """Refuse a load whose database or tablespace would replace that of another role.
 
     Raises:
         DeploymentError: another role owns an object of such a name.
