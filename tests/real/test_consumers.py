@@ -35,7 +35,8 @@ def pair(
     topology.write_text(request.param)
     with new_lab() as lab:
         lab.run("--topology", str(topology), "up", seconds=UP_S)
-        client.make_database(lab, lab.primary, f"alter role {client.USER} replication")
+        wait_for(lab.is_healthy, "a healthy pair", every=1)
+        client.make_database(lab, NODES[0], f"alter role {client.USER} replication")
         lab.execute("witness", *AS_POSTGRES, f"{PROGRAMS}/initdb", "--no-sync", f"{HOME}/outside")
         lab.execute("witness", "sh", "-c", f"echo host all all samenet trust >> {HOME}/outside/pg_hba.conf")
         server = (f"{PROGRAMS}/postgres", "-D", f"{HOME}/outside", "-h", "*", "--wal_level=logical")

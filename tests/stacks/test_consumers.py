@@ -4,6 +4,7 @@ import asyncio
 import json
 import re
 import subprocess
+import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -14,6 +15,7 @@ import pytest
 
 from tests.cluster.monitoring.test_alarms import alarms, copies
 from tests.measure.heartbeat.server import Server, binaries, created
+from tests.measure.session.replicated import pair
 from tests.patience import until
 from tests.stacks.pacemaker.views import CLUSTER
 from tests.stacks.test_logical_slots import INSTANCE, TOPOLOGY
@@ -33,6 +35,8 @@ from tuchanka.postgres.durability import find_unsafe_settings
 from tuchanka.postgres.logical_slots import SlotState
 from tuchanka.postgres.lost_commits import count_loss
 from tuchanka.postgres.readiness import FACTS, read_facts
+from tuchanka.services.templating import fill
+from tuchanka.stacks.patroni.render import PACKAGE
 from tuchanka.topology.load import parse
 
 PROGRAMS = binaries()
@@ -201,3 +205,39 @@ def test_planned_work_asks_once_for_a_failover_slot(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(Frontend, "confirm", confirm := Mock())
     leave(Frontend(), LOST)
     confirm.assert_called_once()
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(PROGRAMS is None, reason="needs PostgreSQL's server programs and a user to run them")
+def test_patroni_is_killed_before_it_rewinds_confirmed_rows(tmp_path: Path) -> None:
+    assert PROGRAMS
+    (tmp_path / "systemd-cat").write_text("#!/bin/sh\ncat\n")
+    (tmp_path / "pg_rewind").write_text("#!/bin/sh\necho rewound\n")
+    for stub in tmp_path.iterdir():
+        stub.chmod(0o755)
+    with pair(PROGRAMS) as (old, new):
+        origin = subscribe(old, "feed")
+        grant = "grant execute on function pg_read_binary_file(text, bigint, bigint, boolean) to rewinder"
+        old.sql("create role rewinder login", grant, database="postgres")
+        until(lambda: new.sql("select 1 from pg_roles where rolname = 'rewinder'", database="postgres"), "the role")
+        until(lambda: new.sql("select 1 from pg_replication_origin"), "the origin")
+        new.promote()
+        setup = f"select pg_replication_origin_session_setup('{origin}')"
+        old.sql(setup, "select pg_replication_origin_xact_setup('0/1', now())", "create table lost ()", "checkpoint")
+        paths = Mock(data=old.data, programs=tmp_path)
+        instance = Mock(postgresql=PROGRAMS.parent.name, paths=paths)
+        instance.name = "shop"
+        program = f"{sys.executable} -c 'from tuchanka.node.guard.rewind import main; exit(main())'"
+        script = fill(PACKAGE, "pg_rewind.j2", instance=instance, here=instance, scope="shop", program=program)
+
+        def run_patroni() -> tuple[int, str]:
+            source = f"host={new.folder} port={new.port} user=rewinder dbname=postgres"
+            argv = ["sh", "-c", 'sh -c "$0" pg_rewind "$@"; true', script, "-D", "data", "--source-server", source]
+            environment = {"PATH": f"{tmp_path}:/usr/bin:/bin"}
+            done = subprocess.run(argv, capture_output=True, text=True, env=environment, check=False)
+            return done.returncode, done.stdout + done.stderr
+
+        status, said = run_patroni()
+        assert (status, "1 commit of the subscription feed" in said) == (-9, True), said
+        new.sql("alter subscription feed set (synchronous_commit = on)")
+        assert run_patroni() == (0, "rewound\n")
