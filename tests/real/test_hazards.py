@@ -20,22 +20,19 @@ runs = ["repository"]
 host = "vault"
 test_restore = "30d"
 """
-BACKUPS = f"/var/lib/postgresql/archive/pair/backup/{INSTANCE}"
-KEEP_TWO = r"s/full-type=time/full-type=count/; s/retention-full=.*/retention-full=2/"
+BACKUPS = f"/var/lib/postgresql/archive/pair/deployments/*/backup/{INSTANCE}"
 EXPIRING = """cd /etc/ssl; cp /etc/tuchanka/tls.pem db.pem
 openssl x509 -in db.pem -signkey /etc/tuchanka/tls.key -days 0 >> db.pem"""
 
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
-    """Days can't pass in a test, so pgBackRest keeps two full backups instead."""
     topology = tmp_path_factory.mktemp("hazards") / "pair.toml"
     topology.write_text((ROOT / "examples/pair.toml").read_text() + ARCHIVE)
     with new_lab() as lab:
         lab.run("--topology", str(topology), "up", seconds=UP_S)
         for node in NODES:
             lab.execute(node, "systemctl", "stop", f"archive-check-{INSTANCE}.timer")
-            lab.execute(node, "sed", "-i", KEEP_TWO, "/etc/pgbackrest/pgbackrest.conf")
         back_up(lab)
         yield lab
 
@@ -67,26 +64,24 @@ def test_a_test_restore_runs_when_it_is_due_and_becomes_a_metric(pair: RealLab) 
     pair.run("alarms")
 
 
-def test_a_damaged_archive_fails_both_checks_and_nothing_expires(pair: RealLab) -> None:
-    good, newest = back_up(pair)
+def test_a_damaged_archive_fails_both_checks(pair: RealLab) -> None:
+    newest = back_up(pair)[-1]
     pair.execute("vault", "sh", "-c", f"cp {newest}/bundle/1 /root; truncate --size=-99 {newest}/bundle/1")
     for node, words in ((PRIMARY, "verification"), (STANDBY, "test restore")):
         assert "passed" not in check(pair, node, "--now")
         expect(pair, "BackupFaulty", words)
-    assert good in back_up(pair)
     pair.execute("vault", "cp", "/root/1", f"{newest}/bundle/1")
     assert all("passed" in check(pair, node, "--now") for node in NODES)
 
 
-def test_a_damaged_page_raises_alarms_and_the_last_good_backup_stays(pair: RealLab) -> None:
+def test_a_damaged_page_raises_alarms(pair: RealLab) -> None:
     pair.sql(PRIMARY, "create extension pg_buffercache; create table old as select generate_series(1, 10000) n")
     pair.sql(PRIMARY, "vacuum freeze analyze old")
     pair.sql(PRIMARY, "checkpoint; select count(pg_buffercache_evict(bufferid)) from pg_buffercache")
     file = pair.sql(PRIMARY, "select pg_relation_filepath('old')")
     pair.execute(PRIMARY, "sh", "-c", f"printf damaged | dd of=/{DATA}/{file} bs=1 seek=15000 conv=notrunc")
     pair.execute(PRIMARY, "runuser", "-u", "postgres", "--", "psql", "-c", "select sum(n) from old", status=1)
-    good, _ = back_up(pair)
-    assert good in back_up(pair)
+    back_up(pair)
     expect(pair, "ChecksumFailure", PRIMARY)
     expect(pair, "BackupFaulty", "wrong checksums")
 

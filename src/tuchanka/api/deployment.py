@@ -247,13 +247,15 @@ class Deployment:
         confirm: bool | Callable[[str], bool] = False,
         force: bool = False,
         from_archive: bool = False,
+        archive_paths: Sequence[str] = (),
         max_rate: str | None = None,
         dry_run: bool = False,
     ) -> results.Restored:
         """Rejoin a failed node as a standby, or all failed nodes of a cluster.
 
         Starting a cluster that has no primary may lose commits, and so may ``from_archive``. Both need ``confirm``:
-        ``True``, or a function that accepts or rejects a description of the action.
+        ``True``, or a function that accepts or rejects a description of the action. ``archive_paths`` chooses among
+        the archives of several deployments.
 
         Raises:
             NotConfirmed: the restore may lose commits and wasn't confirmed.
@@ -263,7 +265,14 @@ class Deployment:
         def restore(call: Call) -> RestoreResult:
             announce = self._output.announce_restore
             return restore_target(
-                call, target, instance, force=force, from_archive=from_archive, dry_run=dry_run, announce=announce
+                call,
+                target,
+                instance,
+                force=force,
+                from_archive=from_archive,
+                archive_paths=archive_paths,
+                dry_run=dry_run,
+                announce=announce,
             )
 
         done = self._call("restore", restore, confirm=confirm, max_rate=max_rate)

@@ -1,6 +1,6 @@
 """Switches an instance over, and restores nodes and clusters."""
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
@@ -9,6 +9,7 @@ from tuchanka.api.call import Call
 from tuchanka.api.opening import lock_deployment
 from tuchanka.api.running import run
 from tuchanka.base.errors import InputError
+from tuchanka.cluster.archive.ownership import locate_own_archive
 from tuchanka.cluster.contract.operate import Switch
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep
 from tuchanka.cluster.contract.stack import stack_of
@@ -79,6 +80,7 @@ def restore_target(
     *,
     force: bool = False,
     from_archive: bool = False,
+    archive_paths: Sequence[str] = (),
     dry_run: bool = False,
     announce: Callable[[tuple[PlannedStep, ...]], object] = lambda _: None,
 ) -> RestoreResult:
@@ -101,9 +103,13 @@ def restore_target(
                 f"{target} is a node; --from-archive is for clusters",
                 hint=f"pass the name of its cluster, {cluster.name}",
             )
+        if archive_paths and not from_archive:
+            raise InputError("--archive-path is only for --from-archive", hint="pass --from-archive, too")
         request = RestoreRequest(cluster, None if is_cluster else target, instance, force)
         if from_archive:
-            return _restore_from_archive(call, deployment, request, dry_run=dry_run)
+            return _restore_from_archive(
+                call, deployment, request, [path.rstrip("/") for path in archive_paths], dry_run=dry_run
+            )
         with call.frontend.show_progress() as progress:
             if dry_run:
                 return RestoreResult(run(restore.preview_restore(deployment, request, progress)))
@@ -119,18 +125,23 @@ def restore_target(
 
 
 def _restore_from_archive(
-    call: Call, deployment: Deployment, request: RestoreRequest, *, dry_run: bool
+    call: Call, deployment: Deployment, request: RestoreRequest, paths: Sequence[str], *, dry_run: bool
 ) -> RestoreResult:
     with call.frontend.show_progress() as progress:
-        plan = run(archive.plan_total_loss(deployment, request.cluster, progress, force=request.force))
+        plan = run(archive.plan_total_loss(deployment, request.cluster, progress, force=request.force, paths=paths))
     for name, point in plan.points.items():
         call.frontend.inform(f"{name}: {point.describe()}")
     if not dry_run:
-        call.frontend.confirm(f"restore {request.cluster.name} from its archive; this discards {plan.discards}")
+        others = ", ".join(dict.fromkeys(source.path for source in plan.sources.values()))
+        whose = f"the archive {others}" if others else "its archive"
+        call.frontend.confirm(f"restore {request.cluster.name} from {whose}; this discards {plan.discards}")
         with call.frontend.show_progress() as progress:
             results = run(archive.recover_from_archive(deployment, plan, progress))
         for name, result in results.items():
             call.frontend.inform(f"{name}: {result}")
+        for name in plan.sources:
+            own = locate_own_archive(deployment, name)
+            call.frontend.inform(f"{name}: the new archive is {own}; 'tuchanka archive status' shows its backups")
     return RestoreResult(tuple(plan.steps))
 
 

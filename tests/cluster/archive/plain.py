@@ -9,7 +9,7 @@ import signal
 import socket
 import subprocess
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 import pytest
@@ -77,8 +77,10 @@ class Archived:
         text = text.replace("host-config=/etc/tuchanka", "host-config=@vault").replace(
             "CONFIG=/etc/tuchanka", "CONFIG=@vault"
         )
-        text = text.replace("/mnt/archive", str(self.mount_point))
-        text = re.sub(r"/etc/tuchanka|/usr/lib/tuchanka", lambda found: str(self.local(machine, found[0])), text)
+        text = re.sub(r"(?<!\w)/mnt/archive", str(self.mount_point), text)
+        text = re.sub(
+            r"/etc/(tuchanka|pgbackrest)|/usr/lib/tuchanka", lambda found: str(self.local(machine, found[0])), text
+        )
         text = text.replace("@vault", str(self.local("vault", "/etc/tuchanka")))
         text = text.replace("/var/lib/postgresql/17/shop", str(self.server.data))
         text = text.replace("pg1-port=5432", f"pg1-port={self.server.port}")
@@ -104,6 +106,10 @@ class Archived:
         self.path.mkdir(parents=True)
         subprocess.run(["chown", "-R", "postgres:", self.folder], check=True)
         subprocess.run([self.localize("pg1", word) for word in mark_command(archive)], check=True)
+
+    async def put(self, files: Mapping[str, File]) -> None:
+        for path, file in files.items():
+            self._write("pg1", path, file)
 
     def _write(self, machine: str, path: str, file: File) -> None:
         target = self.local(machine, path)

@@ -16,7 +16,8 @@ from tuchanka.cluster.archive.backup import make_backup, push_all
 from tuchanka.node.archive.aside import Aside, check_aside, discard_aside, make_aside
 from tuchanka.node.archive.contents import info, look_at_archive, push_histories
 from tuchanka.node.archive.lineage import Lineage
-from tuchanka.node.archive.pgbackrest import Unavailable
+from tuchanka.node.archive.owner import IDENTIFIER
+from tuchanka.node.archive.pgbackrest import Unavailable, parse_info
 from tuchanka.node.archive.recovery import delta_restore
 from tuchanka.node.archive.restore import refill
 from tuchanka.node.archive.verify import verify_files
@@ -38,6 +39,13 @@ STORE = (
     *((" info", says(INFO)), ("history", says("{}")), ("--filter=", says('{"0000000100000000":{}}'))),
     ("repo-ls", says(FILES)),
 )
+
+
+def answer_as_primary(step: Step) -> Answer | None:
+    """Answer as the primary that owns the archive."""
+    if step.stdin == IDENTIFIER:
+        return says(f"{parse_info(INFO).identifier}\n")
+    return says(INFO) if step.what.endswith("info") else says("{}") if "repo-ls" in step.what else None
 
 
 def machine(*script: tuple[str, Answer]) -> FakeMachine:
@@ -194,25 +202,24 @@ def test_a_backup_waits_for_the_one_that_is_made():
     locked = CommandFailed("a", "pgbackrest", 50, "ERROR: [050]: unable to acquire lock on file '/tmp/x'\n")
     answers: list[Answer] = [locked, says("")]
     made = machine()
-    made.provider.script = lambda step: (
-        answers.pop(0) if step.what.endswith("backup") else says(INFO) if step.what.endswith("info") else None
-    )
+    made.provider.script = lambda step: answers.pop(0) if step.what.endswith("backup") else answer_as_primary(step)
     assert clock.run(make_backup(made, "a", "krogan2", "full", 17)).label == "20261127-191051F_20261127-191052D"
     assert answers == []
 
 
 def test_a_checkpoint_comes_before_a_backup():
     """Right after a promotion pg_control still has the old timeline, and pgBackRest refuses that."""
-    made = machine((" info", says(INFO)))
+    made = machine()
+    made.provider.script = answer_as_primary
     clock.run(make_backup(made, "a", "krogan2", "full", 17))
     assert asked(made, ("checkpoint;", "full backup")) == ["checkpoint;", "full backup"]
 
 
 def test_a_backup_begins_the_archive_where_there_is_none():
     """As right after ``up``, when the keeper's timer hasn't called it yet."""
-    answers: list[Answer] = [says("[]"), says(INFO)]
+    answers: list[Answer] = [says("[]"), says("[]"), says(INFO)]
     made = machine()
-    made.provider.script = lambda step: answers.pop(0) if step.what.endswith("info") else None
+    made.provider.script = lambda step: answers.pop(0) if step.what.endswith("info") else answer_as_primary(step)
     assert clock.run(make_backup(made, "a", "krogan2", "diff", 17)).kind == "full"
     assert asked(made, ("start archive-keeper-krogan2.service", " backup")) == [
         "start archive-keeper-krogan2.service"
@@ -246,11 +253,20 @@ def test_a_history_that_the_archive_lacks_is_pushed_first():
     assert pushed == ["/data/pg_wal/00000003.history"]
 
 
-def test_a_backup_that_fails_says_why():
-    for recovers, code, why in (("f", "backup-failed", "unable to open"), ("t", "primary-moved", "")):
-        made = machine((" info", says(INFO)), (" backup", BROKEN), ("psql", says(f"{recovers}\n")))
-        with raises_code(DeploymentError, code, rf"^a: .*krogan2 .*{why}; "):
-            clock.run(make_backup(made, "a", "krogan2", "diff", 17))
+@pytest.mark.parametrize(
+    ("recovers", "code", "why"), [("f", "backup-failed", "unable to open"), ("t", "primary-moved", "")]
+)
+def test_a_backup_that_fails_says_why(recovers: str, code: str, why: str):
+    made = machine()
+    made.provider.script = lambda step: (
+        BROKEN
+        if step.what.endswith("backup")
+        else says(recovers)
+        if "recovery" in step.stdin
+        else answer_as_primary(step)
+    )
+    with raises_code(DeploymentError, code, rf"^a: .*krogan2 .*{why}; "):
+        clock.run(make_backup(made, "a", "krogan2", "diff", 17))
 
 
 def test_a_store_that_refuses_is_asked_for_no_backup():

@@ -18,6 +18,7 @@ from tuchanka.base.runner import Completed
 from tuchanka.node.archive import contents, keeper, pgbackrest
 from tuchanka.node.archive.contents import find_last_contiguous, list_expected_segments, list_missing_segments
 from tuchanka.node.archive.keeper import find_due_backup
+from tuchanka.node.archive.owner import IDENTIFIER
 from tuchanka.node.archive.paths import KeptInstance, keeper_json
 from tuchanka.node.archive.pgbackrest import NOTHING, Backup, Info, Unavailable
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
@@ -82,6 +83,7 @@ def test_what_is_missing_is_neither_archived_nor_waiting(first: int, length: int
 
 KEPT = KeptInstance("k", 17, 5432, full_s=86400, differential_s=21600)
 INFO = json.loads(Path(__file__).with_name("info.json").read_text(encoding="utf-8"))
+FULL_BACKUP, DIFF_BACKUP = (f"--no-expire-auto --type={kind} backup" for kind in ("full", "diff"))
 NAMES = [f"00000001{number:016X}" for number in range(3, 8)]
 
 
@@ -98,6 +100,7 @@ class Node:
         self.current = NAMES[4]
         self.waiting: list[str] = []
         self.info = json.loads(json.dumps(INFO))
+        self.identifier = str(INFO[0]["db"][0]["system-id"])
         self.asked: list[str] = []
         # The newest backup is of now, so that none is due by its age.
         for backup in self.info[0]["backup"]:
@@ -120,8 +123,8 @@ class Node:
             found = {"current": self.current, "segment": 1 << 24, "waiting": self.waiting, "failing": False}
             found |= {"history": file.read_text() if file.exists() else "", "archived": "", "age": None}
             return json.dumps(found)
-        if "pgbackrest-probe" in step.what:
-            return ""
+        if "pgbackrest-probe" in step.what or words[0] in {"ls", "sed"} or step.stdin == IDENTIFIER:
+            return "14" if "retention" in step.what else self.identifier if step.stdin else ""
         self.asked.append(step.stdin or step.what.partition("--stanza=k ")[2])
         if words[-2:-1] == ["archive-push"]:
             self.archived.add(Path(words[-1]).name)
@@ -144,7 +147,7 @@ def test_a_whole_archive_is_left_alone(node: Node):
 
 def test_it_begins_an_archive_and_makes_the_first_backup(node: Node):
     node.info = []
-    assert node.keep() == ["stanza-create", pgbackrest.BEFORE, "--type=full backup"]
+    assert node.keep() == ["stanza-create", pgbackrest.BEFORE, FULL_BACKUP]
 
 
 def test_after_an_upgrade_the_archive_takes_the_new_versions_log_and_gets_a_full_backup(node: Node):
@@ -160,7 +163,25 @@ def test_after_an_upgrade_the_archive_takes_the_new_versions_log_and_gets_a_full
         return answer(step)
 
     node.answer = upgraded  # type: ignore[method-assign]
-    assert node.keep() == ["stanza-upgrade", pgbackrest.BEFORE, "--type=full backup"]
+    assert node.keep() == ["stanza-upgrade", pgbackrest.BEFORE, FULL_BACKUP]
+
+
+def test_the_archive_of_another_database_cluster_is_left_alone(node: Node):
+    node.identifier, node.archived = "1", set()
+    with raises_code(DeploymentError, "no-own-archive", "tuchanka archive begin k"):
+        node.keep()
+    assert (node.asked, "nothing is archived" in (node.sockets / "k.archive-window").read_text()) == ([], True)
+
+
+def test_an_archive_that_refuses_the_expiry_still_gets_its_backup(node: Node):
+    node.info[0]["backup"][0]["timestamp"]["stop"] -= 15 * DAY
+    answer, refusal = node.answer, Completed(104, "ERROR: [104]: <Code>AccessDenied</Code>", "")
+    node.machine.provider.script = lambda step: (
+        refusal if step.what.endswith(" expire") else Completed(0, answer(step), "")
+    )
+    with raises_code(DeploymentError, "expiry-failed", "AccessDenied"):
+        node.keep()
+    assert node.asked == [pgbackrest.BEFORE, FULL_BACKUP]
 
 
 def test_what_an_old_primary_had_not_pushed_is_pushed(node: Node):
@@ -180,7 +201,7 @@ def test_what_waits_for_the_archiver_is_its(node: Node):
 
 def test_a_gap_that_nobody_can_close_asks_for_a_backup(node: Node):
     node.archived -= {NAMES[1]}
-    assert node.keep() == [pgbackrest.BEFORE, "--type=diff backup"]
+    assert node.keep() == [pgbackrest.BEFORE, DIFF_BACKUP]
 
 
 def test_a_timeline_that_was_given_up_asks_for_a_backup(node: Node):
@@ -195,7 +216,7 @@ def test_a_timeline_that_was_given_up_asks_for_a_backup(node: Node):
         return answer(step)
 
     node.answer = backed_up  # type: ignore[method-assign]
-    assert node.keep() == [pgbackrest.BEFORE, "--type=diff backup"]
+    assert node.keep() == [pgbackrest.BEFORE, DIFF_BACKUP]
     # What `status` says until then.
     assert "on an abandoned timeline: a restore begins with 20261127-191051F until the next backup" in said[0]
     assert not window.exists()

@@ -1,7 +1,5 @@
 """Backups on request, and what is refused or checked before: pgBackRest on the primary's node."""
 
-import time
-
 from tuchanka.base.errors import CommandFailed, DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.quoting import literal
@@ -10,7 +8,7 @@ from tuchanka.base.waiting import UNLIMITED_S, wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import must_answer, push_histories
-from tuchanka.node.archive.outcomes import decide_expiry
+from tuchanka.node.archive.owner import refuse_foreign_write
 from tuchanka.node.archive.paths import keeper_unit
 from tuchanka.node.archive.pgbackrest import Backup, Kind
 from tuchanka.node.archive.recovery import REPORTING
@@ -41,7 +39,6 @@ IN_RECOVERY = "select pg_is_in_recovery()"
 LANE = "backup"
 BACKING_UP = r"pgbackrest .*--stanza={} .*\bbackup\b"
 SIZE = "select sum(pg_database_size(oid)) from pg_database"
-LOCKED = "unable to acquire lock"
 # What is archived last says little: it may be the history of a timeline, or a part of a file. The commit, of nothing,
 # is later than every time that can be asked for: it proves to a recovery that no WAL is missing.
 SWITCH = """
@@ -69,7 +66,7 @@ async def make_backup(
         try:
             await run_work(machine, work, note)
         except CommandFailed as error:
-            if LOCKED in error.output:
+            if pgbackrest.LOCKED in error.output:
                 note("waiting for another backup")
                 await others.measure()
                 return False
@@ -90,6 +87,7 @@ async def make_backup(
 
     # pgBackRest tries for long where the store refuses, and says less of why.
     found = await must_answer(machine, node, instance)
+    await refuse_foreign_write(machine, instance, port, postgresql, found)
     if found.version != str(postgresql):
         keeper = ["systemctl", "start", f"{keeper_unit(instance)}.service"]
         await others.watch(machine.run(keeper, timeout=UNLIMITED_S, check=False), what="the first backup")
@@ -100,8 +98,7 @@ async def make_backup(
         await wait_for_work(machine, paths, note, lane=LANE)
     await psql_long(machine, port, pgbackrest.BEFORE, what="the checkpoint")
     total = int((await psql_long(machine, port, SIZE, what="the size")).stdout or 0) if kind == "full" else 0
-    expires = await decide_expiry(machine, instance, found, time.time())
-    program, *arguments = pgbackrest.backup_command(instance, kind, expires=expires)
+    program, *arguments = pgbackrest.backup_command(instance, kind)
     backup = [Command([program, REPORTING, *arguments])]
     work = Work(
         name, paths, backup, lane=LANE, program="pgbackrest", counter="rchar", total_bytes=total, throttled=True

@@ -19,6 +19,7 @@ from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.state import InstanceState
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.node.archive.contents import list_histories
+from tuchanka.node.archive.owner import ArchiveReader, StoredArchive
 from tuchanka.node.archive.recovery import BEGUN
 from tuchanka.node.archive.resolve import check_archive, resolve_target
 from tuchanka.node.archive.restore import RESERVE_BYTES, Recovered, refill
@@ -50,7 +51,12 @@ class PlannedRefill:
 
 
 async def plan_total_loss(
-    deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool
+    deployment: Deployment,
+    cluster: Cluster,
+    progress: Progress,
+    *,
+    force: bool,
+    sources: Mapping[str, StoredArchive] | None = None,
 ) -> tuple[PlannedRefill, ...]:
     """Switch the machines on, and return a copy to fill for each instance that has none left.
 
@@ -71,16 +77,32 @@ async def plan_total_loss(
                 hint=f"run 'tuchanka restore {cluster.name}' to start from that data, or pass --force to discard it",
                 code="newer-than-archive",
             )
-        await check_backups(deployment, instance, instance.home, LATEST)
-        with progress.step("target", instance.name) as note:
-            point = await resolve_target(deployment.machine(instance.home), instance.paths, LATEST, note)
+        point = await _resolve_in(deployment, instance, (sources or {}).get(instance.name), LATEST, progress)
         discards = f"the data on {', '.join(left)}" if left else ""
         planned.append(await _plan(deployment, instance, LATEST, point, point.backup.size, discards))
     return tuple(planned)
 
 
+async def _resolve_in(
+    deployment: Deployment, instance: Instance, source: StoredArchive | None, target: Target, progress: Progress
+) -> RecoveryPoint:
+    """Resolve the target in the instance's archive or in the ``source``, without archiving any WAL first."""
+    must_be_archived(deployment, instance)
+    home = deployment.machine(instance.home)
+    machine = ArchiveReader(home, source.path) if source else home
+    await check_archive(machine, instance.name, target)
+    with progress.step("target", instance.name) as note:
+        return await resolve_target(machine, instance.paths, target, note)
+
+
 async def plan_point_in_time(
-    deployment: Deployment, instance: Instance, target: Target, progress: Progress, *, dry_run: bool
+    deployment: Deployment,
+    instance: Instance,
+    target: Target,
+    progress: Progress,
+    *,
+    dry_run: bool,
+    source: StoredArchive | None = None,
 ) -> PlannedRefill:
     """Return the copy to fill; no data is changed.
 
@@ -88,6 +110,9 @@ async def plan_point_in_time(
         InputError: the archive can't have the target.
         DeploymentError: the instance isn't archived, the store doesn't answer, or the node can't hold the copy.
     """
+    if source:
+        found = await _resolve_in(deployment, instance, source, target, progress)
+        return await _plan(deployment, instance, target, found, found.backup.size, "the instance's present data")
     backup_bytes = await check_backups(deployment, instance, instance.home, target)
     point = await find_point(deployment, instance, instance.home, target, progress, dry_run=dry_run)
     discards = f"everything that was written after {target}"

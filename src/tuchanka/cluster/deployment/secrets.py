@@ -10,9 +10,11 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from tuchanka.base.files import File, write_atomically
+from tuchanka.cluster.deployment.archive_ids import ArchiveIds, make_archive_id, write_archive_ids
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.machines import programs
 from tuchanka.machines.logbook import hide
+from tuchanka.services.archive.service import PASSPHRASE
 from tuchanka.services.base import (
     ETCD_KEY,
     LAB_CA,
@@ -59,6 +61,8 @@ def ensure_secrets(folder: StateFolder, services: Collection[str], anew: Collect
     missing = ({*OF_ALL, *services} - kept.keys()) | {*anew}
     if missing:
         folder.secrets.mkdir(exist_ok=True, mode=0o700)
+        if PASSPHRASE in missing:  # the deployment has never had an archive
+            write_archive_ids(folder, ArchiveIds(make_archive_id()))
         # corosync-keygen(8): at least 128 bytes; text serves as well as any other bytes.
         made = {
             name: secrets.token_hex(128) if name == "corosync_key" else secrets.token_urlsafe(24)

@@ -1,12 +1,15 @@
 """Installs one machine, in the same way for servers and labs. A lab first creates a blank machine."""
 
 import base64
+from functools import partial
 from pathlib import Path
 
 from tuchanka.base import directories
 from tuchanka.base.files import File
+from tuchanka.cluster.archive.ownership import render_own_confs
 from tuchanka.cluster.contract.blueprint import blueprint_of
 from tuchanka.cluster.contract.stack import machine_files, stack_of, stacks_of
+from tuchanka.cluster.deployment.archive_ids import read_archive_ids
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.deployment.record import REPLACED, with_record
@@ -26,7 +29,7 @@ from tuchanka.manage.install.own_files import (
 )
 from tuchanka.manage.install.package import stage_package
 from tuchanka.manage.install.supplies import carry_hosting_packages, meet_requirements
-from tuchanka.node.archive.paths import STORE_CA
+from tuchanka.node.archive.paths import STORE_CA, locate_archive
 from tuchanka.node.roles.settings import DIRECTORY_PASSWORD
 from tuchanka.services import monitor, registry, store
 from tuchanka.services.accounts.nodes import KEYTABS
@@ -72,13 +75,15 @@ def archive_secrets(deployment: Deployment, archive: Archive) -> dict[str, File]
     """
     secrets = deployment.secrets().services
     passphrase = password_in(Path(archive.passphrase_file)) if archive.passphrase_file else secrets[PASSPHRASE]
+    own_id = read_archive_ids(deployment.folder).default
+    render = partial(secrets_conf, passphrase=passphrase, own_path=own_id and locate_archive(archive.path, own_id))
     if archive.directory:
-        return secrets_conf(passphrase=passphrase)
+        return render()
     if archive.store is not None:
-        return secrets_conf(key=store.ACCESS_KEY, key_secret=secrets[store.SECRET], passphrase=passphrase)
+        return render(key=store.ACCESS_KEY, key_secret=secrets[store.SECRET])
     assert archive.key_file is not None  # noqa: S101 - an endpoint has one
     key, key_secret = keys_in(Path(archive.key_file))
-    files = secrets_conf(key=key, key_secret=key_secret, passphrase=passphrase)
+    files = render(key=key, key_secret=key_secret)
     if archive.ca_file is not None:
         files[STORE_CA] = File(certificates_in(Path(archive.ca_file)))
     return files
@@ -225,7 +230,7 @@ def read_proxy_files(topology: Topology, name: str) -> dict[str, File]:
 
 def secret_files(deployment: Deployment, node: str) -> dict[str, File]:
     """Return path → file of a node's secrets."""
-    return replicator_files(deployment, node) | given_secrets(deployment, node)
+    return replicator_files(deployment, node) | given_secrets(deployment, node) | render_own_confs(deployment, node)
 
 
 def given_secrets(deployment: Deployment, node: str) -> dict[str, File]:

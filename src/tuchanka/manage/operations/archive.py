@@ -1,16 +1,19 @@
 """Makes backups, and restores from the archive: to a temporary server, in place (PITR), or after a total loss."""
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
 
 from tuchanka.base.errors import DeploymentError, TuchankaError
-from tuchanka.cluster.archive import refill
+from tuchanka.base.waiting import together
+from tuchanka.cluster.archive import ownership, refill
 from tuchanka.cluster.archive.backup import make_backup, must_be_archived
 from tuchanka.cluster.archive.refill import PlannedRefill, stays_behind
 from tuchanka.cluster.contract.restore import PlannedStep, Refill
 from tuchanka.cluster.contract.stack import find_primary_node, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.machines.base import make_ready
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.engine import end_revived
 from tuchanka.manage.moves.guards import must_not_undo_hand_over
@@ -18,8 +21,10 @@ from tuchanka.manage.operations.up import prepare_boot
 from tuchanka.node.archive import aside as temporary
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.aside import Aside
-from tuchanka.node.archive.contents import ArchiveStatus, archive_status
-from tuchanka.node.archive.pgbackrest import Backup
+from tuchanka.node.archive.contents import ArchiveStatus, archive_status, info
+from tuchanka.node.archive.owner import StoredArchive, find_write_obstacle
+from tuchanka.node.archive.paths import keeper_unit
+from tuchanka.node.archive.pgbackrest import Backup, Unavailable
 from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.archive.target import LATEST, RecoveryPoint, Target
 from tuchanka.node.archive.verify import verify_files
@@ -53,7 +58,32 @@ async def read_status(
 ) -> ArchiveStatus:
     """Return the archive's status as the primary sees it; ``whole`` looks for gaps since the first backup."""
     node = await find_primary_node(deployment, cluster, instance)
-    return await archive_status(deployment.machine(node), node, instance.name, instance.port, whole=whole)
+    machine = deployment.machine(node)
+    status = await archive_status(machine, node, instance.name, instance.port, whole=whole)
+    status = replace(status, path=ownership.locate_own_archive(deployment, instance.name))
+    if status.problem:
+        return status
+    try:
+        found = await info(machine, instance.name)
+        obstacle = await find_write_obstacle(machine, instance.name, instance.port, instance.postgresql, found)
+    except Unavailable as error:
+        return replace(status, problem=str(error))
+    return replace(status, unowned=obstacle)
+
+
+async def begin_archive(deployment: Deployment, instance: Instance, primary: str, progress: Progress) -> str:
+    """Give a running instance a new, empty archive, start its first backup, and return the archive's path."""
+    with progress.step("begin", instance.name):
+        await together(*(deployment.machine(node).run(["true"]) for node in instance.nodes))  # all or none switch
+        await ownership.switch_archive(deployment, instance)
+        await ownership.end_reading(deployment, instance)
+        machine = deployment.machine(primary)
+        if problem := await ownership.create_archive(machine, instance.name, is_running=True):
+            what = f"the archive of {instance.name} can't be created: {problem}"
+            hint = "correct the cause, then repeat the command"
+            raise DeploymentError(what, where=primary, hint=hint, code="no-own-archive")
+        await machine.run(["systemctl", "start", "--no-block", f"{keeper_unit(instance.name)}.service"])
+    return ownership.locate_own_archive(deployment, instance.name)
 
 
 async def back_up(
@@ -121,6 +151,7 @@ class RecoveryPlan:
     """The copies to restore from the archive and promote, up to ``target`` or to the end of the archive.
 
     ``points`` says for each instance where its recovery will end, and ``outside`` what doesn't go back with it.
+    ``sources`` has the archive of each instance that is not restored from its own archive.
     """
 
     cluster: Cluster
@@ -129,6 +160,7 @@ class RecoveryPlan:
     steps: tuple[PlannedStep, ...]
     target: Target | None = None
     outside: tuple[str, ...] = ()
+    sources: Mapping[str, StoredArchive] = field(default_factory=dict)
 
     @property
     def discards(self) -> str:
@@ -140,15 +172,18 @@ class RecoveryPlan:
 
 
 async def plan_total_loss(
-    deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool = False
+    deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool = False, paths: Collection[str] = ()
 ) -> RecoveryPlan:
-    """Power the machines on, and plan the restore of a cluster that has no copy left.
+    """Power the machines on, and plan the restore of a cluster that has no copy left; ``paths`` choose archives.
 
     Raises:
-        RestoreRefused: a copy is left; ``force`` gives it up.
+        RestoreRefused: a copy is left, which ``force`` gives up; or several archives may be meant.
     """
     await prepare_boot(deployment, cluster, progress)
-    return _make_plan(deployment, cluster, await refill.plan_total_loss(deployment, cluster, progress, force=force))
+    await together(*map(make_ready, deployment.machines_of((cluster,))))
+    sources = await ownership.find_foreign_sources(deployment, cluster.instances, paths)
+    planned = await refill.plan_total_loss(deployment, cluster, progress, force=force, sources=sources)
+    return _make_plan(deployment, cluster, planned, sources)
 
 
 async def plan_point_in_time(
@@ -159,13 +194,16 @@ async def plan_point_in_time(
     progress: Progress,
     *,
     dry_run: bool = False,
+    path: str = "",
 ) -> RecoveryPlan:
-    """Plan the point-in-time recovery of a whole instance; no data is changed."""
+    """Plan the point-in-time recovery of a whole instance, from its archive or that at ``path``; change no data."""
     if target != LATEST:
         must_not_undo_hand_over(record.read_all(deployment.path), instance.name, target.at)
-    planned = await refill.plan_point_in_time(deployment, instance, target, progress, dry_run=dry_run)
+    sources = await ownership.find_foreign_sources(deployment, [instance], [path]) if path else {}
+    source = sources.get(instance.name)
+    planned = await refill.plan_point_in_time(deployment, instance, target, progress, dry_run=dry_run, source=source)
     outside = await _find_left_behind(deployment, cluster, instance)
-    return replace(_make_plan(deployment, cluster, [planned]), target=target, outside=outside)
+    return replace(_make_plan(deployment, cluster, [planned], sources), target=target, outside=outside)
 
 
 async def recover_from_archive(
@@ -173,6 +211,9 @@ async def recover_from_archive(
 ) -> dict[str, Recovered]:
     """Carry out a recovery, wait until the cluster is healthy, and return the result for each instance."""
     names, warnings = [copy.instance for copy in plan.refills], []
+    for name in names:  # an interrupted restore may have left the node reading another archive
+        if name not in plan.sources:
+            await ownership.end_reading(deployment, plan.cluster.instance(name))
     if plan.target is not None:
         # The commits after the target stay in the archive, if the archive takes them.
         with progress.step("push", names[0]) as note:
@@ -187,10 +228,18 @@ async def recover_from_archive(
     }
 
 
-def _make_plan(deployment: Deployment, cluster: Cluster, planned: Sequence[PlannedRefill]) -> RecoveryPlan:
-    refills = tuple(copy.refill for copy in planned)
+def _make_plan(
+    deployment: Deployment, cluster: Cluster, planned: Sequence[PlannedRefill], sources: Mapping[str, StoredArchive]
+) -> RecoveryPlan:
     points = {copy.refill.instance: copy.point for copy in planned if copy.point}
-    return RecoveryPlan(cluster, refills, points, _list_steps(deployment, cluster, refills))
+    refills = {copy.refill.instance: copy.refill for copy in planned}
+    stop, *steps = _list_steps(deployment, cluster, [*refills.values()])
+    for name, source in sources.items():
+        fill = partial(ownership.fill_from, deployment, cluster.instance(name), source, refills[name])
+        refills[name] = replace(refills[name], fill=fill)
+        text = f"{name}: only read the archive {source.path}, and begin a new archive"
+        steps.insert(0, PlannedStep("begin-archive", name, text))
+    return RecoveryPlan(cluster, tuple(refills.values()), points, (stop, *steps), sources=sources)
 
 
 def _list_steps(deployment: Deployment, cluster: Cluster, refills: Sequence[Refill]) -> tuple[PlannedStep, ...]:

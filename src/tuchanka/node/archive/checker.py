@@ -23,6 +23,7 @@ from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.node.archive.aside import Aside, check_aside, discard_aside, make_aside
 from tuchanka.node.archive.contents import info
 from tuchanka.node.archive.outcomes import CHECKS, DAY_S, WEEK_S, Check, Outcome, read_outcomes, store_outcome
+from tuchanka.node.archive.owner import find_write_obstacle
 from tuchanka.node.archive.paths import KEPT, KeptInstance
 from tuchanka.node.archive.pgbackrest import Info, Unavailable
 from tuchanka.node.archive.resolve import resolve_target
@@ -38,6 +39,10 @@ RESERVE = 0.15
 WATCH_S = 2.0
 ROLES: dict[str, Check] = {"f": "verify", "t": "restore"}
 """The result of pg_is_in_recovery() → the node's check."""
+
+
+class Promoted(Exception):
+    """The node is no longer a standby, so its test restore has ended without an outcome."""
 
 
 class CheckHost(ThisMachine):
@@ -73,22 +78,26 @@ async def try_restore(machine: CheckHost, kept: KeptInstance, found: Info) -> tu
 
     Raises:
         DeploymentError: the node can't spare the resources, which says nothing about the backup.
+        Promoted: the node is no longer a standby.
     """
     with socket.create_server(("127.0.0.1", 0)) as unused:
         server = _describe_server(machine.name, kept, unused.getsockname()[1])
     disk = Path(kept.paths.data).parent
     reserve = int(RESERVE * shutil.disk_usage(disk).total)
     await check_aside(machine, server, found.backups[-1].size + reserve)
+    signal = Path(kept.paths.data, "standby.signal")
     restoring = asyncio.create_task(_recover_latest(machine, server))
     try:
         while not (await asyncio.wait([restoring], timeout=WATCH_S))[0]:
             if shutil.disk_usage(disk).free < reserve:
                 raise DeploymentError(f"it was cancelled, because the data disk of {machine.name} is nearly full")
-            if not Path(kept.paths.data, "standby.signal").exists():
-                raise DeploymentError(f"it was cancelled, because {machine.name} is no longer a standby")
+            if not signal.exists():
+                raise Promoted
         try:
             restoring.result()
         except TuchankaError as error:
+            if not signal.exists():  # the failover may have caused the failure
+                raise Promoted from error
             return error.what, True
         return "", False
     finally:
@@ -106,6 +115,10 @@ async def run_check(machine: CheckHost, kept: KeptInstance, check: Check, found:
             problem, doubts = await (verify_archive if check == "verify" else try_restore)(machine, kept, found)
         except TuchankaError as error:
             problem, doubts = error.what, last.doubts_newest
+        except Promoted:  # the check stays due, for the next standby
+            sys.stdout.write(f"{kept.instance}: {check}: cancelled, because {machine.name} is no longer a standby\n")
+            await store_outcome(machine, kept.instance, check, last)
+            return last
         outcome = replace(outcome, ended=time.time(), problem=problem, doubts_newest=doubts)
         if not problem:
             outcome = replace(outcome, passed=outcome.ended, seconds=round(time.monotonic() - began, 1))
@@ -126,6 +139,8 @@ async def run_due_checks(
     if not found.backups:
         return
     own = ROLES.get((await psql(machine, kept.port, "select pg_is_in_recovery()", check=False)).stdout.strip())
+    if own and await find_write_obstacle(machine, kept.instance, kept.port, kept.postgresql, found):
+        return  # the keeper reports it
     outcomes, now = await read_outcomes(machine, kept.instance), time.time()
     for check, interval_s in intervals.items():
         path = f"{PG_SOCKETS}/{kept.instance}.archive-{check}"
@@ -137,7 +152,7 @@ async def run_due_checks(
         )
         if check == own and (at_once or outcome.is_due(interval_s, now)):
             outcome = await run_check(machine, kept, check, found, outcome)
-        elif check not in outcomes and now - found.backups[0].ended >= DAY_S:  # before that backup can expire
+        elif own and check not in outcomes and now - found.backups[0].ended >= DAY_S:  # before that backup expires
             await store_outcome(machine, kept.instance, check, outcome)
         elif now - outcome.ended > interval_s + WEEK_S:
             outcome = replace(outcome, problem=outcome.problem or "it is more than a week overdue")

@@ -321,7 +321,8 @@ class ArchiveStatus:
     ``archived``: the last WAL segment that it got, ``age_s`` ago. ``waiting``: how many wait, of
     ``waiting_bytes`` together. ``failing``: the last push has failed. ``problem``: why the store could not be asked.
     ``timeline`` is the primary's, and ``given_up`` are the labels of backups with which no restore comes to it.
-    ``window`` says what can be restored where the newest is one of them.
+    ``window`` says what can be restored where the newest is one of them. ``path`` is the archive's own path,
+    and ``unowned`` says why the instance may not write to an archive.
     """
 
     instance: str
@@ -337,6 +338,8 @@ class ArchiveStatus:
     timeline: int = 1
     given_up: tuple[str, ...] = ()
     window: str = ""
+    path: str = ""
+    unowned: str = ""
 
     @property
     def serving(self) -> tuple[Backup, ...]:
@@ -346,6 +349,8 @@ class ArchiveStatus:
     @property
     def findings(self) -> tuple[str, ...]:
         """What keeps the archive from giving everything back, a line each; empty if nothing does."""
+        if self.unowned:
+            return (self.unowned,)
         open_gaps = [gap for gap in self.gaps if not gap.known]
         return (
             *([f"the archive's storage can't be read: {self.problem}"] if self.problem else ()),

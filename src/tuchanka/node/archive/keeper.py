@@ -1,7 +1,8 @@
 """The keeper of an instance's archive, a program of the nodes: ``archive-keeper INSTANCE``.
 
 A timer starts it on the primary every 15 s. It creates the archive, pushes the WAL that a lost primary did not
-archive, and takes a backup when one is due. It decides from the archive's contents, so it is safe to kill.
+archive, deletes what has expired, and takes a backup when one is due. It decides from the archive's contents, so it
+is safe to kill.
 """
 
 import asyncio
@@ -17,8 +18,10 @@ from tuchanka.base.instance_paths import PG_SOCKETS as SOCKETS
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import WrittenLog, find_missing_wal, info, read_written_wal
+from tuchanka.node.archive.expiry import can_expire, expire, plan_expiry
 from tuchanka.node.archive.lineage import Lineage, since_set_back
-from tuchanka.node.archive.outcomes import decide_expiry, find_faulty_backup
+from tuchanka.node.archive.outcomes import DAY_S, find_faulty_backup, read_outcomes
+from tuchanka.node.archive.owner import find_write_obstacle, read_option
 from tuchanka.node.archive.paths import KEPT, KeptInstance
 from tuchanka.node.archive.pgbackrest import Backup, Info, Kind, Unavailable
 from tuchanka.node.postgres.long_work import psql_long, run_long
@@ -104,8 +107,11 @@ def _report_failure(instance: str, why: str) -> int:
 
 
 async def maintain_archive(machine: Runner, kept: KeptInstance) -> None:
-    """Create or upgrade the archive, push missing WAL, and take the backup that is due."""
+    """Create or upgrade the archive, expire old backups, push missing WAL, and take the backup that is due."""
     found = await info(machine, kept.instance)
+    if obstacle := await find_write_obstacle(machine, kept.instance, kept.port, kept.postgresql, found):
+        _publish(kept.instance, "window", f"{kept.instance}: {obstacle}")
+        raise DeploymentError(obstacle, code="no-own-archive")
     if not found.exists:
         await _run_pgbackrest(machine, pgbackrest.create_command(kept.instance), ASK_S)
         _note(f"{kept.instance}: began the archive")
@@ -115,9 +121,30 @@ async def maintain_archive(machine: Runner, kept: KeptInstance) -> None:
         _note(f"{kept.instance}: the archive is for PostgreSQL {kept.postgresql} from now on")
         found = await info(machine, kept.instance)
     _publish(kept.instance, "faulty", find_faulty_backup(found))
-    await wake_archiver(machine, kept)
     log = await read_written_wal(machine, kept.port)
     way = Lineage(log.current.timeline, log.history)
+    try:
+        await expire_old_backups(machine, kept.instance, found, way, time.time())
+    finally:  # an archive that refuses deletions still gets its backups
+        await complete_archive(machine, kept, found, log, way)
+
+
+async def expire_old_backups(machine: Runner, instance: str, found: Info, way: Lineage, now: float) -> None:
+    """Delete what is older than ``keep``. Success is recorded until the next boot, so a killed expiry is repeated."""
+    keep_s = int(await read_option(machine, "repo1-retention-full")) * DAY_S
+    expiry, record = plan_expiry(found, keep_s, now), Path(SOCKETS, f"{instance}.archive-expired")
+    if expiry is None or (record.exists() and record.read_text(encoding="utf-8").strip() == expiry.oldest.label):
+        return
+    if not can_expire(found, expiry, way, (await read_outcomes(machine, instance)).values(), now):
+        return
+    if await expire(machine, instance, expiry):
+        _publish(instance, "expired", expiry.oldest.label)
+        _note(f"{instance}: the backups and the WAL before {expiry.oldest.label} have expired")
+
+
+async def complete_archive(machine: Runner, kept: KeptInstance, found: Info, log: WrittenLog, way: Lineage) -> None:
+    """Push missing WAL, and take the backup that is due."""
+    await wake_archiver(machine, kept)
     gap = await push_missing_wal(machine, kept, found, log, way)
     wanted = find_due_backup(
         found, time.time(), full_s=kept.full_s, differential_s=kept.differential_s, gap=gap, way=way
@@ -127,7 +154,7 @@ async def maintain_archive(machine: Runner, kept: KeptInstance) -> None:
     if wanted is not None:
         _note(f"{kept.instance}: a {wanted.kind} backup is due: {wanted.why}")
         await psql_long(machine, kept.port, pgbackrest.BEFORE, what="the checkpoint")
-        await _back_up(machine, kept.instance, wanted.kind, found)
+        await _back_up(machine, kept.instance, wanted.kind)
         _publish(kept.instance, "window", "")
 
 
@@ -173,11 +200,10 @@ async def complete_histories(
             await _push(machine, instance, wal / name)
 
 
-async def _back_up(machine: Runner, instance: str, kind: Kind, found: Info) -> None:
+async def _back_up(machine: Runner, instance: str, kind: Kind) -> None:
     """Make a backup, for as long as it makes progress."""
-    expires = await decide_expiry(machine, instance, found, time.time())
     try:
-        await run_long(machine, pgbackrest.backup_command(instance, kind, expires=expires), what="the backup")
+        await run_long(machine, pgbackrest.backup_command(instance, kind), what="the backup")
     except CommandFailed as error:
         what = f"'pgbackrest backup' failed: {pgbackrest.reason(error.output)}"
         raise DeploymentError(what, code="backup-failed") from error

@@ -4,14 +4,13 @@ An outcome is stored in the archive itself, so a failover neither repeats a chec
 """
 
 import json
-from collections.abc import Iterable
 from dataclasses import asdict, dataclass, fields
 from typing import Literal, get_args
 
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import ask, list_folder
-from tuchanka.node.archive.pgbackrest import Info, Unavailable
+from tuchanka.node.archive.pgbackrest import Info
 
 Check = Literal["verify", "restore"]
 CHECKS: tuple[Check, ...] = get_args(Check)
@@ -43,28 +42,6 @@ class Outcome:
 def find_faulty_backup(found: Info) -> str:
     """Return the label of the newest backup, or of its full backup, if that backup has damaged pages."""
     return next((backup.label for backup in (found.last_full, found.last) if backup and backup.failed), "")
-
-
-def can_expire(found: Info, outcomes: Iterable[Outcome], now: float) -> bool:
-    """Say whether the next backup may expire older backups; pgBackRest then still keeps the present full backup.
-
-    Nothing expires while that backup is in doubt or a check reads the archive, unless the check was turned off.
-    """
-    are_faulty = [backup.failed for backup in found.backups if backup.kind == "full"]
-    if not all(are_faulty) and are_faulty[-1]:
-        return False
-    recent = (outcome for outcome in outcomes if now - outcome.began < WEEK_S)
-    return not any(outcome.doubts_newest or outcome.began > outcome.ended for outcome in recent)
-
-
-async def decide_expiry(machine: Runner, instance: str, found: Info, now: float) -> bool:
-    """Return ``can_expire`` with the archive's outcomes; false if they can't be read."""
-    if sum(backup.kind == "full" for backup in found.backups) <= 1:
-        return True
-    try:
-        return can_expire(found, (await read_outcomes(machine, instance)).values(), now)
-    except Unavailable:
-        return False
 
 
 def parse_outcome(text: str) -> Outcome:

@@ -30,6 +30,23 @@ REFUSED = "/etc/tuchanka/archive.refused"
 """While it is there nothing is fetched from the archive; its text says why."""
 STORE_CA = "/etc/tuchanka/archive-ca.pem"
 """The user's own certificates for the S3 service."""
+DEPLOYMENTS = "deployments"
+"""The directory of the base path that has an archive for each ID."""
+
+
+def locate_archive(base: str, archive_id: str) -> str:
+    """Return the path of the archive with this ID; an archive without an ID is at the base path."""
+    return f"{base}/{DEPLOYMENTS}/{archive_id}" if archive_id else base
+
+
+def own_conf(instance: str) -> str:
+    """Return the path of the file that names an instance's archive, if the instance has begun another archive."""
+    return f"/etc/pgbackrest/conf.d/own-{instance}.conf"
+
+
+def source_conf(instance: str) -> str:
+    """Return the path of the file that exists while an instance is restored from another deployment's archive."""
+    return f"/etc/pgbackrest/conf.d/source-{instance}.conf"
 
 
 def pusher_conf(node: str) -> str:

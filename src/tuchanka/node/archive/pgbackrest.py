@@ -19,6 +19,7 @@ KINDS: dict[str, Kind] = {"full": "full", "diff": "diff", "incr": "incr"}
 NO_STANZA = (1, 3)
 """Codes of info: the stanza's path is missing, or its data."""
 TEMPORARY = ".pgbackrest.tmp"
+LOCKED = "unable to acquire lock"
 OTHER = 99
 """Code of info: the store didn't answer, or not with what is expected."""
 
@@ -49,7 +50,8 @@ class Info:
     """What the archive has of an instance; ``archive_id`` is the folder of its WAL, like ``17-1``.
 
     ``exists``: there is a stanza. ``version`` is the major version of PostgreSQL that it is for. What was archived of
-    an older version is left out: it can't be restored to the instance any more.
+    an older version can't be restored to the instance any more; its backups are the ``earlier`` ones.
+    ``identifier`` is the system identifier of the database cluster.
     """
 
     exists: bool
@@ -57,6 +59,8 @@ class Info:
     newest: str
     backups: tuple[Backup, ...]
     version: str = ""
+    identifier: str = ""
+    earlier: tuple[Backup, ...] = ()
 
     @property
     def last(self) -> Backup | None:
@@ -127,9 +131,9 @@ def info_command(stanza: str) -> list[str]:
     return command(stanza, "--output=json", "info")
 
 
-def backup_command(stanza: str, kind: Kind, *, expires: bool) -> list[str]:
-    """Return the command that makes a backup, and then ``expires`` old backups or not."""
-    return command(stanza, *([] if expires else ["--no-expire-auto"]), f"--type={kind}", "backup")
+def backup_command(stanza: str, kind: Kind) -> list[str]:
+    """Return the command that makes a backup. It deletes nothing, because the keeper decides on the expiry."""
+    return command(stanza, "--no-expire-auto", f"--type={kind}", "backup")
 
 
 BEFORE = "checkpoint;\n"
@@ -184,6 +188,8 @@ def parse_info(text: str) -> Info:
         newest=(archives[-1]["max"] or "") if archives else "",
         backups=tuple(_backup(entry) for entry in stanza["backup"] if entry["database"]["id"] == database.get("id")),
         version=str(database.get("version", "")),
+        identifier=str(database.get("system-id", "")),
+        earlier=tuple(_backup(entry) for entry in stanza["backup"] if entry["database"]["id"] != database.get("id")),
     )
 
 

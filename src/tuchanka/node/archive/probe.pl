@@ -44,7 +44,8 @@ sub probe_directory {
 
 sub probe_host {
     my ($host) = @_;
-    my @command = ( 'pgbackrest', "--stanza=$stanza", '--io-timeout=' . CONNECT_S, "--filter=^$name\$", 'repo-ls' );
+    my @options = ( "--repo1-path=$directory", '--io-timeout=' . CONNECT_S, "--filter=^$name\$" );
+    my @command = ( 'pgbackrest', "--stanza=$stanza", @options, 'repo-ls' );
     my ( $status, $why ) = Bounded::run( ANSWER_S, $said, sub { 0 }, @command );
     my $request = "the request to the repository host $host";
     return "$request $why; check that the host is up, and runs archive-repository.service" if !defined $status;

@@ -3,7 +3,7 @@
 Source: pgBackRest 2.55, "Configuration Reference".
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
@@ -25,7 +25,9 @@ from tuchanka.node.archive.paths import (
     KeptInstance,
     keeper_json,
     keeper_unit,
+    own_conf,
     pusher_conf,
+    source_conf,
 )
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service
 from tuchanka.services.claims import OwnedPath, Port
@@ -202,10 +204,41 @@ def programs_conf(archive: Archive, *, push_s: int, fetch_s: int) -> str:
     ) + "".join(f"{name}={value}\n" for name, value in optional.items() if value)
 
 
-def secrets_conf(*, passphrase: str, key: str = "", key_secret: str = "") -> dict[str, File]:
-    """Return path → file of the secrets that pgBackRest reads beside its configuration; only S3 has keys."""
+READERS = ("archive-get", "info", "repo-get", "repo-ls", "restore", "verify")
+WRITERS = (
+    *("annotate", "archive-push", "backup", "check", "expire", "repo-put", "repo-rm"),
+    *("stanza-create", "stanza-delete", "stanza-upgrade"),
+)
+"""With ``READERS``, all commands of pgBackRest that use an archive."""
+
+
+def _render_paths(sections: Iterable[str], path: str) -> str:
+    """Return sections that replace the base path of pgbackrest.conf; a second value in ``[global]`` is an error.
+
+    pgBackRest prefers ``[STANZA:COMMAND]``, then ``[STANZA]``, then ``[global:COMMAND]``.
+    """
+    return "".join(f"[{section}]\nrepo1-path={path}\n" for section in sections)
+
+
+def render_own_conf(instance: str, path: str) -> dict[str, File]:
+    """Return path → file that gives the instance another archive than that of its deployment."""
+    return {own_conf(instance): File(_render_paths([instance], path))}
+
+
+def render_source_conf(instance: str, path: str) -> dict[str, File]:
+    """Return path → file that makes pgBackRest read the instance's archive at ``path``, but not write there."""
+    return {source_conf(instance): File(_render_paths((f"{instance}:{command}" for command in READERS), path))}
+
+
+def secrets_conf(*, passphrase: str, key: str = "", key_secret: str = "", own_path: str = "") -> dict[str, File]:
+    """Return path → file of the secrets that pgBackRest reads beside its configuration; only S3 has keys.
+
+    The ``own_path`` of the deployment's archive is in the same file, so that no node has the passphrase without it.
+    """
     keys = f"repo1-s3-key={key}\nrepo1-s3-key-secret={key_secret}\n" if key else ""
     text = f"[global]\n{keys}repo1-cipher-pass={passphrase}\n"
+    if own_path:
+        text += _render_paths((f"global:{command}" for command in (*READERS, *WRITERS)), own_path)
     return {SECRETS: File(text, mode=0o600, owner="postgres", group="postgres")}
 
 
@@ -326,6 +359,7 @@ class ArchiveService(Service):
         if not (archive and topology.is_node(machine) and archived_here(topology.cluster_of(machine), machine)):
             return
         yield OwnedPath(SECRETS, "the file with the archive's passphrase", "installed")
+        yield from (OwnedPath(locate("*"), "the path of an archive") for locate in (own_conf, source_conf))
         yield OwnedPath(REFUSED, "a mark of the archive")
         yield OwnedPath("/run/archive-check-*.lock", "a lock of the archive")
         if archive.ca_file:

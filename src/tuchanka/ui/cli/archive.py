@@ -64,6 +64,7 @@ def _print(context: typer.Context, seen: Sequence[ArchiveStatus], failed: Sequen
     else:
         show(_table(seen))
         for status in seen:
+            show(f"{status.instance}: the archive is {status.path}")
             for gap in status.gaps:
                 made_up = "; a later backup covers the gap" if gap.known else ""
                 show(f"{status.instance}: missing from {gap.first} to {gap.last}, {gap.files} files{made_up}")
@@ -132,6 +133,30 @@ def archive_backup(
         show(f"{instance}: {made.label} ({made.kind}), {size(made.size)}, {size(made.stored)} stored, {took}")
 
 
+@archive_app.command("begin")
+def archive_begin(context: typer.Context, instance: OneInstance, dry_run: DryRun = False, yes: Yes = False) -> None:
+    """Begin a new, empty archive for an instance.
+
+    Use it if another deployment of the same name has an archive that you won't restore. No archive is deleted.
+
+    Example: [bold]tuchanka archive begin krogan2[/]
+    """
+    with lock_deployment(call_of(context)) as deployment:
+        cluster, kept = select_archived_instances(deployment, instance)[0]
+        primary = run(find_primary_node(deployment, cluster, kept))
+        action = f"begin a new archive for {instance}; PITR can't reach the time before its first backup"
+        if dry_run:
+            show(f"would {action}")
+            return
+        sure(action, yes=yes)
+        with TerminalProgress() as progress:
+            path = run(archive.begin_archive(deployment, kept, primary, progress))
+    if settings(context).json:
+        show_json({"instance": instance, "path": path})
+    else:
+        show(f"{instance}: the archive is {path}; its first backup has started")
+
+
 @archive_app.command("verify")
 def archive_verify(context: typer.Context, instance: AnyInstance = None) -> None:
     """Verify the checksums of all files in the archive, and look for gaps in the WAL.
@@ -169,6 +194,12 @@ def archive_restore(
         str | None,
         typer.Option("--aside", help="NODE:PORT of a temporary server.", show_default="the instance itself"),
     ] = None,
+    archive_path: Annotated[
+        str,
+        typer.Option(
+            "--archive-path", metavar="PATH", help="Read another deployment's archive.", show_default="its own"
+        ),
+    ] = "",
     dry_run: DryRun = False,
     yes: Yes = False,
     _max_rate: MaxRate = None,
@@ -180,6 +211,8 @@ def archive_restore(
 
     Example: [bold]tuchanka archive restore krogan2 --at 2026-11-27T14:05 --aside NODE:5499[/]
     """
+    if archive_path and aside is not None:
+        raise InputError("--archive-path can't be used with --aside", hint="recover the instance on spare servers")
     # With --aside no lock is taken: the copy may take hours, and a node may have to be repaired meanwhile.
     with (
         lock_deployment(call_of(context))
@@ -194,7 +227,9 @@ def archive_restore(
             with deployment.folder.part_locked(f"{place.unit}-{place.node}", f"archive restore {instance} --aside"):
                 _restore_aside(context, deployment, kept, target, place, dry_run=dry_run)
         else:
-            _restore_all(context, deployment, cluster, kept, target, dry_run=dry_run, yes=yes)
+            _restore_all(
+                context, deployment, cluster, kept, target, archive_path.rstrip("/"), dry_run=dry_run, yes=yes
+            )
 
 
 def _aside(cluster: Cluster, instance: Instance, words: str) -> Aside:
@@ -241,12 +276,15 @@ def _restore_all(
     cluster: Cluster,
     instance: Instance,
     target: Target,
+    path: str,
     *,
     dry_run: bool,
     yes: bool,
 ) -> None:
     with TerminalProgress() as progress:
-        plan = run(archive.plan_point_in_time(deployment, cluster, instance, target, progress, dry_run=dry_run))
+        plan = run(
+            archive.plan_point_in_time(deployment, cluster, instance, target, progress, dry_run=dry_run, path=path)
+        )
     steps = plan.steps
     _tell_point(instance, plan.points.get(instance.name))
     for line in plan.outside:

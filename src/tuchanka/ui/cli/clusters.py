@@ -31,6 +31,15 @@ def restore(
         bool,
         typer.Option("--from-archive", help="Recover a cluster that has lost all its data from the WAL archive."),
     ] = False,
+    archive_path: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--archive-path",
+            metavar="PATH",
+            help="With --from-archive: the archive to read, if several deployments have one.",
+            show_default=False,
+        ),
+    ] = None,
     _max_rate: MaxRate = None,
 ) -> None:
     """Bring a failed node back as a standby (alias: rejoin).
@@ -40,7 +49,9 @@ def restore(
     Example: [bold]tuchanka restore tuchanka2a --dry-run[/]
     """
     deployment = open_for_command(call_of(context, yes=yes), _RestoreOutput(node, settings(context).json, dry_run))
-    deployment.restore(node, instance, force=force, from_archive=from_archive, dry_run=dry_run)
+    deployment.restore(
+        node, instance, force=force, from_archive=from_archive, archive_paths=archive_path or (), dry_run=dry_run
+    )
 
 
 @dataclass

@@ -18,10 +18,12 @@ from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import system_of
+from tuchanka.manage.apply.planning.archive_place import FORMER_OWNER, judge_repository_host
 from tuchanka.manage.apply.planning.model import Obstacle
 from tuchanka.manage.install.inventory import SETTINGS, list_installed_files, list_ports
 from tuchanka.manage.install.needs import instances_on, needs_of
 from tuchanka.manage.install.supplies import list_required
+from tuchanka.services.archive.repository import is_repository_host
 from tuchanka.services.claims import Port
 from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
 from tuchanka.topology.inheritance import locate_own_configs
@@ -181,6 +183,8 @@ async def inspect_bare_server(
 ) -> list[Obstacle]:
     """Return the obstacles on a bare server; a ``known`` server may still have our password file on its data disk."""
     asked = list_checks(deployment.topology, machine, vips)
+    if is_repository_host(deployment.topology, machine) and not (ours or known):
+        asked["former owner"] = FORMER_OWNER
     try:
         shown = read_sections((await ask(deployment.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
     except (MachineError, DeadlineExceeded) as error:
@@ -189,7 +193,10 @@ async def inspect_bare_server(
         return [Obstacle(machine, "cannot be inspected", "check the free space in the server's /tmp")]
     for path in _list_password_files(deployment.topology, machine) if known else ():
         shown["files"] = shown["files"].replace(path, "").strip()
-    return list(find_obstacles(deployment.topology, machine, shown, ours=ours))
+    files = judge_repository_host(machine, shown.get("former owner", ""), shown["files"])
+    if isinstance(files, Obstacle):
+        return [files]
+    return list(find_obstacles(deployment.topology, machine, shown | {"files": files}, ours=ours))
 
 
 def list_ports_to_try(topology: Topology, machines: Collection[str], bare: Collection[str]) -> dict[str, list[Port]]:

@@ -1,0 +1,187 @@
+"""Chooses the archive that a cluster is restored from, and gives an instance a new archive of its own."""
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from tuchanka.base.errors import DeploymentError, InputError, RestoreRefused, TuchankaError
+from tuchanka.base.files import File
+from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.base.waiting import together
+from tuchanka.cluster.contract.restore import Refill
+from tuchanka.cluster.deployment.archive_ids import make_archive_id, read_archive_ids, write_archive_ids
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note
+from tuchanka.machines.base import Node
+from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive.contents import ask, cannot_ask, info, push_histories
+from tuchanka.node.archive.owner import StoredArchive, list_archives
+from tuchanka.node.archive.paths import keeper_unit, locate_archive, source_conf
+from tuchanka.node.archive.pgbackrest import Unavailable
+from tuchanka.node.archive.restore import Recovered
+from tuchanka.services.archive.service import archive_of, archived_here, render_own_conf, render_source_conf
+from tuchanka.topology.types import Instance
+
+IDENTIFIER = 'LC_ALL=C "$1/pg_controldata" -D "$2" | sed -n "s/^Database system identifier: *//p"'
+FORGET = """
+systemctl stop "$1.service" "archive-check-$2.service"
+systemctl reset-failed "$1.service" 2> /dev/null
+rm -f "$3"-*
+"""
+"""Ends the work on an instance's former archive, and removes the reports about that archive."""
+
+
+def locate_own_archive(deployment: Deployment, instance: str) -> str:
+    """Return the path of the archive that the instance writes to."""
+    return locate_archive(archive_of(deployment.topology).path, read_archive_ids(deployment.folder).find_id(instance))
+
+
+def _describe(archive: StoredArchive) -> str:
+    if archive.found.last is None:
+        return f"{archive.path} ({archive.problem})"
+    ended = datetime.fromtimestamp(archive.found.last.ended, UTC)
+    return f"{archive.path} (last backup {ended:%Y-%m-%d %H:%M} UTC, last WAL {archive.found.newest})"
+
+
+def choose_source(
+    instance: str, archives: Sequence[StoredArchive], own: str, origin: tuple[str, str] | None, asked: Collection[str]
+) -> StoredArchive | None:
+    """Return the archive to restore the instance from, or ``None`` if there is no backup. Pure.
+
+    That is the archive that was ``asked`` for, else the ``own`` archive, else the only archive. If the ``origin`` of
+    the own archive has grown since, this deployment is a rehearsal, and either archive may be meant.
+
+    Raises:
+        RestoreRefused: several archives may be meant.
+    """
+    candidates = [archive for archive in archives if archive.path in asked]
+    if not candidates and any(archive.path == own for archive in archives):
+        path, newest = origin or ("", "")
+        grown = [archive for archive in archives if archive.path == path and archive.found.newest > newest]
+        candidates = [*grown, *(archive for archive in archives if archive.path == own)]
+    candidates = candidates or [*archives]
+    if len(candidates) > 1:
+        raise RestoreRefused(
+            f"{instance} has {len(candidates)} archives: {', '.join(map(_describe, candidates))}",
+            hint="choose the archive with --archive-path PATH",
+            code="archive-ambiguous",
+        )
+    return candidates[0] if candidates else None
+
+
+async def find_foreign_sources(
+    deployment: Deployment, instances: Sequence[Instance], asked: Collection[str]
+) -> dict[str, StoredArchive]:
+    """Return instance → another deployment's archive, for the instances that are not restored from their own.
+
+    Raises:
+        InputError: a path that was ``asked`` for has no backup.
+        RestoreRefused: see ``choose_source``.
+        DeploymentError: the storage can't be read.
+    """
+    if deployment.topology.archive is None:
+        return {}
+    instances = [instance for instance in instances if instance.archive]
+    base, ids = deployment.topology.archive.path, read_archive_ids(deployment.folder)
+    stored = {instance.name: await _list_for(deployment, instance, base) for instance in instances}
+    known = dict.fromkeys(archive.path for archives in stored.values() for archive in archives)
+    if unknown := [path for path in asked if path not in known]:
+        hint = f"choose from: {', '.join(known)}" if known else f"check that the archive is in {base}"
+        raise InputError(f"there is no backup in {unknown[0]}", hint=hint, code="no-backup")
+    sources = {}
+    for instance in instances:
+        own = locate_own_archive(deployment, instance.name)
+        source = choose_source(instance.name, stored[instance.name], own, ids.origins.get(instance.name), asked)
+        if source is None:
+            continue
+        if source.problem:
+            raise cannot_ask(instance.home, instance.name, Unavailable(source.problem))
+        # Deployments without an ID share the base path. It is not the own archive of another database cluster.
+        if source.path != own or (own == base and await _has_other_data(deployment, instance, source)):
+            sources[instance.name] = source
+    return sources
+
+
+async def _list_for(deployment: Deployment, instance: Instance, base: str) -> list[StoredArchive]:
+    try:
+        return await list_archives(deployment.machine(instance.home), instance.name, base)
+    except Unavailable as error:
+        raise cannot_ask(instance.home, instance.name, error) from error
+
+
+async def _has_other_data(deployment: Deployment, instance: Instance, archive: StoredArchive) -> bool:
+    """Say whether the instance has data, and no copy has the system identifier of the archive."""
+    command = ["sh", "-c", IDENTIFIER, "identifier", instance.paths.programs, instance.paths.data]
+    answers = await together(*(deployment.machine(node).run(command, user="postgres") for node in instance.nodes))
+    identifiers = {answer.stdout.strip() for answer in answers} - {""}
+    return bool(identifiers) and archive.found.identifier not in identifiers
+
+
+def render_own_confs(deployment: Deployment, node: str) -> dict[str, File]:
+    """Return path → file for each of the node's instances that has begun another archive."""
+    topology, files = deployment.topology, dict[str, File]()
+    for instance in archived_here(topology.cluster_of(node), node) if topology.archive else ():
+        if instance.name in read_archive_ids(deployment.folder).instances:
+            files |= render_own_conf(instance.name, locate_own_archive(deployment, instance.name))
+    return files
+
+
+async def switch_archive(deployment: Deployment, instance: Instance, origin: StoredArchive | None = None) -> None:
+    """Give the instance a new path for its archive, in the state and then on its nodes; the old archive stays."""
+    ids = read_archive_ids(deployment.folder)
+    origins = {name: recorded for name, recorded in ids.origins.items() if name != instance.name}
+    if origin:
+        origins[instance.name] = (origin.path, origin.found.newest)
+    instances = {**ids.instances, instance.name: make_archive_id()}
+    write_archive_ids(deployment.folder, replace(ids, instances=instances, origins=origins))
+
+    async def switch(node: Node) -> None:
+        await node.put(render_own_confs(deployment, node.name))
+        reports = f"{PG_SOCKETS}/{instance.name}.archive"
+        await node.run(["sh", "-c", FORGET, "forget", keeper_unit(instance.name), instance.name, reports])
+
+    await together(*(switch(deployment.machine(node)) for node in instance.nodes))
+
+
+async def create_archive(machine: Node, instance: str, *, is_running: bool) -> str:
+    """Create the instance's own archive from a node with its data; return why that has failed, or an empty string."""
+    command = pgbackrest.command(instance, *([] if is_running else ["--no-online"]), "stanza-create")
+    try:
+        await info(machine, instance)  # it refuses an empty mount point
+        await ask(machine, command)
+    except Unavailable as error:
+        return str(error)
+    return ""
+
+
+async def end_reading(deployment: Deployment, instance: Instance) -> None:
+    """Let the instance's home node read its own archive again."""
+    script = '[ ! -e "$1" ] || { rm "$1" && sync "${1%/*}"; }'
+    await deployment.machine(instance.home).run(["sh", "-c", script, "own", source_conf(instance.name)])
+
+
+async def fill_from(
+    deployment: Deployment, instance: Instance, source: StoredArchive, copy: Refill, note: Note
+) -> Recovered:
+    """Fill the copy from an archive that is not the instance's own, and begin a new archive for its data.
+
+    After an interruption the home node goes on reading the source, as does the recovery that it may still run.
+    """
+    machine = deployment.machine(instance.home)
+    await switch_archive(deployment, instance, source)
+    await machine.put(render_source_conf(instance.name, source.path))
+    try:
+        recovered = await copy.fill(note)
+    except TuchankaError:
+        await end_reading(deployment, instance)
+        raise
+    await end_reading(deployment, instance)
+    # The data is recovered even if nothing can be written. The keeper tries again, and raises the alarm.
+    if problem := await create_archive(machine, instance.name, is_running=False):
+        warning = f"nothing is archived, because the new archive can't be created: {problem}"
+        return replace(recovered, warnings=(*recovered.warnings, warning))
+    try:
+        await push_histories(machine, instance.name, instance.paths.data)
+    except DeploymentError as error:
+        note(f"the new timeline will be archived later, because {error.what}")
+    return recovered

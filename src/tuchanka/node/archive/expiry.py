@@ -1,0 +1,80 @@
+"""Deletes the backups and the WAL that are older than ``keep``, whether or not new backups succeed."""
+
+from collections.abc import Collection
+from dataclasses import dataclass
+
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.runner import Completed, Runner
+from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive.contents import ask, list_folder
+from tuchanka.node.archive.lineage import Lineage
+from tuchanka.node.archive.outcomes import WEEK_S, Outcome
+from tuchanka.node.archive.pgbackrest import Backup, Info
+from tuchanka.node.postgres.long_work import run_long
+
+MOST_EMPTIED = 16
+"""Files of a backup in one run; the keeper's next run goes on."""
+
+
+@dataclass(frozen=True, slots=True)
+class Expiry:
+    """``oldest`` is the full backup with which the retention period begins; the ``expired`` backups are before it."""
+
+    oldest: Backup
+    expired: tuple[Backup, ...]
+
+
+def plan_expiry(found: Info, keep_s: int, now: float) -> Expiry | None:
+    """Return what pgBackRest's ``expire`` deletes at ``now``; ``None`` if no full backup is older than ``keep_s``."""
+    backups = (*found.earlier, *found.backups)
+    old = [backup for backup in backups if backup.kind == "full" and backup.ended < int(now) - keep_s]
+    return Expiry(old[-1], backups[: backups.index(old[-1])]) if old else None
+
+
+def can_expire(found: Info, expiry: Expiry, way: Lineage, outcomes: Collection[Outcome], now: float) -> bool:
+    """Say whether a good backup is left after the expiry. The outcome of a check that was turned off lapses."""
+    if way.last(found) in expiry.expired:
+        return False
+    are_faulty = [backup.failed for backup in found.backups if backup.kind == "full"]
+    if not all(are_faulty) and are_faulty[-1]:
+        return False
+    recent = [outcome for outcome in outcomes if now - outcome.began < WEEK_S]
+    if any(outcome.doubts_newest for outcome in recent):
+        return False
+    # A check can't store its end in a full archive, so it holds the expiry only for the last full backup.
+    is_checked = any(outcome.began > outcome.ended for outcome in recent)
+    return not (is_checked and expiry.oldest == found.last_full)
+
+
+async def _empty_largest_files(machine: Runner, instance: str, backup: Backup) -> None:
+    """Free space without ``repo-rm``, which fails with a repository host in pgBackRest 2.55."""
+    folder = f"backup/{instance}/{backup.label}"
+    listed = await list_folder(machine, pgbackrest.command(instance, "--output=json", "--recurse", "repo-ls", folder))
+    sizes = {name: entry["size"] for name, entry in listed.items() if entry.get("size")}
+    for name in sorted(sizes, key=sizes.__getitem__)[-MOST_EMPTIED:]:
+        await ask(machine, pgbackrest.command(instance, "--raw", "repo-put", f"{folder}/{name}"))
+
+
+async def expire(machine: Runner, instance: str, expiry: Expiry) -> bool:
+    """Delete what has expired. Return false if a backup is running, or raise ``DeploymentError``.
+
+    pgBackRest writes its new catalogue before it deletes any data, which can fail on a full disk. The data of the
+    expired backups is then deleted first.
+    """
+
+    async def run(*words: str) -> Completed:
+        command = pgbackrest.command(instance, *words)
+        return await run_long(machine, command, what="the expiry of old backups", check=False)
+
+    done = await run("expire")
+    if pgbackrest.LOCKED in done.stdout + done.stderr:
+        return False
+    if done.status and expiry.expired:
+        for backup in reversed(expiry.expired):
+            if (await run("--recurse", "repo-rm", f"backup/{instance}/{backup.label}")).status:
+                await _empty_largest_files(machine, instance, backup)
+        done = await run("expire")
+    if done.status:
+        what = f"'pgbackrest expire' failed: {pgbackrest.reason(done.stdout + done.stderr)}"
+        raise DeploymentError(what, code="expiry-failed")
+    return True
