@@ -4,6 +4,7 @@ import asyncio
 import os
 import signal
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, MachineError, in_words
@@ -50,7 +51,8 @@ class ThisMachine:
             ) from error
         finally:
             if process.returncode is None:
-                os.killpg(process.pid, signal.SIGKILL)
+                with suppress(ProcessLookupError):  # it has ended, and asyncio has not been told yet
+                    os.killpg(process.pid, signal.SIGKILL)
                 await process.wait()
         status = process.returncode or 0
         done = Completed(status, out.decode(errors="replace"), err.decode(errors="replace"))
