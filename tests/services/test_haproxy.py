@@ -1,5 +1,6 @@
 """Where a proxy leads its clients, which sessions it keeps, and how many connections it takes."""
 
+import asyncio
 import json
 import re
 import select
@@ -37,6 +38,8 @@ from tests.services.proxy_bed import (
     is_open,
 )
 from tests.topology.test_endpoint import HOST_LIST, ROUTED
+from tuchanka.measure.client import connection as client
+from tuchanka.measure.client.target import Target
 from tuchanka.node.proxy import control
 from tuchanka.node.proxy.haproxy import Answer
 from tuchanka.node.proxy.watch import UNREACHABLE_S
@@ -294,3 +297,16 @@ def test_the_roles_of_a_removed_proxy_are_dropped(bed: ProxyBed):
     bed.run_sql(2 * render_removal(*(one.clusters[0].instances[0] for one in (TOPOLOGY, parse(HOST_LIST, "t")))))
     assert not bed.server.sql("select rolname from pg_roles where rolname ~ 'proxy|bouncer'")
     bed.create_roles()
+
+
+def test_a_measuring_client_passes_pgbouncer_and_changes_no_pooled_session(bed: ProxyBed):
+    async def show_path() -> object:
+        target = Target.plain(PROXY, POOLED, dbname="app", user="app", password="app")
+        with closing(await client.connect(target)) as connection:
+            return (await connection.ask("show search_path", client.Deadline(HANGS_S))).rows
+
+    bed.start(vary("pool_size = 1"))
+    until(lambda: can_query(POOLED), "the proxy")
+    assert asyncio.run(show_path()) == [["pg_catalog, pg_temp"]]
+    with connect(POOLED) as session:
+        assert session.execute("show search_path").fetchone() == ('"$user", public',)

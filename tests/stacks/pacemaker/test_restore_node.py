@@ -2,12 +2,14 @@
 
 import asyncio
 import json
+import re
 import subprocess
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from hypothesis import given
@@ -422,3 +424,22 @@ def test_the_settings_are_read_as_they_were_written(cluster: Any):
 def assert_others(others: Mapping[str, str], cluster: Any, node: str) -> None:
     assert node not in others
     assert others == {name: str(cluster.node(name).address) for name in others}
+
+
+@pytest.mark.parametrize(
+    ("action", "order"),
+    [
+        ("delta", ["save", "the restore", "put-back"]),
+        ("delete-data", ["save-before-deletion"]),
+        ("restart", ["put-back"]),
+    ],
+)
+def test_a_step_keeps_the_nodes_own_files(action: str, order: list[str], monkeypatch: pytest.MonkeyPatch):
+    machine, kept = FakeProvider([]).machine(NODE), SETTINGS.instances[0]
+    machine.on = True
+    monkeypatch.setattr(LocalRestorer, "locate_primary", AsyncMock(return_value=PRIMARY))
+    monkeypatch.setattr(
+        "tuchanka.node.restore.restorer.delta_restore", lambda *_: machine.run(["own-files", "the restore"])
+    )
+    asyncio.run(LocalRestorer(machine, SETTINGS, print).change_data(kept, RestoreStep(action, kept.name, ""), print))
+    assert re.findall(r"own-files (the restore|\S+)", "\n".join(machine.provider.commands())) == order
