@@ -63,10 +63,10 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
     in_the_way += await _find_obstacles(deployment, topology, bare, new)
     for machine in (one for one in wanted if one.machine in seen and not topology.environment.owns_machines):
         coming = bare_servers.list_new_files(topology, earlier, machine.machine)
-        there = sorted(coming & seen[machine.machine].files.keys() - {*seen[machine.machine].record})
+        unrecorded = sorted(coming - {*seen[machine.machine].record})
         in_the_way += (
             *await bare_servers.find_foreign_files(
-                topology, with_topology(deployment, topology).machine(machine.machine), there
+                topology, with_topology(deployment, topology).machine(machine.machine), unrecorded
             ),
         )
     members = [name for name in seen if not topology.environment.owns_machines]
