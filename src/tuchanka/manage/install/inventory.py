@@ -21,7 +21,7 @@ from tuchanka.manage.moves.side import PASSWORD_FILE
 from tuchanka.node.postgres.data_files import KEPT
 from tuchanka.node.postgres.discarded_wal import SAVED
 from tuchanka.node.postgres.replicator import trust_file
-from tuchanka.postgres.logical_slots import list_guard_state
+from tuchanka.postgres.logical_slots import TIMEOUT_OVERRIDES, list_guard_state
 from tuchanka.services import registry
 from tuchanka.services.base import LAB_CA, client_networks
 from tuchanka.services.claims import OwnedPath, Port
@@ -124,5 +124,6 @@ def _list_storage(topology: Topology, instance: Instance) -> Iterator[OwnedPath]
     yield OwnedPath(trust_file(name), f"the CAs that the standbys of {name} trust")
     yield from (OwnedPath(path, f"the log of {name}") for path in (f"{paths.log}*", paths.log_files))
     yield from (OwnedPath(f"{path}*", f"the state of the slots of {name}") for path in list_guard_state(instance))
-    for path in (f"{paths.sockets}/{name}.*", f"{paths.sockets}/.s.PGSQL.{instance.port}*"):
+    timeouts = f"{TIMEOUT_OVERRIDES}{instance.port}.conf*"
+    for path in (f"{paths.sockets}/{name}.*", f"{paths.sockets}/.s.PGSQL.{instance.port}*", timeouts):
         yield OwnedPath(path, f"the runtime files of {name}")
