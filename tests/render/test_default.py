@@ -37,7 +37,7 @@ def of_instance(instance: Instance, node: str, name: str) -> str:
 
 def settings(text: str) -> dict[str, str]:
     lines = [line.partition("#")[0].strip() for line in text.splitlines()]
-    pairs = [line.split(" = ", 1) for line in lines if line]
+    pairs = [line.split(" = ", 1) for line in lines if line and not line.startswith("include_if_exists")]
     return {key: value.strip("'") for key, value in pairs}
 
 
@@ -210,7 +210,7 @@ def test_the_settings_of_the_topology_come_last_so_that_they_hold():
     topology = replace(TOPOLOGY, clusters=(replace(cluster, instances=(instance,)),))
     text = machine_files(topology, "tuchanka2a")["/etc/postgresql/17/krogan2/postgresql.conf"].content
     assert settings(text)["shared_buffers"] == "256MB"
-    assert text.endswith("jit = 'off'\nshared_buffers = '256MB'\n")
+    assert text.partition("\n# On the primary")[0].endswith("jit = 'off'\nshared_buffers = '256MB'\n")
 
 
 def test_chrony_hears_the_witness_first_and_then_the_other_nodes():
