@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import count, cycle
 
+from tuchanka.base.connections import format_environment
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, TuchankaError
 from tuchanka.base.quoting import literal
 from tuchanka.base.runner import Completed
@@ -324,7 +325,8 @@ class HabitRunner:
         try:
             if not problem:
                 databases = [f"--database={name}" for name in await list_own_databases(self.site, node)]
-                argv = [f"{server.programs}/pg_amcheck", f"--host={server.sockets}", f"--port={server.port}"]
+                argv = ["env", format_environment(), f"{server.programs}/pg_amcheck"]
+                argv += [f"--host={server.sockets}", f"--port={server.port}"]
                 if databases:
                     done = await server.run_long(
                         [*argv, "--heapallindexed", *databases], what="pg_amcheck", check=False
