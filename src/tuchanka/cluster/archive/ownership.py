@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from tuchanka.base.errors import DeploymentError, InputError, RestoreRefused, TuchankaError
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, InputError, RestoreRefused, TuchankaError
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.waiting import together
@@ -13,9 +13,8 @@ from tuchanka.cluster.deployment.archive_ids import make_archive_id, read_archiv
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
-from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.contents import ask, cannot_ask, info, push_histories
-from tuchanka.node.archive.owner import StoredArchive, list_archives
+from tuchanka.node.archive.contents import cannot_ask, info, push_histories
+from tuchanka.node.archive.owner import StoredArchive, create_stanza, list_archives
 from tuchanka.node.archive.paths import keeper_unit, locate_archive, source_conf
 from tuchanka.node.archive.pgbackrest import Unavailable
 from tuchanka.node.archive.restore import Recovered
@@ -145,11 +144,10 @@ async def switch_archive(deployment: Deployment, instance: Instance, origin: Sto
 
 async def create_archive(machine: Node, instance: str, *, is_running: bool) -> str:
     """Create the instance's own archive from a node with its data; return why that has failed, or an empty string."""
-    command = pgbackrest.command(instance, *([] if is_running else ["--no-online"]), "stanza-create")
     try:
         await info(machine, instance)  # it refuses an empty mount point
-        await ask(machine, command)
-    except Unavailable as error:
+        await create_stanza(machine, instance, *([] if is_running else ["--no-online"]))
+    except (Unavailable, DeadlineExceeded) as error:
         return str(error)
     return ""
 

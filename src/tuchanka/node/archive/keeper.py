@@ -21,7 +21,7 @@ from tuchanka.node.archive.contents import WrittenLog, find_missing_wal, info, r
 from tuchanka.node.archive.expiry import can_expire, expire, plan_expiry
 from tuchanka.node.archive.lineage import Lineage, since_set_back
 from tuchanka.node.archive.outcomes import DAY_S, find_faulty_backup, read_outcomes
-from tuchanka.node.archive.owner import find_write_obstacle, read_option
+from tuchanka.node.archive.owner import create_stanza, find_write_obstacle, read_option
 from tuchanka.node.archive.paths import KEPT, KeptInstance
 from tuchanka.node.archive.pgbackrest import Backup, Info, Kind, Unavailable
 from tuchanka.node.postgres.long_work import psql_long, run_long
@@ -113,7 +113,7 @@ async def maintain_archive(machine: Runner, kept: KeptInstance) -> None:
         _publish(kept.instance, "window", f"{kept.instance}: {obstacle}")
         raise DeploymentError(obstacle, code="no-own-archive")
     if not found.exists:
-        await _run_pgbackrest(machine, pgbackrest.create_command(kept.instance), ASK_S)
+        await create_stanza(machine, kept.instance)
         _note(f"{kept.instance}: began the archive")
         found = await info(machine, kept.instance)
     elif found.version != str(kept.postgresql):

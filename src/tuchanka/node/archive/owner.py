@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Completed, Runner
+from tuchanka.base.waiting import wait_until
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import ask, cannot_ask, info, list_folder
 from tuchanka.node.archive.paths import CONF, DEPLOYMENTS, locate_archive, source_conf
@@ -16,6 +17,7 @@ from tuchanka.node.archive.pgbackrest import NOTHING, Info, Unavailable
 from tuchanka.node.postgres.psql import psql
 
 IDENTIFIER = "select system_identifier from pg_control_system()"
+LOCK_S = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +95,21 @@ def explain_waiting(instance: str, identifier: str, others: Sequence[StoredArchi
 def _describe_unarchived(instance: str, cause: str) -> str:
     restore, begin = "tuchanka restore CLUSTER --from-archive --force", f"tuchanka archive begin {instance}"
     return f"nothing is archived, because {cause}; run '{restore}' to recover its data, or else '{begin}'"
+
+
+async def create_stanza(machine: Runner, instance: str, *options: str) -> None:
+    """Create the instance's own archive. An asynchronous push, which fails until then, holds the lock briefly."""
+
+    async def is_created() -> bool:
+        try:
+            await ask(machine, pgbackrest.command(instance, *options, "stanza-create"))
+        except Unavailable as error:
+            if pgbackrest.LOCKED not in str(error):
+                raise
+            return False
+        return True
+
+    await wait_until(is_created, deadline_s=LOCK_S, interval_s=0.5, what=f"the lock of the archive of {instance}")
 
 
 async def find_write_obstacle(machine: Runner, instance: str, port: int, version: int, found: Info) -> str:

@@ -140,11 +140,6 @@ BEFORE = "checkpoint;\n"
 """What the primary is told before a backup: until then its control file may say the timeline before a promotion."""
 
 
-def create_command(stanza: str) -> list[str]:
-    """Return the command that begins an archive; where there is one already, it changes nothing."""
-    return command(stanza, "stanza-create")
-
-
 def upgrade_command(stanza: str) -> list[str]:
     """Return the command that makes the archive take the WAL of a newer major version."""
     return command(stanza, "stanza-upgrade")
