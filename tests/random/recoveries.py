@@ -5,6 +5,7 @@ at each moment. A recovery gives exactly that, or fails and leaves the instance 
 """
 
 import random
+import re
 import time
 from collections import Counter
 from dataclasses import dataclass, field
@@ -212,6 +213,8 @@ class History:
         self.outcomes[f"{trouble}: {'failed' if done.returncode else 'exact'}"] += 1
         if done.returncode and trouble == "healthy":
             raise Wrong(f"a recovery with a healthy repository has failed: {last_line(done)}")
+        if done.returncode and not re.search("Permission denied|could not be archived", done.stderr):
+            raise Wrong(f"the error does not name the outage: {last_line(done)}")
         if done.returncode:
             self._start_again()
         else:
