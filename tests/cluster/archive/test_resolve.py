@@ -40,6 +40,7 @@ class Archive:
     files: dict[tuple[int, int], list[int]]
     histories: dict[int, str] = field(default_factory=dict)
     damaged: set[int] = field(default_factory=set)
+    complaint: str = "its checksum is wrong"
     away: range = range(0)
     read: set[int] = field(default_factory=set)
     calls: int = 0
@@ -78,7 +79,7 @@ class Archive:
                 if (position := number * SEGMENT_BYTES + 0x100 * place) < request.end:
                     lines.append(LINE.format(second, position, f"COMMIT {make_time(second):%F %T.%f}"))
             number += 1
-        failure = "its checksum is wrong" if number < request.first + len(request.files) else ""
+        failure = self.complaint if number < request.first + len(request.files) else ""
         found = split_commits(lines, request.time, request.position)
         return {**found, "damage": "", "failure": failure, "unread": number, "resume": max(number - 1, request.first)}
 
@@ -137,6 +138,11 @@ def test_a_damaged_segment_matters_only_before_the_target_and_is_never_the_end()
     for target in (at(25), LATEST):
         with raises_code(DeploymentError, "archive-unreadable", "000000010000000000000006: its checksum is wrong"):
             archive.resolve(target)
+
+
+def test_a_fetch_that_fails_without_a_word_has_failed():
+    with raises_code(DeploymentError, "archive-unreadable", "000000010000000000000005"):
+        Archive({(1, 5): [10, 20]}, damaged={5}, complaint="").resolve(at(15))
 
 
 @pytest.mark.parametrize("first", [1, 2, 4, 5, 6])

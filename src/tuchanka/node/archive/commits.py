@@ -88,7 +88,9 @@ def fetch_segment(request: Request, number: int) -> None:
     name, command = request.files[number - request.first]
     done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, check=False)  # noqa: UP022
     if done.returncode:
-        raise Unreadable(done.stderr.decode(errors="replace"))
+        # Newer versions log to standard output, after any part of the file that has arrived.
+        _, level, message = done.stdout[-4096:].rpartition(b"ERROR:")
+        raise Unreadable((level + message if level else done.stderr).decode(errors="replace"))
     try:
         segment = decompress(name, done.stdout, request.segment_bytes)
         if hashlib.sha1(segment).hexdigest() not in name:  # noqa: S324 - pgBackRest's checksum

@@ -213,7 +213,7 @@ async def _read(wal: ArchivedWal, start: int, target: Target, note: Note) -> Rea
         end, failure = min(result["unread"] * size, files[-1].end), ""
         if result["damage"]:
             end, failure = reading.end, result["damage"]
-        elif result["failure"]:
+        elif result["unread"] <= files[-1].segment.number:
             failure = f"{files[result['unread'] - start].name[:24]}: {pgbackrest.reason(result['failure'])}"
         reading = Reading(kept or reading.kept, discarded, end, failure)
         start, unread, count = result["resume"], result["unread"], min(2 * count, max(BATCH_BYTES // size - 1, 1))
