@@ -19,12 +19,12 @@ from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.base.runner import Completed
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT
 from tuchanka.cluster.alarms import figures_of, judged
+from tuchanka.cluster.archive import refill
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.health import against, problems
 from tuchanka.cluster.state import ClusterState
 from tuchanka.cluster.unknowns import find_node_unknowns, find_start_unknowns
-from tuchanka.manage.operations import archive
 from tuchanka.node.restore.local import LocalRestorer
 from tuchanka.stacks.common.copies import read_answers
 from tuchanka.stacks.common.survey import Host
@@ -186,7 +186,8 @@ def test_planned_work_does_not_take_silent_nodes_for_a_stopped_cluster(
     assert "in time" in switchover.standby_refusal(silent, A, CLUSTER.instances)
     with pytest.raises(DeploymentError, match="unknown"):
         clock.run(find_primary_node(lab, CLUSTER, instance))
-    for command in (switchover.plan(lab, CLUSTER, instance, None), archive._push_wal(lab, CLUSTER, instance)):
+    archiving = refill.archive_current_wal(lab, instance, lambda _: None)
+    for command in (switchover.plan(lab, CLUSTER, instance, None), archiving):
         with pytest.raises(DeadlineExceeded, match="answer"):
             clock.run(command)
     states.append(join_reports(CLUSTER, healthy()))

@@ -39,6 +39,8 @@ def test_of_a_stock_cluster_nothing_is_ours_but_what_the_lab_needs():
     timed = ("systemd/system/corosync.service.d/died.conf", "corosync/corosync.conf", "default/corosync-qdevice")
     died = {f"nodes/{node.name}/etc/{path}" for node in stock.clusters[0].nodes for path in timed}
     inside = {path for path in files if path.endswith("/around-postgres.conf")}  # PostgreSQL has no unit of its own
+    # The stock agent ends no consumer that delays a stop, so consumers keep the cluster's short timeouts.
+    inside |= {path for path in files if path.endswith("/postgresql.conf")}
     assert differing & set(files) == {"pcs/tuchanka2/00-cluster.sh", "pcs/tuchanka2/01-krogan2.sh"} | died | inside
     script = files["pcs/tuchanka2/00-cluster.sh"]
     assert script.replace("4620ms", "4300ms") == ours["pcs/tuchanka2/00-cluster.sh"] != script

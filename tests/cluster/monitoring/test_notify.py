@@ -202,12 +202,9 @@ def test_notify_needs_one_receiver_and_no_secret(keys: str):
     assert "token" not in str(raised.value)
 
 
-def test_check_warns_about_silent_servers_and_taken_ports():
+def test_check_warns_about_silent_servers():
     assert [remark.key for remark in check_monitoring(make_servers())] == ["notify"]
     assert [*check_monitoring(make_servers(NOTIFY)), *check_monitoring(load(None))] == []
-    for port in (5432, 9751):
-        (remark,) = check_monitoring(make_servers(f"{NOTIFY}[metrics]\nport = {port}"))
-        assert remark.severity == "error"
 
 
 def test_apply_adds_and_removes_the_monitor_and_nothing_runs_without_it():

@@ -67,6 +67,8 @@ def test_every_check_is_promised_somewhere_and_in_order() -> None:
             "move taken back",
             "told",
             "transactions",
+            "invariants",
+            "amcheck",
             "application",
             "RTO",
             "hangs",
