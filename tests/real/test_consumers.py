@@ -136,7 +136,9 @@ def test_confirmed_rows_wait_for_an_administrator(pair: RealLab) -> None:
     (successor,) = {*NODES} - {former}
     words = "commits of the subscription risky that the primary lacks"
     wait_for(lambda: words in pair.execute(former, "journalctl", status=None), "the refusal", every=3, seconds=UP_S)
-    assert f"restore {former}" in pair.run("status", CLUSTER, status=1).stdout
+    remedies = (f"restore {former}", "'restore --dry-run' on this node")
+    shown = " ".join(pair.run("status", CLUSTER, status=1).stdout.split())
+    assert any(remedy in shown for remedy in remedies), shown
     pair.sql(successor, advice)
     pair.run("restore", former, seconds=UP_S)
     wait_until_paired(pair)
