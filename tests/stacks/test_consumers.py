@@ -229,6 +229,7 @@ def test_patroni_is_killed_before_it_rewinds_confirmed_rows(tmp_path: Path) -> N
         instance.name = "shop"
         program = f"{sys.executable} -c 'from tuchanka.node.guard.rewind import main; exit(main())'"
         script = fill(PACKAGE, "pg_rewind.j2", instance=instance, here=instance, scope="shop", program=program)
+        script += "pg_rewind\n"
 
         def run_patroni() -> tuple[int, str]:
             source = f"host={new.folder} port={new.port} user=rewinder dbname=postgres"
