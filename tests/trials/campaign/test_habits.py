@@ -82,7 +82,9 @@ def test_each_invariant_holds_until_its_data_is_damaged(plain: PlainSite):
             for habit in WITHOUT_ARCHIVE:
                 checker = HabitRunner(plain.site, [replace(habit, work="")], 1 << 20)
                 assert (await checker._check_invariant(habit, "pg1", {}, 1)).violations == [], habit.name
-                await plain.site.servers["pg1"].ask(f"{DAMAGE[habit.name]};", habit.database, HANGS_S)
+                await plain.site.servers["pg1"].ask(
+                    f"set search_path = public; {DAMAGE[habit.name]};", habit.database, HANGS_S
+                )
                 await checker._wait_for_replay("pg1", "pg2")
                 found = await checker._check_invariant(habit, "pg1", {}, 1)
                 nodes = {line.rpartition(" on ")[2] for line in found.violations}
