@@ -146,7 +146,7 @@ def test_what_was_made_since_an_upgrade_began_is_not_left_behind(lab: Lab) -> No
             await ask(lab, "v15", "create database late;\ncreate table notes (a int);", "postgres")
             try:
                 with pytest.raises(
-                    DeploymentError, match="has the database late, the table public.notes in postgres, which"
+                    DeploymentError, match=r"has the database late, the table public\.notes in postgres, which"
                 ):
                     await engine.hand(lab, move, 20.0, Silent())
             finally:

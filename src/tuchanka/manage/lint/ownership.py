@@ -27,10 +27,14 @@ def check_ports(topology: Topology) -> Iterator[Remark]:
         for first, second in _find_shared_ports(claimed):
             blamed, other = (second, first) if second.key else (first, second)
             clashes[blamed.key, other.key].append((machine, blamed, other))
+    reported = set[tuple[str, str]]()
     for (key, _), places in clashes.items():
         _, blamed, other = places[-1]
         machines = ", ".join(dict.fromkeys(machine for machine, _, _ in places))
         what = f"{other.owner} and {blamed.owner} both need port {blamed.number} on {machines}"
+        if (key, what) in reported:  # several keys can give the port to the same program
+            continue
+        reported.add((key, what))
         if {blamed.bind, other.bind} == {"address", "loopback"}:
             yield Remark("warning", key, f"{what}, which works only while their addresses differ", hint)
         else:
