@@ -1,7 +1,7 @@
 """Deletes the backups and the WAL that are older than ``keep``, whether or not new backups succeed."""
 
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Completed, Runner
@@ -22,13 +22,17 @@ class Expiry:
 
     oldest: Backup
     expired: tuple[Backup, ...]
+    kept_full: int = field(default=0, compare=False)
 
 
 def plan_expiry(found: Info, keep_s: int, now: float) -> Expiry | None:
     """Return what pgBackRest's ``expire`` deletes at ``now``; ``None`` if no full backup is older than ``keep_s``."""
     backups = (*found.earlier, *found.backups)
     old = [backup for backup in backups if backup.kind == "full" and backup.ended < int(now) - keep_s]
-    return Expiry(old[-1], backups[: backups.index(old[-1])]) if old else None
+    if not old:
+        return None
+    first = backups.index(old[-1])
+    return Expiry(old[-1], backups[:first], sum(backup.kind == "full" for backup in backups[first:]))
 
 
 def can_expire(found: Info, expiry: Expiry, way: Lineage, outcomes: Collection[Outcome], now: float) -> bool:
@@ -73,7 +77,8 @@ async def expire(machine: Runner, instance: str, expiry: Expiry) -> bool:
         for backup in reversed(expiry.expired):
             if (await run("--recurse", "repo-rm", f"backup/{instance}/{backup.label}")).status:
                 await _empty_largest_files(machine, instance, backup)
-        done = await run("expire")
+        # The backups are gone already, and older versions delete WAL only along with a backup.
+        done = await run(f"--repo1-retention-archive={expiry.kept_full}", "expire")
     if done.status:
         what = f"'pgbackrest expire' failed: {pgbackrest.reason(done.stdout + done.stderr)}"
         raise DeploymentError(what, code="expiry-failed")
