@@ -5,7 +5,10 @@ import subprocess
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
 from tests.conftest import ROOT
+from tuchanka.base.errors import TopologyError
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.disk_sizes import RECORD, parse_hardware, record_sizes, with_recorded_sizes
 from tuchanka.manage.apply.planning.model import Plan
@@ -100,3 +103,19 @@ def test_the_script_reads_this_machine_before_the_directories_exist(tmp_path: Pa
     data, wal = hardware.disks["shop"]
     assert data.identifier == wal.identifier
     assert min(hardware.memory, hardware.available, data.size) > 1 << 20
+
+
+def test_a_lab_can_have_the_settings_of_a_server_of_its_size() -> None:
+    machine = 'machine = { memory = "4GiB", data_disk = "16GiB", derive_settings = true }\n'
+    lab = parse(machine + (ROOT / "examples/pair.toml").read_text() + 'settings.maintenance_work_mem = "1GB"', "lab")
+    disk, instance = Disk("/dev/data", 16 * GB), lab.clusters[0].instances[0]
+    on_server = derive(Hardware(4 * GB, 4 * GB, {"shop": (disk, disk)})).settings
+    assert [on_server[name] for name in ("shared_buffers", "max_wal_size", SLOT_BOUND)] == ["1GB", "1536MB", "4GB"]
+    settings = parse_settings(machine_files(lab, instance.home), instance)
+    assert {name: settings[name] for name in on_server} == {**on_server, "maintenance_work_mem": "1GB"}
+
+
+@pytest.mark.parametrize("line", ["machine.derive_settings = true\n[network]", "[network]\nbandwidth_mbit = 200"])
+def test_the_keys_of_a_lab_are_refused_on_servers(line: str) -> None:
+    with pytest.raises(TopologyError, match="is valid only in a lab"):
+        parse(SERVERS.replace("[network]", line), "servers.toml")

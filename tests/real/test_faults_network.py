@@ -13,6 +13,7 @@ from tests.real.lab import ADDRESSES, CLUSTER, MACHINES, RealLab, wait_for
 from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.machines.base import CLIENT, Latency
 from tuchanka.machines.providers.registry import kind
+from tuchanka.trials.faults.network import DELAY_MS
 
 pytestmark = pytest.mark.lab
 
@@ -209,19 +210,13 @@ def test_a_link_whose_flapping_was_killed_is_put_up(room: Room):
     assert room.link(A) == "up"
 
 
-@pytest.mark.skipif(Latency not in kind("nspawn").missing(), reason="this kernel has netem")
-def test_what_the_kernel_cannot_do_is_refused(room: Room):
-    refused = room.lab.run("fault", "inject", "latency", A, status=3).stderr
-    assert "latency: this host does not support the fault: the kernel has no netem" in refused
-
-
-@pytest.mark.skipif(Latency in kind("nspawn").missing(), reason="this kernel has no netem")
+@pytest.mark.skipif(Latency in kind("nspawn").missing(), reason="this kernel can't delay packets")
 def test_what_is_heard_late(room: Room):
     room.inject("latency", A)
-    shown = room.lab.inside("tc", "qdisc", "show", "dev", f"vb-{A}").stdout
-    assert "netem" in shown
+    pinged = room.lab.execute(B, "ping", "-qc", "3", "-i", "0.2", ADDRESSES[A])
+    assert float(pinged.rpartition("= ")[2].partition("/")[0]) >= DELAY_MS
     room.heal()
-    assert "netem" not in room.lab.inside("tc", "qdisc", "show", "dev", f"vb-{A}").stdout
+    assert "htb" not in room.lab.inside("tc", "qdisc", "show", "dev", f"vb-{A}").stdout
 
 
 def test_a_wrong_target_is_refused(room: Room):

@@ -4,7 +4,7 @@ Source of the fractions for memory: PostgreSQL, "Resource Consumption" and "Quer
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tuchanka.base.sizes import size
 from tuchanka.postgres.known import amount
@@ -14,7 +14,7 @@ MB, GB = 1 << 20, 1 << 30
 SLOT_BOUND = "max_slot_wal_keep_size"
 UNSIZED = {"shared_buffers": "64MB", "effective_cache_size": "4GB", "maintenance_work_mem": "64MB"}
 UNSIZED |= {"max_wal_size": "1GB"}
-"""What a lab's instances have, and those that were deployed before these settings were derived."""
+"""What a lab's instances have by default, and those that were deployed before these settings were derived."""
 WORTH_SUGGESTING = 2
 """The factor by which a value has to differ."""
 
@@ -63,7 +63,7 @@ def size_instance(topology: Topology, instance: Instance, nodes: Sequence[Hardwa
         "max_wal_size": min(max(min(room // (10 if shared else 4) for room, shared in shares), 128 * MB), 32 * GB),
         SLOT_BOUND: max(min(room // (4 if shared else 2) for room, shared in shares), 256 * MB),
     }
-    if not topology.measures_disks:
+    if not (topology.measures_disks or topology.limits.derive_settings):
         del derived[SLOT_BOUND]
     settings = {name: _as_setting(value) for name, value in derived.items() if name not in instance.settings}
     basis = f"{size(_round_down(memory))} of memory and {size(_round_down(disk))} of disk for "
@@ -79,10 +79,20 @@ def size_instance(topology: Topology, instance: Instance, nodes: Sequence[Hardwa
 
 def sized_settings(topology: Topology, instance: Instance) -> dict[str, str]:
     """Return the values that postgresql.conf has before the instance's own settings."""
+    if topology.limits.derive_settings:
+        nodes = [_describe_lab_node(topology, node) for node in instance.nodes]
+        return {**size_instance(topology, replace(instance, settings={}), nodes, is_new=True).settings}
     half = {SLOT_BOUND: f"{topology.limits.data_disk_bytes // (2 * MB)}MB"}
     recorded = topology.derived_settings.get(instance.name, {})
     settings = {"shared_buffers": UNSIZED["shared_buffers"], **half, **recorded}
     return settings if topology.measures_disks else settings | half
+
+
+def _describe_lab_node(topology: Topology, node: str) -> Hardware:
+    """Return the hardware that the topology gives a lab's node, whose instances share one data disk."""
+    limits, disk = topology.limits, Disk("data", topology.limits.data_disk_bytes)
+    here = (instance.name for instance in topology.cluster_of(node).instances if node in instance.nodes)
+    return Hardware(limits.memory_bytes, limits.memory_bytes, dict.fromkeys(here, (disk, disk)))
 
 
 def _share_of_memory(node: Hardware, *, is_new: bool) -> int:

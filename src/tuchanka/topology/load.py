@@ -73,7 +73,8 @@ NOT_IN_LABS: Words = dict.fromkeys(
 NOT_DEPLOYED: Words = {
     **dict.fromkeys(OF_ADOPTED, ("is valid only for an adopted cluster", "remove this key, or remove [network]")),
     "bmc": ("is valid only in a lab", "configure the server's BMC in a fencing.devices table"),
-    "round_trip_ms": ("is valid only in a lab", "remove the key"),
+    **dict.fromkeys(("round_trip_ms", "bandwidth_mbit"), ("is valid only in a lab", "remove the key")),
+    "derive_settings": ("is valid only in a lab", "remove the key, because servers always get derived settings"),
 }
 DEPLOYED: Words = {"levels": ("is empty", 'set ["watchdog"]')}
 IN_EVERY_LAB: Words = {

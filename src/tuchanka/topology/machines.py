@@ -65,6 +65,13 @@ class Limits:
             called="boot_delay",
         ),
     ] = None
+    derive_settings: Annotated[
+        bool,
+        Key(
+            "labs only: derive `shared_buffers` and four other settings from `memory` and `data_disk`, as on servers",
+            change="in place",
+        ),
+    ] = False
 
 
 @dataclass(frozen=True, slots=True)

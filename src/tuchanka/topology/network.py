@@ -51,8 +51,21 @@ class Network:
         ),
     ]
     round_trip_ms: Annotated[
-        int, Key("labs only: the round-trip time between two subnets, in milliseconds", least=0, most=1000)
+        int, Key("labs only: the round-trip time between two sites, in milliseconds", least=0, most=1000)
     ] = 0
+    bandwidth_mbit: Annotated[
+        int,
+        Key(
+            "labs only: the rate at which a machine receives from other sites, in Mbit/s; 0 is unlimited",
+            least=0,
+            most=10_000,
+        ),
+    ] = 0
+
+    @property
+    def has_distance(self) -> bool:
+        """Whether a lab delays or limits the links between its sites."""
+        return bool(self.round_trip_ms or self.bandwidth_mbit)
 
     def find_gateway(self, subnet: IPv4Network) -> IPv4Address:
         """Return the address of a lab's router in a subnet."""

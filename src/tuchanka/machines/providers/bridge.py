@@ -133,7 +133,7 @@ def _match(cut: Cut, routed: Addresses) -> Iterator[tuple[str, str]]:
 
 
 class BridgeTraffic:
-    """The capabilities ``Traffic`` and ``Latency`` of a lab."""
+    """The capability ``Traffic`` of a lab."""
 
     def __init__(self, namespace: Path, routed: Addresses = ON_ONE_LINK) -> None:
         """``namespace`` is the file of the lab's network namespace."""
@@ -159,20 +159,6 @@ class BridgeTraffic:
         seen = json.loads(await self._do("nft", "--json", "list", "tables", "bridge"))["nftables"]
         names = [entry["table"]["name"] for entry in seen if "table" in entry]
         return tuple(name.removeprefix(TABLE_PREFIX) for name in names if name.startswith(TABLE_PREFIX))
-
-    async def delay(self, machine: str, milliseconds: int) -> float:
-        """Delay what the machine hears; its link has to be there."""
-        words = ("tc", "qdisc", "replace", "dev", interface(machine), "root", "netem", "delay", f"{milliseconds}ms")
-        await self._do(*words)
-        return time.monotonic()
-
-    async def undelay(self, machine: str) -> None:
-        """Remove the delay."""
-        if not self.namespace.exists():
-            return
-        queues = json.loads(await self._do("tc", "-json", "qdisc", "show"))
-        if any((queue.get("dev"), queue["kind"]) == (interface(machine), "netem") for queue in queues):
-            await self._do("tc", "qdisc", "delete", "dev", interface(machine), "root")
 
     async def _do(self, *words: str, stdin: str = "") -> str:
         command = ["nsenter", f"--net={self.namespace}", "--", *words]

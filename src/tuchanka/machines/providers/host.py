@@ -165,6 +165,13 @@ PROBE_S = 10
 SIMULATOR = "ipmi_sim"
 NO_SIMULATOR = f"{SIMULATOR} is missing (package openipmi)"
 NETEM = "tc qdisc add dev lo root netem delay 1ms"
+DELAY_LINE = (
+    "ip tuntap add probe mode tap && "
+    "tc filter add dev lo parent 1: u32 match u32 0 0 action mirred egress redirect dev probe"
+)
+SHAPING = f"{{ {NETEM} || is_plain=yes; }} && tc qdisc replace dev lo root handle 1: htb"
+SHAPING += f' && {{ [ -z "$is_plain" ] || {{ {DELAY_LINE}; }}; }}'
+NO_SHAPING = "the kernel has no htb (sch_htb), or neither netem (sch_netem) nor tun, cls_u32 and act_mirred"
 NFTABLES = "nft 'add table bridge probe; add chain bridge probe forward { type filter hook forward priority 0; }'"
 
 
@@ -175,13 +182,19 @@ def missing() -> Missing:
     A module that could be loaded counts as there, and is loaded by that.
     """
     probes: tuple[tuple[type, str, str], ...] = (
-        (Latency, NETEM, "the kernel has no netem (sch_netem)"),
+        (Latency, SHAPING, NO_SHAPING),
         (Traffic, NFTABLES, "the kernel has no nftables for bridges (NF_TABLES_BRIDGE)"),
     )
     known: Missing = {} if shutil.which(SIMULATOR) else {Bmc: NO_SIMULATOR}
     if not _works("true"):  # an ordinary user may make no namespace here, and learns nothing
         return known
     return {**known, **{capability: why for capability, script, why in probes if not _works(script)}}
+
+
+@cache
+def has_netem() -> bool:
+    """Say whether the kernel can delay packets by itself."""
+    return _works(NETEM)
 
 
 def _works(script: str) -> bool:

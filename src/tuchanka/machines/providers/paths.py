@@ -123,6 +123,11 @@ class LabPaths:
         return self.run / "bmcs"
 
     @property
+    def ports(self) -> Path:
+        """The script that shapes each port of the bridge, and the marks of the ports that a fault delays."""
+        return self.run / "ports"
+
+    @property
     def image_versions(self) -> Path:
         """The major versions of PostgreSQL in the machines' image, where the topology asks for others by now."""
         return self.folder / "image-versions"

@@ -2,15 +2,16 @@
 
 import shutil
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 from tuchanka.base.errors import HostError
 from tuchanka.base.waiting import together
-from tuchanka.machines.base import Bmc, Missing, Network
-from tuchanka.machines.providers import bridge, cgroups, images
+from tuchanka.machines.base import Bmc, Latency, Missing, Network, Traffic
+from tuchanka.machines.providers import bridge, cgroups, host, images
 from tuchanka.machines.providers.bmc import control as bmcs
 from tuchanka.machines.providers.bmc.control import BmcSpec
-from tuchanka.machines.providers.bridge import BridgeTraffic
+from tuchanka.machines.providers.distance import ShapedTraffic
 from tuchanka.machines.providers.paths import DATA, LabPaths
 from tuchanka.machines.providers.router import start_router
 from tuchanka.machines.systems.debian_image import Recipe, added_packages, recipe, service_recipe
@@ -39,7 +40,8 @@ class LabProvider:
         self.missing = missing
         self.recipe = adapt(recipe(self._versions(), added_packages(topology)))
         self.service_recipe = adapt(service_recipe(registry.machine_packages(topology), DATA))
-        self.network: Network = BridgeTraffic(self.paths.namespace_file, bridge.find_routed_addresses(topology))
+        self.bridge = ShapedTraffic(self.paths, topology, partial(self._enter, "router"))
+        self.network: Network = self.bridge
 
     def _versions(self) -> tuple[int, ...]:
         """Return the versions of PostgreSQL in the image: those that the machines were made with."""
@@ -66,12 +68,20 @@ class LabProvider:
         await bridge.make_network(self.paths.namespace, self.topology.network.subnet, self.topology.network.host)
         if len(self.topology.subnets) > 1:
             await start_router(self.topology, self._enter("router"))
+        if self.topology.network.has_distance:
+            await self._set_sites_apart()
         await self.start_hypervisor()
         if addresses := bmcs.addresses(self.topology):
             await self._start_bmcs(addresses)
 
     async def start_hypervisor(self) -> None:
         """Start what has to run before any machine; the network is there."""
+
+    async def _set_sites_apart(self) -> None:
+        if why := host.missing().get(Latency) or host.missing().get(Traffic):
+            hint = "remove network.round_trip_ms and network.bandwidth_mbit, or use another kernel"
+            raise HostError(f"the lab's sites can't be set apart: {why}", hint=hint)
+        await self.bridge.set_sites_apart()
 
     async def _start_bmcs(self, addresses: dict[str, str]) -> None:
         if why := self.missing().get(Bmc):

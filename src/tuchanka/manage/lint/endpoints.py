@@ -25,8 +25,11 @@ def subnets_fit(topology: Topology) -> Iterator[Remark]:
         yield Remark(
             "error", "sites", "a lab's BMCs can't be reached through its router", "remove bmc from the nodes"
         )
-    if topology.network.round_trip_ms and len(topology.subnets) == 1:
-        yield Remark("warning", "network.round_trip_ms", "has no effect within one subnet", "give a site a subnet")
+    for key in (key for key in ("round_trip_ms", "bandwidth_mbit") if getattr(topology.network, key)):
+        if topology.provider == "virtualbox":
+            yield Remark("warning", f"network.{key}", "has no effect in VirtualBox", 'use "nspawn" or "libvirt"')
+        elif len({machine.site for machine in topology.machines}) == 1:
+            yield Remark("warning", f"network.{key}", "has no effect within one site", "add a site")
     for cluster in topology.clusters:
         for instance in cluster.instances:
             yield from _lint_vips(topology, cluster, instance)

@@ -144,7 +144,7 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
     witness = topology.witness if cluster.witness else None
     connect_ms = qdevice.connect_timeout_ms(timing)
     facts = {"cluster": cluster, "witness": witness, "timing": timing, "connect_ms": connect_ms}
-    facts["is_delayed"] = bool(topology.network.round_trip_ms)
+    facts["is_delayed"] = topology.network.has_distance
     preferred = PairFiles("*").preferred if any(instance.is_pair for instance in cluster.instances) else ""
     corosync = fill(
         "tuchanka.stacks.pacemaker.render", "corosync.j2", state=COROSYNC_STATE, preferred=preferred, **facts

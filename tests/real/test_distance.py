@@ -1,0 +1,50 @@
+"""The recommended pair, with distant sites and the settings of servers."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import ROOT
+from tests.real.lab import UP_S, RealLab, new_lab, wait_for
+from tuchanka.trials.faults.network import DELAY_MS
+
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+
+HOME, OTHER, OTHER_ADDRESS = "tuchanka2a", "tuchanka2b", "192.168.88.12"
+DISTANCE = "[network]\nround_trip_ms = 10\nbandwidth_mbit = 200"
+SIZE = '[machine]\nmemory = "4GiB"\ndata_disk = "16GiB"\nderive_settings = true\n'
+SYNCHRONOUS = "select count(*) from pg_stat_replication where sync_state in ('sync', 'quorum')"
+
+
+def read_journal(lab: RealLab, node: str) -> str:
+    """Return what the cluster's daemons have logged, also before a reset."""
+    daemons = ("--identifier=sbd", "--identifier=corosync", "--identifier=pacemakerd")
+    return lab.run("exec", node, "--", "journalctl", "--no-pager", "--lines=80", *daemons, status=None).stdout
+
+
+def test_a_distant_pair_tolerates_latency_and_stays_distant_after_a_power_cut(tmp_path: Path) -> None:
+    file = tmp_path / "distant.toml"
+    file.write_text((ROOT / "examples/pair.toml").read_text().replace("[network]", DISTANCE) + SIZE)
+    with new_lab() as lab:
+
+        def ping() -> float:
+            pinged = lab.execute(HOME, "ping", "-qc", "20", "-i", "0.2", OTHER_ADDRESS)
+            return float(pinged.rpartition("= ")[2].partition("/")[0])
+
+        started = lab.run("--topology", str(file), "up", seconds=UP_S, status=None)
+        assert not started.returncode, started.stderr + "".join(read_journal(lab, node) for node in (HOME, OTHER))
+        assert lab.sql(HOME, "show shared_buffers") == "1GB"
+        assert 10 <= ping() < DELAY_MS
+
+        lab.run("fault", "inject", "latency", OTHER)
+        assert ping() >= 10 + DELAY_MS
+        lab.sql(HOME, "create table orders as select generate_series(1, 1000)")
+        lab.run("fault", "heal")
+        assert lab.primary == HOME
+
+        lab.run("power-off", HOME)
+        wait_for(lambda: lab.sql(OTHER, "select pg_is_in_recovery()") == "f", "the failover", every=1)
+        lab.run("power-on", HOME)
+        wait_for(lambda: lab.sql(OTHER, SYNCHRONOUS) == "1", "the rejoin", seconds=UP_S, every=2)
+        assert lab.sql(OTHER, "select count(*) from orders") == "1000"
+        assert 10 <= ping() < DELAY_MS
