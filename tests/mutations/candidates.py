@@ -1,36 +1,32 @@
-"""The mutations that can be drawn: each makes one condition always true, or always false."""
+"""The mutations that can be drawn: each makes a condition always true or always false, or deletes a call."""
 
 import ast
 import random
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import accumulate, zip_longest
+from itertools import accumulate
 from pathlib import Path
 
-STACK = "stacks/pacemaker"
-AGENT_PARTS = (
-    *("pgsqlms", "patch_paf", "server", "first_aid", "identity", "last_record", "switchover", "paf_shortcuts"),
-    *("follow_primary", "wal_slots", "own_unit", "storage_progress"),
-)
-AREAS = {
-    "pair": ["node/pair/*.py", "node/corosync.py", "node/agent/pair.pl", "node/agent/fence_commits.pl"],
-    "agent": ["node/agent/Common.pm", *(f"node/agent/{part}.pl" for part in AGENT_PARTS)],
-    "restore": [
-        f"{STACK}/restore/cold_start.py",
-        *(f"node/restore/{name}.py" for name in ("plan", "facts", "ranking", "pair_marks")),
-    ],
-}
-PERL_COMMENT = re.compile(r"(?:^|(?<=\s))#.*|^__DATA__(?s:.*)", re.MULTILINE)
+EVERYWHERE = ("node", "postgres/proxy_rules.py")
+LOG_CALL = re.compile(r"LOG\.\w+")
+COMMENT = re.compile(r"(?:^|(?<=\s))#.*|^__DATA__(?s:.*)", re.MULTILINE)
 PERL_CONDITIONS = (
     re.compile(r"^ *(?:if|elsif|unless) \((.*?)\) \{(?: .*)?$", re.MULTILINE),
     re.compile(r" (?:if|unless) (.*); *$", re.MULTILINE),
 )
+SHELL_CONDITIONS = (
+    re.compile(r"^ *(?:if|elif) (.*?); then", re.MULTILINE),
+    re.compile(r"^ *(?!(?:if|elif|while) )((?:\[ |! |\w+ )[^{};\n]*?) \|\| (?!true|:)", re.MULTILINE),
+)
+
+Change = tuple[int, int, str]
+"""The first byte, the end, and the new text."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mutation:
-    """Replaces the condition ``old``, which begins at the byte ``offset`` of a file below the package."""
+    """Replaces the text ``old``, which begins at the byte ``offset`` of a file below the package."""
 
     path: str
     line: int
@@ -42,42 +38,64 @@ class Mutation:
         return source[: self.offset] + self.new.encode() + source[self.offset + len(self.old.encode()) :]
 
     def __str__(self) -> str:
-        return f"{self.path}:{self.line}: {' '.join(self.old.split())} -> {self.new}"
+        return f"{self.path}:{self.line}: {' '.join(self.old.split())[:200]} -> {self.new}"
 
 
-def _find_python_conditions(source: bytes) -> Iterator[tuple[int, int]]:
+def _fix_condition(source: bytes, begin: int, end: int, never: str, always: str) -> Iterator[Change]:
+    """Yield both outcomes of a condition. A condition that binds a variable is still evaluated."""
+    old = source[begin:end].decode()
+    if re.search(r"\bmy [$@]|:= ", old):
+        never, always = f"({old}) and {never}", f"({old}) or {always}"
+    yield from ((begin, end, never), (begin, end, always))
+
+
+def _change_python(source: bytes) -> Iterator[Change]:
     starts = [0, 0, *accumulate(map(len, source.splitlines(keepends=True)))]
+
+    def locate(node: ast.expr) -> tuple[int, int]:
+        return starts[node.lineno] + node.col_offset, starts[node.end_lineno or 0] + (node.end_col_offset or 0)
+
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.If | ast.IfExp) and not re.match(r"__name__|TYPE_CHECKING", ast.unparse(node.test)):
-            test = node.test
-            yield starts[test.lineno] + test.col_offset, starts[test.end_lineno or 0] + (test.end_col_offset or 0)
+            yield from _fix_condition(source, *locate(node.test), "False", "True")
+        elif isinstance(node, ast.Expr):
+            call = node.value.value if isinstance(node.value, ast.Await) else node.value
+            if isinstance(call, ast.Call) and not LOG_CALL.fullmatch(ast.unparse(call.func)):
+                yield *locate(node.value), "pass"
 
 
-def _find_perl_conditions(source: bytes) -> Iterator[tuple[int, int]]:
-    code = PERL_COMMENT.sub(lambda comment: " " * len(comment[0]), source.decode("latin-1"))
-    return (found.span(1) for pattern in PERL_CONDITIONS for found in pattern.finditer(code))
+def _change_script(source: bytes, patterns: Sequence[re.Pattern[str]], never: str, always: str) -> Iterator[Change]:
+    code = COMMENT.sub(lambda comment: " " * len(comment[0]), source.decode("latin-1"))
+    for found in (found for pattern in patterns for found in pattern.finditer(code)):
+        yield from _fix_condition(source, *found.span(1), never, always)
 
 
-def list_mutations(package: Path, path: str) -> Iterator[Mutation]:
-    """Yield the mutations of a file. A condition that binds a variable is still evaluated."""
-    source, is_perl = (package / path).read_bytes(), path.endswith((".pl", ".pm"))
-    for begin, end in sorted(_find_perl_conditions(source) if is_perl else _find_python_conditions(source)):
-        old = source[begin:end].decode()
-        never, always = ("0", "1") if is_perl else ("False", "True")
-        if re.search(r"\bmy [$@]|:=", old):
-            never, always = f"({old}) and {never}", f"({old}) or {always}"
-        for new in (never, always):
-            yield Mutation(path, source.count(b"\n", 0, begin) + 1, begin, old, new)
+def list_mutations(path: str, source: bytes) -> list[Mutation]:
+    """Return the mutations of a file; a file that is no program has none."""
+    if path.endswith(".py"):
+        changes = _change_python(source)
+    elif path.endswith((".pl", ".pm")):
+        changes = _change_script(source, PERL_CONDITIONS, "0", "1")
+    elif path.endswith(".sh"):
+        changes = _change_script(source, SHELL_CONDITIONS, "false", "true")
+    else:
+        return []
+    return [
+        Mutation(path, source.count(b"\n", 0, begin) + 1, begin, source[begin:end].decode(), new)
+        for begin, end, new in sorted(set(changes))
+    ]
 
 
-def draw_mutations(package: Path, areas: Sequence[str], seed: int) -> list[Mutation]:
-    """Return all mutations in a random order, in which the areas take turns."""
-    pools = []
-    for area in areas:
-        paths = sorted(str(file.relative_to(package)) for pattern in AREAS[area] for file in package.glob(pattern))
-        pools.append([mutation for path in paths for mutation in list_mutations(package, path)])
-        random.Random(f"{area} {seed}").shuffle(pools[-1])
-    return [mutation for turn in zip_longest(*pools) for mutation in turn if mutation]
+def draw_mutations(package: Path, places: Sequence[str], seed: int) -> list[Mutation]:
+    """Return all mutations of some files and directories below the package, in a random order."""
+    files = {file for place in places for file in (package / place, *(package / place).rglob("*")) if file.is_file()}
+    mutations = [
+        mutation
+        for file in sorted(files)
+        for mutation in list_mutations(str(file.relative_to(package)), file.read_bytes())
+    ]
+    random.Random(seed).shuffle(mutations)
+    return mutations
 
 
 NAMED = {
