@@ -98,7 +98,7 @@ def run_shard(root: Path, shard: Shard) -> bool:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.long", description=__doc__)
     parser.add_argument("action", choices=["table", "numbers", "list", "run"])
-    parser.add_argument("shard", nargs="?", default="commit", help="a number, commit, next, vms or all")
+    parser.add_argument("shard", nargs="?", default="commit", help="a number, commit, core, next, vms or all")
     parser.add_argument("--minutes", type=float, default=shards.SHARD_S / 60, help="the time for the shard 'next'")
     arguments, root = parser.parse_args(), Path.cwd()
     if arguments.action == "run" and os.geteuid() != 0:
@@ -115,8 +115,10 @@ def main() -> int:
         name = shards.choose_by_commit(known, commit)
     if name == "next":
         known[name] = shards.choose_next(every, record, arguments.minutes * 60)
+    if name == shards.CORE:
+        known[name] = list(filter(shards.is_core, every))
     if name not in {*known, "all"}:
-        parser.error(f"there is no shard {name}; choose 1 to {len(numbers)}, commit, next, vms or all")
+        parser.error(f"there is no shard {name}; choose 1 to {len(numbers)}, commit, core, next, vms or all")
     status = 0
     for chosen in known if name == "all" else [name]:
         shard = known[chosen]

@@ -5,11 +5,14 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
+from itertools import filterfalse
 from pathlib import Path
 
 from tests.long.record import Outcome, Result
 
-SHARD_S = 25 * 60
+SHARD_S = 15 * 60
+CORE, CORE_S = "core", 90 * 60
+"""The tests that decide on a release, and the time that they may take."""
 VMS = "vms"
 """The group of emulated virtual machines, which has no time limit and is not in the rotation."""
 SETTINGS = tomllib.loads(Path(__file__).with_name("shards.toml").read_text())
@@ -98,6 +101,10 @@ def pack(every: Iterable[Series], record: Record, limit_s: float = SHARD_S) -> l
     return [sorted(shard, key=lambda series: (series[0].uses_session_lab, series[0].file)) for shard in shards]
 
 
+def is_core(series: Series) -> bool:
+    return any(find_pattern(case.test, SETTINGS[CORE]) for case in series)
+
+
 def list_rotating(every: Sequence[Series]) -> list[Series]:
     """Return the series without virtual machines, those about data first."""
     order = [*SETTINGS["data"], None]
@@ -106,9 +113,10 @@ def list_rotating(every: Sequence[Series]) -> list[Series]:
 
 
 def make_shards(every: Sequence[Series], record: Record) -> dict[str, Shard]:
-    """Return the shards by their numbers, followed by the virtual machines."""
+    """Return the shards by their numbers, those of the core first, followed by the virtual machines."""
     rotating = list_rotating(every)
-    numbered = {str(number): shard for number, shard in enumerate(pack(rotating, record), 1)}
+    packed = pack(filter(is_core, rotating), record) + pack(filterfalse(is_core, rotating), record)
+    numbered = {str(number): shard for number, shard in enumerate(packed, 1)}
     return numbered | {VMS: [series for series in every if series not in rotating]}
 
 
@@ -121,7 +129,11 @@ def choose_next(every: Sequence[Series], record: Record, limit_s: float) -> Shar
 
 
 def choose_by_commit(shards: Mapping[str, Shard], commit: str) -> str:
-    return str(int(commit, 16) % len(shards.keys() - {VMS}) + 1)
+    """Give half of all commits a shard of the core, and the others one of the remaining shards."""
+    number, wants_core = divmod(int(commit, 16), 2)
+    numbered = [name for name in shards if name != VMS]
+    choices = [name for name in numbered if is_core(shards[name][0]) == bool(wants_core)] or numbered
+    return choices[number % len(choices)]
 
 
 def list_retries(shard: Shard, results: Record) -> list[Series]:
@@ -155,4 +167,6 @@ def format_table(shards: Mapping[str, Shard], record: Record) -> str:
     hours = f"{sum(sum_seconds(shard, record) for shard in rotating) / 3600:.1f} hours"
     if not all(done):
         hours += f" (estimated); {done.count(False)} of their {len(done)} tests have yet to pass"
-    return "\n".join([*lines, "", f"The numbered shards take {hours}."])
+    core_s = sum_seconds([series for shard in rotating for series in shard if is_core(series)], record)
+    core = f"The core takes {core_s / 60:.0f} of at most {CORE_S // 60} minutes."
+    return "\n".join([*lines, "", f"The numbered shards take {hours}.", core])

@@ -92,6 +92,14 @@ def test_data_comes_first_and_virtual_machines_never_rotate():
     assert {shards.choose_by_commit(made, f"{commit:x}") for commit in range(20)} == {"1", "2"}
 
 
+def test_the_core_has_the_first_shards_and_half_of_all_commits():
+    tests = [*(f"tests/real/test_{name}.py" for name in "abc"), "tests/real/test_pair.py"]
+    record = {test: make_result(test, SHARD_S)[test] for test in tests}
+    made = shards.make_shards(shards.form_series(map(Case, tests)), record)
+    assert made["1"] == [(Case(tests[3]),)]
+    assert sorted(shards.choose_by_commit(made, f"{commit:x}") for commit in range(6)) == [*"111234"]
+
+
 def test_a_run_resumes_with_new_tests_and_then_with_failed_tests():
     _, failed, new = every = shards.form_series(Case(f"tests/{name}") for name in "abc")
     record = make_result("tests/a") | make_result("tests/b", outcome=Outcome.FAILED)
@@ -109,7 +117,9 @@ def test_the_table_marks_estimates_and_names_a_commit_only_for_a_whole_shard():
 def test_each_pattern_names_a_file():
     files = [str(file.relative_to(ROOT)) for file in ROOT.glob("tests/**/test_*.py")]
     patterns = {
-        pattern.partition("::")[0] for key in ("data", "independent", "estimates") for pattern in SETTINGS[key]
+        pattern.partition("::")[0]
+        for key in ("core", "data", "independent", "estimates")
+        for pattern in SETTINGS[key]
     }
     assert {start for start in patterns if all(shards.find_pattern(file, [start]) is None for file in files)} == set()
 

@@ -181,6 +181,7 @@ def test_the_quick_tests_need_root_only_for_their_own_missing_packages(program: 
         ("--long", "test", 5, "tests.long run all", []),
         ("--long --labs", "test", 5, "tests.long run all", []),
         ("--shard 3", "test", 1, "tests.long run 3", []),
+        ("--core", "test", 1, "tests.long run core", []),
         ("--shard", "test", 1, "tests.long run commit", []),
         ("--shard --labs", "test", 5, "tests.long run commit", ["--long"]),
         ("--shards", "quick", 1, "tests.long table", []),
