@@ -4,15 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import ROOT
-from tests.real.lab import UP_S, RealLab, new_lab, wait_for
+from tests.real.lab import ADDRESSES, NODES, UP_S, RealLab, new_lab, wait_for
+from tests.real.pairs import LARGE_AND_DISTANT
 from tuchanka.trials.faults.network import DELAY_MS
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-HOME, OTHER, OTHER_ADDRESS = "tuchanka2a", "tuchanka2b", "192.168.88.12"
-DISTANCE = "[network]\nround_trip_ms = 10\nbandwidth_mbit = 200"
-SIZE = '[machine]\nmemory = "4GiB"\ndata_disk = "16GiB"\nderive_settings = true\n'
+HOME, OTHER = NODES
 SYNCHRONOUS = "select count(*) from pg_stat_replication where sync_state in ('sync', 'quorum')"
 
 
@@ -24,11 +22,11 @@ def read_journal(lab: RealLab, node: str) -> str:
 
 def test_a_distant_pair_tolerates_latency_and_stays_distant_after_a_power_cut(tmp_path: Path) -> None:
     file = tmp_path / "distant.toml"
-    file.write_text((ROOT / "examples/pair.toml").read_text().replace("[network]", DISTANCE) + SIZE)
+    file.write_text(LARGE_AND_DISTANT)
     with new_lab() as lab:
 
         def ping() -> float:
-            pinged = lab.execute(HOME, "ping", "-qc", "20", "-i", "0.2", OTHER_ADDRESS)
+            pinged = lab.execute(HOME, "ping", "-qc", "20", "-i", "0.2", ADDRESSES[OTHER])
             return float(pinged.rpartition("= ")[2].partition("/")[0])
 
         started = lab.run("--topology", str(file), "up", seconds=UP_S, status=None)

@@ -1,49 +1,59 @@
-"""Every fault that this host can do, tried once on a pair of nodes."""
+"""Every fault that this host can inject, once on the recommended cluster.
+
+With ``LOAD=habits``, or another value of ``--load``, the cluster has large machines in distant sites, and that load.
+"""
 
 import json
+import os
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.real.lab import CLUSTER, UP_S, RealLab
+from tests.real.conftest import Watched
+from tests.real.lab import CLUSTER, RealLab
+from tests.real.pairs import LARGE_AND_DISTANT, RECOMMENDED, run_trial, start_pair
 from tuchanka.api.injecting import explain_unavailable
 from tuchanka.machines.providers.registry import kind
-from tuchanka.topology.load import load
+from tuchanka.topology.load import parse
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.targets import unfit
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-TOPOLOGY = load(None)
-# Those of services and of devices are tried where there is one: services/test_faults, test_routed, test_fencing.
+LOAD = os.environ.get("LOAD")
+TEXT = LARGE_AND_DISTANT if LOAD else RECOMMENDED
+TOPOLOGY = parse(TEXT, "pair.toml")
+# The faults of other services and of devices need their own labs: services/test_faults, test_routed, test_fencing.
 FITTING = [fault for fault in CATALOGUE.values() if not unfit(fault, TOPOLOGY, TOPOLOGY.cluster(CLUSTER))]
-LACKING = kind(TOPOLOGY.provider).missing()
-POSSIBLE = [fault.name for fault in FITTING if not explain_unavailable(fault, LACKING)]
-# Thawed after it was replaced, it may take a write before its watchdog ends it,
-# see docs/reference/faults.md.
-# A watchdog that never fires is all that the pair has, see docs/reference/faults.md#fencing.
-MAY_FAIL = {"freeze-machine", "watchdog-dead-then-primary"}
-MAKE_TWO_PRIMARIES = {"second-primary", "standby-promoted"}
-"""These faults consist in starting a second primary by hand."""
+POSSIBLE = [fault.name for fault in FITTING if not explain_unavailable(fault, kind(TOPOLOGY.provider).missing())]
 
 
-def test_a_campaign_takes_every_possible_fault_by_default(lab: RealLab) -> None:
-    catalogue = json.loads(lab.run("fault", "list", "--json").stdout)
+@pytest.fixture(scope="module")
+def started(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
+    assert watched
+    with start_pair(TEXT, tmp_path_factory.mktemp("pair")) as lab:
+        yield lab
+
+
+@pytest.fixture
+def pair(started: RealLab) -> Iterator[RealLab]:
+    yield started
+    started.repair()
+
+
+def test_a_campaign_takes_every_possible_fault_by_default(started: RealLab) -> None:
+    catalogue = json.loads(started.run("fault", "list", "--json").stdout)
     listed = {fault.name for fault in FITTING} & {fault["name"] for fault in catalogue if fault["available"]}
-    planned = json.loads(lab.run("test", CLUSTER, "--dry-run", "--json").stdout)
+    planned = json.loads(started.run("test", CLUSTER, "--dry-run", "--json").stdout)
     assert {trial["fault"] for trial in planned["trials"]} == listed == set(POSSIBLE)
 
 
 @pytest.mark.parametrize("fault", POSSIBLE)
-def test_every_fault_is_recovered_from(disturbed: RealLab, tmp_path: Path, fault: str) -> None:
-    done = disturbed.run("test", CLUSTER, "--fault", fault, "--out", str(tmp_path), seconds=UP_S, status=None)
-    assert done.returncode in {0, 1}, done.stderr
-    (trial,) = json.loads((tmp_path / "summary.json").read_text())["trials"]
-    assert trial["fault"] == fault
-    # On the asynchronous pair commits may be lost, but none uncounted.
+def test_the_pair_recovers(pair: RealLab, tmp_path: Path, fault: str) -> None:
+    trial = run_trial(pair, fault, tmp_path, *(("--load", LOAD) if LOAD else ()))
     assert not trial["uncounted"]
-    if fault not in MAY_FAIL:
-        assert fault in MAKE_TWO_PRIMARIES or not trial["dual_primary_s"]
-        assert trial["recovered"], trial["problem"]
-    assert done.returncode == (not trial["recovered"]), done.stderr
-    assert disturbed.state()["problems"] == []
+    assert not trial["lost"] or "commits" in CATALOGUE[fault].exempt, trial["failures"]
+    assert trial["recovered"], trial["failures"]
+    assert trial["unattended"] or CATALOGUE[fault].needs_command
+    assert pair.state()["problems"] == []

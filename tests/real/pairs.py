@@ -1,0 +1,77 @@
+"""The recommended cluster, on which a test runs unless it has a reason for another cluster."""
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from tests.conftest import ROOT
+from tests.real.lab import CLUSTER, UP_S, RealLab, new_lab
+
+HEALING = 'rejoin = "automatic"\n'
+COMMIT_FENCE = "fencing = { commit_fence = true }\n"
+SYNCHRONOUS = "synchronous = { fallback = true }\n"
+ARCHIVE = 'archive.host = "witness"\n'
+NOTIFY = """notify.command = 'logger -t notified "$TUCHANKA_EVENT $TUCHANKA_ALARM $TUCHANKA_TEXT"'\n"""
+
+EXAMPLE = (ROOT / "examples/pair.toml").read_text().replace("192.168.88.", "192.168.89.")
+"""The example, in the subnet of the addresses in ``tests.real.lab``. Appended keys belong to the instance."""
+RECOMMENDED = ARCHIVE + NOTIFY + EXAMPLE
+"""The example with the archive and the notifications that docs/how-to/deploy.md adds."""
+
+LARGE_AND_DISTANT = (
+    RECOMMENDED.replace("[network]\n", "[network]\nround_trip_ms = 10\nbandwidth_mbit = 200\n")
+    + "failover_slots = true\nsettings = { max_prepared_transactions = 10 }\n"
+    + '[machine]\nmemory = "4GiB"\ndata_disk = "16GiB"\nderive_settings = true\n'
+)
+"""The same with 1 GB of buffers, sites that are apart, and the settings that all habits need."""
+
+START = ("systemctl", "start", "corosync", "corosync-qdevice", "pacemaker")
+
+
+def remove_keys(text: str, *keys: str, reason: str) -> str:
+    """Return a topology without some of its lines. The reason is for the reader of the test."""
+    assert reason
+    for key in keys:
+        assert key in text, f"the topology lacks {key!r}"
+        text = text.replace(key, "")
+    return text
+
+
+def run_with(lab: RealLab, text: str, *words: str) -> str:
+    file = lab.folder / "wanted.toml"
+    file.write_text(text)
+    return lab.run("--topology", str(file), *words, seconds=UP_S).stdout
+
+
+@contextmanager
+def start_pair(text: str, folder: Path) -> Iterator[RealLab]:
+    """Give a running lab of a topology, whose file is written to ``folder``."""
+    file = folder / "pair.toml"
+    file.write_text(text)
+    with new_lab() as lab:
+        lab.run("--topology", str(file), "up", seconds=UP_S)
+        yield lab
+
+
+def run_trial(lab: RealLab, fault: str, out: Path, *options: str) -> dict[str, Any]:
+    """Run one trial, and return its summary, with the checks that it did not keep as ``failures``."""
+    done = lab.run("test", CLUSTER, "--fault", fault, "--out", str(out), *options, seconds=UP_S, status=None)
+    assert done.returncode in {0, 1}, done.stderr
+    (trial,) = json.loads((out / "summary.json").read_text())["trials"]
+    assert (trial["fault"], done.returncode) == (fault, int(not trial["recovered"])), done.stderr
+    failures = [f"{one['name']}: {one['detail']}" for one in trial["checks"] if one["outcome"] != "kept"]
+    return {**trial, "failures": [trial["problem"], *failures]}
+
+
+def read_pair(lab: RealLab) -> dict[str, str]:
+    return lab.state()["instances"][0]["pair"] or {"mode": "", "says": ""}
+
+
+def lose_standby(lab: RealLab) -> tuple[str, str]:
+    """Leave the primary running alone, with a table that the standby lacks; return both nodes."""
+    primary, standby = lab.primary, lab.standby
+    lab.run("power-off", standby)
+    lab.sql(primary, "drop table if exists alone; create table alone as select 1")
+    return primary, standby
