@@ -20,6 +20,8 @@ EXAMPLE = (ROOT / "examples/pair.toml").read_text().replace("192.168.88.", "192.
 RECOMMENDED = ARCHIVE + NOTIFY + EXAMPLE
 """The example with the archive and the notifications that docs/how-to/deploy.md adds."""
 
+PATRONI = RECOMMENDED.replace(COMMIT_FENCE, 'stack = "patroni"\npatroni = { profile = "tight" }\n')
+
 LARGE_AND_DISTANT = (
     RECOMMENDED.replace("[network]\n", "[network]\nround_trip_ms = 10\nbandwidth_mbit = 200\n")
     + "failover_slots = true\nsettings = { max_prepared_transactions = 10 }\n"

@@ -7,13 +7,12 @@ import pytest
 
 from tests.real import client
 from tests.real.conftest import Watched
-from tests.real.lab import ADDRESSES, AS_POSTGRES, CLUSTER, INSTANCE, NODES, UP_S, RealLab, new_lab, wait_for
-from tests.real.test_failover_slots import HOME, PATRONI, PROGRAMS, SOURCE
-from tests.real.test_pair import PAIR
+from tests.real.lab import ADDRESSES, AS_POSTGRES, CLUSTER, INSTANCE, NODES, UP_S, RealLab, wait_for
+from tests.real.pairs import PATRONI, RECOMMENDED, start_pair
+from tests.real.test_failover_slots import HOME, PROGRAMS, SOURCE
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-HEALING = PAIR.replace('"fast"', '"steady"').replace("witness = true", 'witness = true\nrejoin = "automatic"')
 OUTSIDE = f"host={ADDRESSES['witness']} user=postgres"
 PAUSE = """create function pause() returns trigger language plpgsql as 'begin perform pg_sleep(15); return new; end';
 create trigger pause before insert on batch for each row when (new.id = 1) execute function pause();
@@ -25,16 +24,13 @@ CUT = """table ip cut {{
 SYNCHRONOUS = "select 1 from pg_stat_replication where sync_state in ('sync', 'quorum')"
 
 
-@pytest.fixture(scope="module", params=[HEALING, PATRONI], ids=["pacemaker", "patroni"])
+@pytest.fixture(scope="module", params=[RECOMMENDED, PATRONI], ids=["pacemaker", "patroni"])
 def pair(
     request: pytest.FixtureRequest, watched: Watched, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RealLab]:
     """A pair, and a stock server on its witness."""
     assert watched
-    topology = tmp_path_factory.mktemp("consumers") / "pair.toml"
-    topology.write_text(request.param)
-    with new_lab() as lab:
-        lab.run("--topology", str(topology), "up", seconds=UP_S)
+    with start_pair(request.param, tmp_path_factory.mktemp("consumers")) as lab:
         wait_for(lab.is_healthy, "a healthy pair", every=1)
         client.make_database(lab, NODES[0], f"alter role {client.USER} replication")
         lab.execute("witness", *AS_POSTGRES, f"{PROGRAMS}/initdb", "--no-sync", f"{HOME}/outside")

@@ -30,7 +30,7 @@ find /etc/corosync /etc/pgbackrest /etc/postgresql /etc/systemd/system /etc/tuch
 @pytest.fixture
 def bed(tmp_path: Path) -> Iterator[Bed]:
     (tmp_path / "mine").write_text("erp:5432:*:feed:example\n")
-    with new_pair_bed("inventory", tmp_path, heals=True) as made:
+    with new_pair_bed("inventory", tmp_path) as made:
         yield made
 
 

@@ -35,13 +35,12 @@ http.server.socketserver.TCPServer(("", 8080), Chat).serve_forever()
 
 
 @contextmanager
-def new_pair_bed(name: str, folder: Path, *more: str, stock: bool = False, heals: bool = False) -> Iterator[Bed]:
+def new_pair_bed(name: str, folder: Path, *more: str, stock: bool = False) -> Iterator[Bed]:
     """Give the example's topology, with its bare servers and ``more``."""
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
     made = Bed(name, folder / "my.toml", "" if stock else "pacemaker")
     example = (ROOT / "examples/servers.toml").read_text()
-    example = example if heals else example.replace('rejoin = "automatic"', "")
     made.file.write_text(example.replace("[network]", f'ssh.config = "{made.config}"\n[network]'))
     try:
         made.run(*BED, "up", "pg1", "pg2", "qw", *more)
@@ -53,7 +52,7 @@ def new_pair_bed(name: str, folder: Path, *more: str, stock: bool = False, heals
 
 @pytest.fixture
 def bed(tmp_path: Path) -> Iterator[Bed]:
-    with new_pair_bed("deployed-pair", tmp_path, stock=True, heals=True) as made:
+    with new_pair_bed("deployed-pair", tmp_path, stock=True) as made:
         yield made
 
 

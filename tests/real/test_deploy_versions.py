@@ -34,7 +34,7 @@ ROWS = "select pg_is_in_recovery(), count(*), sum(id) from orders"
 def bed(tmp_path: Path) -> Iterator[Bed]:
     if not shutil.which("micromamba"):
         pytest.skip("the versions that Debian lacks need micromamba")
-    with new_pair_bed("versions", tmp_path, heals=True) as made:
+    with new_pair_bed("versions", tmp_path) as made:
         cluster = made.file.read_text().partition("[clusters.prod.instances.shop]")[0]
         made.file.write_text(cluster + "".join(map(INSTANCE.format, VERSIONS)))
         for version in VERSIONS:

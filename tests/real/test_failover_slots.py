@@ -12,13 +12,12 @@ import pytest
 
 from tests.real import client
 from tests.real.conftest import Watched
-from tests.real.lab import AS_POSTGRES, CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
-from tests.real.test_pair import PAIR, run_with
+from tests.real.lab import AS_POSTGRES, CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, wait_for
+from tests.real.pairs import PATRONI, RECOMMENDED, run_with, start_pair
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 ROUNDS = int(os.environ.get("ROUNDS", "20"))
-PATRONI = PAIR.replace("fencing = { commit_fence = true }", 'stack = "patroni"\npatroni = { profile = "tight" }')
 KEY = "failover_slots = true\n"
 PROGRAMS, HOME = "/usr/lib/postgresql/17/bin", "/var/lib/postgresql"
 SOURCE = (
@@ -30,16 +29,13 @@ STARTED = "select pg_postmaster_start_time()"
 LOGICAL = "select string_agg(slot_name, ' ' order by slot_name) from pg_replication_slots where slot_type = 'logical'"
 
 
-@pytest.fixture(scope="module", params=[PAIR, PATRONI], ids=["pacemaker", "patroni"])
+@pytest.fixture(scope="module", params=[RECOMMENDED, PATRONI], ids=["pacemaker", "patroni"])
 def pair(
     request: pytest.FixtureRequest, watched: Watched, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RealLab]:
     """A pair that ``up`` has created with the key."""
     assert watched
-    topology = tmp_path_factory.mktemp("slots") / "pair.toml"
-    topology.write_text(request.param + KEY)
-    with new_lab() as lab:
-        lab.run("--topology", str(topology), "up", seconds=UP_S)
+    with start_pair(request.param + KEY, tmp_path_factory.mktemp("slots")) as lab:
         (lab.folder / "wanted.toml").write_text(request.param + KEY)
         yield lab
 
@@ -96,7 +92,8 @@ def test_no_change_is_missing_and_none_is_lost(pair: RealLab) -> None:
                 wait_for(lambda: is_protected(pair), "the synchronization", every=2)
                 pair.run("power-off", primary)
                 wait_for_consumers(pair, standby, -number)  # while the new primary runs alone
-                pair.run("restore", primary, seconds=UP_S)
+                pair.run("power-on", primary)
+                wait_for(pair.is_healthy, "the rejoin", seconds=UP_S, every=2)
             primary, standby = standby, primary
             sys.stdout.write(f"round {number}: {time.monotonic() - began:.0f} s\n")
         assert not writer.lost(primary)

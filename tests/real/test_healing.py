@@ -2,22 +2,20 @@
 
 import json
 from collections.abc import Iterator
-from contextlib import contextmanager
-from pathlib import Path
 
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, RealLab, new_lab, wait_for
+from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, RealLab, wait_for
+from tests.real.pairs import ARCHIVE, HEALING, RECOMMENDED, remove_keys, run_with, start_pair
 from tests.real.test_long_work import recycle_wal
-from tests.real.test_pair import PAIR, run_with
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.rejoin import files
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-MANUAL = PAIR.replace('"fast"', '"steady"')
-AUTOMATIC = MANUAL.replace("witness = true\n", 'witness = true\nrejoin = "automatic"\n')
+AUTOMATIC = remove_keys(RECOMMENDED, ARCHIVE, reason="a standby would fetch the WAL whose loss is tested")
+MANUAL = remove_keys(AUTOMATIC, HEALING, reason="apply switches the rejoin on and off")
 STREAMING = "select count(*) from pg_stat_replication where state = 'streaming' and sync_state <> 'async'"
 
 
@@ -71,18 +69,10 @@ def lose_primary_with_unconfirmed_commit(lab: RealLab, primary: str, nodes: tupl
     )
 
 
-@contextmanager
-def start_lab(text: str, folder: Path) -> Iterator[RealLab]:
-    (folder / "topology.toml").write_text(text)
-    with new_lab() as lab:
-        lab.run("--topology", str(folder / "topology.toml"), "up", seconds=UP_S)
-        yield lab
-
-
 @pytest.fixture(scope="module")
 def switched_on(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
     assert watched
-    with start_lab(MANUAL, tmp_path_factory.mktemp("healing")) as lab:
+    with start_pair(MANUAL, tmp_path_factory.mktemp("healing")) as lab:
         started = lab.sql(NODES[0], "select pg_postmaster_start_time()")
         run_with(lab, AUTOMATIC, "apply", "--yes", CLUSTER)
         assert lab.sql(NODES[0], "select pg_postmaster_start_time()") == started

@@ -8,7 +8,8 @@ import pytest
 from tests.conftest import ROOT
 from tests.real.conftest import Watched
 from tests.real.lab import AS_POSTGRES, CLUSTER, DATA, INSTANCE, NODES, UP_S, RealLab, wait_for
-from tests.real.test_healing import MANUAL, ask, lose_primary_with_unconfirmed_commit, start_lab
+from tests.real.pairs import start_pair
+from tests.real.test_healing import MANUAL, ask, lose_primary_with_unconfirmed_commit
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -70,7 +71,7 @@ def check_search_path(lab: RealLab) -> None:
 
 def test_under_pacemaker(watched: Watched, tmp_path: Path) -> None:
     assert watched
-    with start_lab(MANUAL, tmp_path) as lab:
+    with start_pair(MANUAL, tmp_path) as lab:
         change_by_hand(lab)
         lose_primary_with_unconfirmed_commit(lab, OLD)
         lab.run("power-on", OLD)
@@ -89,7 +90,7 @@ def test_under_pacemaker(watched: Watched, tmp_path: Path) -> None:
 
 def test_a_standby_from_the_archive(watched: Watched, tmp_path: Path) -> None:
     assert watched
-    with start_lab(f'{MANUAL}\n[archive]\nhost = "witness"\n', tmp_path) as lab:
+    with start_pair(f'{MANUAL}\n[archive]\nhost = "witness"\n', tmp_path) as lab:
         lab.sql(OLD, "create table ballast as select repeat('x', 1000) from generate_series(1, 50000)")
         lab.run("archive", "backup", INSTANCE, "--full", seconds=UP_S)
         change_by_hand(lab)
@@ -104,7 +105,7 @@ def test_a_standby_from_the_archive(watched: Watched, tmp_path: Path) -> None:
 
 def test_under_patroni(watched: Watched, tmp_path: Path) -> None:
     assert watched
-    with start_lab(PATRONI, tmp_path) as lab:
+    with start_pair(PATRONI, tmp_path) as lab:
         change_by_hand(lab)
         lab.execute(OLD, "pkill", "-STOP", "-f", "^postgres: .*walsender")
         lab.sql(OLD, "create table lost as select 1")

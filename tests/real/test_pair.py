@@ -8,45 +8,32 @@ import pytest
 
 from tests.real import client
 from tests.real.conftest import Watched
-from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
+from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, VIPS, RealLab, wait_for
+from tests.real.pairs import (
+    COMMIT_FENCE,
+    RECOMMENDED,
+    START,
+    SYNCHRONOUS,
+    lose_standby,
+    read_pair,
+    remove_keys,
+    run_with,
+    start_pair,
+)
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]
 
-EXAMPLE = (Path(__file__).parents[2] / "examples/pair.toml").read_text().replace('rejoin = "automatic"', "")
-PAIR = EXAMPLE.replace('"steady"', '"fast"').replace("192.168.88.", "192.168.89.")  # the addresses of VIPS
-ASYNCHRONOUS = PAIR.replace("synchronous = { fallback = true }", "").replace("fencing = { commit_fence = true }", "")
-START = ("systemctl", "start", "corosync", "corosync-qdevice", "pacemaker")
-
-
-def run_with(lab: RealLab, text: str, *words: str) -> str:
-    file = lab.folder / "wanted.toml"
-    file.write_text(text)
-    return lab.run("--topology", str(file), *words, seconds=UP_S).stdout
-
-
-def read_pair(lab: RealLab) -> dict[str, str]:
-    return lab.state()["instances"][0]["pair"] or {"mode": "", "says": ""}
-
-
-def lose_standby(lab: RealLab) -> tuple[str, str]:
-    """Leave the primary running alone, with a table that the standby lacks; return both nodes."""
-    primary, standby = lab.primary, lab.standby
-    lab.run("power-off", standby)
-    lab.sql(primary, "drop table if exists alone; create table alone as select 1")
-    return primary, standby
+ASYNCHRONOUS = remove_keys(RECOMMENDED, SYNCHRONOUS, COMMIT_FENCE, reason="apply makes the pair, and ends it")
 
 
 @pytest.fixture(scope="module")
 def pair(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
     """An asynchronous cluster that ``apply`` has made a pair with the commit fence, while a client wrote."""
     assert watched
-    topology = tmp_path_factory.mktemp("pair") / "pair.toml"
-    topology.write_text(ASYNCHRONOUS)
-    with new_lab() as lab:
-        lab.run("--topology", str(topology), "up", seconds=UP_S)
+    with start_pair(ASYNCHRONOUS, tmp_path_factory.mktemp("pair")) as lab:
         client.make_database(lab, NODES[0], "select")
         with client.client(lab, [VIPS[INSTANCE]]) as writer:
-            run_with(lab, PAIR, "apply", "--yes", CLUSTER)
+            run_with(lab, RECOMMENDED, "apply", "--yes", CLUSTER)
             assert not writer.lost(NODES[0], least=1)
         assert (read_pair(lab)["mode"], lab.primary) == ("synchronous", NODES[0])
         yield lab
@@ -90,10 +77,10 @@ def test_a_stale_standby_is_not_promoted_and_the_sole_primary_needs_no_witness(p
 @pytest.mark.long
 def test_only_force_promotes_the_other_copy_and_names_the_loss(pair: RealLab) -> None:
     primary, standby = lose_standby(pair)
+    pair.execute(primary, "sh", "-ec", f"mv /{DATA} /{DATA}.lost; sync /{DATA}.lost/..")
     pair.run("power-off", primary)
     pair.run("power-on", primary)
     wait_for(lambda: pair.is_booted(primary), "the boot", every=0.5)
-    pair.execute(primary, "rm", "-r", f"/{DATA}")
     for words in (("up",), ("restore", CLUSTER, "--yes")):
         assert primary in pair.refuse(*words, code="start-would-lose-commits")
     assert "after WAL position" in pair.run("restore", CLUSTER, "--force", "--dry-run").stdout

@@ -8,11 +8,11 @@ import pytest
 from tests.real import client
 from tests.real.conftest import Watched
 from tests.real.lab import ADDRESSES, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
-from tests.real.test_pair import EXAMPLE
+from tests.real.pairs import EXAMPLE, HEALING, remove_keys
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-PAIR = EXAMPLE.replace("192.168.88.", "192.168.89.")
+PAIR = remove_keys(EXAMPLE, HEALING, reason="a reset shows who lost the vote; with healing, that node only withdraws")
 PEERS = dict(zip(NODES, reversed(NODES), strict=True))
 DROP = """\
 add table inet cut

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import AS_POSTGRES, CLUSTER, DATA, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
+from tests.real.lab import AS_POSTGRES, CLUSTER, DATA, INSTANCE, NODES, UP_S, VIPS, RealLab, wait_for
+from tests.real.pairs import RECOMMENDED, START, lose_standby, read_pair, start_pair
 from tests.real.runbooks import read_commands
-from tests.real.test_pair import PAIR, START, lose_standby, read_pair
 from tuchanka.api.call import Call
 from tuchanka.api.opening import lock_lab
 from tuchanka.machines.base import Machine
@@ -24,10 +24,7 @@ COMMIT = "select pg_logical_emit_message(true, 'test', '')"
 @pytest.fixture(scope="module")
 def made(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
     assert watched
-    topology = tmp_path_factory.mktemp("pair") / "pair.toml"
-    topology.write_text(PAIR.replace('"fast"', '"steady"'))
-    with new_lab() as lab:
-        lab.run("--topology", str(topology), "up", seconds=UP_S)
+    with start_pair(RECOMMENDED, tmp_path_factory.mktemp("pair")) as lab:
         yield lab
 
 
@@ -84,9 +81,7 @@ def test_commits_return_despite_a_rejected_reload_and_deleted_marks(pair: RealLa
 
 def test_a_reverted_sole_copy_is_promoted_neither_by_up_nor_by_pacemaker(pair: RealLab) -> None:
     primary, standby = lose_standby(pair)
-    pair.run("power-off", primary)
-    pair.run("power-on", primary)
-    wait_for(lambda: pair.is_booted(primary), "the boot", every=0.5)
+    pair.execute(primary, "pcs", "cluster", "stop", "--force")
     pair.execute(primary, "tar", "-C/", "-cf", "/root/snapshot.tar", DATA, MARKS)
     pair.up()
     pair.sql(primary, "insert into alone values (2)")

@@ -73,9 +73,11 @@ def lose_the_sole_copy(bed: Bed) -> None:
 
 
 def test_the_last_node_runs_by_hand_and_keeps_its_commits(bed: Bed) -> None:
-    start, promote, stop, up = read_commands("site-loss.md", "Run the last node without Pacemaker")
+    hold, start, promote, stop, up, resume = read_commands("site-loss.md", "Run the last node without Pacemaker")
     preview, force = read_commands("restore.md", "Choose between the copies of a pair")
     lose_the_sole_copy(bed)
+    wait_for(lambda: "waiting for pg1" in bed.on("pg2", "journalctl -bu tuchanka-rejoin"), "the node's wait", every=1)
+    run(bed, hold)
     run(bed, start)
     run(bed, promote)
     as_lab(bed).sql("pg2", "insert into kept values ('pg2')")
@@ -84,6 +86,7 @@ def test_the_last_node_runs_by_hand_and_keeps_its_commits(bed: Bed) -> None:
     assert "pg1 was running alone, but pg2" in refuse(bed, up, "start-would-lose-commits")
     assert "bring pg2 up first" in run(bed, preview)
     run(bed, force)
+    run(bed, resume)
     assert read_rows(bed, "pg1") == read_rows(bed, "pg2") == {"both", "pg2"}
     assert bed.on("pg1", "find /var/lib/postgresql/discarded-wal -type f")
 
@@ -107,8 +110,8 @@ def test_a_site_returns(bed: Bed) -> None:
     bed.run(*BED, "off", "pg1")
     wait_for(lambda: as_lab(bed).sql("pg2", "select pg_is_in_recovery()") == "f", "the failover", every=1)
     as_lab(bed).sql("pg2", "insert into kept values ('pg2')")
-    power_on(bed, "pg1")
     assert "running alone on pg2" in run(bed, status, 1)
+    power_on(bed, "pg1")
     run(bed, restore)
     run(bed, switchover)
     assert (primary(bed), read_rows(bed, "pg1")) == ("pg1", {"both", "pg2"})
@@ -136,10 +139,10 @@ def test_all_data_is_recovered_from_the_archive(bed: Bed) -> None:
     restore = read_commands("archive.md", "Recover after the loss of all nodes")[0]
     as_lab(bed).sql("pg1", "select pg_switch_wal()")
     wait_until_whole(bed)
+    for node in ("pg2", "pg1"):
+        bed.on(node, "cd /var/lib/postgresql; mv 17/shop lost; sync -f .")
     bed.run(*BED, "off", "pg1", "pg2")
     power_on(bed, "pg1", "pg2")
-    for node in ("pg1", "pg2"):
-        bed.on(node, "rm -r /var/lib/postgresql/17/shop")
     run(bed, restore)
     wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
     assert read_rows(bed, "pg1") == read_rows(bed, "pg2") == {"both"}

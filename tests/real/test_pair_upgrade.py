@@ -12,15 +12,16 @@ from tests.real import test_deploy_upgrade as servers
 from tests.real.bed.driver import BED, Bed
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
+from tests.real.pairs import EXAMPLE, HEALING, lose_standby, read_pair, remove_keys
 from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
 from tests.real.test_old_labs import install
-from tests.real.test_pair import PAIR, lose_standby, read_pair
 from tests.real.test_pair_runbooks import power_on
 from tuchanka.services.node_package import HOME
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 RELEASED = "445110cf"
+TOO_NEW = "that release has no automatic rejoin"
 LIST_PACKAGES = f"echo {HOME}/*/tuchanka"
 RUNS_SINCE = "select pg_postmaster_start_time()"
 
@@ -34,7 +35,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def pair(watched: Watched, released: Path, tmp_path: Path) -> Iterator[RealLab]:
     assert watched
     topology = tmp_path / "pair.toml"
-    topology.write_text(PAIR.replace('"fast"', '"steady"'))
+    topology.write_text(remove_keys(EXAMPLE, HEALING, reason=TOO_NEW))
     with new_lab() as lab:
         RealLab(lab.folder, released).run("--topology", str(topology), "up", seconds=UP_S)
         client.make_database(lab, lab.primary, "select")
@@ -85,6 +86,7 @@ def test_each_node_of_a_half_updated_lab_survives_the_power_loss_of_the_other(pa
 @pytest.fixture
 def bed(released: Path, tmp_path: Path) -> Iterator[Bed]:
     with new_pair_bed("old-pair", tmp_path) as made:
+        made.file.write_text(remove_keys(made.file.read_text(), HEALING, reason=TOO_NEW))
         servers.deploy_release(made, released)
         yield made
 

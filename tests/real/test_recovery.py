@@ -8,7 +8,7 @@ import pytest
 from tests.conftest import ROOT
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, RealLab, wait_for
-from tests.real.test_healing import start_lab
+from tests.real.pairs import start_pair
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -25,7 +25,7 @@ def pair(
 ) -> Iterator[RealLab]:
     assert watched
     text = (ROOT / "examples" / EXAMPLES[request.param]).read_text() + ARCHIVE
-    with start_lab(text, tmp_path_factory.mktemp("recovery")) as lab:
+    with start_pair(text, tmp_path_factory.mktemp("recovery")) as lab:
         lab.run("archive", "backup", INSTANCE)
         yield lab
 

@@ -1,37 +1,22 @@
-"""The recommended pair gets over ordinary faults in a campaign that runs no repair."""
+"""The recommended pair resets a node only if that node cannot withdraw."""
 
-import json
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import NODES, UP_S, RealLab, new_lab
+from tests.real.lab import NODES, RealLab
+from tests.real.pairs import RECOMMENDED, run_trial, start_pair
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-EXAMPLE = Path(__file__).parents[2] / "examples/pair.toml"
-
 
 @pytest.fixture(scope="module")
-def pair(watched: Watched) -> Iterator[RealLab]:
+def pair(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
     assert watched
-    with new_lab() as lab:
-        lab.run("--topology", str(EXAMPLE), "up", seconds=UP_S)
+    with start_pair(RECOMMENDED, tmp_path_factory.mktemp("pair")) as lab:
         yield lab
-
-
-def run_trial(pair: RealLab, fault: str, out: Path) -> None:
-    pair.run("test", "--fault", fault, "--target", "primary", "--out", str(out), seconds=UP_S)
-    (trial,) = json.loads((out / "summary.json").read_text())["trials"]
-    assert (trial["unattended"], trial["lost"]) == (True, 0)
-    assert trial["redundancy_s"] > 0
-
-
-@pytest.mark.parametrize("fault", ["power-off", "full-blackout"])
-def test_redundancy_returns_without_a_command(pair: RealLab, fault: str, tmp_path: Path) -> None:
-    run_trial(pair, fault, tmp_path)
 
 
 def count_boots(pair: RealLab) -> int:
@@ -41,5 +26,7 @@ def count_boots(pair: RealLab) -> int:
 @pytest.mark.parametrize(("fault", "resets"), [("network-outage", 0), ("cut-from-cluster", 0), ("kill-sbd", 1)])
 def test_only_a_loss_of_quorum_spares_the_reset(pair: RealLab, fault: str, resets: int, tmp_path: Path) -> None:
     boots = count_boots(pair)
-    run_trial(pair, fault, tmp_path)
+    trial = run_trial(pair, fault, tmp_path)
+    assert (trial["recovered"], trial["unattended"], trial["lost"]) == (True, True, 0), trial["failures"]
+    assert trial["redundancy_s"] > 0
     assert count_boots(pair) == boots + resets
