@@ -67,7 +67,7 @@ async def plan_total_loss(
     await together(*map(make_ready, deployment.machines_of((cluster,))))
     planned = []
     for instance in cluster.instances:
-        left = await _read_copies(deployment, instance, instance.nodes)
+        left = await read_copies(deployment, instance, instance.nodes)
         if left and not force:
             node = max(left, key=lambda name: lsn(left[name].position))
             raise RestoreRefused(
@@ -112,7 +112,8 @@ async def plan_point_in_time(
     """
     if source:
         found = await _resolve_in(deployment, instance, source, target, progress)
-        return await _plan(deployment, instance, target, found, found.backup.size, "the instance's present data")
+        discards = "the instance's present data"
+        return await _plan(deployment, instance, target, found, found.backup.size, discards, is_foreign=True)
     backup_bytes = await check_backups(deployment, instance, instance.home, target)
     point = await find_point(deployment, instance, instance.home, target, progress, dry_run=dry_run)
     discards = f"everything that was written after {target}"
@@ -236,14 +237,20 @@ async def _plan(
     point: RecoveryPoint | None,
     backup_bytes: int,
     discards: str,
+    *,
+    is_foreign: bool = False,
 ) -> PlannedRefill:
-    """Plan the recovery on the home node, so that the old data outlasts a failure, there or on another node."""
+    """Plan the recovery on the home node, so that the old data outlasts a failure, there or on another node.
+
+    The other copies are put aside afterwards if they may be further than the archive, or of another system.
+    """
+    is_alone = is_foreign or target == LATEST
     node, paths = instance.home, instance.paths
     machine, cluster = deployment.machine(node), deployment.topology.cluster_with_instance(instance.name)
     has_space = await _check_node(machine, instance, backup_bytes)
     state = await stack_of(cluster).observe(deployment, cluster)
     away = {other.name for other in state.nodes if other.power == "off" or other.silent} - {node}
-    copies = await _read_copies(deployment, instance, [other for other in instance.nodes if other not in away])
+    copies = await read_copies(deployment, instance, [other for other in instance.nodes if other not in away])
     is_only = is_only_current_copy(node, state.instance(instance.name), copies)
     is_at_risk = is_only and not has_space
 
@@ -251,7 +258,7 @@ async def _plan(
         try:
             # The end of the archive moves until the primary has stopped.
             final = point if point and target.kind != "latest" else await resolve_target(machine, paths, target, note)
-            if target != LATEST:  # otherwise the other copies are put aside, and may be of another system
+            if not is_alone:
                 newest = max(final.newest_timeline, await _find_newest_timeline(deployment, instance))
                 final = replace(final, newest_timeline=newest)
             return await refill(machine, paths, instance.port, final, note, keeps_old=is_only and has_space)
@@ -263,7 +270,7 @@ async def _plan(
 
     if is_at_risk:
         discards += f"; if the recovery fails, the only current copy is lost, because {node} has no space to keep it"
-    copy = Refill(instance.name, node, str(target), fill, alone=target == LATEST, discards=discards)
+    copy = Refill(instance.name, node, str(target), fill, alone=is_alone, discards=discards)
     return PlannedRefill(copy, point)
 
 
@@ -275,7 +282,7 @@ async def _find_newest_timeline(deployment: Deployment, instance: Instance) -> i
     return max((int(name[:8], 16) for names in histories for name in names), default=1)
 
 
-async def _read_copies(deployment: Deployment, instance: Instance, nodes: Sequence[str]) -> dict[str, ControlData]:
+async def read_copies(deployment: Deployment, instance: Instance, nodes: Sequence[str]) -> dict[str, ControlData]:
     """Return node → the control data of the copy there, for the copies that could be started."""
     paths = instance.paths
     command = ["sh", "-c", CONTROL, "control", paths.rewinding, paths.programs, paths.data]

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from tuchanka.base.errors import RestoreRefused
-from tuchanka.cluster.archive.refill import put_others_aside
+from tuchanka.cluster.archive.refill import put_others_aside, read_copies
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
@@ -17,11 +17,13 @@ from tuchanka.topology.types import Cluster, Instance
 
 # How far the instance was, and who may take over: a copy that goes back would never be promoted with that. What an
 # administrator has configured stays. The node is named: else it would have to log in at its own server to learn its
-# timeline, which has the passwords of the archive's time.
+# timeline, which has the passwords of the archive's time. Patroni exits unless "initialize" has the system identifier
+# of its data, which is another after a recovery onto new servers.
 FORGET = """
 for key in leader members/ status optime/ history sync failover failsafe; do
     etcdctl --endpoints="$1" del --prefix "$2/$key" > /dev/null
 done
+etcdctl --endpoints="$1" put "$2/initialize" "$4" > /dev/null
 etcdctl --endpoints="$1" put "$2/failover" "{\\"member\\": \\"$3\\"}" > /dev/null
 """
 
@@ -45,7 +47,8 @@ async def start_from(
     for one in refills:
         instance = cluster.instance(one.instance)
         with progress.step("stop", instance.name):
-            # A primary that stops first leaves all its WAL to the copies that outlast a failed recovery.
+            # A primary that stops first leaves all its WAL to the copies that outlast a failed recovery, even
+            # if a standby takes over meanwhile.
             await stop_instances(deployment, cluster, [instance], [deployment.machine(one.node)])
             await stop_instances(deployment, cluster, [instance], deployment.nodes(cluster))
         with progress.step("refill", one.node) as note:
@@ -62,7 +65,8 @@ async def start_from(
 async def _promote(deployment: Deployment, cluster: Cluster, instance: Instance, node: Node, note: Note) -> None:
     """Start Patroni where the copy is, and nowhere else until it is the primary."""
     names = InstanceNames(instance)
-    told = [endpoints(deployment.topology, cluster), f"{NAMESPACE}{names.scope}", node.name]
+    data = (await read_copies(deployment, instance, [node.name]))[node.name]
+    told = [endpoints(deployment.topology, cluster), f"{NAMESPACE}{names.scope}", node.name, data.system]
     await node.run(["sh", "-ec", AS_ETCD_CLIENT + FORGET, "forget", *told])
     await enable(node, [names.patroni, *names.vip_units])
     note("waiting for the primary")
