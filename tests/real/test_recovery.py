@@ -75,6 +75,8 @@ def test_a_recovery_that_fails_leaves_the_old_data_to_go_on_with(pair: RealLab) 
     finally:
         pair.execute("witness", "sh", "-c", f"{bundles} -prune -exec chmod 750 {{}} +")
     assert f"tuchanka restore {CLUSTER}" in failed.stderr
+    pair.execute(NODES[0], "systemctl", "start", f"patroni@17-{INSTANCE}", status=None)
+    assert pair.execute(NODES[0], "systemctl", "is-active", f"patroni@17-{INSTANCE}", status=None) == "inactive"
     pair.run("restore", CLUSTER, "--yes", seconds=UP_S)
     wait_for(pair.is_healthy, "health", every=2)
     assert [pair.sql(node, ORDERS) for node in NODES] == ["-1", "-1"]

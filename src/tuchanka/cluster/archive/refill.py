@@ -16,13 +16,13 @@ from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.contract.stack import observe_for_decision, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.cluster.state import InstanceState
+from tuchanka.cluster.state import ClusterState, InstanceState
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.node.archive.contents import list_histories
 from tuchanka.node.archive.owner import ArchiveReader, StoredArchive
 from tuchanka.node.archive.recovery import BEGUN
 from tuchanka.node.archive.resolve import check_archive, resolve_target
-from tuchanka.node.archive.restore import RESERVE_BYTES, Recovered, refill
+from tuchanka.node.archive.restore import RESERVE_BYTES, Recovered, abandon_recovery, has_old_data, refill
 from tuchanka.node.archive.target import LATEST, RecoveryPoint, Target
 from tuchanka.node.postgres import storage, trial_start
 from tuchanka.node.postgres.controldata import ControlData, lsn, parse_controldata
@@ -249,8 +249,7 @@ async def _plan(
     machine, cluster = deployment.machine(node), deployment.topology.cluster_with_instance(instance.name)
     has_space = await _check_node(machine, instance, backup_bytes)
     state = await stack_of(cluster).observe(deployment, cluster)
-    away = {other.name for other in state.nodes if other.power == "off" or other.silent} - {node}
-    copies = await read_copies(deployment, instance, [other for other in instance.nodes if other not in away])
+    copies = await read_copies(deployment, instance, _list_reachable(state, instance, node))
     is_only = is_only_current_copy(node, state.instance(instance.name), copies)
     is_at_risk = is_only and not has_space
 
@@ -272,6 +271,31 @@ async def _plan(
         discards += f"; if the recovery fails, the only current copy is lost, because {node} has no space to keep it"
     copy = Refill(instance.name, node, str(target), fill, alone=is_alone, discards=discards)
     return PlannedRefill(copy, point)
+
+
+def _list_reachable(state: ClusterState, instance: Instance, node: str) -> list[str]:
+    """Return ``node``, and the instance's other nodes that answer."""
+    away = {other.name for other in state.nodes if other.power == "off" or other.silent} - {node}
+    return [other for other in instance.nodes if other not in away]
+
+
+async def abandon_recoveries(deployment: Deployment, cluster: Cluster, node: str, note: Note) -> None:
+    """Remove what failed or interrupted recoveries have left on a node, so that the old data can go on.
+
+    Raises:
+        DeploymentError: no node that answers has the old data.
+    """
+    machine = deployment.machine(node)
+    for instance in cluster.instances:
+        paths = instance.paths
+        if node not in instance.nodes or (await machine.run(["test", "-e", paths.rewinding], check=False)).status:
+            continue
+        reachable = _list_reachable(await stack_of(cluster).observe(deployment, cluster), instance, node)
+        if not (await has_old_data(machine, paths) or await read_copies(deployment, instance, reachable)):
+            what = f"the recovery of {instance.name} has not finished, and no other node that answers has a copy"
+            raise DeploymentError(what, where=node, hint="repeat the recovery", code="no-usable-data")
+        note(f"removing the unfinished recovery of {instance.name} from {node}")
+        await abandon_recovery(machine, paths)
 
 
 async def _find_newest_timeline(deployment: Deployment, instance: Instance) -> int:

@@ -184,15 +184,13 @@ async def refill(
         await handle(machine, paths, "drop-old")
         await machine.run(["touch", f"{paths.data}/{SET_ASIDE}"], user="postgres")
         await handle(machine, paths, "put-aside")
-    is_set_aside = (await machine.run(["test", "-e", f"{paths.old}/{SET_ASIDE}"], check=False)).status == 0
+    is_set_aside = await has_old_data(machine, paths)
     try:
         recovered = await _recover(machine, paths, port, point, note)
     except (DeploymentError, CommandFailed, DeadlineExceeded):
         if is_set_aside:
             note("putting the old data back")
-            await _stop(machine, paths)
-            await handle(machine, paths, "put-back")
-            await machine.run(["rm", f"{paths.data}/{SET_ASIDE}"], user="postgres")
+            await abandon_recovery(machine, paths)
         raise
     try:
         await push_histories(machine, paths.instance, paths.data)
@@ -203,6 +201,22 @@ async def refill(
     if is_set_aside:
         await handle(machine, paths, "drop-old")
     return recovered
+
+
+async def has_old_data(machine: Runner, paths: InstancePaths) -> bool:
+    """Say whether a recovery has set the old data aside."""
+    return (await machine.run(["test", "-e", f"{paths.old}/{SET_ASIDE}"], check=False)).status == 0
+
+
+async def abandon_recovery(machine: Runner, paths: InstancePaths) -> None:
+    """Delete the data of an unfinished recovery, and put the old data back if that was set aside."""
+    await _stop(machine, paths)
+    if await has_old_data(machine, paths):
+        await handle(machine, paths, "put-back")
+        await machine.run(["rm", f"{paths.data}/{SET_ASIDE}"], user="postgres")
+    else:
+        await handle(machine, paths, "delete")
+        await machine.run(["rm", "-f", paths.rewinding], user="postgres")
 
 
 async def _stop(machine: Runner, paths: InstancePaths) -> None:

@@ -12,6 +12,7 @@ from typing import Literal
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.runner import Completed
 from tuchanka.base.waiting import together, wait_until
+from tuchanka.cluster.archive.refill import abandon_recoveries
 from tuchanka.cluster.deployment.asking import ask, why_silent
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
@@ -149,6 +150,8 @@ async def _ask(deployment: Deployment, machine: Node, cluster: Cluster, *, thoro
 async def start(deployment: Deployment, cluster: Cluster, note: Note = lambda _: None) -> None:
     """Switch the machines on and start everything on all of them; safe to repeat."""
     await start_etcd(deployment, cluster, note)
+    for node in cluster.nodes:
+        await abandon_recoveries(deployment, cluster, node.name, note)
     await together(*(enable(node, _without_etcd(deployment, node.name)) for node in deployment.nodes(cluster)))
 
 
@@ -361,6 +364,7 @@ async def restore(deployment: Deployment, cluster: Cluster, node: str, progress:
     with progress.step("start", node) as note:
         await make_ready(machine)
         await _rejoin_etcd(deployment, cluster, machine, note)
+        await abandon_recoveries(deployment, cluster, node, note)
         await start_on(deployment, node)
     with progress.step("restore", node) as note:
         await _repair(deployment, cluster, note, node)

@@ -192,6 +192,10 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
         f"{UNITS}/vip-manager@.service.d/{LATE_ADDRESS}": wait_for_address(here.address),
         f"{DROP_INS}/around-postgres.conf": File(fill(PACKAGE, "around_postgres.j2")),
         f"{DROP_INS}/data-disk.conf": File(fill(PACKAGE, "data_disk.j2", home=PATHS.home)),
+        f"{UNITS}/{names.patroni}.d/whole-data.conf": File(
+            "# Patroni would promote a copy whose recovery from the archive has not been verified.\n"
+            f"[Unit]\nConditionPathExists=!{instance.paths.rewinding}\n"
+        ),
         f"{UNITS}/{names.patroni}.d/private-backups.conf": File(
             fill(PACKAGE, "private_backups.j2", config=instance.paths.config)
         ),
