@@ -33,7 +33,8 @@ def list_alarms(lab: RealLab) -> str:
 
 def change_by_hand(lab: RealLab) -> None:
     for node in NODES:
-        lab.execute(node, *AS_POSTGRES, "sh", "-c", f"cd /{DATA}; echo {node} > server.crt; touch notes-of-{node}")
+        write = f"cd /{DATA}; echo {node} > server.crt; touch notes-of-{node}; sync -f ."  # a power cut follows
+        lab.execute(node, *AS_POSTGRES, "sh", "-c", write)
     for statement in ("alter system set work_mem = '77MB'", "alter system set log_line_prefix = 'hidden '"):
         lab.sql(OLD, statement)
     lab.sql(OLD, "select pg_reload_conf()")
