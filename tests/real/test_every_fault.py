@@ -19,9 +19,10 @@ from tuchanka.topology.load import parse
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.targets import unfit
 
-pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
-
 LOAD = os.environ.get("LOAD")
+# Only long tests are recorded, and the durations under a load must not determine the shards.
+pytestmark = [pytest.mark.lab, pytest.mark.apart, *([] if LOAD else [pytest.mark.long])]
+
 TEXT = LARGE_AND_DISTANT if LOAD else RECOMMENDED
 TOPOLOGY = parse(TEXT, "pair.toml")
 # The faults of other services and of devices need their own labs: services/test_faults, test_routed, test_fencing.
