@@ -1,0 +1,59 @@
+"""Patroni may not rewind commits that a subscription has confirmed to its publisher."""
+
+import json
+import sys
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from tuchanka.base.errors import CommandFailed
+from tuchanka.base.runner import Completed
+from tuchanka.node.guard import rewind
+from tuchanka.node.postgres import discarded_wal
+from tuchanka.node.postgres.written import Tail
+
+CONTROL = """\
+Database system identifier: 7000000123456
+Database cluster state: shut down
+Latest checkpoint location: 0/4000000
+Latest checkpoint's TimeLineID: 1
+Minimum recovery ending location: 0/0
+Min recovery ending loc's timeline: 0
+"""
+ORIGINS = [{"id": 1, "name": "the subscription feed", "is_asynchronous": True}]
+FORKED = Completed(0, json.dumps({"origins": ORIGINS, "history": "1\t0/3000000\tno recovery target"}), "")
+
+
+@pytest.mark.parametrize(
+    ("answer", "commits", "saved", "objection"),
+    [
+        (FORKED, 2, "", "has 2 commits of the subscription feed"),
+        (FORKED, 2, "shop/1-0-2000000-123456", "has 2 commits of the subscription feed"),
+        (FORKED, 2, "shop/1-0-3000000-123456", ""),
+        (FORKED, 0, "", ""),
+        (Completed(0, json.dumps({"origins": ORIGINS, "history": None}), ""), 2, "", ""),
+        (CommandFailed("a", "psql", 2, "refused"), 0, "", "can't be checked"),
+    ],
+    ids=["confirmed", "other WAL saved", "WAL saved", "no commits", "same timeline", "no answer"],
+)
+def test_a_rewind_that_may_discard_confirmed_commits_needs_a_restore(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    *,
+    answer: object,
+    commits: int,
+    saved: str,
+    objection: str,
+):
+    (tmp_path / saved).mkdir(parents=True, exist_ok=True)
+    machine = Mock(run=AsyncMock(side_effect=[Completed(0, CONTROL, ""), answer]))
+    monkeypatch.setattr(rewind, "ThisMachine", lambda _: machine)
+    monkeypatch.setattr(rewind, "written_after", AsyncMock(return_value=Tail(origins={1: commits})))
+    monkeypatch.setattr(discarded_wal, "SAVED", str(tmp_path))
+    monkeypatch.setattr(sys, "argv", ["rewind-check", "a", "shop", "17", "data", "--source-server", "host=b"])
+    assert rewind.main() == bool(objection)
+    said = capsys.readouterr().out
+    assert objection in said
+    assert ("tuchanka restore a" in said) == bool(objection)
