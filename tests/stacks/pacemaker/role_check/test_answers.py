@@ -48,3 +48,9 @@ def test_a_lag_that_is_no_size_is_refused():
 
 def test_a_primary_is_read_from_its_document():
     assert read_primary(PRIMARY.to_document()) == PRIMARY
+
+
+def test_a_document_has_patronis_keys_and_mentions_only_a_lost_quorum():
+    assert STANDBY.to_document()["xlog"] == {"replayed_location": 3 << 20}
+    assert Role().to_document() == {"state": "unknown", "role": "unknown"}
+    assert Role("primary", is_inquorate=True).to_document()["quorum"] is False
