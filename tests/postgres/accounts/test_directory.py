@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from tuchanka.base.errors import CommandFailed, DeploymentError
 from tuchanka.base.runner import Completed
-from tuchanka.node.roles.directory import Entry, Membership, Name, ask_directory, read_ldif, read_name
+from tuchanka.node.roles.directory import Entry, Membership, Name, ask_directory, combine_terms, read_ldif, read_name
 from tuchanka.node.roles.settings import PEOPLE, Synced, synced_json
 from tuchanka.node.roles.sync import sync
 from tuchanka.node.timers import read_entry
@@ -282,3 +282,44 @@ def test_what_it_is_told_is_what_it_reads(tmp_path: Path):
     assert read_entry(str(file), "krogan2", Synced) == SYNCED
     with pytest.raises(SystemExit, match="2"):
         read_entry(str(file), "krogan4", Synced)
+
+
+def test_comments_and_the_result_are_no_entries():
+    text = "# alice: a person\ndn: uid=alice\nuid: alice\n\nsearch: 2\nresult: 0 Success\n"
+    assert [*read_ldif(text)] == [{"dn": ("uid=alice",), "uid": ("alice",)}]
+
+
+def test_both_escapes_of_a_comma_give_the_same_name():
+    assert read_name(r"CN=a\, b,DC=c") == read_name(r"cn=A\2C B, dc=C") == (("cn", "a, b"), ("dc", "c"))
+
+
+@pytest.mark.parametrize(("count", "length", "sizes"), [(0, 1, []), (51, 1, [50, 1]), (4, 1000, [3, 1])])
+def test_a_filter_has_a_limited_number_of_terms_and_a_limited_length(count: int, length: int, sizes: list[int]):
+    assert [found.count("=") for found in combine_terms(count * [f"(cn={length * 'a'})"])] == sizes
+
+
+@pytest.mark.parametrize(("policy", "locked"), [("policy", False), ("strict", True)])
+def test_a_persons_own_policy_decides_whether_a_lock_ends(policy: str, locked: bool):
+    text = OPEN_LDAP.replace("uid: dave\n", f"uid: dave\npwdPolicySubentry: cn={policy},dc=tuchanka\n")
+    text += "\ndn: cn=strict,dc=tuchanka\nobjectClass: pwdPolicy\npwdLockoutDuration: 0\n"
+    assert ("dave" in asyncio.run(ask_directory(Directory(text), SYNCED)).locked) == locked
+
+
+def test_the_members_of_other_entries_are_not_asked_for():
+    machine = Directory("dn: cn=policy,dc=tuchanka\nobjectClass: pwdPolicy\nmember: uid=alice,dc=tuchanka")
+    assert (asyncio.run(ask_directory(machine, SYNCED)).missing, len(machine.searches)) == (("dba",), 1)
+
+
+@pytest.mark.parametrize("rest", ["", "dn: CN=DBA\nmember: CN=P0\n\n"], ids=["no entry", "no range"])
+def test_a_group_whose_later_members_are_withheld_changes_nothing(rest: str):
+    class Withholding(Directory):
+        def answer(self, line: str, wanted: str) -> str:
+            return f"{rest}result: 0 Success\n" if "range" in wanted else super().answer(line, wanted)
+
+    with pytest.raises(DeploymentError, match="returned only 3 members"):
+        asyncio.run(ask_directory(Withholding(active_directory(5), most=3), SYNCED))
+
+
+def test_an_answer_without_its_result_changes_nothing():
+    with pytest.raises(DeploymentError, match="truncated"):
+        asyncio.run(ask_directory(Directory(active_directory(5), cut=(1, 0.5)), SYNCED))

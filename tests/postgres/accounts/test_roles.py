@@ -105,3 +105,30 @@ def test_a_name_that_no_role_can_have_keeps_nobody_else_out(name: str):
     found = plan_changes({name: {"readers"}, "bob": {"readers"}}, GROUPS, OTHERS)
     assert [one.does for one in found if one.who == name] == ["is not a valid role name, and is skipped"]
     assert "bob" in {one.who for one in found if one.statements}
+
+
+@pytest.mark.parametrize(
+    ("role", "does"),
+    [(of("bob", PEOPLE, may_log_in=False), ["may log in again"]), (of("bob", PEOPLE), [])],
+)
+def test_only_a_person_without_a_login_gets_it_back(role: Role, does: list[str]):
+    assert [change.does for change in plan_changes({"bob": {"dba"}}, {"dba": []}, [role])] == does
+
+
+@pytest.mark.parametrize(
+    ("missing", "locked", "is_revoked"), [((), (), True), (("dba",), (), False), (("dba",), ("bob",), True)]
+)
+def test_while_a_group_is_missing_only_a_locked_person_loses_anything(
+    missing: tuple[str, ...], locked: tuple[str, ...], is_revoked: bool
+):
+    there = [*OTHERS, of("bob", PEOPLE, "owners")]
+    told = Membership({}, frozenset(locked), missing)
+    made, why = select_safe_changes(plan_changes({}, GROUPS, there), told, there)
+    assert ([change.takes for change in made], len(why)) == ((["login", "role"], 0) if is_revoked else ([], 1))
+
+
+@pytest.mark.parametrize(("count", "names"), [(2, "(p0, p1)"), (4, "(p0, p1, p2 …)")])
+def test_the_first_people_who_would_lose_their_login_are_named(count: int, names: str):
+    there = [of(f"p{number}", PEOPLE) for number in range(count)]
+    _, (why,) = select_safe_changes(plan_changes({}, {}, there), Membership({}), there)
+    assert names in why
