@@ -1,0 +1,14 @@
+use strict;
+use warnings;
+use Table;
+
+subject 'Common.pm', 'Common';
+
+table sub { umask 027; Common::replace_file( 'file', 'text', @_ ); sprintf '%o', ( stat 'file' )[2] & 0777 } => {},
+    [ 'a file follows the umask',   '= 640, +file' ],
+    [ 'a mode overrides the umask', '= 644, +file', args => [0644] ];
+
+table sub { open my $file, '>', 'file' or die $!; Common::sync_file( $file, 'data' ) } => {},
+    [ 'a file and its directory are flushed',     '= 1, +file', 'IO::Handle::sync' => 1 ],
+    [ 'a file that is not flushed is a failure',  '= 0, +file', 'IO::Handle::sync' => [ 0, 1 ] ],
+    [ 'a directory that is not flushed fails too', '= 0, +file', 'IO::Handle::sync' => [ 1, 0 ] ];
