@@ -53,3 +53,13 @@ def test_a_former_pair_loses_its_marks_once_its_keeper_has_stopped(tmp_path: Pat
     script = RESTART_KEEPERS.replace(SETTINGS, ".").replace(KEPT, "marks").replace(RUN, "run")
     assert run(tmp_path, script, f"failing={failing}")[0] == bool(failing)
     assert {file.stem for file in tmp_path.glob("marks/*")} == left
+
+
+def test_a_spare_role_check_that_has_not_started_is_not_stopped(tmp_path: Path):
+    status, steps = run(tmp_path, render_restart("role-check", ".", "owner"), "stopped=role-check-spare-shop")
+    assert (status, steps[-1]) == (0, "restart role-check@shop")
+
+
+def test_without_any_settings_every_daemon_is_stopped(tmp_path: Path):
+    stops = [f"stop role-check@{name}.service" for name in ("shop", "gone")]
+    assert run(tmp_path, render_restart("role-check", "missing", "owner")) == (0, stops)

@@ -5,7 +5,7 @@ import pytest
 
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, seen, view
 from tuchanka.cluster.health import problems
-from tuchanka.node.crm import CrmNode, parse
+from tuchanka.node.crm import INFINITY, CrmNode, parse, read_quorum
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 
 UP = CrmNode(online=True, standby=False, maintenance=False, unclean=False)
@@ -132,3 +132,40 @@ def test_a_server_that_failed_and_is_tried_again_is_told_so():
     failed = replace(read, roles=roles, fail_counts={("krogan2", B): "1"})
     state = join_reports(CLUSTER, {name: replace(look, crm=failed) for name, look in healthy().items()})
     assert f"krogan2 failed on {B} (1); Pacemaker retries after a minute" in problems(state, CLUSTER)
+
+
+def test_nodes_get_the_names_of_the_topology():
+    read = parse(seen("healthy.xml"), {A: "first"})
+    assert read is not None
+    assert (read.coordinator, read.nodes.keys(), read.roles["krogan2", "first"]) == (
+        "first",
+        {"first", B},
+        "Promoted",
+    )
+
+
+@pytest.mark.parametrize(("text", "score"), [("+INFINITY", INFINITY), ("-INFINITY", -INFINITY), ("red", 0)])
+def test_a_score_may_be_a_word(text: str, score: int):
+    read = parse(seen("healthy.xml").replace('value="1001"', f'value="{text}"'))
+    assert read is not None
+    assert read.scores["krogan2", A] == score
+
+
+@pytest.mark.parametrize(
+    ("file", "witness", "device", "without"),
+    [
+        ("quorum.txt", True, True, (A,)),
+        ("quorum.txt", False, None, ()),
+        ("no-quorum.txt", True, False, ()),
+    ],
+)
+def test_a_node_lacks_the_witnesss_vote_only_if_the_witness_votes(
+    file: str, witness: bool, device: bool | None, without: tuple[str, ...]
+):
+    read = read_quorum(seen(file).replace(" A,V,", "A,NV,", 1), witness=witness, nodes=(A, B))
+    assert (read.device, read.without, read.expected) == (device, without, 3)
+
+
+def test_a_stopped_corosync_has_no_votes():
+    read = read_quorum("Cannot initialize QUORUM service", witness=True)
+    assert (read.quorate, read.votes, read.expected) == (False, 0, 0)

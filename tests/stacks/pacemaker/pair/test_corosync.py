@@ -141,7 +141,8 @@ def test_no_sockets_are_listed_while_the_session_is_open(monkeypatch: pytest.Mon
 @pytest.mark.parametrize("failing", ["quorum_initialize", "quorum_getquorate"])
 def test_the_role_check_has_no_quorum_after_a_failed_call_and_connects_again(libraries: Libraries, failing: str):
     quorum, libraries.failing = Quorum(), failing
-    assert not quorum.is_quorate()
+    assert quorum.is_quorate() is None
+    assert ("quorum_finalize" in libraries.calls) == (failing == "quorum_getquorate")
     for connects in (True, False):
         libraries.failing, libraries.calls = "", {}
         assert quorum.is_quorate()
