@@ -7,7 +7,7 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.real.conftest import Watched
-from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, RealLab, wait_for
+from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, RealLab, wait_for
 from tests.real.pairs import start_pair
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
@@ -68,6 +68,8 @@ def test_a_recovery_outlasts_an_outage_of_the_repository_during_its_replay(pair:
 
 def test_a_recovery_that_fails_leaves_the_old_data_to_go_on_with(pair: RealLab) -> None:
     target = have_accident(pair)
+    histories = ("sh", "-c", f"ls /{DATA}/pg_wal | grep history")
+    before = pair.execute(NODES[1], *histories, status=None)
     bundles = f"find {REPOSITORY} -path '*/backup/*' -name bundle"
     pair.execute("witness", "sh", "-c", f"{bundles} -exec chmod 000 {{}} +")
     try:
@@ -75,6 +77,7 @@ def test_a_recovery_that_fails_leaves_the_old_data_to_go_on_with(pair: RealLab) 
     finally:
         pair.execute("witness", "sh", "-c", f"{bundles} -prune -exec chmod 750 {{}} +")
     assert f"tuchanka restore {CLUSTER}" in failed.stderr
+    assert pair.execute(NODES[1], *histories, status=None) == before, "the standby has taken over"
     pair.execute(NODES[0], "systemctl", "start", f"patroni@17-{INSTANCE}", status=None)
     assert pair.execute(NODES[0], "systemctl", "is-active", f"patroni@17-{INSTANCE}", status=None) == "inactive"
     pair.run("restore", CLUSTER, "--yes", seconds=UP_S)

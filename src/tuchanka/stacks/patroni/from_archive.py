@@ -26,6 +26,10 @@ done
 etcdctl --endpoints="$1" put "$2/initialize" "$4" > /dev/null
 etcdctl --endpoints="$1" put "$2/failover" "{\\"member\\": \\"$3\\"}" > /dev/null
 """
+KILL = """
+SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet "$0"
+! systemctl is-active --quiet "$0" || systemctl kill --kill-who=main --signal=KILL "$0"
+"""
 
 
 async def start_from(
@@ -47,10 +51,7 @@ async def start_from(
     for one in refills:
         instance = cluster.instance(one.instance)
         with progress.step("stop", instance.name):
-            # A primary that stops first leaves all its WAL to the copies that outlast a failed recovery, even
-            # if a standby takes over meanwhile.
-            await stop_instances(deployment, cluster, [instance], [deployment.machine(one.node)])
-            await stop_instances(deployment, cluster, [instance], deployment.nodes(cluster))
+            await _stop(deployment, cluster, instance, one.node)
         with progress.step("refill", one.node) as note:
             recovered.append(await one.fill(note))
         if one.alone:
@@ -60,6 +61,19 @@ async def start_from(
             await set_passwords(deployment, instance, one.node)  # the archive has those of its time
     await bring_up(deployment, cluster, progress)
     return recovered
+
+
+async def _stop(deployment: Deployment, cluster: Cluster, instance: Instance, first: str) -> None:
+    """Stop the node ``first`` before the others, which get all its WAL, and outlast a failed recovery.
+
+    No standby may take over meanwhile. A Patroni that is stopped would stop its server, so it is killed instead.
+    """
+    state = (await observe(deployment, cluster)).instance(instance.name)
+    for copy in state.copies if state.primary == first else ():
+        if copy.role == "standby" and not copy.may_be_primary:
+            await deployment.machine(copy.node).run(["sh", "-ec", KILL, InstanceNames(instance).patroni])
+    await stop_instances(deployment, cluster, [instance], [deployment.machine(first)])
+    await stop_instances(deployment, cluster, [instance], deployment.nodes(cluster))
 
 
 async def _promote(deployment: Deployment, cluster: Cluster, instance: Instance, node: Node, note: Note) -> None:
