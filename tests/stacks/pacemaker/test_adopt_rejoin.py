@@ -14,7 +14,8 @@ from tests import clock
 from tests.fake_machines import FakeProvider
 from tests.made import make
 from tests.measure.heartbeat.server import Server, binaries, created
-from tests.stacks.pacemaker.test_restore_node import CLUSTER, PRIMARY, TOPOLOGY, Copy
+from tests.stacks.pacemaker.fake_node import PRIMARY, Copy
+from tests.stacks.pacemaker.test_restore_node import CLUSTER, TOPOLOGY
 from tests.stacks.pacemaker.test_restore_plan import LOST, NODE
 from tests.stacks.pacemaker.views import B, changed, plan_for
 from tuchanka.base.errors import RestoreRefused

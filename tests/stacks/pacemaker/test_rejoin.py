@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from tests.conftest import ROOT
 from tests.refusals import raises_code
+from tests.stacks.pacemaker.fake_node import redirect_rejoin_files
 from tests.stacks.pacemaker.test_restore_plan import LOST, NODE
 from tests.stacks.pacemaker.views import changed
 from tuchanka.base.errors import DeploymentError, NeedsAdministrator, RestoreRefused
@@ -138,10 +139,7 @@ def test_what_an_administrator_has_set_in_the_cib(part: str, word: str):
 
 @pytest.fixture
 def healer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Healer:
-    for name, path in [*vars(files).items()]:
-        if name.isupper() and path.startswith("/"):
-            monkeypatch.setattr(files, name, str(tmp_path / name))
-    Path(files.WANTED).touch()
+    redirect_rejoin_files(tmp_path, monkeypatch)
     return Healer(node_settings(PAIR, NODE), lambda: None, 0.0)
 
 

@@ -1,12 +1,11 @@
 """The ``restore`` of a node: that it decides as ``tuchanka restore`` does, and what it does then."""
 
 import asyncio
-import json
 import re
 import subprocess
 import sys
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
@@ -18,142 +17,28 @@ from hypothesis import strategies as st
 from tests import clock
 from tests.fake_machines import Answer, FakeProvider, Step
 from tests.refusals import raises_code
-from tests.stacks.pacemaker.views import A, B, healthy, seen
+from tests.stacks.pacemaker.fake_node import FORK, NODE, PRIMARY, Copy
+from tests.stacks.pacemaker.views import seen
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, TuchankaError
 from tuchanka.base.instance_paths import PGPASS
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.state import ClusterState
-from tuchanka.node.postgres.controldata import position_text
-from tuchanka.node.postgres.wal import Segment, segment_name
-from tuchanka.node.restore import node_command
+from tuchanka.node.restore import node_command, restorer
 from tuchanka.node.restore.facts import METHODS
 from tuchanka.node.restore.local import LocalRestorer
 from tuchanka.node.restore.node_state import find_primary, read_settings, write_settings
 from tuchanka.node.restore.plan import RestoreStep
 from tuchanka.services.node_package import LINK
-from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.stacks.pacemaker.render.files import PROGRAM, command_files, node_settings
 from tuchanka.stacks.pacemaker.restore import repair
 from tuchanka.topology.load import load
 
 TOPOLOGY = load(None)
 CLUSTER = TOPOLOGY.cluster("tuchanka2")
-NODE, PRIMARY = B, A
 SETTINGS = node_settings(CLUSTER, NODE)
 DATA = SETTINGS.instance("krogan2").paths.data
-FORK = 0x5000048
-
-
-@dataclass(frozen=True)
-class Copy:
-    """A copy as its node's files show it, and the primary: what both ways of asking are told."""
-
-    state: str = "in production"
-    timeline: int = 1
-    reached: int = FORK + 0x100
-    system: str = "7"
-    readable: bool = True
-    size: int = 1 << 20
-    free: int = 1 << 40
-    kept: bool = False
-    half_rewound: bool = False
-    in_recovery: bool | None = None
-    streams: bool = False
-    primary: bool = True
-    primary_timeline: int = 2
-    primary_reached: int = 0x6000000
-    primary_system: str = "7"
-    forks: tuple[tuple[int, int], ...] = ((1, FORK),)
-
-    @property
-    def history(self) -> str:
-        return "".join(
-            f"{timeline}\t{position_text(fork)}\tno recovery target specified\n" for timeline, fork in self.forks
-        )
-
-    @property
-    def files(self) -> str:
-        """What ``copy_facts.script`` shows."""
-        control = (
-            f"Database cluster state: {self.state}\nDatabase system identifier: {self.system}\n"
-            f"Latest checkpoint location: {position_text(self.reached)}\n"
-            f"Latest checkpoint's TimeLineID: {self.timeline}\n"
-            "Latest checkpoint's full_page_writes: on\nData page checksum version: 1\n"
-            "Minimum recovery ending location: 0/0\nMin recovery ending loc's timeline: 0\n"
-        )
-        sections = {
-            "control": control if self.readable else "",
-            "wal": "\n".join(segment_name(Segment(self.timeline, number)) for number in range(8)),
-            "server": "runs" if self.in_recovery is not None else "",
-            "data": str(self.size),
-            "free": str(self.free),
-            "kept": "old" if self.kept else "",
-            "rewinding": "mark" if self.half_rewound else "",
-        }
-        return "".join(f"@@{name}\n{text}\n" for name, text in sections.items())
-
-    @property
-    def here(self) -> str:
-        """What ``node_look.script`` shows on a node without a cluster stack."""
-        answer = {None: "", True: "t|streaming" if self.streams else "t|", False: "f|"}[self.in_recovery]
-        return f"@@stack\ninactive\n@@sql krogan2\n{answer}\n"
-
-    @property
-    def as_superuser(self) -> str:
-        files = [segment_name(Segment(timeline, number)) for timeline in (1, 2, 3) for number in range(8)]
-        return json.dumps(
-            {
-                "timeline": f"{self.primary_timeline:08X}",
-                "position": position_text(self.primary_reached),
-                "history": self.history,
-                "system": self.primary_system,
-                "bytes": 1 << 20,
-                "files": files,
-            }
-        )
-
-    def over_replication(self, question: str) -> str:
-        if not self.primary:
-            return ""
-        if question.startswith("SHOW"):
-            return "off\n"
-        if question == "IDENTIFY_SYSTEM":
-            return f"{self.primary_system}|{self.primary_timeline}|{position_text(self.primary_reached)}|\n"
-        assert question == f"TIMELINE_HISTORY {self.primary_timeline}"
-        return f"{self.primary_timeline:08X}.history|{self.history}"
-
-    @property
-    def cluster(self) -> ClusterState:
-        """What ``observe`` sees from outside."""
-        state = join_reports(CLUSTER, healthy())
-        copies = {
-            PRIMARY: {"role": "primary" if self.primary else "stopped"},
-            NODE: {
-                "role": "standby" if self.streams else "stopped",
-                "in_recovery": self.in_recovery,
-                "state": "streaming" if self.streams else None,
-            },
-        }
-        instance = state.instance("krogan2")
-        changed = tuple(replace(copy, **copies[copy.node]) for copy in instance.copies)
-        nodes = tuple(replace(node, stack_running=node.name != NODE) for node in state.nodes)
-        return replace(state, nodes=nodes, instances=(replace(instance, copies=changed),))
-
-    def answer(self, step: Step) -> Answer | None:
-        """How the commands end that only look."""
-        if "pg_waldump" in step.what:
-            return Completed(0, f"error in WAL record at {position_text(self.reached)}: invalid\n", "")
-        if "pg_controldata" in step.stdin:
-            return Completed(0, self.files, "")
-        if "crm_mon" in step.stdin:
-            return Completed(0, self.here, "")
-        if "replication=true" in step.what:
-            return Completed(0, self.over_replication(step.what.rpartition(" -c ")[2]), "")
-        if step.machine == PRIMARY and "pg_ls_waldir" in step.stdin:
-            return Completed(0, self.as_superuser + "\n", "")
-        return None
 
 
 def outcome(plan: Callable[[], tuple[RestoreStep, ...]]) -> tuple[RestoreStep, ...] | str:
@@ -316,7 +201,7 @@ def test_a_base_backup_that_fails_ends_it_with_everything_as_it_was():
 
 
 def test_a_restart_that_does_not_stream_is_followed_by_a_base_backup(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("tuchanka.node.restore.restorer.STREAM_S", 0.0)
+    monkeypatch.setattr(restorer, "STREAM_S", 0.0)
     acted = Acted(Copy(timeline=2, state="in archive recovery"), streams_after=("pg_basebackup",))
     acted.run()
     assert [text for text in acted.said if "keep the data as it is" in text]
@@ -340,10 +225,10 @@ def test_a_membership_without_the_primary_is_not_enough():
         [("quorumtool", Completed(0, "tuchanka4a tuchanka4b", "")), ("is-active", Completed(3, "", ""))]
     ).machine("tuchanka4a")
     machine.on = True
-    restorer = LocalRestorer(machine, node_settings(TOPOLOGY.cluster("tuchanka4"), machine.name), print)
-    clock.run(restorer.join_membership({"tuchanka4b"}))
+    local = LocalRestorer(machine, node_settings(TOPOLOGY.cluster("tuchanka4"), machine.name), print)
+    clock.run(local.join_membership({"tuchanka4b"}))
     with pytest.raises(DeadlineExceeded):
-        clock.run(restorer.join_membership({"tuchanka4c"}))
+        clock.run(local.join_membership({"tuchanka4c"}))
 
 
 def test_a_dry_run_changes_nothing():
@@ -438,8 +323,6 @@ def test_a_step_keeps_the_nodes_own_files(action: str, order: list[str], monkeyp
     machine, kept = FakeProvider([]).machine(NODE), SETTINGS.instances[0]
     machine.on = True
     monkeypatch.setattr(LocalRestorer, "locate_primary", AsyncMock(return_value=PRIMARY))
-    monkeypatch.setattr(
-        "tuchanka.node.restore.restorer.delta_restore", lambda *_: machine.run(["own-files", "the restore"])
-    )
+    monkeypatch.setattr(restorer, "delta_restore", lambda *_: machine.run(["own-files", "the restore"]))
     asyncio.run(LocalRestorer(machine, SETTINGS, print).change_data(kept, RestoreStep(action, kept.name, ""), print))
     assert re.findall(r"own-files (the restore|\S+)", "\n".join(machine.provider.commands())) == order

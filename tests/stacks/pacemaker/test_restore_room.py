@@ -6,7 +6,8 @@ from dataclasses import replace
 import pytest
 
 from tests.refusals import raises_code
-from tests.stacks.pacemaker.test_restore_node import Copy, on_the_node
+from tests.stacks.pacemaker.fake_node import Copy
+from tests.stacks.pacemaker.test_restore_node import on_the_node
 from tests.stacks.pacemaker.test_restore_plan import LOST, NODE
 from tests.stacks.pacemaker.views import changed, plan_for
 from tuchanka.base.errors import DeploymentError

@@ -1,0 +1,275 @@
+"""What the automatic rejoin starts, discards and reports, from its timer's call to its exit status."""
+
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from tests.stacks.pacemaker.fake_node import DIVERGED, HALF_REWOUND, LAGGING, NODE, Copy, FakeNode
+from tuchanka.base.errors import CommandFailed
+from tuchanka.base.runner import Completed
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.rejoin import files, state
+from tuchanka.node.rejoin.healer import GRACE_S, RUN_S
+from tuchanka.node.rejoin.limits import LAST_RESORT_S, Record
+
+JOIN = ["start corosync", "start pacemaker", "forget-score", "clean-up"]
+SOLE = Marks(sole=True, complete=True, known=True)
+FAILS = CommandFailed(NODE, "a program", 1, "the disk is full")
+MAINTENANCE = """\
+<cib><configuration><crm_config><nvpair name="maintenance-mode" value="on"/></crm_config></configuration></cib>"""
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeNode:
+    return FakeNode(tmp_path, monkeypatch)
+
+
+def stop_by_hand() -> None:
+    Path(files.WANTED).unlink()
+
+
+def check_waiting(node: FakeNode, reason: str, effects: tuple[str, ...] = ()) -> None:
+    """Assert that the node asks for an administrator after only these effects."""
+    assert node.heal() == 3
+    report = state.read_text(files.REPORT)
+    assert report.startswith("waiting ")
+    assert reason in report
+    assert node.effects == [*effects]
+
+
+@pytest.mark.parametrize(
+    ("copy", "effects", "record"),
+    [
+        (LAGGING, JOIN, Record(starts=1)),
+        (DIVERGED, ["save-wal", "keep-copy", "rewind", *JOIN, "drop-old"], Record(starts=1)),
+        (HALF_REWOUND, ["basebackup", *JOIN, "drop-old"], Record(starts=1, begun_copies=1, has_copied=True)),
+    ],
+    ids=["restart", "rewind", "base backup"],
+)
+def test_a_booted_node_rejoins_at_once_by_the_cheapest_method(
+    node: FakeNode, copy: Copy, effects: list[str], record: Record
+):
+    node.copy = copy
+    state.replace_text(files.HEALTHY_SINCE, str(time.monotonic() - 86400))
+    assert (node.heal(), node.effects) == (0, effects)
+    assert (state.read_record(), state.read_text(files.REPORT), node.now < 1) == (record, "", True)
+
+
+@pytest.mark.parametrize(("is_promoted", "effects", "prepared"), [(False, [], ""), (True, ["grant"], "4711")])
+def test_a_working_node_forgets_its_refusal_and_prepares_its_primary_for_rewinds(
+    node: FakeNode, is_promoted: bool, effects: list[str], prepared: str
+):
+    node.join_cluster()
+    node.is_promoted = is_promoted
+    state.write_record(Record(refusal="was reverted"))
+    assert (node.heal(), node.effects, state.read_record()) == (0, effects, Record())
+    assert Path(files.PREPARED).read_text() == prepared
+
+
+@pytest.mark.parametrize("failures", [0, 1])
+def test_only_the_old_data_of_an_own_interrupted_attempt_is_deleted(node: FakeNode, failures: int):
+    node.join_cluster()
+    Path(node.settings.instances[0].paths.old).mkdir()
+    state.write_record(Record(failures=failures))
+    assert (node.heal(), node.effects) == (0, failures * ["drop-old"])
+
+
+@pytest.mark.parametrize("progress", ["none", "recovery", "failover"])
+def test_pacemaker_gets_time_for_a_repair_while_there_is_progress(node: FakeNode, progress: str):
+    node.join_cluster(cure="clean-up")
+    if progress == "recovery":
+        node.answers["server=.*\n"] = lambda: Completed(0, f"startup {min(node.now, 20):.0f}\n", "")
+    if progress == "failover":
+        node.peer = "standby"
+        node.when(20, peer="primary")
+    node.when(GRACE_S + 10, cure="")
+    assert node.heal() == 0
+    assert bool(node.effects) == (progress == "none")
+    assert node.count_commands("crm_mon") < GRACE_S / 2
+
+
+@pytest.mark.parametrize(
+    ("nodes", "stops"), [(2, ["stop pacemaker", "stop corosync"]), (3, ["stop pacemaker"])], ids=["pair", "three"]
+)
+def test_a_broken_standby_is_restored_and_a_larger_cluster_keeps_its_vote(
+    node: FakeNode, nodes: int, stops: list[str]
+):
+    node.configure(nodes=nodes)
+    node.join_cluster(cure="clean-up")
+    assert (node.heal(), node.effects) == (0, [*stops, *JOIN])
+
+
+@pytest.mark.parametrize(
+    ("hold", "reason"),
+    [
+        (lambda _: stop_by_hand(), "stopped there by a command"),
+        (lambda node: node.cib.write_text(MAINTENANCE), "the cluster is in maintenance"),
+        (lambda _: state.write_record(Record(refusal="was reverted")), "was reverted"),
+        (lambda _: Path(files.RECORD).write_text("{"), "is damaged"),
+    ],
+)
+def test_a_hold_is_reported_at_once(node: FakeNode, hold: Callable[[FakeNode], None], reason: str):
+    node.join_cluster(cure="clean-up")
+    hold(node)
+    check_waiting(node, reason)
+    assert node.now < 1
+
+
+def test_a_failed_disk_is_not_written_again(node: FakeNode):
+    Path(files.STORAGE_FAILED).touch()
+    check_waiting(node, "its storage has failed a write")
+
+
+def test_damage_in_the_journal_is_not_overwritten(node: FakeNode):
+    node.answers["^journalctl .*--priority=err"] = Completed(0, "PANIC: invalid page in block 7\n", "")
+    check_waiting(node, "has reported damage (PANIC: invalid page in block 7)")
+
+
+def test_a_server_that_was_started_by_hand_is_left_alone(node: FakeNode):
+    node.units = {"server"}
+    check_waiting(node, "is running outside the cluster")
+
+
+def test_the_servers_of_an_interrupted_attempt_are_stopped(node: FakeNode):
+    node.units = {"shown", "standby"}
+    assert (node.heal(), node.effects) == (0, ["stop standby", "stop shown", *JOIN])
+
+
+def test_commits_that_may_have_been_acknowledged_are_not_discarded(node: FakeNode):
+    node.copy, node.answers["awk -v stopped"] = DIVERGED, Completed(0, "1|1|0|||2027-01-31 09:00:00|\n", "")
+    check_waiting(node, "1 transaction with 1 row")
+
+
+def test_a_refusal_to_discard_the_only_copy_outlasts_the_peer(node: FakeNode):
+    node.copy, node.marks = Copy(timeline=3), SOLE
+    check_waiting(node, "may have the only copy")
+    node.peer = "off"
+    check_waiting(node, "may have the only copy")
+
+
+@pytest.mark.parametrize("record", [Record(has_copied=True), Record(begun_copies=2)])
+def test_a_second_full_copy_needs_an_administrator(node: FakeNode, record: Record):
+    node.copy = HALF_REWOUND
+    state.write_record(record)
+    check_waiting(node, "another full copy")
+
+
+@pytest.mark.parametrize(
+    ("copy", "peer", "failures", "moment"),
+    [
+        (LAGGING, "off", 1, 5),
+        (LAGGING, "primary", 0, "SHOW transaction_read_only"),
+        (HALF_REWOUND, "primary", 0, "IDENTIFY_SYSTEM"),
+    ],
+    ids=["in the pause", "before the plan", "during the plan"],
+)
+def test_a_stop_by_hand_is_obeyed_until_the_first_change(
+    node: FakeNode, copy: Copy, peer: str, failures: int, moment: float | str
+):
+    node.copy, node.peer = copy, peer
+    state.write_record(Record(failures=failures))
+    node.when(moment, stop_by_hand)
+    check_waiting(node, "stopped there by a command")
+    assert state.read_record() == Record(failures=failures)
+
+
+@pytest.mark.parametrize(("failures", "pause_s"), [(1, 10), (2, 60)])
+def test_an_attempt_after_a_failure_follows_a_pause(
+    node: FakeNode, failures: int, pause_s: float, capsys: pytest.CaptureFixture[str]
+):
+    state.write_record(Record(failures=failures, last_error="no route"))
+    assert (node.heal(), node.effects) == (0, JOIN)
+    assert node.times["start corosync"] == pytest.approx(pause_s, abs=1)
+    assert f"pausing for {pause_s} s: no route" in capsys.readouterr().err
+
+
+def test_three_failures_keep_the_node_out_while_its_peer_serves(node: FakeNode):
+    node.answers["^touch"] = FAILS
+    assert (node.heal(), state.read_record().failures) == (0, 3)
+    node.effects.clear()
+    check_waiting(node, "3 attempts to rejoin have failed ('a program'")
+
+
+def test_beyond_its_limits_a_node_still_starts_a_cluster_that_is_down(node: FakeNode):
+    node.peer, node.marks = "off", SOLE
+    state.write_record(Record(failures=3))
+    node.when("start corosync", is_promoted=True)
+    assert (node.heal(), node.times["start pacemaker"] > LAST_RESORT_S) == (0, True)
+
+
+def test_a_standby_is_copied_only_after_a_second_restart_has_failed(node: FakeNode):
+    node.cure = "basebackup"
+    while "basebackup" not in node.effects:
+        assert (node.heal(), node.now < 600) == (0, True)
+    assert node.effects[: node.effects.index("basebackup")].count("start pacemaker") == 2
+
+
+def test_a_cut_network_counts_as_no_failure_and_starts_nothing_that_could_fence(node: FakeNode):
+    node.answers["quorumtool -l"] = Completed(0, NODE, "")
+    assert (node.heal(), state.read_record(), {*node.effects}) == (0, Record(), {"start corosync", "stop corosync"})
+    assert state.read_text(files.REPORT).startswith("working a Corosync membership")
+
+
+def test_a_node_without_usable_data_starts_no_cluster(node: FakeNode):
+    node.peer, node.copy = "off", HALF_REWOUND
+    check_waiting(node, "has no usable data")
+    assert state.read_record() == Record()
+
+
+@pytest.mark.parametrize("stops", [[], ["stop corosync"]], ids=["after a boot", "after Pacemaker's exit"])
+def test_a_sole_copy_starts_the_cluster_as_a_recorded_attempt(node: FakeNode, stops: list[str]):
+    node.peer, node.marks, node.units = "off", SOLE, {"corosync"} if stops else set()
+    node.when("start corosync", is_promoted=True)
+    assert (node.heal(), state.read_record()) == (0, Record(starts=1))
+    assert node.effects == [*stops, "start shown", "stop shown", "start pacemaker", "grant"]
+    assert node.count_commands("systemctl stop corosync\n") == len(stops)
+
+
+def test_no_server_is_started_on_data_that_is_still_being_copied(node: FakeNode):
+    node.peer, node.marks, node.work_ends = "off", SOLE, 20
+    node.when("start corosync", is_promoted=True)
+    assert (node.heal(), min(node.times.values()) >= 20) == (0, True)
+
+
+def test_a_node_joins_only_after_its_peers_have_fenced_it(node: FakeNode):
+    node.configure(fenced_s=20)
+    assert (node.heal(), node.effects, node.times["start corosync"] >= 20) == (0, JOIN, True)
+
+
+@pytest.mark.parametrize(
+    ("answers", "first"),
+    [
+        ({}, ["start pair-keeper", "start standby"]),
+        ({"systemd-run": Completed(1, "", "no memory")}, ["start pair-keeper", "start standby"]),
+        ({"grep .*primary_conninfo": Completed(1, "", "")}, []),
+    ],
+    ids=["a plain standby", "a failed start", "a copied primary_conninfo"],
+)
+def test_a_pairs_standby_starts_before_pacemaker_once_the_peer_runs_alone(
+    node: FakeNode, answers: dict[str, Completed], first: list[str], capsys: pytest.CaptureFixture[str]
+):
+    node.configure(has_commit_fence=True, fenced_s=20)
+    node.answers = {**answers, "SHOW synchronous_standby_names": Completed(0, f"off\n{NODE}", "")}
+    node.when(5, answers=answers)
+    assert (node.heal(), node.effects) == (0, [*first, *JOIN])
+    assert all(5 <= second < 6 for second in node.times.values())
+    assert ("left to Pacemaker" in capsys.readouterr().err) == ("systemd-run" in answers)
+
+
+@pytest.mark.parametrize("reason", ["never started", "paused", "manual"])
+def test_the_node_is_not_even_inspected_when_it_is_not_the_rejoins_turn(node: FakeNode, reason: str):
+    if reason == "never started":
+        stop_by_hand()
+        Path(files.KEPT).rmdir()
+    if reason == "paused":
+        Path(files.PAUSED).touch()
+    node.configure(rejoins=reason != "manual")
+    assert (node.heal(), node.provider.steps, node.now) == (0, [], 0 if reason == "manual" else RUN_S)
+
+
+def test_a_pause_does_not_interrupt_an_attempt(node: FakeNode):
+    node.copy = DIVERGED
+    node.when("prune", Path(files.PAUSED).touch)
+    assert (node.heal(), node.effects[-1]) == (0, "drop-old")
