@@ -17,6 +17,7 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.node.restore.facts import METHODS, Seen
 from tuchanka.node.restore.local import LocalRestorer
 from tuchanka.node.restore.plan import RestoreStep
+from tuchanka.node.restore.restorer import Steps
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.stacks.pacemaker.render.files import node_settings
 from tuchanka.stacks.pacemaker.restore import repair as restore
@@ -43,7 +44,7 @@ class Played(LocalRestorer):
         if step.action in self.fails:
             raise CommandFailed(NODE, step.action, 1, "it did not work")
 
-    async def plan(self) -> tuple[RestoreStep, ...]:
+    async def plan(self) -> Steps:
         seen = replace(self.seen, tried=frozenset(self.failed_methods["krogan2"]))
         return plan_for((seen,), NODE, force=False)
 
