@@ -134,3 +134,39 @@ def test_a_running_step_names_its_action_without_the_evidence():
 def test_a_failed_copy_beside_another_primary_needs_no_force(seen: Seen, actions: list[str]):
     steps = plan_for((seen,), NODE, force=False, stack_running=True, primaries=["krogan3"], failed=["krogan2"])
     assert [step.action for step in steps][: len(actions)] == actions
+
+
+def test_the_plan_names_commits_that_a_publisher_may_not_send_again():
+    source = replace(DIVERGED.source, origins=[{"id": 1, "name": "the subscription feed", "is_asynchronous": True}])
+    seen = replace(COPIED, source=source, tail=replace(COMMITS, origins={1: 2}))
+    texts = [step.text for step in plan_for((seen,), NODE, force=True)]
+    assert "the publisher may not send 2 commits of the subscription feed again" in " ".join(texts)
+
+
+ADOPTED = Capabilities(can_rewind=False, owns_instances=False)
+STANDBY = changed(BEHIND, data=replace(DATA, state="in archive recovery"))
+
+
+@pytest.mark.parametrize(
+    ("seen", "force", "why"),
+    [
+        (STANDBY, False, ""),
+        (STANDBY, True, "--force was given"),
+        (BEHIND, False, "was not shut down"),
+        (changed(BEHIND, data=replace(DATA, timeline=2, state="shut down")), False, "doesn't show where it ended"),
+        (DIVERGED, False, "no account of tuchanka's"),
+        (LATER_TIMELINE, False, "shares no history"),
+    ],
+)
+@pytest.mark.parametrize("is_running", [True, False])
+def test_an_adopted_copy_is_renamed_and_copied_unless_it_was_a_standby(
+    seen: Seen, force: bool, why: str, is_running: bool
+):
+    steps = plan_for((seen,), NODE, force=force, capabilities=ADOPTED, stack_running=is_running)
+    actions = [*bool(why) * ["base-backup"], "clean-up", *(not is_running) * ["start-cluster"]]
+    assert ([step.action for step in steps], why in steps[0].why) == (actions, True)
+
+
+def test_another_database_in_an_adopted_cluster_is_refused():
+    with raises_code(RestoreRefused, "only-copy", "another system identifier"):
+        plan_for((FOREIGN,), NODE, force=False, capabilities=ADOPTED)

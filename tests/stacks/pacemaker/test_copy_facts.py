@@ -1,0 +1,169 @@
+"""What a restore concludes from a copy's files: its WAL, its own commits, and the space on each disk."""
+
+import re
+from dataclasses import replace
+from typing import Any
+from unittest.mock import AsyncMock
+
+import pytest
+
+from tests import clock
+from tests.fake_machines import FakeMachine, FakeProvider, Script
+from tests.stacks.pacemaker.fake_node import Copy
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Completed
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.postgres.controldata import ControlData
+from tuchanka.node.postgres.wal import Log, Segment, segment_name
+from tuchanka.node.restore import copy_facts
+from tuchanka.node.restore.facts import ALL_CAPABILITIES, CopySeen, PrimarySeen, Room, Seen
+
+PATHS = InstancePaths(17, "shop")
+WITH_WAL = InstancePaths(17, "shop", found={"wal": "/wal"})
+FORK = "0/5000048"
+DATA = ControlData("in production", 1, "0/5000148", "7")
+COPY = CopySeen(DATA, (Segment(1, 4), Segment(1, 5)))
+PRIMARY = PrimarySeen(2, "0/6000000", {1: FORK}, "7", (), began={2: "2027-01-31 09:00:00"})
+
+
+def make_machine(script: Script) -> FakeMachine:
+    machine = FakeProvider(script).machine("pg1")
+    machine.on = True
+    return machine
+
+
+def answer_with(output: str) -> FakeMachine:
+    return make_machine([(".", Completed(0, output, ""))])
+
+
+@pytest.mark.parametrize(
+    ("more", "has_crashed", "timeline"),
+    [("", True, 1), ("@@backup\nbackup_label\n", False, 1), (f"@@wal\n{segment_name(Segment(2, 5))}\n", True, 2)],
+    ids=["a lost primary", "a base backup that never started", "received WAL"],
+)
+def test_other_files_correct_the_control_file(more: str, has_crashed: bool, timeline: int):
+    data = copy_facts.read_copy(Copy().files + more, where="pg1").data
+    assert (data.crashed, data.timeline) == (has_crashed, timeline)
+
+
+def test_only_the_copy_of_a_pair_has_marks():
+    marks = [copy_facts.read_copy(text, where="pg1").marks for text in ('@@pair\n{"sole": true}', "@@pair\n")]
+    assert marks == [Marks(sole=True), None]
+
+
+def test_a_copy_on_a_missing_disk_is_not_taken_for_lost():
+    machine = make_machine([("sh -s mount", Completed(1, "", "/srv is not mounted; mount it"))])
+    with pytest.raises(DeploymentError, match="/srv is not mounted"):
+        clock.run(copy_facts.inspect_copy(machine, PATHS))
+
+
+@pytest.mark.parametrize(
+    ("own", "earlier", "checkpoints", "scans"),
+    [
+        ((2, 5, 6), (3, 4), 2, [(2, 5, 7)]),
+        ((2, 5, 6), (3, 4), 1, [(2, 5, 7), (1, 3, 5)]),
+        ((5,), (), 1, [(2, 5, 6)]),
+        ((8,), (7,), 1, [(2, 8, 9)]),
+        ((), (3, 4), 1, []),
+    ],
+    ids=["two checkpoints", "one checkpoint", "no earlier WAL", "long after the promotion", "no WAL"],
+)
+def test_the_scan_of_the_wal_goes_back_to_a_checkpoint_before_the_promotion(
+    own: tuple[int, ...], earlier: tuple[int, ...], checkpoints: int, scans: list[tuple[int, int, int]]
+):
+    """``own`` and ``earlier`` are segments of the timelines 2 and 1; a scan has a timeline and two segments."""
+    machine = answer_with(checkpoints * "lsn: 0/5000100, CHECKPOINT_ONLINE redo 0/5000100\n")
+    segments = (*(Segment(2, number) for number in own), *(Segment(1, number) for number in earlier))
+    copy = CopySeen(replace(DATA, timeline=2), segments, history={1: FORK})
+    log = clock.run(copy_facts.scan_wal(machine, PATHS, copy))
+    found = re.findall(r"--timeline=(\d) --start=0/(\d)0+ --end=0/(\d)0+", " ".join(machine.provider.commands()))
+    assert ([tuple(map(int, scan)) for scan in found], len(log.checkpoints)) == (scans, checkpoints * len(scans))
+
+
+@pytest.mark.parametrize(
+    ("changes", "hashes", "differs"),
+    [
+        ({}, 1, False),
+        ({}, 2, True),
+        ({"half_rewound": True}, 2, False),
+        ({"data": replace(DATA, system="8")}, 2, False),
+        ({"segments": ()}, 2, False),
+        ({"data": replace(DATA, timeline=2), "history": {1: "0/4000000"}}, 1, True),
+    ],
+    ids=["same", "other", "half rewound", "another database", "nothing to compare", "another promotion"],
+)
+def test_a_copy_has_other_wal_only_with_evidence(changes: dict[str, Any], hashes: int, differs: bool):
+    copy, machine = replace(COPY, **changes), answer_with(f"{hashes}\n")
+    assert clock.run(copy_facts.has_other_wal(machine, PATHS, copy, PRIMARY, "192.0.2.1", 5432)) == differs
+
+
+def test_a_former_primarys_wal_is_compared_only_up_to_the_failover():
+    assert copy_facts.find_shared_end(COPY, DATA, PRIMARY) == (Segment(1, 5), 0x5000048)
+
+
+@pytest.mark.parametrize(
+    ("changes", "commits", "since", "is_cut"),
+    [
+        ({}, 3, PRIMARY.began[2], False),
+        ({"data": replace(DATA, position="0/5000000")}, 0, "", False),
+        ({"data": replace(DATA, position="0/7000028"), "segments": (Segment(1, 7),)}, 3, PRIMARY.began[2], True),
+        ({"log": Log("0/7000028", first="0/7000028"), "segments": (Segment(1, 7),)}, 3, "", False),
+        ({"data": None}, 0, "", False),
+    ],
+    ids=["diverged", "behind", "removed WAL", "pg_resetwal", "no data"],
+)
+def test_commits_are_counted_from_the_failover(changes: dict[str, Any], commits: int, since: str, is_cut: bool):
+    tail = clock.run(copy_facts.count_own_commits(answer_with("3|9|0||||"), PATHS, replace(COPY, **changes), PRIMARY))
+    assert (tail.commits, tail.since, tail.cut) == (commits, since, is_cut)
+
+
+@pytest.mark.parametrize(
+    ("paths", "primary_bytes", "disks", "room"),
+    [
+        (PATHS, 900, ["1 0 0 0", "1 0 30 4"], Room(130, 1004, 900)),
+        (PATHS, 0, ["1 0 0 0", "1 0 30 4"], Room(130, 1004, 130, estimated=True)),
+        (PATHS, 900, ["1 0 0 0", "2 70 30 4"], Room(100, 1000, 700, others=(Room(30, 74, 200, location="/fast"),))),
+        (PATHS, 0, ["1 0 0 0", "2 70 30 4"], Room(100, 1000, 100, True, others=(Room(30, 74, 30, True, "/fast"),))),
+        (
+            WITH_WAL,
+            900,
+            ["1 0 0 0", "2 70 30 4", "2 70 0 1"],
+            Room(100, 1000, 700, others=(Room(30, 75, 200, location="/wal"),)),
+        ),
+        (PATHS, 900, [], Room(100, 1000, 900)),
+    ],
+    ids=["one disk", "one disk, estimated", "two disks", "two disks, estimated", "beside the WAL", "no answer"],
+)
+def test_a_tablespace_needs_space_on_its_own_disk(
+    paths: InstancePaths, primary_bytes: int, disks: list[str], room: Room
+):
+    """Each of ``disks`` has a directory's device, and its free, used and leftover bytes."""
+    copy = replace(COPY, room=Room(data=100, free=1000))
+    primary = replace(PRIMARY, bytes=primary_bytes, tablespaces={"/fast": 200})
+    assert clock.run(copy_facts.measure_free_space(answer_with("\n".join(disks)), paths, copy, primary)) == room
+
+
+@pytest.mark.parametrize(
+    ("data", "locations", "wal"),
+    [
+        (None, ["/fast", "/wal"], [0, 0, 5]),
+        (None, ["/fast"], [5, 0]),
+        (replace(DATA, traceable=True), ["/wal"], [0, 0]),
+    ],
+    ids=["a disk for the WAL", "the data's disk", "no base backup"],
+)
+def test_the_wal_of_a_base_backup_needs_space_where_it_arrives(
+    data: ControlData | None, locations: list[str], wal: list[int], monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(copy_facts, "estimate_wal", AsyncMock(return_value=5))
+    room = Room(others=tuple(Room(location=location) for location in locations))
+    copy = replace(COPY, data=data, room=room, log=Log("0/5000148", (("0/4000028", "0/4000028"),)))
+    seen = Seen("shop", "pg1", copy, "pg2", replace(PRIMARY, segments=None))
+    room = clock.run(copy_facts.add_expected_wal(seen, WITH_WAL, AsyncMock(), ALL_CAPABILITIES)).copy.room
+    assert [disk.wal for disk in (room, *room.others)] == wal
+
+
+@pytest.mark.parametrize(("location", "fits"), [("", False), ("/fast", True)])
+def test_only_the_datas_disk_needs_a_reserve(location: str, fits: bool):
+    assert (Room(free=100, primary=100, location=location).too_small is None) == fits

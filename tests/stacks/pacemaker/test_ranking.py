@@ -1,0 +1,64 @@
+"""How a cold start explains its choice, and which loss it names."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.refusals import raises_code
+from tuchanka.base.errors import RestoreRefused
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.postgres.controldata import ControlData
+from tuchanka.node.restore.facts import CopySeen
+from tuchanka.node.restore.ranking import Found, rank_copies
+
+COMPLETE = Marks(complete=True, known=True)
+
+
+def at(position: str, marks: Marks = COMPLETE) -> Found:
+    return Found(ControlData("shut down", 1, position), marks=marks)
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "why"),
+    [
+        (at("0/5000010"), at("0/5000010"), "b is level"),
+        (at("0/5000010"), at("0/4000020"), "b is less than a WAL file behind"),
+        (at("0/5000010"), at("0/3000010"), "b is 32.0 MiB behind"),
+        (at("0/5000010"), at("0/5000000", replace(COMPLETE, epoch=9)), "b is 16 B behind"),
+        (
+            at("0/1"),
+            Found.from_files(CopySeen(at("0/9").data, half_rewound=True)),
+            "b has no data that can be trusted",
+        ),
+        (
+            at("0/9", replace(COMPLETE, sole=True)),
+            at("0/1"),
+            "it was running alone, and has every acknowledged commit",
+        ),
+    ],
+)
+def test_the_choice_has_its_true_reason(first: Found, second: Found, why: str):
+    ranking = rank_copies("shop", {"a": first, "b": second}, "a", is_pair=True)
+    assert (ranking.best, ranking.why.partition("; ")[2]) == ("a", why)
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "loss"),
+    [
+        (at("0/9"), Found(away=True), "b cannot be reached"),
+        (at("0/9"), Found(), "b no longer has its data"),
+        (at("0/9", Marks(known=True)), Found(marks=Marks(known=True)), "a no longer has its data"),
+    ],
+)
+def test_a_refusal_names_the_copy_of_a_pair_that_has_to_come_back(first: Found, second: Found, loss: str):
+    with raises_code(RestoreRefused, "start-would-lose-commits", f"{loss}; promoting a .* bring that copy back"):
+        rank_copies("shop", {"a": first, "b": second}, "a", is_pair=True).refuse_loss("prod")
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [(at("0/9", replace(COMPLETE, sole=True)), Found(away=True)), (at("0/9", Marks()), at("0/1", Marks()))],
+    ids=["a sole copy", "a pair that has no marks yet"],
+)
+def test_no_loss_is_feared_without_a_reason(first: Found, second: Found):
+    assert not rank_copies("shop", {"a": first, "b": second}, "a", is_pair=True).loss
