@@ -16,6 +16,7 @@ from tests.stacks.pacemaker.pair.scenes import (
 from tests.stacks.pacemaker.pair.simulation.actions import inject
 from tests.stacks.pacemaker.pair.simulation.node import Node
 from tests.stacks.pacemaker.pair.simulation.world import World
+from tuchanka.node.pair.own_vote import SETTLE_S
 
 
 @pytest.mark.parametrize(
@@ -226,7 +227,7 @@ def test_a_lone_sole_copy_needs_no_witness_until_its_peer_is_back(
     world: World, primary: Node, standby: Node, caplog: pytest.LogCaptureFixture
 ):
     inject("power cut", standby)
-    world.run(primary.settings.reset_s + 2.5)
+    world.run(primary.settings.reset_s + SETTLE_S + 0.5)
     assert primary.corosync.qdevice
     world.run(1.5)
     inject("lose witness", primary, 10)
@@ -249,7 +250,7 @@ def test_the_wait_for_the_own_vote_begins_anew_with_each_loss_and_each_qdevice(
     world.run(12)
     inject("power cut", standby)
     for _ in range(2):
-        world.run(primary.settings.reset_s + 1.5)
+        world.run(primary.settings.reset_s + SETTLE_S - 0.5)
         assert primary.corosync.qdevice
         world.wait_until(lambda: not primary.corosync.qdevice, 3)
         world.run(3)

@@ -14,10 +14,10 @@ from tuchanka.topology.load import load
 
 (CLUSTER,) = load(EXAMPLE).clusters
 COMMANDS = """\
-note() { test -e "$SBD_WATCHDOG_DEV" || echo "$*" >>"$TUCHANKA_ROOT/armed"; }
+note() { echo "$*" >>"$TUCHANKA_ROOT/$(test ! -e "$SBD_WATCHDOG_DEV" || echo dis)armed"; }
 kill() { shift; for pid; do note kill "$pid"; rm -rf "$TUCHANKA_ROOT/proc/$pid"; done; }
 ip() { note ip "$@"; return "${IP-0}"; }
-systemctl() { note systemctl "$@"; }
+systemctl() { if [ "$1" = is-active ]; then return "${WATCH-0}"; fi; note systemctl "$@"; }
 fence_commits() { cat >/dev/null; echo "${OTHERS-}"; return "${FENCE-0}"; }
 timeout() { if [ "$2" = sh ]; then return "${PACEMAKER-0}"; else echo "${QUORUM-Quorate:   No}"; fi; }
 """
@@ -52,8 +52,17 @@ def run_script(root: Path, changes: dict[str, str], **variables: str) -> int:
 
 def test_servers_and_vips_end_while_the_watchdog_counts(tmp_path: Path):
     assert run_script(tmp_path, {}) == 0
-    while_armed = [line for line in (tmp_path / "armed").read_text().splitlines() if "systemctl" not in line]
-    assert while_armed == ["kill 11", "kill 12", "kill 13", "ip address flush to 192.0.2.1"]
+    assert (tmp_path / "armed").read_text().splitlines() == [
+        "systemctl stop --no-block tuchanka-rejoin.service corosync.service",
+        "systemctl stop postgres-watch",
+        *("kill 11", "kill 12", "kill 13"),
+        "ip address flush to 192.0.2.1",
+    ]
+    assert (tmp_path / "disarmed").read_text().splitlines() == [
+        "systemctl stop corosync.service",
+        "systemctl reset-failed sbd.service",
+        "systemctl start --no-block tuchanka-rejoin.service",
+    ]
     assert (tmp_path / "watchdog").read_text() == "V"
     assert tuple(path for path in (*STALE, *KEPT) if (tmp_path / path).exists()) == KEPT
 
@@ -75,6 +84,11 @@ def test_servers_and_vips_end_while_the_watchdog_counts(tmp_path: Path):
 def test_any_doubt_resets_the_node(tmp_path: Path, changes: dict[str, str], variables: dict[str, str]):
     assert run_script(tmp_path, changes, **variables) != 0
     assert not (tmp_path / "watchdog").exists()
+
+
+def test_a_node_without_first_aid_withdraws_too(tmp_path: Path):
+    assert run_script(tmp_path, {}, WATCH="3") == 0
+    assert "postgres-watch" not in (tmp_path / "armed").read_text()
 
 
 def test_an_sbd_that_cannot_start_causes_no_reboot_loop(tmp_path: Path):
