@@ -122,7 +122,8 @@ class FakeServer:
                 names = columns.split()
                 database.execute(f"create table {table} ({', '.join(names)})")
                 rows = ([row.get(name) for name in names] for row in self.tables[table])
-                database.executemany(f"insert into {table} values ({', '.join('?' * len(names))})", rows)  # noqa: S608
+                places = ", ".join("?" * len(names))
+                database.executemany(f"insert into {table} values ({places})", rows)  # noqa: S608
             for name, function in self._list_functions().items():
                 database.create_function(name, -1, function)
             rows = database.execute(query).fetchall()
