@@ -3,7 +3,7 @@
 from dataclasses import replace
 from pathlib import Path
 
-from tuchanka.node.archive.lineage import Lineage, read_lineage
+from tuchanka.node.archive.lineage import Lineage, read_lineage, since_set_back
 from tuchanka.node.archive.pgbackrest import parse_info
 from tuchanka.node.archive.target import LATEST, Target, check_target
 
@@ -49,3 +49,9 @@ def test_a_recovery_has_abandoned_the_timeline_before_its_own():
     way = read_lineage(5, "1\t0/1000\tafter LSN 0/FD8\n\n\n4\t0/3000\tno recovery target specified\n")
     assert way.find_abandoned({1, 2, 4, 5}) == 2
     assert Lineage(2, {1: "0/2000"}).find_abandoned({1, 2}) is None
+
+
+def test_a_backup_on_an_abandoned_timeline_is_reported_with_what_is_left():
+    assert since_set_back(INFO, Lineage(1)) == ""
+    assert FULL.label in since_set_back(INFO, WAY).partition(": ")[2]
+    assert "nothing can be restored" in since_set_back(INFO, Lineage(7))

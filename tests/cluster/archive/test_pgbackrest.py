@@ -47,6 +47,8 @@ def test_backups_and_the_newest_log():
 def test_an_archive_that_is_not_there_or_empty():
     assert parse_info("[]") == NOTHING
     assert parse_info(MISSING) == NOTHING
+    assert parse_info('[{"status":{"code":3}}]') == NOTHING
+    assert parse_info(MISSING.replace('"code":1', '"code":2')) == NOTHING
     empty = parse_info(EMPTY)
     assert (empty.exists, empty.newest, empty.backups) == (True, "", ())
 
@@ -67,6 +69,13 @@ def test_a_store_that_does_not_answer():
         ("2026 P00   WARN: slow\n2026 P00  ERROR: [049]: unable to connect\n  HINT: x", "unable to connect"),
         ("", "it says nothing"),
         ("some words\n", "some words"),
+        (
+            "expected value '2.55' for greeting key 'version' but got '2.45'",
+            (
+                "pgBackRest is 2.55 here and 2.45 on the other machine; "
+                "install the same version on both, and restart its server"
+            ),
+        ),
         (
             "2026 P00  ERROR: [055]: unable to load:\n   FileMissingError: gone\n more",
             "unable to load: FileMissingError: gone",

@@ -3,6 +3,7 @@
 import ast
 import json
 import re
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
@@ -35,15 +36,19 @@ class Archive:
     """``files`` maps (timeline, number) to the seconds after the backup at which its transactions have committed.
 
     A transaction's number is its second. The backup has the segments 3 and 4 of timeline 1.
+    A ``damaged`` segment can't be fetched, a ``broken`` one ends with a bad record, and a ``lost`` one is gone.
     """
 
     files: dict[tuple[int, int], list[int]]
     histories: dict[int, str] = field(default_factory=dict)
     damaged: set[int] = field(default_factory=set)
     complaint: str = "its checksum is wrong"
+    lost: Collection[int] = ()
+    broken: Collection[int] = ()
     away: range = range(0)
     read: set[int] = field(default_factory=set)
     calls: int = 0
+    notes: list[str] = field(default_factory=list)
 
     def answer(self, step: Step) -> Answer | None:
         self.calls += 1
@@ -64,6 +69,7 @@ class Archive:
         names = {
             f"{segment_name(Segment(*file))}-aa.zst": {"time": BACKUP_END + max(seconds, default=0)}
             for file, seconds in ({(1, 3): [], (1, 4): []} | self.files).items()
+            if file[1] not in self.lost
         }
         if found := re.search(r"--filter=\^(\w{8})", command):
             return {name[:16]: {} for name in names if name.startswith(found[1])}
@@ -81,12 +87,19 @@ class Archive:
             number += 1
         failure = self.complaint if number < request.first + len(request.files) else ""
         found = split_commits(lines, request.time, request.position)
-        return {**found, "damage": "", "failure": failure, "unread": number, "resume": max(number - 1, request.first)}
+        damage = "invalid record" if number - 1 in self.broken and not found["discarded"] else ""
+        return {
+            **found,
+            "damage": damage,
+            "failure": failure,
+            "unread": number,
+            "resume": max(number - 1, request.first),
+        }
 
     def resolve(self, target: Target) -> RecoveryPoint:
         node = FakeProvider(self.answer).machine("a")
         clock.run(node.power_on())
-        return clock.run(resolve.resolve_target(node, PATHS, target))
+        return clock.run(resolve.resolve_target(node, PATHS, target, self.notes.append))
 
     def find_commits(self, target: Target) -> tuple[int | None, ...]:
         point = self.resolve(target)
@@ -203,3 +216,47 @@ def test_each_step_of_a_two_phase_commit_counts_as_a_commit(description: str, ki
     commit = parse_commit(LINE.format(7, 0x3000060, description.format(time)))
     assert commit == {"kind": kind, "transaction": transaction, "begin": 0x3000060, "length": 34, "time": time}
     assert parse_commit(LINE.format(7, 0x3000060, f"ABORT {time}")) is None
+
+
+def test_a_bad_record_is_not_the_end_of_the_archive():
+    with raises_code(DeploymentError, "archive-unreadable", "invalid record"):
+        Archive({(1, 5): [10]}, broken={5}).resolve(LATEST)
+
+
+@pytest.mark.parametrize("lost", [{4}, {3, 4}])
+def test_a_backup_without_its_wal_is_of_no_use(lost: set[int]):
+    with raises_code(DeploymentError, "archive-gap", "lacks 000000010000000000000004.*a target before the backup"):
+        Archive({}, lost=lost).resolve(LATEST)
+
+
+def test_a_new_timeline_without_its_first_segment_has_a_gap():
+    archive = Archive({(1, 5): [10, 20], (2, 6): [40]}, {2: "1\t0/5000180\tno recovery target specified\n"})
+    with raises_code(DeploymentError, "archive-gap", "lacks 000000020000000000000005.*'--lsn 0/5000180'"):
+        archive.resolve(LATEST)
+
+
+def test_a_target_outside_the_archive_is_refused():
+    with raises_code(InputError, "target-before-backup"):
+        Archive({}).resolve(at(-5))
+    with raises_code(InputError, "target-after-archive", "end of the archive; pass"):
+        Archive({}).resolve(at(5))
+
+
+def test_a_backup_that_has_a_later_commit_gives_way_to_the_backup_before():
+    assert Archive({(1, 2): [], (1, 3): [10]}).resolve(at(5)).backup.kind == "full"
+
+
+def test_the_end_of_a_backup_is_reached_on_the_backups_timeline():
+    archive = Archive({(2, 4): [10]}, {2: "1\t0/4000080\tno recovery target specified\n"})
+    assert archive.resolve(at(5)).segments == (Segment(1, 3), Segment(1, 4))
+
+
+def test_an_abandoned_timeline_is_used_only_for_a_time_that_a_recovery_has_cut_out():
+    archive = Archive({(1, 5): [10, 20, 40], (2, 5): [10, 20]}, {2: "1\t0/5000228\tafter LSN 0/5000200\n"})
+    assert [archive.find_commits(target) for target in (LATEST, at(15))] == [(20, None, 2), (10, 20, 2)]
+
+
+def test_the_search_for_an_lsn_begins_at_its_segment_and_says_so():
+    archive = Archive({(1, number): [number] for number in range(5, 250)})
+    assert archive.find_commits(Target("lsn", position="0/64000100")) == (100, 101, 1)
+    assert (archive.notes, archive.calls < 20) == (["reading the WAL from 000000010000000000000064"], True)

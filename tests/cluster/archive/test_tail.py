@@ -6,6 +6,7 @@ import pytest
 
 from tests import clock
 from tests.cluster.archive.test_acts import INFO, machine, says
+from tests.postgres.recording import RecordingNode
 from tuchanka.node.archive.pgbackrest import parse_info, parse_list
 from tuchanka.node.archive.tail import find_end, find_open_hole
 from tuchanka.node.postgres.wal import Segment
@@ -40,3 +41,13 @@ def test_the_archive_of_a_lost_primary_ends_before_a_push_that_was_under_way(
         ("ASYNC", says(processes)), ("--filter=", says('{"0000000100000000":{}}')), ("repo-ls", says(files))
     )
     assert clock.run(find_end(node, "krogan2", parse_info(INFO), 1, is_target=is_target)) == Segment(1, end)
+
+
+@pytest.mark.parametrize(
+    ("listings", "is_target"), [([(3, 4, 5)], True), ([(3, 4, 6), (3, 4, 6), (3, 4, 5, 6)], False)]
+)
+def test_pushes_under_way_are_waited_for(listings: list[tuple[int, ...]], is_target: bool):
+    files = [json.dumps({f"00000001{number:016X}-aa.zst": {} for number in numbers}) for numbers in listings]
+    node = RecordingNode({"ASYNC": "2", "--filter=": '{"0000000100000000":{}}', "repo-ls": [*files]})
+    end = clock.run(find_end(node, "krogan2", parse_info(INFO), 1, is_target=is_target))
+    assert (end, len(node.find_all("/0000000100000000$"))) == (Segment(1, listings[-1][-1]), len(listings))

@@ -8,6 +8,7 @@ import pytest
 
 from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
+from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.pgbackrest import NOTHING, parse_info
 from tuchanka.node.archive.target import (
     LATEST,
@@ -110,7 +111,7 @@ def test_a_point_names_the_commits_on_both_sides():
 
 @pytest.mark.parametrize(
     ("before_end", "length", "segments"),
-    [(40, 40, 0), (32, 34, 1), (8192 + 8, 8 + 8168, 0), (8192 + 8, 8 + 8169, 1), (8, SEGMENT_BYTES, 2)],
+    [(40, 40, 0), (32, 34, 1), (8192 + 8, 8 + 8168, 0), (8192 + 8, 8 + 8169, 1), (8, 2048 * 8168 - 7, 2)],
 )
 def test_page_headers_can_push_a_record_into_the_next_segment(before_end: int, length: int, segments: int):
     commit = replace(COMMIT, begin=SEGMENT_BYTES - before_end, length=length)
@@ -142,3 +143,13 @@ def test_only_a_stop_at_the_point_on_a_new_timeline_is_a_success(
 @pytest.mark.parametrize(("name", "size"), [("000000010000000000000002", 16), ("000000010000000000000020", 1)])
 def test_the_segment_size_follows_from_a_backup(name: str, size: int):
     assert replace(INFO, backups=(replace(INFO.backups[0], first=name),)).segment_bytes == size << 20
+
+
+def test_a_timeline_that_no_backup_leads_to_is_refused():
+    with raises_code(InputError, "timeline-unreachable", "timeline 7"):
+        check_target(LATEST, INFO, 0, "krogan2", Lineage(7))
+    assert str(replace(LATEST, timeline=7)) == "the end of the archive on timeline 7"
+
+
+def test_a_point_without_a_commit_on_one_side_has_none_in_its_summary():
+    assert POINT.summarize()["first_discarded"] is None
