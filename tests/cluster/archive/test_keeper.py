@@ -1,9 +1,12 @@
 """The keeper: what it does follows from what is there. Its commands are answered by the test."""
 
 import asyncio
+import io
 import json
+import re
+import sys
 import time
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
@@ -18,11 +21,12 @@ from tuchanka.base.runner import Completed
 from tuchanka.node.archive import contents, keeper, pgbackrest
 from tuchanka.node.archive.contents import find_last_contiguous, list_expected_segments, list_missing_segments
 from tuchanka.node.archive.keeper import find_due_backup
+from tuchanka.node.archive.outcomes import Outcome
 from tuchanka.node.archive.owner import IDENTIFIER
 from tuchanka.node.archive.paths import KeptInstance, keeper_json
 from tuchanka.node.archive.pgbackrest import NOTHING, Backup, Info, Unavailable
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
-from tuchanka.node.timers import read_entry
+from tuchanka.node.timers import MISUSED, read_entry
 
 DAY, HOUR = 86400, 3600
 FULL = Backup("F1", "full", 900, 1000, "000000010000000000000002", "000000010000000000000002", "", "", 1, 1, False)
@@ -298,3 +302,78 @@ def test_a_failure_stays_published_until_a_run_succeeds(node: Node):
     assert (keeper.run(node.machine, KEPT), failed.exists()) == (1, True)
     node.info = whole
     assert (keeper.run(node.machine, KEPT), failed.exists()) == (0, False)
+
+
+def test_the_first_failure_is_the_one_that_stays_published(node: Node):
+    for message in ("first", "second"):
+        node.info = [{"repo": [{"status": {"message": message}}], "status": {"code": 99}}]
+        keeper.run(node.machine, KEPT)
+    assert (node.sockets / "k.archive-failed").read_text().endswith("first\n")
+
+
+@pytest.mark.parametrize(("arguments", "status"), [(["k"], 0), ([], MISUSED)])
+def test_the_program_takes_one_instance(
+    node: Node, monkeypatch: pytest.MonkeyPatch, arguments: list[str], status: int
+):
+    monkeypatch.setattr(sys, "argv", ["archive-keeper", *arguments])
+    monkeypatch.setattr(keeper, "ThisMachine", lambda _: node.machine)
+    monkeypatch.setattr(keeper, "read_entry", lambda *_: KEPT)
+    assert keeper.main() == status
+
+
+def test_the_journal_gets_each_change_at_once(node: Node, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(journal := io.BytesIO()))
+    node.archived -= {NAMES[1]}
+    (node.wal / NAMES[1]).touch()
+    node.info[0]["db"][0]["version"] = "15"
+    node.keep()
+    node.info = []
+    node.keep()
+    facts = re.findall(r"PostgreSQL 17|lacked \w+|began|full backup is due", journal.getvalue().decode())
+    assert facts == ["PostgreSQL 17", f"lacked {NAMES[1]}", "began", "full backup is due"]
+
+
+@pytest.mark.parametrize(("age_s", "words"), [(600, "10 min old"), (5400, "1.5 h old")])
+def test_a_due_backup_says_how_old_the_last_one_is(age_s: int, words: str):
+    assert words in str(find_due_backup(BACKED_UP, FULL.ended + age_s, full_s=DAY, differential_s=60))
+
+
+def test_a_backup_with_damaged_pages_is_published(node: Node):
+    node.info[0]["backup"][0]["error"] = True
+    node.keep()
+    assert (node.sockets / "k.archive-faulty").read_text() == "20261127-191051F\n"
+
+
+@pytest.mark.parametrize(("obstacle", "runs"), [("", 1), (pgbackrest.LOCKED, 2), ("doubt", 0)])
+def test_an_expiry_runs_until_it_has_succeeded_unless_a_check_doubts_the_backup(
+    node: Node, capsys: pytest.CaptureFixture[str], obstacle: str, runs: int
+):
+    node.info[0]["backup"][0]["timestamp"]["stop"] -= 15 * DAY
+    outcome = json.dumps(asdict(Outcome(now := time.time(), began=now, doubts_newest=obstacle == "doubt")))
+    replies = {" expire": obstacle, " checks/k": '{"verify":{}}', " checks/k/verify": outcome}
+    node.machine.provider.script = lambda step: Completed(
+        0, next((text for end, text in replies.items() if step.what.endswith(end)), node.answer(step)), ""
+    )
+    assert [*node.keep(), *node.keep()].count("expire") == runs
+    assert ("have expired" in capsys.readouterr().out) == (runs == 1)
+
+
+def test_a_run_pushes_a_limited_number_of_segments(node: Node, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(keeper, "MOST_PUSHED", 1)
+    node.archived -= {NAMES[0], NAMES[1]}
+    for name in NAMES:
+        (node.wal / name).touch()
+    assert [[*node.keep()] for _ in range(3)] == [*([f"archive-push {node.wal}/{name}"] for name in NAMES[:2]), []]
+
+
+def test_what_was_complete_is_checked_again_only_after_the_next_backup(node: Node):
+    node.keep()
+    node.archived -= {NAMES[1]}
+    assert node.keep() == []
+    node.info[0]["backup"][-1]["label"] = "next"
+    assert node.keep() == [pgbackrest.BEFORE, DIFF_BACKUP]
+
+
+def test_the_data_is_in_the_usual_directory_unless_the_topology_names_one():
+    directories = [replace(KEPT, data_directory=named).paths.data for named in ("", "/data")]
+    assert directories == [InstancePaths(17, "k").data, "/data"]
