@@ -2,6 +2,8 @@
 
 import os
 import subprocess
+from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -15,7 +17,7 @@ CALLED = 'echo "$@" >> {log}\n'
 
 
 class Bench:
-    """A data directory, a pgBackRest, and the two programs."""
+    """A data directory, a pgBackRest, and the programs."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.data, self.run_folder = folder, folder / "data", folder / "run"
@@ -23,9 +25,10 @@ class Bench:
         self.run_folder.mkdir()
         (folder / "bin").mkdir()
         self.clock = own_clock(folder / "bin")
-        for name in ("push", "fetch"):
+        for name in ("push", "fetch", "probe"):
             (folder / name).write_text(read_resource(f"{name}.pl"))
         (folder / "pgbackrest-bounded.pl").write_text(read_resource("bounded.pl"))
+        self.complaint = ""
         self.settings(PUSH_TIMEOUT_S=1, FETCH_TIMEOUT_S=1, BREAKER_S=60, LIMIT="1000", WHEN_STUCK="wait")
         self.answers("exit 0")
 
@@ -56,14 +59,16 @@ class Bench:
     def call(self, program: str, *arguments: str, **environment: str) -> int:
         path = f"{self.folder / 'bin'}:{os.environ['PATH']}"
         own = {"ARCHIVE_CONF": str(self.folder / "archive.conf"), "ARCHIVE_RUN": str(self.run_folder), "PATH": path}
-        return subprocess.run(
+        done = subprocess.run(
             ["perl", self.folder / program, "k", *arguments],
             cwd=self.data,
             env={**os.environ, **own, **self.clock, **environment},
             check=False,
             capture_output=True,
             timeout=HANGS_S,
-        ).returncode
+        )
+        self.complaint = done.stderr.decode()
+        return done.returncode
 
     def push(self) -> int:
         return self.call("push", f"pg_wal/{NAME}")
@@ -234,3 +239,105 @@ def test_nothing_is_fetched_where_it_is_refused(bench: Bench):
 @pytest.mark.parametrize("program", ["push", "fetch"])
 def test_wrong_arguments_fail_and_do_not_end_a_recovery(bench: Bench, program: str):
     assert bench.call(program) == 1
+
+
+def test_few_absent_files_are_remembered_and_none_by_a_patient_fetch(bench: Bench):
+    absent = bench.run_folder / "k.fetch-absent"
+    bench.answers("exit 1")
+    assert (bench.fetch(ARCHIVE_FETCH="patient"), absent.exists()) == (1, False)
+    for before, after in ((0, 1), (20, 16)):
+        absent.write_text("".join(f"file{number} 1000\n" for number in range(before)))
+        assert (bench.fetch(), len(absent.read_text().splitlines())) == (1, after)
+
+
+def test_a_push_without_a_limit_is_never_ended_for_what_waits(bench: Bench):
+    bench.settings(PUSH_TIMEOUT_S=0, WHEN_STUCK="wait")
+    bench.waits(4)
+    assert bench.push() == 0
+
+
+@pytest.mark.parametrize(
+    ("is_mounted", "answer", "status"), [(True, ":", 0), (False, ":", 1), (True, "rm marker", 1)]
+)
+def test_wal_is_archived_only_in_a_mounted_file_system(bench: Bench, is_mounted: bool, answer: str, status: int):
+    bench.settings(MARKER=bench.data / "marker")
+    (bench.data / ("marker" if is_mounted else "other")).touch()
+    bench.answers(answer)
+    assert (bench.push(), len(bench.calls)) == (status, is_mounted)
+    assert not (bench.run_folder / "k.async-failed").exists()
+
+
+@pytest.mark.parametrize(
+    ("host", "marker", "answer", "complaint"),
+    [
+        ("", "archive.conf", "", ""),
+        ("", "marker", "", "marker is missing"),
+        ("", "marker", "kill -9 $$", "check its file server"),
+        ("vault", "marker", "echo marker", ""),
+        ("vault", "marker", "kill -9 $$", "check that the host is up"),
+        ("vault", "marker", "echo 'ERROR: refused'; exit 49", "vault failed: refused"),
+        (
+            "vault",
+            "marker",
+            "echo \"expected value '1' for greeting key 'version' but got '2'\"; exit 39",
+            "is 1 here",
+        ),
+    ],
+)
+def test_the_probe_says_why_an_archive_cannot_be_used(
+    bench: Bench, host: str, marker: str, answer: str, complaint: str
+):
+    bench.settings(MARKER=bench.folder / marker, HOST=host)
+    bench.answers(answer)
+    if answer and not host:
+        (bench.folder / "bin/pgbackrest").rename(bench.folder / "bin/sh")
+    assert (bench.call("probe"), complaint in bench.complaint) == (bool(complaint), True)
+
+
+def test_the_probe_takes_one_stanza(bench: Bench):
+    assert (bench.call("probe", "more"), bench.complaint[:6]) == (1, "usage:")
+
+
+def list_processes(text: str) -> list[int]:
+    found = []
+    for file in Path("/proc").glob("[0-9]*/cmdline"):
+        with suppress(OSError):
+            found += [int(file.parent.name)] * (text.encode() in file.read_bytes())
+    return found
+
+
+@pytest.fixture
+def spool(bench: Bench) -> Iterator[Path]:
+    """The spool of a server with asynchronous pushes. It ends with that server, and so does its watcher."""
+    (bench.folder / "pgbackrest-spool.pl").write_text(read_resource("spool.pl"))
+    bench.settings(ASYNC=2, BREAKER_S=60)
+    bench.state("ready")
+    yield (made := bench.run_folder / "k.spool")
+    bench.state("stopping")
+    until(lambda: not made.exists() and not list_processes(f"watching {made}"), "the end of the spool")
+
+
+def test_asynchronous_pushes_share_one_spool_and_one_watcher(bench: Bench, spool: Path):
+    assert bench.push() == 0
+    (spool / "receipt").touch()
+    assert (bench.push(), (spool / "receipt").exists()) == (0, True)
+    assert bench.calls == 2 * [f"--stanza=k --archive-async --spool-path={spool} archive-push pg_wal/{NAME}"]
+    assert len(until(lambda: list_processes(f"watching {spool}"), "a watcher")) == 1
+
+
+def test_after_an_asynchronous_failure_pushes_are_synchronous_for_a_while(bench: Bench, spool: Path):
+    bench.answers("exit 82")
+    assert (bench.push(), spool.exists()) == (1, False)
+    subprocess.run(["sh", "-c", bench.passes(61)], check=True)
+    bench.push()
+    assert ["--archive-async" in call for call in bench.calls] == [True, False]
+
+
+@pytest.mark.parametrize("has_pusher", [False, True])
+def test_the_receipts_and_pushes_of_an_earlier_server_are_discarded(bench: Bench, spool: Path, has_pusher: bool):
+    spool.mkdir()
+    (spool / "receipt").touch()
+    argv = ["sh", "-c", "read line", f"--spool-path={spool}{'' if has_pusher else '-of-another'}"]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, start_new_session=True) as process:
+        assert (bench.push(), (spool / "receipt").exists()) == (has_pusher, False)
+    assert process.returncode == (-9 if has_pusher else 1)
