@@ -8,7 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.node.postgres.own_files import SCRIPT
+from tests import clock
+from tests.postgres.recording import RecordingNode
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.node.postgres.own_files import SCRIPT, handle
 
 AUTO = "postgresql.auto.conf"
 OWN = {
@@ -137,3 +140,39 @@ def test_a_killed_run_is_completed_by_the_next_restore(node: Node, verb: str, re
     node.copy(OF_PRIMARY)
     node.run("put-back")
     assert read_files(node.data) == OWN
+
+
+def test_the_nodes_link_replaces_the_primarys_file_and_a_disk_with_space_keeps_its_data(node: Node):
+    node.copy({"base/1/2": "old"})
+    (node.data / "scripts").symlink_to("/nowhere")
+    node.run("save-before-deletion", 'stat() { [ "$1" = -f ] && echo 1000; }')
+    assert read_files(node.data) == {"base/1/2": "old"}
+    node.copy({AUTO: "jit = 'off'\n", "scripts": "other"})
+    node.run("put-back")
+    assert ((node.data / "scripts").is_symlink(), read_files(node.data)) == (True, {AUTO: "jit = 'off'\n"})
+
+
+def test_saved_files_wait_for_data_and_nothing_is_saved_without_data(node: Node):
+    node.run("save")
+    shutil.rmtree(node.data)
+    node.run("put-back")
+    node.copy(OF_PRIMARY)
+    node.run("put-back")
+    assert read_files(node.data) == OWN
+    shutil.rmtree(node.data)
+    node.run("save")
+    assert not [*node.data.parent.iterdir()]
+
+
+def test_a_file_that_cannot_be_copied_is_moved_and_a_large_one_is_not_saved_twice(node: Node):
+    node.copy({"notes": "own", "large": "own"})
+    node.run("save", "cp() { false; }")
+    node.copy({"large": "other"})
+    assert "large was replaced" in node.run("put-back", "du() { echo 999999; }").stdout
+    assert (read_files(node.data), node.read_saved()) == ({"notes": "own", "large": "other"}, {})
+
+
+def test_a_command_saves_the_files_as_postgres():
+    node = RecordingNode()
+    clock.run(handle(node, InstancePaths(17, "shop"), "save"))
+    assert [(step.user, step.what.split()[-3]) for step in node.provider.steps] == [("postgres", "save")]
