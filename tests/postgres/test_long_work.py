@@ -2,15 +2,20 @@
 
 import asyncio
 import os
+import re
 import signal
 import subprocess
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
+from tests import clock
 from tests.measure.heartbeat.server import Server, binaries, created
 from tests.patience import HANGS_S, until
+from tests.postgres.recording import RecordingNode
 from tuchanka.base.errors import DeadlineExceeded
+from tuchanka.base.runner import Completed
 from tuchanka.node.postgres.long_work import PROGRAM, PYTHON, Meter, run_long
 from tuchanka.node.postgres.this_machine import ThisMachine
 
@@ -77,3 +82,33 @@ def test_a_server_counts_while_it_stops_and_not_while_it_serves(server: Server):
         until(lambda: sum(measure(f"server={server.data}").values()) >= 5, "the checkpointer's megabytes")
     finally:
         os.kill(checkpointer, signal.SIGCONT)
+
+
+def test_a_meter_asks_rarely_and_only_for_what_it_was_told_to_count(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("tuchanka.node.postgres.long_work.MEASURE_EVERY_S", 5)
+    node = RecordingNode({"python3": "7 3\n"})
+
+    async def measure_twice() -> list[int]:
+        meter = Meter(node, servers=["/data"])
+        early = await meter.measure()
+        await asyncio.sleep(6)
+        return [early, await meter.measure()]
+
+    assert clock.run(measure_twice()) == [0, 3]
+    assert [command.rpartition("python3 ")[2] for command in node.provider.commands()] == ["server=/data"]
+
+
+@pytest.mark.parametrize(("port", "words"), [(None, {"mark="}), (5432, {"mark=", "PGAPPNAME=", "pid=77"})])
+def test_the_sessions_of_a_command_count_as_its_work(
+    monkeypatch: pytest.MonkeyPatch, port: int | None, words: set[str]
+):
+    node = RecordingNode({"pg_stat_activity": "77\n"})
+    run = node.run
+
+    async def run_slowly(argv: list[str], **options: Any) -> Completed:
+        await asyncio.sleep(1 if "vacuumdb" in argv else 0)
+        return await run(argv, **options)
+
+    monkeypatch.setattr(node, "run", run_slowly)
+    clock.run(run_long(node, ["vacuumdb"], what="the vacuum", port=port))
+    assert set(re.findall(r"mark=|PGAPPNAME=|pid=\d+", " ".join(node.provider.commands()))) == words
