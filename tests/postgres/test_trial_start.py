@@ -1,9 +1,16 @@
-"""What a server's log says of why it ended."""
+"""What a server's log says of why it ended, and the trial server that tests a configuration."""
+
+from pathlib import Path
 
 import pytest
 
+from tests import clock
+from tests.postgres.recording import RecordingNode
+from tests.postgres.shell import run_script
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Completed
 from tuchanka.node.postgres.complaints import last_complaint
-from tuchanka.node.postgres.trial_start import NOT_THE_DATA, read_glance
+from tuchanka.node.postgres.trial_start import NOT_THE_DATA, TRIAL_SERVER, read_glance, refusal
 
 START = 'LOG:  starting PostgreSQL 17\nLOG:  listening on Unix socket "/tmp/.s.PGSQL.5432"\n'
 HBA = (
@@ -81,3 +88,30 @@ def test_what_a_copy_cures_is_told_apart():
 )
 def test_a_glance_says_why_a_server_would_not_start(text: str, why: str):
     assert read_glance(text) == why
+
+
+@pytest.mark.parametrize(
+    ("status", "log", "why"),
+    [(1, "no my_audit", "no my_audit"), (0, "no my_audit", ""), (1, 'could not load certificate file "a.crt"', "")],
+)
+def test_only_a_failed_trial_that_no_copy_cures_is_a_refusal(status: int, log: str, why: str):
+    node = RecordingNode({"": Completed(status, f"FATAL:  {log}\n", "")})
+    assert clock.run(refusal(node, InstancePaths(17, "shop"))) == why
+
+
+@pytest.mark.parametrize(("directory", "lines"), [("trial", ["stop"]), ("elsewhere", [])])
+def test_a_left_trial_server_is_stopped_only_if_the_process_is_that_server(
+    tmp_path: Path, directory: str, lines: list[str]
+):
+    (tmp_path / "trial").mkdir()
+    (tmp_path / "pg_ctl").write_text('#!/bin/sh\necho "$1"')
+    (tmp_path / "pg_ctl").chmod(0o755)
+    functions = f'readlink() {{ [ "$1" = -m ] && echo "$2" || echo {directory}; }}'
+    assert run_script(tmp_path, functions, f"{TRIAL_SERVER}remove_trial_directory . trial") == (0, lines)
+    assert not (tmp_path / "trial").exists()
+
+
+@pytest.mark.parametrize(("free_mib", "status"), [(100, 0), (99, 1)])
+def test_a_trial_needs_free_space(tmp_path: Path, free_mib: int, status: int):
+    functions = f"find() {{ :; }}; mktemp() {{ :; }}; df() {{ echo {free_mib}; }}"
+    assert run_script(tmp_path, functions, f"{TRIAL_SERVER}make_trial_directory . name")[0] == status

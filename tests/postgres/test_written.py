@@ -75,3 +75,18 @@ def test_a_server_that_wrote_again_after_the_failover_is_told_from_one_that_was_
 def test_the_counting_needs_no_quotes_of_the_shells():
     assert "'" not in COUNT
     assert Path("/usr/bin/awk").exists()
+
+
+def test_a_tail_whose_wal_is_gone_is_never_explained():
+    tail = Tail(cut=True)
+    assert ("has been removed" in tail.unexplained, tail.words) == (True, "an unknown number of transactions")
+
+
+@pytest.mark.parametrize(
+    ("commits", "is_asynchronous", "text"), [(1, True, "1 commit of x"), (1, False, ""), (2, False, "2 commits of x")]
+)
+def test_a_subscription_that_waits_for_the_standby_is_at_most_one_commit_ahead(
+    commits: int, is_asynchronous: bool, text: str
+):
+    origins = [{"id": 1, "name": "x", "is_asynchronous": is_asynchronous}]
+    assert Tail(origins={1: commits}).describe_confirmed(origins) == text
