@@ -10,10 +10,13 @@ from datetime import UTC, datetime
 import pytest
 
 from tests import clock
+from tests.cluster.archive.recoveries import ARCHIVE
 from tests.cluster.archive.test_acts import BROKEN, INFO, PATHS, says
 from tests.fake_machines import Answer, FakeProvider, Step
+from tests.postgres.recording import RecordingNode
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, InputError
+from tuchanka.base.runner import Completed
 from tuchanka.node.archive import resolve
 from tuchanka.node.archive.commits import Request, parse_commit, split_commits
 from tuchanka.node.archive.target import LATEST, RecoveryPoint, Target
@@ -260,3 +263,11 @@ def test_the_search_for_an_lsn_begins_at_its_segment_and_says_so():
     archive = Archive({(1, number): [number] for number in range(5, 250)})
     assert archive.find_commits(Target("lsn", position="0/64000100")) == (100, 101, 1)
     assert (archive.notes, archive.calls < 20) == (["reading the WAL from 000000010000000000000064"], True)
+
+
+@pytest.mark.parametrize(("output", "why"), [("", "status 137"), ("Traceback\nMemoryError\n", "MemoryError")])
+def test_a_search_that_is_killed_says_so(output: str, why: str):
+    files = json.dumps(Archive({}).list_names("0000000100000000"))
+    node = RecordingNode({"print_result": Completed(137, "", output), "/0000000100000000$": files}, ARCHIVE)
+    with pytest.raises(DeploymentError, match=f"can't be searched: {why}"):
+        clock.run(resolve.resolve_target(node, PATHS, LATEST))

@@ -238,7 +238,8 @@ async def _search_files(wal: ArchivedWal, files: list[ArchivedFile], target: Tar
     try:
         done = await run_long(wal.machine, PYTHON, stdin=program, user="postgres", what="the search in the WAL")
     except CommandFailed as error:
-        what = f"the archived WAL of {instance} can't be searched: {error.output.strip().splitlines()[-1]}"
+        why = error.output.strip().rpartition("\n")[2] or f"status {error.status}"
+        what = f"the archived WAL of {instance} can't be searched: {why}"
         raise DeploymentError(what, where=wal.machine.name, hint="correct the cause on that node") from error
     return json.loads(done.stdout)
 
