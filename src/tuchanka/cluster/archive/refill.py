@@ -20,7 +20,7 @@ from tuchanka.cluster.state import ClusterState, InstanceState
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.node.archive.contents import list_histories
 from tuchanka.node.archive.owner import ArchiveReader, StoredArchive
-from tuchanka.node.archive.recovery import BEGUN
+from tuchanka.node.archive.recovery import BEGUN, RESTORED
 from tuchanka.node.archive.resolve import check_archive, resolve_target
 from tuchanka.node.archive.restore import RESERVE_BYTES, Recovered, abandon_recovery, has_old_data, refill
 from tuchanka.node.archive.target import LATEST, RecoveryPoint, Target
@@ -300,9 +300,14 @@ async def abandon_recoveries(deployment: Deployment, cluster: Cluster, node: str
 
 async def _find_newest_timeline(deployment: Deployment, instance: Instance) -> int:
     """Return the highest timeline that a node knows, which an archive that can't be written may lack."""
-    histories = await together(
-        *(list_histories(deployment.machine(node), instance.paths.data) for node in instance.nodes)
-    )
+    data = instance.paths.data
+
+    async def list_known(machine: Runner) -> list[str]:
+        # An interrupted recovery may have ended its replay unattended, and its own timeline is still new.
+        is_recovering = (await machine.run(["test", "-e", f"{data}/{RESTORED}"], check=False)).status == 0
+        return [] if is_recovering else await list_histories(machine, data)
+
+    histories = await together(*(list_known(deployment.machine(node)) for node in instance.nodes))
     return max((int(name[:8], 16) for names in histories for name in names), default=1)
 
 
