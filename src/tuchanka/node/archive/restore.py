@@ -197,6 +197,8 @@ async def refill(
     except DeploymentError as error:
         note(f"the new timeline will be archived later, because {error.what}")
     await machine.run(["touch", f"{paths.data}/standby.signal"], user="postgres")
+    # From here on, no later failure may put the old data back.
+    await machine.run(["rm", "-f", f"{paths.old}/{SET_ASIDE}"], user="postgres")
     await run_long(machine, unmark_command(paths).argv, user="postgres", what="the sync of the data directory")
     if is_set_aside:
         await handle(machine, paths, "drop-old")
