@@ -16,6 +16,7 @@ EXAMPLES = {"pacemaker": "pair.toml", "patroni": "patroni.toml"}
 ARCHIVE = '\n[archive]\nhost = "witness"\n'
 REPOSITORY = "/var/lib/postgresql/archive"
 RESTORE = ("archive", "restore", INSTANCE, "--yes", "--at")
+FETCHING = ("sh", "-c", "pgrep -f 'tuchanka[.]fetch 0000.*[0-9A-F] '")
 ORDERS = "select string_agg(id::text, ' ' order by id) from orders"
 
 
@@ -53,8 +54,7 @@ def assert_recovered(lab: RealLab) -> None:
 
 def test_a_recovery_outlasts_an_outage_of_the_repository_during_its_replay(pair: RealLab) -> None:
     restore = pair.start(*RESTORE, have_accident(pair))
-    fetching = ("sh", "-c", "pgrep -f 'tuchanka[.]fetch 0000.*[0-9A-F] '")
-    restore.wait_for(lambda: pair.execute(NODES[0], *fetching, status=None), "the replay")
+    restore.wait_for(lambda: pair.execute(NODES[0], *FETCHING, status=None), "the replay")
     pair.execute("witness", "systemctl", "stop", "archive-repository")
     try:
         pausing = ("sh", "-c", "pgrep -P $(pgrep -d , -f 'tuchanka[.]fetch') -x sleep")
@@ -98,4 +98,15 @@ def test_an_archive_that_can_not_be_written_is_enough_for_a_recovery(pair: RealL
     (result,) = (step for step in steps if step["action"] == "refill")
     assert result["last_kept"]["time"] < target.replace(" ", "T") < result["first_discarded"]["time"]
     assert "could not be archived" in result["warnings"][0]
+    assert_recovered(pair)
+
+
+def test_a_killed_recovery_is_finished_after_its_replay_has_ended_unattended(pair: RealLab) -> None:
+    target = have_accident(pair)
+    restore = pair.start(*RESTORE, target)
+    restore.wait_for(lambda: pair.execute(NODES[0], *FETCHING, status=None), "the replay")
+    restore.kill()
+    signal = ("sh", "-c", f"test -e /{DATA}/recovery.signal || echo ended")
+    wait_for(lambda: pair.execute(NODES[0], *signal), "the end of the replay", every=1)
+    pair.run(*RESTORE, target, seconds=UP_S)
     assert_recovered(pair)
