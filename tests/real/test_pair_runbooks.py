@@ -76,7 +76,9 @@ def test_the_last_node_runs_by_hand_and_keeps_its_commits(bed: Bed) -> None:
     hold, start, promote, stop, up, resume = read_commands("site-loss.md", "Run the last node without Pacemaker")
     preview, force = read_commands("restore.md", "Choose between the copies of a pair")
     lose_the_sole_copy(bed)
-    wait_for(lambda: "waiting for pg1" in bed.on("pg2", "journalctl -bu tuchanka-rejoin"), "the node's wait", every=1)
+    wait_for(
+        lambda: "waiting for pg1" in bed.on("pg2", "journalctl -b -u tuchanka-rejoin"), "the node's wait", every=1
+    )
     run(bed, hold)
     run(bed, start)
     run(bed, promote)
