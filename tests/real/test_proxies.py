@@ -13,9 +13,8 @@ from tests.manage.apply.test_proxies import HOSTED, THREE_MACHINES
 from tests.patience import HANGS_S
 from tests.real.conftest import Watched
 from tests.real.lab import UP_S, RealLab, new_lab, wait_for
-from tests.real.pairs import HEALING, remove_keys
 from tests.real.test_old_labs import install
-from tests.real.test_pair_upgrade import RELEASED, TOO_NEW
+from tests.real.test_pair_upgrade import RELEASED
 from tests.real.test_routed import EXAMPLE, NODES, PATRONI, PROXIES, as_client, ask, find_primary, run_clients
 from tests.services.drivers import list_commands
 from tuchanka.cluster.deployment.folder import StateFolder
@@ -35,8 +34,7 @@ def lab(
 ) -> Iterator[RealLab]:
     assert watched
     released, file = install(RELEASED, tmp_path_factory.mktemp("released")), tmp_path_factory.mktemp("t") / "t.toml"
-    old = remove_keys(EXAMPLE, HEALING, reason=TOO_NEW)  # the first test adds the key
-    file.write_text(old.replace(FENCING, request.param))
+    file.write_text(EXAMPLE.replace(FENCING, request.param).replace('rejoin = "automatic"', ""))
     with new_lab() as made:
         RealLab(made.folder, released).run("--topology", str(file), "up", seconds=UP_S)
         made.run("psql", "shop", "--", "-c", "create user app password 'app'", "-c", "create database app owner app")
@@ -49,7 +47,7 @@ def is_patroni(lab: RealLab) -> bool:
 
 
 def apply(lab: RealLab, text: str, folder: Path) -> None:
-    text = text.replace(FENCING, PATRONI if is_patroni(lab) else FENCING)
+    text = text.replace(FENCING, PATRONI if is_patroni(lab) else FENCING).replace('rejoin = "automatic"', "")
     (folder / "t.toml").write_text(text)
     lab.run("--topology", str(folder / "t.toml"), "apply", "--prune", "--yes", "main", seconds=UP_S)
 
@@ -84,7 +82,7 @@ def keep_transactions(lab: RealLab) -> Iterator[None]:
 def test_one_apply_updates_released_proxies_without_an_error(lab: RealLab, tmp_path: Path) -> None:
     lab.run("status")
     with run_clients(lab, tmp_path):
-        apply(lab, EXAMPLE, tmp_path)
+        lab.run("apply", "--yes", "main", seconds=UP_S)
     lab.sql(find_primary(lab), "revoke connect on database postgres from public")
     lab.run("status")
 
