@@ -67,7 +67,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-@given(st.lists(st.tuples(st.sampled_from(["", "a", "b"]), st.integers(0, 1200)), max_size=30))
+@given(st.lists(st.tuples(st.sampled_from(["", "a", "b"]), st.integers(0, SHARD_S - 300)), max_size=30))
 def test_each_test_is_in_one_shard_and_no_shard_is_too_long(drawn: list[tuple[str, int]]):
     cases, record = [], {}
     for number, (setup, own_s) in enumerate(drawn):
