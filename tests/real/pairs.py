@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.conftest import ROOT
-from tests.real.lab import CLUSTER, UP_S, RealLab, new_lab
+from tests.real.lab import CLUSTER, NODES, UP_S, RealLab, new_lab
 
 HEALING = 'rejoin = "automatic"\n'
 COMMIT_FENCE = "fencing = { commit_fence = true }\n"
@@ -30,6 +30,16 @@ LARGE_AND_DISTANT = (
 """The same with 1 GB of buffers, sites that are apart, and the settings that all habits need."""
 
 START = ("systemctl", "start", "corosync", "corosync-qdevice", "pacemaker")
+DAEMONS_JOURNAL = (
+    "journalctl",
+    "--no-pager",
+    "--output=short-precise",
+    "-n150",
+    "-tsbd",
+    "-tcorosync",
+    "-tpacemakerd",
+)
+"""Shows why a node was reset, which the lab's removal would hide."""
 
 
 def remove_keys(text: str, *keys: str, reason: str) -> str:
@@ -53,7 +63,12 @@ def start_pair(text: str, folder: Path) -> Iterator[RealLab]:
     file = folder / "pair.toml"
     file.write_text(text)
     with new_lab() as lab:
-        lab.run("--topology", str(file), "up", seconds=UP_S)
+        try:
+            lab.run("--topology", str(file), "up", seconds=UP_S)
+        except AssertionError as error:
+            for node in NODES:
+                error.add_note(lab.run("exec", node, "--", *DAEMONS_JOURNAL, status=None).stdout)
+            raise
         yield lab
 
 
