@@ -28,17 +28,17 @@ SERVED_S, ALONE_S = 5.0, 20.0
 START_S = 60.0
 
 EMPTY = f"find {PATHS.home} -mindepth 1 -delete; chown root: {PATHS.home}; chmod 755 {PATHS.home}"
+# On a node of a synchronous pair, no standby would confirm these commits.
+WRITE = """\
+sql -c 'set synchronous_commit = local' -c 'create table if not exists public.tuchanka_people (n int)' \\
+    -c 'insert into public.tuchanka_people select generate_series(1, 1000)'
+"""
 # Debian's configuration is beside the data, so the server starts as a primary: nothing there says that it is none.
 START = f"""\
 log={PATHS.logs}/$instance-by-hand.log
 $as_postgres "$programs/pg_ctl" -s -w -l "$log" -D "$config" start || {{ tail "$log" >&2; exit 1; }}
-sql -c 'create table if not exists public.tuchanka_people (n int)' \\
-    -c 'insert into public.tuchanka_people select generate_series(1, 1000)'
-"""
-PROMOTE = """\
-sql -c 'select pg_promote()' -c 'create table if not exists public.tuchanka_people (n int)' \\
-    -c 'insert into public.tuchanka_people select generate_series(1, 1000)'
-"""
+{WRITE}"""
+PROMOTE = f"sql -c 'select pg_promote()'\n{WRITE}"
 STOP = """\
 ! systemctl --quiet is-active pacemaker || exit 0
 ! serves || $as_postgres "$programs/pg_ctl" -s -w -m fast -D "$data" stop
