@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
+from functools import partial
 
 import pytest
 
@@ -92,7 +93,8 @@ def test_a_reverted_sole_copy_is_promoted_neither_by_up_nor_by_pacemaker(pair: R
         pair.execute(node, *START)
     wait_for_words(pair, "is waiting for a decision")
     ask = f'require "/usr/lib/ocf/resource.d/tuchanka/pair.pl"; print Pair::ask("{INSTANCE}", "promote", 60)'
-    assert [pair.execute(node, "perl", "-e", ask) for node in NODES] == ["no", "no"]
+    for node in NODES:  # a keeper that is still starting gives no answer
+        assert wait_for(partial(pair.execute, node, "perl", "-e", ask), "the keeper", seconds=60, every=1) == "no"
     pair.run("restore", CLUSTER, "--force", "--yes", seconds=UP_S)
     assert (pair.primary, pair.sql(standby, "select count(*) from alone")) == (standby, "2")
 
