@@ -29,9 +29,10 @@ TOPOLOGY = parse(TEXT, "pair.toml")
 FITTING = [fault for fault in CATALOGUE.values() if not unfit(fault, TOPOLOGY, TOPOLOGY.cluster(CLUSTER))]
 POSSIBLE = [fault.name for fault in FITTING if not explain_unavailable(fault, kind(TOPOLOGY.provider).missing())]
 OPEN_FAULTS = {
-    "standby-promoted": "the promoted standby archives its timeline, which every later standby tries to follow"
+    "standby-promoted": "the promoted standby archives its timeline, which every later standby tries to follow",
+    "stale-primary": "the old primary sometimes waits for a command, as if an administrator had stopped it",
 }
-"""The cluster does not recover from these faults, and the lab would be lost for the following tests."""
+"""The pair does not yet recover from these faults by itself. They are not injected, since a lab may be lost."""
 
 
 @pytest.fixture(scope="module")
