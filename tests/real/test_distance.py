@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.real.lab import ADDRESSES, NODES, UP_S, RealLab, new_lab, wait_for
-from tests.real.pairs import LARGE_AND_DISTANT
+from tests.real.lab import ADDRESSES, NODES, UP_S, wait_for
+from tests.real.pairs import LARGE_AND_DISTANT, start_pair
 from tuchanka.trials.faults.network import DELAY_MS
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
@@ -14,23 +14,13 @@ HOME, OTHER = NODES
 SYNCHRONOUS = "select count(*) from pg_stat_replication where sync_state in ('sync', 'quorum')"
 
 
-def read_journal(lab: RealLab, node: str) -> str:
-    """Return what the cluster's daemons have logged, also before a reset."""
-    daemons = ("--identifier=sbd", "--identifier=corosync", "--identifier=pacemakerd")
-    return lab.run("exec", node, "--", "journalctl", "--no-pager", "--lines=80", *daemons, status=None).stdout
-
-
 def test_a_distant_pair_tolerates_latency_and_stays_distant_after_a_power_cut(tmp_path: Path) -> None:
-    file = tmp_path / "distant.toml"
-    file.write_text(LARGE_AND_DISTANT)
-    with new_lab() as lab:
+    with start_pair(LARGE_AND_DISTANT, tmp_path) as lab:
 
         def ping() -> float:
             pinged = lab.execute(HOME, "ping", "-qc", "20", "-i", "0.2", ADDRESSES[OTHER])
             return float(pinged.rpartition("= ")[2].partition("/")[0])
 
-        started = lab.run("--topology", str(file), "up", seconds=UP_S, status=None)
-        assert not started.returncode, started.stderr + "".join(read_journal(lab, node) for node in (HOME, OTHER))
         assert lab.sql(HOME, "show shared_buffers") == "1GB"
         assert 10 <= ping() < DELAY_MS
 

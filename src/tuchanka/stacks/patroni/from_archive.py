@@ -70,7 +70,7 @@ async def _stop(deployment: Deployment, cluster: Cluster, instance: Instance, fi
     """
     state = (await observe(deployment, cluster)).instance(instance.name)
     for copy in state.copies if state.primary == first else ():
-        if copy.role == "standby" and not copy.may_be_primary:
+        if copy.role == "standby":
             await deployment.machine(copy.node).run(["sh", "-ec", KILL, InstanceNames(instance).patroni])
     await stop_instances(deployment, cluster, [instance], [deployment.machine(first)])
     await stop_instances(deployment, cluster, [instance], deployment.nodes(cluster))
