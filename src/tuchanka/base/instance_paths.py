@@ -143,6 +143,11 @@ class InstancePaths:
         return f"{self.data}/tuchanka.promoted-by-hand"
 
     @property
+    def standby_mark(self) -> str:
+        """The resource agent's mark of a copy that the cluster runs as a standby; such a copy archives no WAL."""
+        return f"{self.data}/tuchanka.standby"
+
+    @property
     def rewinder(self) -> str:
         """The password file of a run of pg_rewind."""
         return f"{self.data}.rewinder"

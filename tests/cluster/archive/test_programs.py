@@ -87,6 +87,15 @@ def test_a_push_is_pgbackrest_s(bench: Bench):
     assert bench.calls == [f"--stanza=k archive-push pg_wal/{NAME}"]
 
 
+@pytest.mark.parametrize(("chosen_only", "status"), [("yes", 1), ("", 0)], ids=["our agent", "stock PAF"])
+def test_a_standby_that_was_promoted_by_hand_archives_nothing(bench: Bench, chosen_only: str, status: int):
+    bench.settings(CHOSEN_ONLY=chosen_only)
+    (bench.data / "tuchanka.standby").touch()
+    assert (bench.call("push", "pg_wal/00000002.history"), len(bench.calls)) == (status, 1 - status)
+    (bench.data / "tuchanka.standby").unlink()
+    assert bench.push() == 0
+
+
 def test_a_push_that_fails_is_not_repeated_at_once(bench: Bench):
     bench.answers("exit 99")
     assert [bench.push(), bench.push()] == [1, 1]
@@ -213,6 +222,13 @@ def test_a_push_that_failed_keeps_a_fetch_from_asking(bench: Bench):
     assert bench.fetch() == 1
     assert len(bench.calls) == 1
     assert bench.fetch(ARCHIVE_FETCH="patient") == 1
+    assert len(bench.calls) == 2
+
+
+def test_a_history_that_cannot_be_copied_is_asked_for(bench: Bench):
+    (bench.data / "pg_wal/00000002.history").write_text("1")
+    (bench.data / "pg_wal" / NAME).write_text("a partial segment")
+    assert bench.call("fetch", "00000002.history", "missing/RECOVERYHISTORY") == bench.fetch() == 0
     assert len(bench.calls) == 2
 
 

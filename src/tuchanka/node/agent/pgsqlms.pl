@@ -56,6 +56,7 @@ sub start {
     }
     my $status = supervise( \&run_paf );
     return $status if $status != $OK;
+    Server::mark_standby() if $has_first_aid;
     if ( $is_pair && Pair::is_sole() ) { Pair::offer_standby() }
     else                               { withdraw_score_if_alone() }
     return $OK;
@@ -76,6 +77,7 @@ sub promote {
     prepare_server();
     my $refusal = load_first_aid() && FirstAid::check_promotion($lock);
     return $refusal if $refusal;
+    Server::unmark_standby() if $has_first_aid;
     if ($has_all_wal) {
         return supervise( sub { Pair::allow_promotion() if $is_pair; Switchover::promote() } );
     }
@@ -144,6 +146,8 @@ sub monitor {
         return $status;
     }
     replace_file( $PERMIT, $permit ) if $has_watch;
+    Server::mark_standby()           if $status == $OK;
+    Server::unmark_standby()         if $status == $RUNNING_PRIMARY && is_promoted_role();
     Server::note_successors()        if $status == $RUNNING_PRIMARY;
     WalSlots::maintain_in_background( $lock, %ADDRESSES{ grep { $_ ne $NODE } keys %ADDRESSES } ) if %ADDRESSES && load_part('wal_slots');
     return $status;
@@ -213,6 +217,14 @@ sub refuse_stray {
     return report_failure( $ERR_GENERIC, "it was made a second primary by hand: see 'tuchanka restore'" );
 }
 
+# The automatic rejoin records any damage that the server has logged, before a reset can remove the journal.
+sub wake_rejoin {
+    return if !-d find_parent($STORAGE_NOTE) || ( fork // 1 );
+    detach();
+    close $lock if $lock;
+    exec qw(systemctl start --no-block tuchanka-rejoin.service) or exit;
+}
+
 # Returns true to the action, which ends, and false to a child after a delay. The next action waits for the child's lock.
 sub continue_in_background {
     my ($delay_s) = @_;
@@ -235,6 +247,7 @@ sub list_unseen_nodes {
     return if !%COPIES || !$NODE;
     return if $agreed && $agreed >= $began;
     my %seen = map { /^runtime\.members\.(\d+)\./ ? ( $1, 1 ) : () } qx{corosync-cmapctl runtime.members};
+    delete @seen{ qx{corosync-cpgtool -d ,} =~ /^tuchanka-waiting,\d+,(\d+)/mg };    # these nodes run Corosync alone
     return map { $COPIES{$_} } grep { !$seen{$_} } sort keys %COPIES;
 }
 
@@ -327,6 +340,7 @@ sub run_action {
     my $status = ( $actions{$ACTION} // \&run_paf )->();
     alarm 0;    # Perl removes the signal's handler when it exits
     Server::close_session() if $INC{'server.pl'};
+    wake_rejoin() if $actions{$ACTION} && !is_among( $status, $OK, $NOT_RUNNING, $RUNNING_PRIMARY );
     return $status;
 }
 

@@ -17,6 +17,7 @@ use Common;
 
 my ( $TOO_MANY, $NO_DATABASE ) = ( '53300', '3D000' );    # too_many_connections, invalid_catalog_name
 my $QUERY_S = 2;
+my $SLEEPS  = 10;
 my $KILL_S  = 3;    # the part of Pacemaker's timeout that is reserved for killing the server
 my ( $session, $keeps_session, $read_timeout_s, $has_lost_memory );
 
@@ -204,11 +205,14 @@ sub find_position {
 }
 
 # Returns the LSN at which pg_waldump(1) finds no more records. The last checkpoint may be older than the timeline's first file.
+# The search begins near the file in the title of the startup process, because gigabytes of WAL may follow the checkpoint.
 sub find_end_of_wal {
     my ($control) = @_;
     my ($first) = sort glob sprintf "$WAL/%08X%s", $control->{tl}, '[0-9A-F]' x 16;
-    my ( $high, $segment ) = map { hex } ( $first // '' ) =~ /(.{8})(.{8})$/ or return;
-    my ($start) = sort { $b <=> $a } parse_lsn( $control->{redo} ), $high << 32 | $segment * -s $first;
+    my $size = -s ( $first // '' ) or return;
+    my $locate = sub { my ( $high, $segment ) = map { hex } $_[0] =~ /(.{8})(.{8})$/; $high << 32 | $segment * $size };
+    my @replayed = map { read_title($_) =~ /: startup .*\b([0-9A-F]{24})\b/ } list_server_processes();
+    my ($start) = sort { $b <=> $a } parse_lsn( $control->{redo} ), $locate->($first), map { $locate->($_) - 2 * $size } @replayed;
     my @range = ( '--path', $WAL, '--timeline', $control->{tl}, '--start', format_lsn($start), '--quiet' );
     my ($end) = run_program( 5, 'pg_waldump', @range ) =~ m{.* (?:at|after) ([0-9A-F]+/[0-9A-F]+)}s or return;
     return parse_lsn($end);
@@ -280,8 +284,8 @@ sub supervise {
         $next_s = $elapsed_s + 0.1;
         unblock_replay( \%watch )           if $action eq 'promote' && can_replay_be_blocked( \%watch, $elapsed_s );
         unblock_stop( \%watch, $elapsed_s ) if $stops;
-        if ( $action eq 'start' && is_streaming( \%watch, $elapsed_s ) ) {
-            return abort_action( $action, $child, 1, 'it streams, but does not accept connections yet' );
+        if ( $action eq 'start' && is_following( \%watch, $elapsed_s ) ) {
+            return abort_action( $action, $child, 1, 'it streams or waits for WAL, but does not accept connections yet' );
         }
         my $idle_s   = $elapsed_s - find_last_progress( \%watch, $elapsed_s );
         my $is_stuck = $idle_s >= $still_s && is_among( $action, qw(promote demote) );
@@ -341,13 +345,17 @@ sub kill_action {
     return;
 }
 
-# Whether a starting standby streams from its primary; checked once a second, from the third second on. The standby may reject
-# logins until a transaction of the primary has ended, and Pacemaker need not wait for that.
-sub is_streaming {
+# Whether a starting standby streams, or has replayed its own WAL. The standby rejects logins until a transaction of the primary
+# with many subtransactions has ended, which without a primary is never. The startup process sleeps only while it waits for WAL
+# or for restore_command; one such look may be chance.
+sub is_following {
     my ( $watch, $elapsed_s ) = @_;
-    return 0 if $elapsed_s < ( $watch->{checked_s} //= 2 ) + 1;
-    $watch->{checked_s} = $elapsed_s;
-    return scalar grep { read_title($_) =~ /: walreceiver streaming\b/ } list_server_processes();
+    return 0 if $elapsed_s < 1;
+    my @children = list_children( find_postmaster() );
+    return 1 if $elapsed_s >= 3 && grep { read_title($_) =~ /: walreceiver streaming\b/ } @children;
+    my ($startup) = grep { read_title($_) =~ /: startup\b/ } @children or return 0;
+    my $sleeps = read_file("/proc/$startup/stat") =~ /\) S / && !list_children($startup);
+    return $sleeps && is_in_state($ARCHIVE_RECOVERY) && ++$watch->{sleeps} >= $SLEEPS;
 }
 
 # Returns the time at which the server last made progress, which is measured once a second.
@@ -482,5 +490,11 @@ sub mark_stray {
     my $file = open_as_owner( '>', $STRAY_MARK ) or return;
     return sync_file( $file, $DATA );
 }
+
+# A copy with this mark archives nothing, so the timeline of a promotion by hand never reaches the archive. Only the cluster's
+# own promotion removes the mark.
+sub mark_standby { return -e $STANDBY_SIGNAL && !-e $STANDBY_MARK && open_as_owner( '>', $STANDBY_MARK ) }
+
+sub unmark_standby { return -e $STANDBY_MARK && run_as_owner( sub { unlink $STANDBY_MARK } ) }
 
 1;

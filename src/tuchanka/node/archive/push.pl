@@ -18,12 +18,15 @@
 # only when it is in the archive. After a failure the pushes are synchronous for a while: pgBackRest gives up an
 # asynchronous push at its archive-timeout, however steadily a slow link carries it.
 #
+# With CHOSEN_ONLY, a copy that the resource agent has marked as a standby archives nothing. It was promoted by hand, and every
+# standby and every recovery would follow its timeline.
+#
 # Exit status: 0 archived (or dropped), 1 to be tried again, 200 the server is stopping. PostgreSQL ends its archiver at
 # once for a status above 125 ("archive_command").
 #
 # Settings, NAME=value in /etc/tuchanka/archive.conf: PUSH_TIMEOUT_S (for a push while more than LIMIT waits), BREAKER_S,
-# LIMIT (bytes, or a share of the disk like 25%), WHEN_STUCK (drop or wait), ASYNC (the number of processes), and MARKER
-# and HOST as for pgbackrest-probe.
+# LIMIT (bytes, or a share of the disk like 25%), WHEN_STUCK (drop or wait), ASYNC (the number of processes), CHOSEN_ONLY,
+# and MARKER and HOST as for pgbackrest-probe.
 use strict;
 use warnings;
 
@@ -61,6 +64,10 @@ if ( $limit && ( my $waiting = waiting_bytes() ) > $limit && ( -e $breaker || fr
     interrupt_async();    # PostgreSQL is about to reuse the file
     Bounded::note( $stanza, "dropped $file: $waiting bytes of log wait for the archive, the limit is $limit" );
     exit 0;
+}
+if ( $settings{CHOSEN_ONLY} && -e 'tuchanka.standby' ) {
+    Bounded::note( $stanza, "$file is not archived: the cluster has not promoted this copy" );
+    exit 1;
 }
 my $async = $settings{ASYNC} && !Bounded::failed_just_now( SYNC_BREAKERS * $settings{BREAKER_S}, $async_failed );
 interrupt_async() if -d $spool && !( $async && Spool::is_current($spool) );

@@ -190,9 +190,10 @@ def _has_ca(archive: Archive) -> bool:
     return bool(archive.store or archive.ca_file)
 
 
-def programs_conf(archive: Archive, *, push_s: int, fetch_s: int) -> str:
-    """Return the settings of the programs that PostgreSQL calls."""
+def programs_conf(archive: Archive, *, push_s: int, fetch_s: int, marks_standbys: bool = False) -> str:
+    """Return the settings of the programs that PostgreSQL calls; the extended resource agent ``marks_standbys``."""
     optional = {
+        "CHOSEN_ONLY": marks_standbys and "yes",
         "ASYNC": archive.asynchronous and archive.processes,
         "MARKER": archive.directory and f"{archive.path}/{MARKER}",
         "HOST": archive.host,

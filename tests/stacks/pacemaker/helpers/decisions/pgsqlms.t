@@ -91,6 +91,18 @@ table \&agent => { action('stop') }, [ 'an error in PAF is a failure', 'paf, exi
 
 table \&agent => { @monitor, acts => 'paf alarm()', 'Server::is_second_primary' => 1 }, [ 'no alarm outlives a monitor', 'alarm(0), exit 1, says *' ];
 
+table \&agent => { acts => 'Server::mark_standby Server::unmark_standby' },
+    [ 'a started copy archives nothing',       'Server::mark_standby, exit 0',             action('start') ],
+    [ 'nor does an adopted standby',           "Server::mark_standby, exit 0, +$permit",   @monitor ],
+    [ 'a promoted copy archives',              'Server::unmark_standby, exit 0',           action('promote') ],
+    [ 'and so does an adopted primary',        "Server::unmark_standby, exit 8, +$permit", @monitor, paf => 8, meta_role => 'Promoted' ],
+    [ 'but no unexpected primary',             "exit 8, +$permit",                         @monitor, paf => 8 ];
+
+table \&agent => { action('start'), fork => 0, TUCHANKA_REJOIN => 'rejoin', 'rejoin/wanted' => '', acts => '' },
+    [ 'a failure wakes the rejoin',            'exec(systemctl start *rejoin*)', paf => 1 ],
+    [ 'a success does not',                    'exit 0' ],
+    [ 'nor does a node without the rejoin',    'exit 1', paf => 1, TUCHANKA_REJOIN => 'none' ];
+
 my @waiting = ( @monitor, 'run/db.alone' => "b\n" );
 table \&agent => { @copies, action('start'), acts => 'system()', output => [ "runtime.members.1.x\n", '' ] },
     [ 'a copy that starts alone has no score', 'system(*--delete), exit 0, +run/db.alone, says WARNING*' ],

@@ -71,14 +71,14 @@ table \&read_position => { args => ['0/28'], 'main::_get_last_received_lsn' => 5
 
 sub ends { my ( $turns, $status ) = @_; return ( waitpid => [ (0) x $turns, sub { $? = $status << 8; 77 } ] ) }
 sub action { return ( args => [ @_, 2, sub { 4 } ] ) }
-my %watched = ( can_replay_be_blocked => 0, is_streaming => 0, find_last_progress => sub { $_[1] }, raise_settings => 0, abort_action => 9 );
+my %watched = ( can_replay_be_blocked => 0, is_following => 0, find_last_progress => sub { $_[1] }, raise_settings => 0, abort_action => 9 );
 my $clears  = 'abort_action() unblock_replay unblock_stop list_foreign_streams';
 table supervise => { %watched, acts => $clears, action('promote'), ends( 8, 0 ), meta_timeout => 8000 },
     [ 'the child goes on with the action',  'exit 4', fork => 0 ],
     [ 'the parent passes on its status',    '= 3', ends( 300, 3 ) ],
     [ 'a blocked replay is cleared',        'unblock_replay, = 0', can_replay_be_blocked => 1 ],
     [ 'a stop clears foreign WAL clients',  'list_foreign_streams, unblock_stop, = 0', action('stop') ],
-    [ 'a standby that streams has started', 'abort_action(*streams*), = 9', action('start'), is_streaming => 1 ],
+    [ 'a standby that streams has started', 'abort_action(*streams*), = 9', action('start'), is_following => 1 ],
     [ 'no progress ends a promotion',       'abort_action(*nothing has moved*), = 9', waitpid => 0, find_last_progress => 0 ],
     [ 'the timeout ends every action',      'abort_action(*not done after 5 s), = 9', waitpid => 0 ],
     [ 'raised settings repeat a start',     'exec(*.t start)',       ends( 0, 1 ), raise_settings => 1, action('start') ],
@@ -96,9 +96,22 @@ table abort_action => { kill_action => undef, 'FirstAid::run_as_user' => 1, acts
     [ 'a stuck demotion fails',             'FirstAid::run_as_user, = 1, says *late', args => [qw(demote 77 0 late)] ];
 
 my @process = ( list_server_processes => 9 );
-table is_streaming => { @process, 'proc/9/cmdline' => 'postgres: walreceiver streaming' },
+my %children = ( find_postmaster => 8, 'proc/8/task/8/children' => '9' );
+table is_following => { %children, 'proc/9/cmdline' => 'postgres: walreceiver streaming' },
     [ 'a start gets three seconds',         '= 0', args => [ {}, 1 ] ],
     [ 'then streaming is enough',           '= 1', args => [ {}, 3 ] ];
+
+table is_following => { %children, 'proc/9/cmdline' => 'postgres: startup', 'proc/9/stat' => '9 (x) S 8', control(5), args => [ { sleeps => 9 }, 1 ] },
+    [ 'a standby waits for WAL',            '= 1' ],
+    [ 'one look may be chance',             '=', args => [ {}, 1 ] ],
+    [ 'a replay is awaited',                '=', 'proc/9/stat'            => '9 (x) R 8' ],
+    [ 'and so is a file from the archive',  '=', 'proc/9/task/9/children' => '10' ],
+    [ 'and so is crash recovery',           '= 0', control(4) ];
+
+table mark_standby => {},
+    [ 'a standby is marked',                '= *, +data/tuchanka.standby', 'data/standby.signal' => '' ],
+    [ 'a primary is not',                   '=' ];
+table unmark_standby => {}, [ 'a promotion removes the mark', '= 1, -data/tuchanka.standby', 'data/tuchanka.standby' => '' ];
 
 sub look_at { return ( args => [ { progressed_s => 0, work => '1 0 0' }, @_ ] ) }
 table find_last_progress => { measure_work => '1 9000 0', look_at(2) },
