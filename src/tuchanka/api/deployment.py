@@ -248,6 +248,7 @@ class Deployment:
         force: bool = False,
         from_archive: bool = False,
         archive_paths: Sequence[str] = (),
+        standalone: bool = False,
         max_rate: str | None = None,
         dry_run: bool = False,
     ) -> results.Restored:
@@ -255,7 +256,7 @@ class Deployment:
 
         Starting a cluster that has no primary may lose commits, and so may ``from_archive``. Both need ``confirm``:
         ``True``, or a function that accepts or rejects a description of the action. ``archive_paths`` chooses among
-        the archives of several deployments.
+        the archives of several deployments. ``standalone`` promotes the last node without its cluster, until ``up``.
 
         Raises:
             NotConfirmed: the restore may lose commits and wasn't confirmed.
@@ -271,6 +272,7 @@ class Deployment:
                 force=force,
                 from_archive=from_archive,
                 archive_paths=archive_paths,
+                standalone=standalone,
                 dry_run=dry_run,
                 announce=announce,
             )

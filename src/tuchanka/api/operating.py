@@ -81,6 +81,7 @@ def restore_target(
     force: bool = False,
     from_archive: bool = False,
     archive_paths: Sequence[str] = (),
+    standalone: bool = False,
     dry_run: bool = False,
     announce: Callable[[tuple[PlannedStep, ...]], object] = lambda _: None,
 ) -> RestoreResult:
@@ -105,6 +106,10 @@ def restore_target(
             )
         if archive_paths and not from_archive:
             raise InputError("--archive-path is only for --from-archive", hint="pass --from-archive, too")
+        if standalone and (is_cluster or instance or from_archive):
+            raise InputError("--standalone is for one whole node", hint="run 'tuchanka restore NODE --standalone'")
+        if standalone:
+            return _run_standalone(call, deployment, cluster, target, dry_run=dry_run)
         request = RestoreRequest(cluster, None if is_cluster else target, instance, force)
         if from_archive:
             return _restore_from_archive(
@@ -122,6 +127,23 @@ def restore_target(
         if is_cluster:
             report_absent_nodes(call, cluster, plan.cold)
         return RestoreResult(steps, stack_of(cluster).plans_restores and plan.cold is None)
+
+
+def _run_standalone(
+    call: Call, deployment: Deployment, cluster: Cluster, node: str, *, dry_run: bool
+) -> RestoreResult:
+    with call.frontend.show_progress() as progress:
+        plan = run(restore.plan_standalone(deployment, cluster, node, progress))
+    if not dry_run:
+        steps = "; ".join(step.text for step in plan.steps)
+        call.frontend.confirm(f"{steps}. The other nodes must be off, or there are two primaries")
+        with call.frontend.show_progress() as progress:
+            run(plan.carry_out(progress))
+        call.frontend.inform(
+            f"{node} accepts writes at {cluster.node(node).address}, without a VIP and without failover: "
+            f"run 'tuchanka up {cluster.name}' when the other machines are back"
+        )
+    return RestoreResult(plan.steps)
 
 
 def _restore_from_archive(

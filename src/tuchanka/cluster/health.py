@@ -81,7 +81,8 @@ def _serving_alone(state: ClusterState, cluster: Cluster) -> Iterator[str]:
             elif copy.writes_outside:
                 yield (
                     f"the cluster is not running on any node, and {instance.name} on {copy.node} accepts writes "
-                    f"without it: no standby would be promoted; stop that server before 'tuchanka up {cluster.name}'"
+                    f"without it: no standby would be promoted; 'tuchanka up {cluster.name}' starts the cluster, "
+                    "after you have stopped a server that was started by hand"
                 )
 
 

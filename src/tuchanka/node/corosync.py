@@ -113,6 +113,12 @@ class Corosync:
         vector = (ctypes.c_size_t * 2)(ctypes.addressof(data), len(data) - 1)
         self._cpg.cpg_mcast_joined(self._of_cpg, AGREED, vector, 1)
 
+    def close(self) -> None:
+        """Leave the group, and disconnect."""
+        self._cpg.cpg_finalize(self._of_cpg)
+        self._votes.votequorum_finalize(self._of_votes)
+        self._quorum.quorum_finalize(self._of_quorum)
+
     def has_vote(self) -> bool:
         """Say whether the quorum device's vote is cast in the present membership."""
         info = (U32 * 80)()

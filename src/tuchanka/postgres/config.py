@@ -12,7 +12,7 @@ from tuchanka.postgres import log_files, rewind, tls
 from tuchanka.postgres.hba import split_local_rules
 from tuchanka.postgres.logical_slots import TIMEOUT_OVERRIDES, derive_sync_settings
 from tuchanka.postgres.proxy_access import render_server_rules
-from tuchanka.postgres.sizing import sized_settings
+from tuchanka.postgres.sizing import is_english, sized_settings
 from tuchanka.services import registry
 from tuchanka.services.base import client_networks
 from tuchanka.services.templating import fill
@@ -108,6 +108,8 @@ def instance_files(
             services=of_services,
             defaults=CLIENT_DEFAULTS,
             sized=sized_settings(topology, instance),
+            messages=sized_settings(topology, instance).get("lc_messages", topology.locale),
+            is_english=is_english,
             log_files=log_files.default_settings(instance),
             settings={**instance.settings, **log_files.destinations(instance)},
             listen_addresses=tls.listen_addresses(instance, here),

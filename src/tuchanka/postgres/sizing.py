@@ -3,6 +3,7 @@
 Source of the fractions for memory: PostgreSQL, "Resource Consumption" and "Query Planning".
 """
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -69,12 +70,19 @@ def size_instance(topology: Topology, instance: Instance, nodes: Sequence[Hardwa
     basis = f"{size(_round_down(memory))} of memory and {size(_round_down(disk))} of disk for "
     basis += "data and WAL" if has_data else "WAL"
     if is_new:
+        if not is_english(topology.locale) and "lc_messages" not in instance.settings:
+            settings["lc_messages"] = "C"
         return Sizing(instance.name, basis, settings, is_applied=True, current={})
     current = UNSIZED | sized_settings(topology, instance)
     settings = {name: value for name, value in settings.items() if _differs_much(value, current[name])}
     return Sizing(
         instance.name, basis, settings, is_applied=False, current={name: current[name] for name in settings}
     )
+
+
+def is_english(locale: str) -> bool:
+    """Say whether PostgreSQL's messages are English in a locale. The cluster can explain only English messages."""
+    return re.split("[._]", locale)[0] in {"C", "POSIX", "en"}
 
 
 def sized_settings(topology: Topology, instance: Instance) -> dict[str, str]:

@@ -45,7 +45,6 @@ CONTROLLED = frozenset(
         "hba_file",
         "hot_standby",
         "ident_file",
-        "lc_messages",
         "listen_addresses",
         "log_min_messages",
         "log_timezone",

@@ -36,6 +36,10 @@ class Restore:
     carry_out: Work
 
 
+PlanStandalone = Callable[[Deployment, Cluster, str], Awaitable[Restore]]
+"""Plans how a node's copies become primaries without the cluster."""
+
+
 @dataclass(frozen=True, slots=True)
 class ColdStart:
     """The plan for promoting copies in a cluster without a running copy; commits only on other copies are lost.
@@ -81,6 +85,10 @@ class Restorer(Protocol):
     @property
     def reinitialise(self) -> Reinitialise | None:
         """The stack's own command for rebuilding a standby; ``None`` if it has none."""
+
+    @property
+    def plan_standalone(self) -> PlanStandalone | None:
+        """The stack's way to run its last node without the cluster; ``None`` if it has none."""
 
     async def plan_cold_start(
         self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress

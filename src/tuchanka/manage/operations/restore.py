@@ -81,6 +81,13 @@ async def preview_restore(
     return await stack_of(request.cluster).plan_restore_all(deployment, request.cluster, force=request.force)
 
 
+async def plan_standalone(deployment: Deployment, cluster: Cluster, node: str, progress: Progress) -> Restore:
+    """Plan how the last node serves without its cluster."""
+    plan = require_part(stack_of(cluster).plan_standalone, cluster)
+    await prepare_boot(deployment, cluster, progress)
+    return await plan(deployment, cluster, node)
+
+
 async def restore_copies(deployment: Deployment, plan: RestorePlan, progress: Progress) -> tuple[PlannedStep, ...]:
     """Carry out a planned restore, and return the steps that the nodes needed."""
     request, stack = plan.request, stack_of(plan.request.cluster)

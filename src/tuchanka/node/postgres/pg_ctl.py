@@ -50,16 +50,18 @@ async def start_to_stay(
     settings: str = "",
     properties: Sequence[str] = ("Before=pacemaker.service",),
     name: str = "",
+    waits: bool = True,
 ) -> None:
     """Start the server like ``start``, as a unit of systemd's own: what a command leaves running is ended after it.
 
     When the node shuts down it is stopped after Pacemaker, which may have taken it over, unless its ``properties``
-    say something else.
+    say something else. Unless it ``waits``, the function returns before the server accepts connections.
     """
     unit = ["systemd-run", "--quiet", "--collect", "--uid=postgres", "--gid=postgres", "--property=Type=forking"]
     unit += ["--property=TimeoutSec=infinity", "--property=KillSignal=SIGINT"]
     unit += [*(f"--property={one}" for one in properties), *([f"--unit={name}"] if name else []), "--"]
-    await _run(machine, paths, [*unit, *start_command(paths, settings, stays=True)], None)
+    command = [*start_command(paths, settings, stays=True), *([] if waits else ["--no-wait"])]
+    await _run(machine, paths, [*unit, *command], None)
 
 
 def start_command(paths: InstancePaths, settings: str = "", *, stays: bool = False) -> list[str]:

@@ -5,17 +5,20 @@ the node is fenced for that.
 """
 
 import contextlib
-from collections.abc import Awaitable, Callable
 
-from tuchanka.base.errors import CommandFailed, TuchankaError
+from tuchanka.base.errors import TuchankaError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres import pg_ctl
-from tuchanka.node.postgres.controldata import least_settings
+from tuchanka.node.postgres.long_work import wait_for_servers
 
 WITHOUT_STREAMING = "-c primary_conninfo="
 """A standby receives a new timeline's first segment from its beginning. If the server stops meanwhile, the partial
 file hides the WAL of the old timeline, and every later start fails."""
+WITHOUT_LOGINS = "-c hot_standby=off"
+"""A hot standby may never accept a login without its primary, and needs the primary's ``max_connections``."""
+UNTIL_RECOVERED = """\
+until LC_ALL=C "$0/pg_controldata" "$1" | grep -q 'in archive recovery'; do {runs} || exit; sleep 0.1; done"""
 
 
 async def make_standby(machine: Runner, paths: InstancePaths) -> None:
@@ -25,33 +28,21 @@ async def make_standby(machine: Runner, paths: InstancePaths) -> None:
 
 
 async def recover(machine: Runner, paths: InstancePaths) -> None:
-    """Start the server as a standby, wait until its data is consistent, and stop it; it is never promoted.
+    """Start the server as a standby, wait until its crash recovery has ended, and stop it; it is never promoted.
 
     A checkpoint of its own, as after any other recovery, would part it from the primary's timeline.
 
     Raises:
-        CommandFailed, DeadlineExceeded: it didn't become consistent.
+        CommandFailed, DeadlineExceeded: the recovery has failed.
     """
     await make_standby(machine, paths)
     await pg_ctl.stop(machine, paths, check=False)  # one that an interrupted recovery left
     try:
-        await start_standby(machine, paths, pg_ctl.start, WITHOUT_STREAMING)
+        await pg_ctl.start(machine, paths, settings=f"{WITHOUT_STREAMING} {WITHOUT_LOGINS}")
+        wait = ["sh", "-c", UNTIL_RECOVERED.format(runs=pg_ctl.runs(paths.data)), paths.programs, paths.data]
+        await wait_for_servers(machine, wait, [paths.data], what=f"the crash recovery of {paths.instance}")
     except TuchankaError:
         with contextlib.suppress(TuchankaError):
             await pg_ctl.stop(machine, paths)
         raise
     await pg_ctl.stop(machine, paths)
-
-
-async def start_standby(
-    machine: Runner, paths: InstancePaths, start: Callable[..., Awaitable[None]], settings: str = ""
-) -> None:
-    """Start the server; if that fails, with the limits that its WAL needs: ``max_connections`` may be lower now."""
-    try:
-        await start(machine, paths, settings=settings)
-    except CommandFailed:
-        control = await machine.run(["env", "LC_ALL=C", f"{paths.programs}/pg_controldata", paths.data], check=False)
-        limits = " ".join(f"-c {name}={value}" for name, value in least_settings(control.stdout).items())
-        if not limits:
-            raise
-        await start(machine, paths, settings=f"{settings} {limits}".strip())

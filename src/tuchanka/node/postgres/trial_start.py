@@ -37,7 +37,7 @@ awk "/^(MemTotal|SwapTotal):/ { kib += \\$2 } END { print int(kib / 1024) }" /pr
 WITH_THE_DATA = re.compile(r'(certificate|key|list) file "[^/]')
 NOT_THE_DATA = re.compile(
     r"insufficient parameter settings|could not (bind|create any|map anonymous|load|access file)|lock file|"
-    r"configuration file"
+    r"configuration file|No space left on device|Disk quota exceeded"
 )
 
 

@@ -94,9 +94,12 @@ class Log:
     last: str = ""
     checkpoints: tuple[tuple[str, str], ...] = ()
     first: str = ""
+    is_unread: bool = False
+    """pg_waldump has failed, so the WAL may go further than ``last``."""
 
 
 NO_LOG = Log()
+WALDUMP_FAILED = "could not (read from|open) file|pg_waldump was killed"
 
 
 def parse_waldump(text: str) -> Log:
@@ -108,7 +111,8 @@ def parse_waldump(text: str) -> Log:
     end = re.search(r"error in WAL record at ([0-9A-F]+/[0-9A-F]+)", text)
     found = re.findall(r"lsn: ([0-9A-F]+/[0-9A-F]+).*CHECKPOINT_(?:ONLINE|SHUTDOWN) redo ([0-9A-F]+/[0-9A-F]+)", text)
     first = re.search(r"lsn: ([0-9A-F]+/[0-9A-F]+), prev 0/0+,", text)
-    return Log(end[1] if end else "", tuple((record, redo) for record, redo in found), first[1] if first else "")
+    checkpoints, is_unread = tuple((record, redo) for record, redo in found), bool(re.search(WALDUMP_FAILED, text))
+    return Log(end[1] if end else "", checkpoints, first[1] if first else "", is_unread)
 
 
 def common_redo(log: Log, diverged: int, oldest: int) -> str | None:

@@ -18,6 +18,7 @@ BRIEF_S = 10.0
 # what is written beside it: no commit fits in between.
 STOPPED_BYTES = 200
 COUNT = Path(__file__).with_name("written.awk").read_text(encoding="utf-8")
+UNREAD = "the end of the WAL was not reached"
 OWN_SUBSCRIPTION = "^tuchanka_move(_[0-9]+)?$"
 """A move's subscriptions. A move copies again after a failover, and its cutover waits for the standby."""
 ORIGINS = f"""(select coalesce(json_agg(json_build_object('id', roident::bigint,
@@ -34,7 +35,7 @@ class Tail:
 
     ``again``: how many of them came after a start, the first of them at ``restarted``. ``after``: the time of the
     first one since the failover, ``last`` of the last one, by the node's own clock; empty where there is none.
-    ``since``: when the failover was, if that is known. ``cut``: the log of what came first is gone.
+    ``since``: when the failover was, if that is known. ``cut``: a part of the WAL is gone or unreadable.
     ``origins`` maps a replication origin's ID to the number of commits that were replicated from it.
     """
 
@@ -93,12 +94,14 @@ def _seconds(begin: str, end: str) -> float:
 
 
 def parse_count(text: str) -> Tail:
-    """Read what ``COUNT`` prints."""
+    """Read what ``COUNT`` prints. Unless pg_waldump has come to the end of the WAL, the count is incomplete."""
     found = re.search(r"^(\d+)\|(\d+)\|(\d+)\|([^|\n]*)\|([^|\n]*)\|([^|\n]*)\|(.*)$", text, re.MULTILINE)
     if not found:
-        return NO_TAIL
+        return Tail(cut=True)
     origins = {int(origin): int(count) for origin, count in re.findall(r"(\d+):(\d+)", found[7])}
-    return Tail(int(found[1]), int(found[2]), int(found[3]), found[4], found[5], found[6], origins=origins)
+    return Tail(
+        int(found[1]), int(found[2]), int(found[3]), found[4], found[5], found[6], "", UNREAD in text, origins
+    )
 
 
 async def written_after(
@@ -111,7 +114,7 @@ async def written_after(
     """
     script = (
         f"TZ=UTC LC_ALL=C {paths.programs}/pg_waldump --path={paths.data}/pg_wal --timeline={timeline} "
-        f"--start={position} 2>/dev/null | LC_ALL=C awk -v stopped={int(stopped)} -v since='{since or 9}' '{COUNT}'"
+        f"--start={position} 2>&1 | LC_ALL=C awk -v stopped={int(stopped)} -v since='{since or 9}' '{COUNT}'"
     )
     done = await run_long(
         machine, ["sh", "-c", script, "count"], what="the count of the commits in the WAL", check=False

@@ -1,19 +1,26 @@
 """The units and files of the automatic rejoin, and the shell commands by which other programs change them."""
 
 UNIT, TIMER = "tuchanka-rejoin.service", "tuchanka-rejoin.timer"
+ON_BOOT = "tuchanka-on-boot.service"
+SHOWN, HEAD_START, STANDALONE = (f"tuchanka-{name}-*.service" for name in ("shown", "standby", "standalone"))
+"""The units of servers that run outside Pacemaker; the asterisk stands for an instance."""
+UNITS = {"corosync": "corosync.service", "pacemaker": "pacemaker.service"}
+UNITS |= {"shown": SHOWN, "standby": HEAD_START, "standalone": STANDALONE}
 KEPT, RUNTIME = "/var/lib/tuchanka/rejoin", "/run/tuchanka-rejoin"
 WANTED = f"{KEPT}/wanted"
 """Exists from Pacemaker's start until an administrator stops Pacemaker. Its time is when the node last worked."""
 RECORD = f"{KEPT}/record"
 STORAGE_FAILED = f"{KEPT}/storage-failed"
 """Written by the resource agent."""
+DAMAGE = f"{KEPT}/damage"
+"""The message in which a server has reported damage; the journal may not survive a reset."""
 REPORT, LOCK, PAUSED = f"{RUNTIME}/report", f"{RUNTIME}/lock", f"{RUNTIME}/paused"
 OWN_STOP, HEALTHY_SINCE, PREPARED = f"{RUNTIME}/own-stop", f"{RUNTIME}/healthy-since", f"{RUNTIME}/prepared"
 LOCK_HOLDER = "/run/tuchanka-ssh/holder"
 
 ALLOW = f"mkdir -p {KEPT} && touch {WANTED} && sync {KEPT} {KEPT}/.."
 FORBID = f"test ! -e {WANTED} || {{ rm {WANTED} && sync {KEPT}; }}"
-CLEAR = f"rm -f {RECORD} {STORAGE_FAILED} {REPORT} && touch --no-create {WANTED}"
+CLEAR = f"rm -f {RECORD} {STORAGE_FAILED} {DAMAGE} {REPORT} && touch --no-create {WANTED}"
 """Says that an administrator has looked after the node."""
 PAUSE = f"mkdir -p {RUNTIME} && {{ test ! -e {LOCK_HOLDER} || cat {LOCK_HOLDER}; }} > {PAUSED}"
 RESUME = f"rm -f {PAUSED}"

@@ -7,9 +7,9 @@ from tuchanka.base.errors import CommandFailed
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.work_state import Note
+from tuchanka.node.rejoin.files import HEAD_START
 from tuchanka.node.restore.node_state import KeptInstance
 
-UNITS = "tuchanka-standby-*.service"
 IS_PLAIN_STANDBY = 'test -e "$0/standby.signal" && ! grep -qsi "^ *primary_conninfo" "$0/postgresql.auto.conf"'
 """Only the resource agent's start corrects a ``primary_conninfo`` that was copied from the primary."""
 
@@ -20,7 +20,8 @@ async def start_standby(machine: Runner, kept: KeptInstance, say: Note) -> None:
         return
     await machine.run(["systemctl", "start", "--no-block", f"pair-keeper@{kept.name}.service"])
     properties = ("Before=pacemaker.service", "OOMPolicy=continue", "TasksMax=infinity")
-    try:
-        await pg_ctl.start_to_stay(machine, kept.paths, properties=properties, name=UNITS.replace("*", kept.name))
+    unit = HEAD_START.replace("*", kept.name)
+    try:  # the standby may stream for hours before it accepts a login
+        await pg_ctl.start_to_stay(machine, kept.paths, properties=properties, name=unit, waits=False)
     except CommandFailed as error:
         say(f"{kept.name}: the start is left to Pacemaker: {error.what}")

@@ -1,13 +1,12 @@
 """Why a node must not act by itself: an administrator has stopped something, or the node is damaged."""
 
+import shlex
 import xml.etree.ElementTree as ET
 from collections.abc import Collection
 from pathlib import Path
 
-from tuchanka.base.errors import NeedsAdministrator
 from tuchanka.base.files import printable
 from tuchanka.base.runner import Runner
-from tuchanka.node.crm import CIB
 from tuchanka.node.rejoin import files, state
 from tuchanka.node.restore.node_state import NodeSettings
 
@@ -15,8 +14,10 @@ TRUE, FALSE = {"true", "on", "yes", "y", "1"}, {"false", "off", "no", "n", "0"}
 DAMAGE = (
     "(FATAL|PANIC): +(could not .*(Input/output error|Read-only file system|Structure needs cleaning)"
     "|invalid page in block|WAL contains references to invalid pages|could not locate a valid checkpoint"
-    "|incorrect checksum in control file)"
+    "|incorrect checksum in control file)|] (58030|XX001|XX002) "
 )
+"""Fatal messages in English, and for other languages their SQLSTATEs, which ``log_line_prefix`` then has."""
+FULL_BYTES = 32 << 20
 
 
 def find_suspension(cib: str, node: str, instances: Collection[str]) -> str:
@@ -50,24 +51,23 @@ def find_suspension(cib: str, node: str, instances: Collection[str]) -> str:
     return next((finding for finding, holds in findings.items() if holds), "")
 
 
-def refuse_if_stopped(settings: NodeSettings) -> None:
-    """Raise ``NeedsAdministrator`` if an administrator has stopped the node or its servers, with any tool."""
-    hint = f"run 'tuchanka restore {settings.node}'"
-    if not Path(files.WANTED).exists():
-        raise NeedsAdministrator("the cluster was stopped there by a command", hint=hint)
-    if what := find_suspension(state.read_text(CIB), settings.node, [kept.name for kept in settings.instances]):
-        raise NeedsAdministrator(what, hint=f"undo that when the work is done, then {hint}")
-
-
-async def refuse_if_damaged(machine: Runner, settings: NodeSettings) -> None:
-    """Raise ``NeedsAdministrator`` if the agent or a server has reported damage since the node last worked."""
-    hint = f"check its disks, then run 'tuchanka restore {settings.node}'"
+async def find_damage(machine: Runner, settings: NodeSettings) -> str:
+    """Return the damage that the agent or a server has reported since the node last worked, and record it."""
     if Path(files.STORAGE_FAILED).exists():
-        raise NeedsAdministrator("its storage has failed a write", hint=hint)
-    search = ["journalctl", "--quiet", "--output=cat", "--priority=err", f"--grep={DAMAGE}"]
-    search += [f"--since=@{Path(files.WANTED).stat().st_mtime:.0f}"]
-    for kept in settings.instances:
-        if lines := (await machine.run([*search, f"--identifier=postgres-{kept.name}"], check=False)).stdout:
-            raise NeedsAdministrator(
-                f"{kept.name} has reported damage ({printable(lines.splitlines()[0])})", hint=hint
-            )
+        return "its storage has failed a write"
+    search = "journalctl --quiet --output=cat --priority=err"
+    search += f" --since=@{Path(files.WANTED).stat().st_mtime:.0f} --identifier=postgres-$0"
+    for kept in () if Path(files.DAMAGE).exists() else settings.instances:
+        script = f'lines=$({search}) || exit; echo "$lines" | grep -Em1 {shlex.quote(DAMAGE)} || true'
+        if line := (await machine.run(["sh", "-c", script, kept.name])).stdout.strip():
+            state.replace_text(files.DAMAGE, f"{kept.name} has reported damage ({printable(line)})")
+    return state.read_text(files.DAMAGE)
+
+
+async def find_full_disk(machine: Runner, settings: NodeSettings) -> str:
+    """Return a data or WAL directory whose disk can't take more WAL. A missing directory is the plan's concern."""
+    for directory in (f"{kept.paths.data}{wal}" for kept in settings.instances for wal in ("", "/pg_wal")):
+        free = (await machine.run(["df", "-B1", "--output=avail", directory], check=False)).stdout.split()[1:]
+        if free and int(free[0]) < FULL_BYTES:
+            return directory
+    return ""

@@ -2,12 +2,11 @@
 
 from typing import NamedTuple
 
-PAUSES_S = (0.0, 10.0, 60.0)
-"""The pause before an attempt, by the number of attempts that have failed in a row."""
+PAUSES_S = (0.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0)
+"""The pause before an attempt, by the number of attempts that have failed in a row. The last pause is repeated."""
+ALARMING_FAILURES = 3
 MAX_STARTS, STABLE_S = 10, 600.0
 MAX_BEGUN_COPIES, COPY_FORGOTTEN_S = 2, 3600.0
-LAST_RESORT_S = 600.0
-"""The pause beyond the limits, while no other node serves."""
 MAX_RATE = 100 << 20
 
 
@@ -27,7 +26,12 @@ class Record(NamedTuple):
     @property
     def pause_s(self) -> float:
         """The pause before the next attempt."""
-        return LAST_RESORT_S if self.describe_limit() else PAUSES_S[self.failures]
+        return PAUSES_S[-1 if self.describe_limit() else min(self.failures, len(PAUSES_S) - 1)]
+
+    @property
+    def keeps_failing(self) -> bool:
+        """Whether an administrator should know of the failures."""
+        return self.failures >= ALARMING_FAILURES
 
     @property
     def may_copy(self) -> bool:
@@ -36,9 +40,7 @@ class Record(NamedTuple):
 
     def describe_limit(self) -> str:
         """Return the limit that keeps the node out; empty if none is reached."""
-        if self.failures >= len(PAUSES_S):
-            return f"{self.failures} attempts to rejoin have failed{self.last_error and f' ({self.last_error})'}"
-        if self.starts >= MAX_STARTS:
+        if self.starts - self.failures >= MAX_STARTS:
             return f"it has rejoined {self.starts} times without working for {STABLE_S / 60:g} minutes"
         return ""
 
@@ -50,4 +52,5 @@ class Record(NamedTuple):
         """Return what is left after all copies of the node have worked for so long."""
         if healthy_s >= COPY_FORGOTTEN_S:
             return Record()
-        return Record(0, 0 if healthy_s >= STABLE_S else self.starts, self.begun_copies, self.has_copied)
+        starts = self.starts - max(self.failures - 1, 0)  # only the last attempt has rejoined
+        return Record(0, 0 if healthy_s >= STABLE_S else max(starts, 0), self.begun_copies, self.has_copied)

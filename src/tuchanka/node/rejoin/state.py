@@ -70,7 +70,8 @@ def record_health() -> None:
     if record.failures:
         sys.stderr.write("the node has rejoined its cluster\n")
     write_record(record.forget(healthy_s))
-    Path(files.REPORT).unlink(missing_ok=True)
+    for path in (files.REPORT, files.DAMAGE):
+        Path(path).unlink(missing_ok=True)
     with suppress(FileNotFoundError):
         os.utime(files.WANTED)
     if measure_age(files.STORAGE_FAILED) > STORAGE_FORGOTTEN_S:

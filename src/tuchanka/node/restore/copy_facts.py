@@ -17,6 +17,7 @@ from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.pg_ctl import runs
 from tuchanka.node.postgres.wal import (
     NO_LOG,
+    WALDUMP_FAILED,
     Log,
     Segment,
     end_of_run,
@@ -140,9 +141,9 @@ async def scan_wal(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log
 
 async def _dump_wal(machine: Runner, paths: InstancePaths, timeline: int, begin: int, end: int) -> Log:
     command = (
-        f"LC_ALL=C {paths.programs}/pg_waldump --path={paths.data}/pg_wal --timeline={timeline} "
-        f"--start={position_text(begin)} --end={position_text(end)} --rmgr=XLOG 2>&1 "
-        "| grep -e CHECKPOINT_ -e 'error in WAL'"
+        f"{{ LC_ALL=C {paths.programs}/pg_waldump --path={paths.data}/pg_wal --timeline={timeline} "
+        f"--start={position_text(begin)} --end={position_text(end)} --rmgr=XLOG 2>&1; "
+        f"[ $? -le 1 ] || echo pg_waldump was killed; }} | grep -E 'CHECKPOINT_|error in WAL|{WALDUMP_FAILED}'"
     )
     done = await run_long(machine, ["sh", "-c", command], what="the scan of the WAL", check=False)
     return parse_waldump(done.stdout)
@@ -190,6 +191,8 @@ async def hash_wal(machine: Runner, paths: InstancePaths, data: ControlData, end
 async def count_own_commits(machine: Runner, paths: InstancePaths, copy: CopySeen, primary: PrimarySeen) -> Tail:
     """Count what the copy has of its own, after the primary had left its timeline, or it the primary's."""
     data = copy.data
+    if copy.log.is_unread:
+        return Tail(cut=True)
     left = primary.history.get(data.timeline, copy.history.get(primary.timeline)) if data else None
     reached = max(lsn(data.position) if data else 0, lsn(copy.log.last or "0/0"))
     if data is None or left is None or reached < lsn(left):
@@ -202,7 +205,7 @@ async def count_own_commits(machine: Runner, paths: InstancePaths, copy: CopySee
     since = later[0] if later and not reset else ""
     begin = find_readable_start(copy.segments, data, lsn(left), reached)
     tail = await written_after(machine, paths, data.timeline, position_text(begin), stopped=stopped, since=since)
-    return replace(tail, cut=begin > lsn(left) and not reset)
+    return replace(tail, cut=tail.cut or (begin > lsn(left) and not reset))
 
 
 def find_readable_start(found: Iterable[Segment], data: ControlData, position: int, reached: int) -> int:

@@ -5,18 +5,15 @@ import asyncio
 import os
 import sys
 from collections.abc import Sequence
-from pathlib import Path
 
-from tuchanka.base.errors import DeploymentBusy, DeploymentError, RestoreRefused, TuchankaError
+from tuchanka.base.errors import DeploymentBusy, DeploymentError, TuchankaError
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.work_unit import limit_rate, parse_rate
-from tuchanka.node.rejoin.files import CLEAR, UNIT
+from tuchanka.node.rejoin.files import CLEAR, SHOWN, UNIT
+from tuchanka.node.rejoin.healer import Healer
 from tuchanka.node.rejoin.state import take_lock
 from tuchanka.node.restore.local import LocalRestorer
-from tuchanka.node.restore.node_state import NodeSettings, read_settings
-from tuchanka.node.restore.on_boot import SHOWN, BootRestorer
-
-SETTINGS = "/etc/tuchanka/restore.json"
+from tuchanka.node.restore.node_state import SETTINGS, NodeSettings, load_settings
 
 
 async def restore(restorer: LocalRestorer, *, dry_run: bool) -> None:
@@ -38,14 +35,6 @@ async def restore(restorer: LocalRestorer, *, dry_run: bool) -> None:
             restorer.say(f"{name}: streams")
     if takes_over:
         await restorer.machine.run(["sh", "-c", CLEAR])
-
-
-async def start_after_boot(restorer: BootRestorer) -> None:
-    """Start the node. A refusal is no failure: systemd would retry, also after the objecting peer has gone."""
-    try:
-        await restorer.start_after_boot()
-    except RestoreRefused as refusal:
-        restorer.say(f"waiting for an administrator: {refusal}")
 
 
 def parse_arguments(settings: NodeSettings, words: Sequence[str] | None) -> argparse.Namespace:
@@ -90,7 +79,8 @@ def main(words: Sequence[str] | None = None, settings_file: str = SETTINGS) -> i
             raise DeploymentError("restoring needs root", where=settings.node, hint=hint, code="needs-root")
         machine = ThisMachine(settings.node)
         if read.on_boot:
-            asyncio.run(start_after_boot(BootRestorer(machine, settings, _say)))
+            # A refusal is no failure: systemd would retry, also after the objecting peer has gone.
+            asyncio.run(Healer(machine, lambda: settings, lambda: None).run())
             return 0
         with limit_rate(None if read.max_rate is None else parse_rate(read.max_rate)):
             asyncio.run(
@@ -100,16 +90,6 @@ def main(words: Sequence[str] | None = None, settings_file: str = SETTINGS) -> i
         sys.stderr.write(f"restore: error: {error}\n")
         return error.exit_status
     return 0
-
-
-def load_settings(path: str) -> NodeSettings:
-    """Read the node's settings, or raise ``DeploymentError``."""
-    try:
-        return read_settings(Path(path).read_text(encoding="utf-8"))
-    except OSError as error:
-        raise DeploymentError(
-            f"{path} can't be read: {error.strerror}", hint="run 'tuchanka apply' to install the file"
-        ) from error
 
 
 def _say(text: str) -> None:

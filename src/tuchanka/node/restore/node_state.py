@@ -12,17 +12,20 @@ import json
 import shlex
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
+from pathlib import Path
 from typing import Any
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, UnknownName
 from tuchanka.base.instance_paths import InstancePaths
-from tuchanka.base.runner import Runner
+from tuchanka.base.runner import Completed, Runner
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections, side_by_side
 from tuchanka.node.crm import CrmView, parse, read_quorum
 from tuchanka.node.postgres.controldata import lsn, parse_history
 from tuchanka.node.postgres.psql import AS_POSTGRES, command
 from tuchanka.node.postgres.replicator import locate_server, tablespaces
 from tuchanka.node.restore.facts import NodeSeen, PrimarySeen, ServerSeen
+
+SETTINGS = "/etc/tuchanka/restore.json"
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,9 +106,21 @@ def read_settings(text: str) -> NodeSettings:
     return NodeSettings(**fields)
 
 
+def load_settings(path: str) -> NodeSettings:
+    """Read the node's settings, or raise ``DeploymentError``."""
+    try:
+        return read_settings(Path(path).read_text(encoding="utf-8"))
+    except OSError as error:
+        raise DeploymentError(
+            f"{path} can't be read: {error.strerror}", hint="run 'tuchanka apply' to install the file"
+        ) from error
+
+
 LOOK_S = 15.0
 ASK_S = 8.0
 SQL = "select pg_is_in_recovery(), (select status from pg_stat_wal_receiver), pg_last_wal_replay_lsn()"
+TITLE = 'pgrep --full --parent "$(head -n 1 {data}/postmaster.pid)" "walreceiver +streaming"'
+"""A standby streams without accepting logins until a transaction with many subtransactions has ended."""
 
 
 async def observe_node(machine: Runner, settings: NodeSettings) -> NodeSeen:
@@ -118,6 +133,7 @@ async def observe_node(machine: Runner, settings: NodeSettings) -> NodeSeen:
         f"sql {kept.name}": limited(5, f"{AS_POSTGRES} {shlex.join(command(kept.port))} <<'END'\n{SQL}\nEND")
         for kept in settings.instances
     }
+    sections |= {f"title {kept.name}": limited(3, TITLE.format(data=kept.paths.data)) for kept in settings.instances}
     script = side_by_side({name: f"{probe}\n{MARK_TIMEOUT}" for name, probe in sections.items()})
     done = await machine.run(["sh"], stdin=script.encode(), timeout=LOOK_S, check=False)
     return read_node(settings, read_sections(done.stdout))
@@ -133,7 +149,8 @@ def read_node(settings: NodeSettings, sections: Mapping[str, str]) -> NodeSeen:
         answer, role = sections.get(f"sql {name}", ""), crm.roles.get((name, node))
         recovery, receiver, position, *_ = f"{answer}||".split("|")
         is_silent = TIMED_OUT in answer and role is not None and name not in failed
-        primary, streams = node if role == "Promoted" else None, receiver == "streaming"
+        streams = receiver == "streaming" if recovery else sections.get(f"title {name}", "").isdecimal()
+        primary = node if role == "Promoted" else None
         in_recovery = {"t": True, "f": False}.get(recovery)
         servers[name] = ServerSeen(primary, in_recovery, streams, streams, position, is_stack_silent or is_silent)
         if position and not streams and TIMED_OUT not in answer:
@@ -193,12 +210,17 @@ async def inspect_peer(machine: Runner, kept: KeptInstance, primary: str) -> Pri
 
 async def ask(machine: Runner, kept: KeptInstance, node: str, *questions: str, name: str = "") -> str:
     """Ask another node's server over its replication protocol; empty where it doesn't answer."""
+    return (await run_psql(machine, kept, node, *questions, name=name)).stdout.strip()
+
+
+async def run_psql(machine: Runner, kept: KeptInstance, node: str, *questions: str, name: str = "") -> Completed:
+    """Return all that ``ask`` learns; libpq's messages are in English."""
     server = await locate_server(machine, kept.paths, kept.others[node], kept.port)
     server += " dbname=replication replication=true"
     server += name and f" application_name={name}"
     argv = [f"{kept.paths.programs}/psql", "-XAtqw", "-d", f"{server} passfile={kept.paths.pgpass} connect_timeout=3"]
     argv += [word for question in questions for word in ("-c", question)]
     try:
-        return (await machine.run(argv, user="postgres", timeout=ASK_S, check=False)).stdout.strip()
-    except DeadlineExceeded:
-        return ""
+        return await machine.run(argv, user="postgres", timeout=ASK_S, check=False)
+    except DeadlineExceeded as error:
+        return Completed(2, "", error.what)

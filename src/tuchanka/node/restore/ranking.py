@@ -116,7 +116,9 @@ class Ranking:
         """Raise ``RestoreRefused`` if only an administrator can choose the copy."""
         self.refuse_loss(cluster)
         if self.is_parted:
-            what = "two copies have been primaries, or pg_resetwal was run, so either node may have the only copy"
+            what = (
+                "two copies have been primaries, or WAL is reset or unreadable, so either node may have the only copy"
+            )
             hint = f"run 'tuchanka restore {cluster}', which asks before it promotes {self.best}"
             raise RestoreRefused(
                 f"{self.instance}: {what} of some commits", where=cluster, hint=hint, code="histories-diverged"
@@ -144,6 +146,7 @@ def rank_copies(instance: str, copies: Mapping[str, Found], home: str, *, is_pai
 
     best = max(copies, key=weigh)
     first = copies[best]
+    is_unread = not first.marks.must_lead and any(copy.log.is_unread for copy in copies.values())
     if disputes:
         why = "it was in service last"
     elif first.marks.must_lead:
@@ -155,10 +158,17 @@ def rank_copies(instance: str, copies: Mapping[str, Found], home: str, *, is_pai
         best,
         f"timeline {first.reached[0]} up to {position_text(first.reached[1])}; {why or 'the only one'}",
         stale=frozenset(node for node, copy in copies.items() if not copy.can_follow(first)),
-        is_parted=bool(reset) or len({copy.common for copy in copies.values()} - {""}) > 1,
+        is_parted=bool(reset) or is_unread or len({copy.common for copy in copies.values()} - {""}) > 1,
         loss=_describe_loss(copies, best, disputes) if is_pair else "",
         is_disputed=bool(disputes),
     )
+
+
+def find_common_ends(copies: Mapping[str, Found]) -> dict[str, int]:
+    """Return node → LSN before which the copies of the newest timeline should have the same WAL, if there are two."""
+    timeline = max(copy.reached[0] for copy in copies.values())
+    ends = {node: copy.reached[1] for node, copy in copies.items() if copy.data and copy.data.timeline == timeline}
+    return dict.fromkeys(ends, min(ends.values())) if len(ends) > 1 else {}
 
 
 def is_started_first(node: str, rankings: list[Ranking]) -> bool:
@@ -198,8 +208,8 @@ def _compare(copy: Found, first: Found) -> str:
     (timeline, position), (best_timeline, best_position) = copy.reached, first.reached
     if copy.away:
         return f"can't be reached, and may have taken over{first.written and f' since {first.written}'}"
-    if copy.data is None:
-        return "has no data that can be trusted"
+    if copy.data is None or copy.log.is_unread:
+        return "has WAL that can't be read, and may be ahead" if copy.data else "has no data that can be trusted"
     if copy.is_reset_past(first):
         return f"had its WAL reset to {copy.log.first} by pg_resetwal, and was last written at {copy.written}"
     if not copy.has_timeline_of(first):

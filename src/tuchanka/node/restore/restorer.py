@@ -41,6 +41,10 @@ from tuchanka.node.restore.plan import RestoreStep, make_plan
 Steps = tuple[RestoreStep, ...]
 STREAM_S = 20.0
 """A standby that answers and makes no progress streams within this time, or its data does not fit the primary's."""
+AGAINST_DATA = re.compile(
+    r"has already been removed|is not a child of|is not in this server's history|identifier differs"
+)
+"""Only these errors, or the plan's own facts, let a node replace its data without an administrator."""
 
 
 class Restorer(ABC):
@@ -53,8 +57,6 @@ class Restorer(ABC):
         self.machine, self.settings, self.node, self.force = machine, settings, settings.node, force
         self.instances = tuple(map(settings.instance, names)) or settings.instances
         self.failed_methods: dict[str, set[str]] = {kept.name: set() for kept in self.instances}
-        self.started: set[str] = set()
-        """The instances whose servers this restore has started, so that their configuration needs no test."""
 
     @abstractmethod
     def show(self, stage: str) -> AbstractContextManager[Note]:
@@ -136,7 +138,7 @@ class Restorer(ABC):
         await self.check_login(kept, str(node.servers[kept.name].primary))
         if method == "restart" and kept.name not in node.failed:
             return  # the cluster's own start takes no longer than a test
-        if kept.name not in self.started and (complaint := await trial_start.refusal(self.machine, kept.paths)):
+        if complaint := await trial_start.refusal(self.machine, kept.paths):
             raise self._explain_failed_start(kept.name, complaint)
 
     async def check_login(self, kept: KeptInstance, peer: str, pattern: str = ".") -> None:
@@ -164,6 +166,9 @@ class Restorer(ABC):
                 complaint = await trial_start.last_words(self.machine, self.settings.instance(name).paths)
                 if trial_start.NOT_THE_DATA.search(complaint):
                     raise self._explain_failed_start(name, complaint)
+                if method == "restart" and not (self.capabilities.is_attended or AGAINST_DATA.search(complaint)):
+                    what = f"{name} does not stream after a restart: {complaint or 'its server has logged no error'}"
+                    raise DeploymentError(what, where=self.node)
                 if method == "base-backup":
                     what = f"{name} does not stream although its data was copied from the primary"
                     hint = f"'journalctl -t postgres-{name}' on that node has the server's log"
@@ -174,7 +179,6 @@ class Restorer(ABC):
                         code="not-streaming",
                     )
                 self.failed_methods[name].add(method)
-                self.started.discard(name)
             steps = await self.plan()
 
     async def _attempt(self, steps: Steps) -> dict[str, str]:

@@ -26,7 +26,7 @@ from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.node.crm import CIB, device_resource
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.long_work import STILL_S
-from tuchanka.node.restore import node_command
+from tuchanka.node.restore import node_state
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.stacks.common import replication_tls
 from tuchanka.stacks.common.server_progress import watch_servers
@@ -95,7 +95,7 @@ USAGES = {
     helpers.PATCH_PAF: replace(RELOAD_HELPERS, precondition=helpers.render_paf_check()),
     **dict.fromkeys(OF_HELPERS, RELOAD_HELPERS),
     NONLOCAL_BIND: ChangeImpact("nothing", activation=APPLY_NONLOCAL_BIND),
-    node_command.SETTINGS: ChangeImpact("nothing", activation=""),
+    node_state.SETTINGS: ChangeImpact("nothing", activation=""),
 }
 """By the beginning of a path."""
 BAN = re.compile(r"location node=\S+ rsc=(\S+)-clone score=-INFINITY")

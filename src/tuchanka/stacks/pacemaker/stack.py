@@ -35,15 +35,15 @@ if TYPE_CHECKING:
     from tuchanka.stacks.pacemaker.observe import audit_facts
     from tuchanka.stacks.pacemaker.operate import control, fence, planned_work, reconfigure, setup, switchover
     from tuchanka.stacks.pacemaker.render import files, pcs
-    from tuchanka.stacks.pacemaker.restore import bring_up, from_archive, offers, repair
+    from tuchanka.stacks.pacemaker.restore import bring_up, from_archive, offers, repair, standalone
 else:  # to look at a cluster takes none of them
     (audit,) = lazily("tuchanka.stacks.common", "audit")
     (audit_facts,) = lazily(f"{__package__}.observe", "audit_facts")
     control, fence, planned_work = lazily(f"{__package__}.operate", "control", "fence", "planned_work")
     reconfigure, setup, switchover = lazily(f"{__package__}.operate", "reconfigure", "setup", "switchover")
     files, pcs = lazily(f"{__package__}.render", "files", "pcs")
-    bring_up, from_archive, offers, repair = lazily(
-        f"{__package__}.restore", "bring_up", "from_archive", "offers", "repair"
+    bring_up, from_archive, offers, repair, standalone = lazily(
+        f"{__package__}.restore", "bring_up", "from_archive", "offers", "repair", "standalone"
     )
 
 
@@ -166,6 +166,10 @@ class Pacemaker:
         """Say whether Pacemaker has given the node up, and is sure that it is fenced."""
         state = await observe(deployment, cluster)
         return state.known and state.quorum.quorate and not state.node(node).online and not state.node(node).unclean
+
+    async def plan_standalone(self, deployment: Deployment, cluster: Cluster, node: str) -> Restore:
+        """Plan how the node's copies become primaries without Pacemaker."""
+        return await standalone.plan(deployment, cluster, node)
 
     async def plan_cold_start(
         self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress

@@ -35,6 +35,7 @@ class Patroni:
     refills_stop_cluster = False
     fencer = None
     reconfigurer = None
+    plan_standalone = None
     reinitialise = staticmethod(planned_work.reinitialise)
 
     def render_files(self, topology: Topology, machine: str) -> Mapping[str, File]:

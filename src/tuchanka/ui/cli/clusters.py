@@ -40,6 +40,9 @@ def restore(
             show_default=False,
         ),
     ] = None,
+    standalone: Annotated[
+        bool, typer.Option("--standalone", help="Promote the last node without its cluster, until 'tuchanka up'.")
+    ] = False,
     _max_rate: MaxRate = None,
 ) -> None:
     """Bring a failed node back as a standby (alias: rejoin).
@@ -50,7 +53,13 @@ def restore(
     """
     deployment = open_for_command(call_of(context, yes=yes), _RestoreOutput(node, settings(context).json, dry_run))
     deployment.restore(
-        node, instance, force=force, from_archive=from_archive, archive_paths=archive_path or (), dry_run=dry_run
+        node,
+        instance,
+        force=force,
+        from_archive=from_archive,
+        archive_paths=archive_path or (),
+        standalone=standalone,
+        dry_run=dry_run,
     )
 
 

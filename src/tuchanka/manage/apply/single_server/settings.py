@@ -29,7 +29,7 @@ MINIMUMS = {
 """The cluster's own values, which replace lower values; sizes are in MB."""
 REASONS = {
     "authentication_timeout": "a silent client must not delay a stop",
-    "lc_messages": "the topology's locale applies",
+    "lc_messages": "the cluster reads its messages",
     "listen_addresses": "standbys and VIPs need it; see the instance's listen_addresses",
     "log_destination": "the cluster reads the journal",
     "password_encryption": "the cluster's roles use SCRAM; existing passwords stay valid",
@@ -94,7 +94,7 @@ def _is_kept(server: SingleServer, name: str) -> bool:
         return server.running["ssl"] == "on"
     if name == SLOT_BOUND:
         return server.running[name] != "-1"
-    return name in OF_APPLICATIONS or not (controlled(name) or name == "authentication_timeout")
+    return name in OF_APPLICATIONS or not (controlled(name) or name in {"authentication_timeout", "lc_messages"})
 
 
 def list_overruled(server: SingleServer, instance: Instance) -> list[str]:

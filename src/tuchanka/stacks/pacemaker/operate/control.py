@@ -16,7 +16,7 @@ from tuchanka.cluster.logical_slots import wait_for_node_slots
 from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.node.postgres.long_work import wait_for_servers
 from tuchanka.node.rejoin import files as rejoin
-from tuchanka.node.restore.on_boot import ON_BOOT, SHOWN
+from tuchanka.node.rejoin.files import ON_BOOT, SHOWN
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
@@ -60,12 +60,12 @@ async def end_wait(cluster: Cluster, node: Node) -> None:
     """End a node's own rejoin or start at boot, and the servers that run for that; a copy or a rewind continues."""
     if cluster.heals_itself:
         await node.run(["sh", "-c", rejoin.PAUSE, "rejoin"])
-        await _stop_units(cluster, node, rejoin.UNIT, SHOWN, check=False)
+        await stop_units(cluster, node, rejoin.UNIT, SHOWN, check=False)
     elif cluster.start_on_boot:
-        await _stop_units(cluster, node, ON_BOOT, SHOWN, check=False)
+        await stop_units(cluster, node, ON_BOOT, SHOWN, check=False)
 
 
-async def _stop_units(cluster: Cluster, node: Node, *units: str, check: bool = True) -> None:
+async def stop_units(cluster: Cluster, node: Node, *units: str, check: bool = True) -> None:
     """Stop units, for as long as the shutdown of the node's servers makes progress."""
     data = [instance.paths.data for instance in cluster.instances]
     await wait_for_servers(node, ["systemctl", "stop", *units], data, what=f"the stop of {units[0]}", check=check)
@@ -99,7 +99,7 @@ async def _stop_service(cluster: Cluster, node: Node, service: str) -> None:
     its resources are stopped already. That is as good a stop.
     """
     try:
-        await _stop_units(cluster, node, service)
+        await stop_units(cluster, node, service)
     except MachineError:
         await node.wait_ready()
         if (await node.run(["systemctl", "is-active", service], check=False)).stdout.strip() != "inactive":

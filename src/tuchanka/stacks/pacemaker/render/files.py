@@ -12,7 +12,8 @@ from tuchanka.machines.providers import registry as providers
 from tuchanka.node.archive.paths import SETTINGS
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.postgres.psql import AS_POSTGRES, command
-from tuchanka.node.restore import node_command, on_boot
+from tuchanka.node.rejoin.files import ON_BOOT
+from tuchanka.node.restore import node_state
 from tuchanka.node.restore.node_state import KeptInstance, NodeSettings, write_settings
 from tuchanka.postgres.config import instance_files
 from tuchanka.postgres.jobs import QUERY
@@ -66,7 +67,10 @@ def archive_files(topology: Topology, cluster: Cluster, node: str, timing: Timin
     if topology.archive is None or not service.archived_here(cluster, node):
         return {}
     text = service.programs_conf(
-        topology.archive, push_s=timing.archive_push_timeout_s, fetch_s=timing.archive_fetch_timeout_s
+        topology.archive,
+        push_s=timing.archive_push_timeout_s,
+        fetch_s=timing.archive_fetch_timeout_s,
+        marks_standbys=topology.helpers.first_aid,
     )
     return {SETTINGS: File(text)}
 
@@ -88,10 +92,10 @@ def command_files(cluster: Cluster, name: str) -> dict[str, File]:
     restore = fill(package, "node_restore.sh.j2", cluster=cluster, node=node, program=PROGRAM)
     starts = fill(package, "on_boot.service.j2", commands=COMMANDS) if has_boot_unit(cluster) else ""
     return {
-        **({f"{UNITS}/{on_boot.ON_BOOT}": File(starts)} if starts else {}),
+        **({f"{UNITS}/{ON_BOOT}": File(starts)} if starts else {}),
         f"{COMMANDS}/mon": File(mon, mode=0o755),
         f"{COMMANDS}/restore": File(restore, mode=0o755),
-        node_command.SETTINGS: File(write_settings(node_settings(cluster, name))),
+        node_state.SETTINGS: File(write_settings(node_settings(cluster, name))),
     } | render_program("restore")
 
 
@@ -238,7 +242,7 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     files |= render_role_check_files(cluster, machine) | render_rejoin_files(cluster, machine)
     if cluster.heals_itself:
         settings = add_rejoin_settings(node_settings(cluster, machine), topology, cluster, timing)
-        files[node_command.SETTINGS] = File(write_settings(settings))
+        files[node_state.SETTINGS] = File(write_settings(settings))
     if has_monitor(topology, machine):
         script = report_script(cluster, machine, thorough=True)
         files |= render_monitor_files(topology, machine, "tuchanka.stacks.pacemaker.monitor", script)
@@ -256,6 +260,6 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
                 # With the stock agent, a hung consumer with a long timeout would make a stop fail.
                 spares_consumers=topology.helpers.first_aid,
             )
-            units = ["pacemaker.service", *([on_boot.ON_BOOT] if has_boot_unit(cluster) else [])]
+            units = ["pacemaker.service", *([ON_BOOT] if has_boot_unit(cluster) else [])]
             files |= storage_files(topology, instance, units)
     return files

@@ -14,12 +14,13 @@ from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres.identity import refuse_other_server
 from tuchanka.node.postgres.recover import recover
 from tuchanka.node.postgres.storage import flush_command
+from tuchanka.node.rejoin.files import STANDALONE
 from tuchanka.node.restore.copy_facts import hash_wal, inspect_copy
 from tuchanka.node.restore.pair_marks import declare_sole, read_marks, record_run_by_hand
-from tuchanka.node.restore.ranking import Found, Ranking, is_started_first, rank_copies
+from tuchanka.node.restore.ranking import Found, Ranking, find_common_ends, is_started_first, rank_copies
 from tuchanka.node.restore.scores import keep_scores
 from tuchanka.stacks.pacemaker.observe.readiness import LAST_RECORDS
-from tuchanka.stacks.pacemaker.operate.control import end_wait, start_node, stop_node
+from tuchanka.stacks.pacemaker.operate.control import end_wait, start_node, stop_node, stop_units
 from tuchanka.stacks.pacemaker.render.files import services
 from tuchanka.topology.types import Cluster, Instance
 
@@ -125,11 +126,8 @@ async def _inspect_copies(deployment: Deployment, instance: Instance, away: Coll
         return Found.from_files(copy if instance.is_pair else replace(copy, marks=None))
 
     copies = dict(zip(instance.nodes, await together(*map(inspect, instance.nodes)), strict=True))
-    timeline = max(copy.reached[0] for copy in copies.values())
-    newest = {node: copy.data for node, copy in copies.items() if copy.data and copy.data.timeline == timeline}
-    if len(newest) > 1:
-        end = min(copies[node].reached[1] for node in newest)
-        for node, data in newest.items():
+    for node, end in find_common_ends(copies).items():
+        if data := copies[node].data:
             common = await hash_wal(deployment.machine(node), instance.paths, data, end)
             copies[node] = replace(copies[node], common=common)
     return copies
@@ -138,6 +136,7 @@ async def _inspect_copies(deployment: Deployment, instance: Instance, away: Coll
 async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, progress: Progress) -> None:
     """Stop the cluster, recover crashed copies, set the scores and marks, and start the first nodes; repeatable."""
     nodes = [node for node in deployment.nodes(cluster) if node.name not in cold.away]
+    await together(*(stop_units(cluster, node, STANDALONE) for node in nodes))
     if running := [node for node in nodes if await is_stack_active(node, cluster)]:
         with progress.step("stop", cluster.name):
             await together(*(stop_node(cluster, node) for node in running))

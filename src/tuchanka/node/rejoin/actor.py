@@ -1,0 +1,154 @@
+"""Carries out the decisions of a node that has no administrator, and records each attempt before its first change."""
+
+import time
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, NeedsAdministrator
+from tuchanka.base.instance_paths import START_AGREED
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together, wait_until
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.postgres.recover import make_standby, recover
+from tuchanka.node.postgres.work_state import Note
+from tuchanka.node.postgres.work_unit import wait_for_work
+from tuchanka.node.rejoin import files, head_start, older_peers, state
+from tuchanka.node.rejoin.decision import Decision, NodeFacts, State
+from tuchanka.node.restore.facts import CopySeen, Seen, ServerSeen
+from tuchanka.node.restore.local import START_S, LocalRestorer
+from tuchanka.node.restore.node_state import KeptInstance, NodeSettings, ask
+from tuchanka.node.restore.pair_marks import record_run_by_hand
+from tuchanka.node.restore.plan import RestoreStep
+from tuchanka.node.restore.ranking import is_started_first
+from tuchanka.node.restore.restorer import Steps
+from tuchanka.node.restore.scores import keep_scores
+
+PREPARATIONS = frozenset({State.COPYING, State.CLEANING, State.ANNOUNCING, State.SHOWING})
+ACTIONS = PREPARATIONS | {State.RESTORING, State.STARTING, State.STARTING_ALONE, State.JOINING}
+
+
+class Actor(LocalRestorer):
+    """One action. The node must not join its peers before the time ``fenced_at``."""
+
+    capabilities = replace(LocalRestorer.capabilities, is_attended=False)
+
+    def __init__(self, machine: Runner, settings: NodeSettings, say: Note, fenced_at: float) -> None:
+        super().__init__(machine, settings, say)
+        self.fenced_at, self.has_begun = fenced_at, False
+
+    async def act(self, decision: Decision, own: NodeFacts, copies: Mapping[str, CopySeen]) -> None:
+        """Carry out a decision of ``ACTIONS``."""
+        match decision.state:
+            case State.COPYING:
+                await together(*(wait_for_work(self.machine, kept.paths, self.say) for kept in self.instances))
+            case State.CLEANING:
+                await self.stop_services([files.SHOWN, files.HEAD_START])
+            case State.ANNOUNCING:
+                await self.machine.run(["systemctl", "start", "corosync"], timeout=START_S)
+            case State.SHOWING:
+                await self._record_runs_by_hand(copies)
+                await together(
+                    *(older_peers.show_copy(self.machine, kept, copies[kept.name]) for kept in self.instances)
+                )
+            case State.RESTORING:
+                await self.stop_services([files.SHOWN] if "shown" in own.units else [])
+                await self.carry_out(await self.plan())
+            case _:
+                await self._start(decision, own, copies)
+
+    async def _start(self, decision: Decision, own: NodeFacts, copies: Mapping[str, CopySeen]) -> None:
+        """Start Pacemaker. With the commit fence, its agent recovers a crashed primary, which saves a replay."""
+        if "shown" in own.units:
+            await older_peers.wait_until_seen(self.machine, self.instances)
+            await self.stop_services([files.SHOWN])
+        self.begin_attempt()
+        await self._record_runs_by_hand(copies)
+        for kept in self.instances:
+            data = copies[kept.name].data
+            needs_recovery = data and data.crashed and not (self.settings.has_commit_fence or "shown" in own.units)
+            await (recover if needs_recovery else make_standby)(self.machine, kept.paths)
+        best = {ranking.instance: ranking.best for ranking in decision.rankings}
+        if best:
+            await keep_scores(self.machine, {kept.name: (self.node, *kept.others) for kept in self.instances}, best)
+        peers = {peer for kept in self.instances for peer in kept.others}
+        if (leaders := {*best.values()} - {self.node}) or decision.state is State.JOINING:
+            await self.join_membership(leaders)
+        elif followers := {peer for peer in peers if best and is_started_first(peer, [*decision.rankings])}:
+            with suppress(DeadlineExceeded):  # Pacemaker fences a follower that is later than this
+                await self.wait_for_members(followers, 2 * older_peers.SEEN_S)
+        await self.start_units()
+        if best:
+            await self.machine.run(["install", "-D", "/dev/null", START_AGREED])
+
+    async def _record_runs_by_hand(self, copies: Mapping[str, CopySeen]) -> None:
+        for name, copy in copies.items():
+            await record_run_by_hand(self.machine, name, copy.marks or Marks())
+
+    def begin_attempt(self) -> None:
+        """Record the attempt, unless a command or an administrator has taken the node since the decision."""
+        if self.has_begun or not self.settings.rejoins:
+            return
+        if state.is_paused() or not Path(files.WANTED).exists():
+            raise DeploymentError("a command has taken the node", code="not-yet")
+        state.write_record(state.read_record().count_attempt()._replace(last_error=""))
+        self.has_begun = True
+
+    async def inspect(self, kept: KeptInstance, server: ServerSeen) -> Seen:
+        """Also record a run outside the cluster, whose traces the next start removes."""
+        seen = await super().inspect(kept, server)
+        await self._record_runs_by_hand({kept.name: seen.copy})
+        return seen
+
+    async def plan(self) -> Steps:
+        """Also refuse a second full copy."""
+        steps, record = await super().plan(), state.read_record()
+        if any(step.action in {"delta", "base-backup"} for step in steps):
+            if not record.may_copy:
+                hint = f"find the cause, then run 'tuchanka restore {self.node}'"
+                raise NeedsAdministrator("it needs another full copy soon after the last one", hint=hint)
+            self.begin_attempt()
+            state.write_record(state.read_record()._replace(begun_copies=record.begun_copies + 1))
+        return steps
+
+    async def do_step(self, step: RestoreStep, note: Note) -> None:
+        """Keep the record, and give the standbys of pairs a head start."""
+        self.begin_attempt()
+        if step.action == "start-cluster":
+            await wait_until(
+                self._is_fenced, deadline_s=self.settings.fenced_s + START_S, what="the end of the fencing"
+            )
+            for kept in self.instances if self.settings.has_commit_fence else ():
+                await head_start.start_standby(self.machine, kept, self.say)
+        await super().do_step(step, note)
+        if step.action == "base-backup":
+            state.write_record(state.read_record()._replace(has_copied=True))
+
+    async def _is_fenced(self) -> bool:
+        """Say whether the time is over, or the peer runs alone, which the commit fence follows at once.
+
+        After an interrupted attempt that proves nothing: the peer was running alone before this node's last loss.
+        """
+        if time.monotonic() >= self.fenced_at:
+            return True
+        if not self.settings.has_commit_fence or state.read_record().failures > 1:
+            return False
+        questions = ("SHOW transaction_read_only", "SHOW synchronous_standby_names")
+        answers = [await ask(self.machine, kept, peer, *questions) for kept in self.instances for peer in kept.others]
+        return set(answers) == {"off"}
+
+    async def join_membership(self, peers: Collection[str]) -> None:
+        """Do not count a cut network as a failure of the node."""
+        try:
+            await super().join_membership(peers)
+        except DeadlineExceeded as error:
+            raise DeploymentError(error.what, hint=error.hint, code="not-yet") from error
+
+    async def stop_cluster(self) -> None:
+        """In a larger cluster, keep Corosync's vote: several standbys may be rejoining at once."""
+        Path(files.OWN_STOP).touch()
+        try:
+            await self.stop_services(["pacemaker"] if self.settings.nodes > 2 else self.settings.services)
+        finally:
+            Path(files.OWN_STOP).unlink()

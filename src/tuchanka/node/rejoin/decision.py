@@ -1,0 +1,264 @@
+"""Decides whose turn it is to use PostgreSQL on a node, and what the node does next or waits for. Pure."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Literal, NamedTuple
+
+from tuchanka.base.errors import RestoreRefused
+from tuchanka.node.rejoin.limits import Record
+from tuchanka.node.restore.ranking import Found, Ranking, is_started_first, rank_copies
+
+GRACE_S = 30.0
+"""Pacemaker and PostgreSQL get this long after their last progress to repair a copy."""
+SILENT_S, BOOTING_S = 8.0, 60.0
+"""A sole copy waits this long for facts from a peer whose machine does not answer, and from a peer that is up."""
+FAILOVER_S, COLD_START_S = 30.0, 600.0
+UNKNOWN_S = 120.0
+LONGEST_START_PAUSE_S = 60.0
+
+Owner = Literal["Pacemaker", "the rejoin", "a command", "an administrator"]
+Server = Literal["primary", "standby", "shown", "closed", "unreachable", "unknown"]
+"""What answers on a peer's port. A ``shown`` server describes its copy, as earlier releases do."""
+RESTORE_NODE, RESTORE_CLUSTER = "run 'tuchanka restore {node}'", "run 'tuchanka restore {cluster}'"
+
+
+class Meaning(NamedTuple):
+    """A state's owner of the servers, its description, and the remedy. A state that ``alarms`` needs a person."""
+
+    owner: Owner
+    description: str
+    remedy: str = ""
+    alarms: bool = False
+
+
+class State(Enum):
+    """The states of a node. The manual's table and diagram are generated from them."""
+
+    WORKING = Meaning("Pacemaker", "each copy is a primary or streams")
+    REPAIRING = Meaning("Pacemaker", "Pacemaker starts, promotes or repairs a copy")
+    PAUSED = Meaning("a command", "a tuchanka command is working on the cluster")
+    STANDALONE = Meaning("an administrator", "it runs without the cluster", "run 'tuchanka up {cluster}'", True)
+    STOPPED = Meaning("an administrator", "the cluster was stopped there by a command", RESTORE_NODE, True)
+    SUSPENDED = Meaning("an administrator", "the CIB keeps a copy stopped", f"undo that, then {RESTORE_NODE}", True)
+    UNMANAGED = Meaning("an administrator", "a server is running outside the cluster", "stop that server", True)
+    DAMAGED = Meaning("an administrator", "the node is damaged", f"check its disks, then {RESTORE_NODE}", True)
+    NO_DATA = Meaning("an administrator", "it has no usable data to start the cluster with", RESTORE_CLUSTER, True)
+    REFUSED = Meaning("an administrator", "the node may not restore or start its copies by itself", "", True)
+    FLAPPING = Meaning(
+        "an administrator", "it keeps leaving the cluster", f"find the cause, then {RESTORE_NODE}", True
+    )
+    DISK_FULL = Meaning("the rejoin", "a data disk is full", "free disk space; the node then continues", True)
+    FAILING = Meaning("the rejoin", "probes or attempts keep failing", "correct the cause; the node retries", True)
+    UNKNOWN = Meaning("the rejoin", "a probe or a step has failed, and is repeated")
+    PAUSING = Meaning("the rejoin", "the node pauses after a failed attempt")
+    AWAITING_FENCING = Meaning("the rejoin", "waiting for the other nodes to finish fencing this node")
+    AWAITING_PEERS = Meaning("the rejoin", "a missing node may have newer data", f"if it is lost, {RESTORE_CLUSTER}")
+    AWAITING_LEADER = Meaning("the rejoin", "waiting for a newer copy to become the primary")
+    AWAITING_PRIMARY = Meaning("the rejoin", "waiting for the cluster to promote a copy")
+    COPYING = Meaning("the rejoin", "following a copy or a rewind that is already running")
+    CLEANING = Meaning("the rejoin", "stopping the servers of an earlier attempt")
+    ANNOUNCING = Meaning("the rejoin", "starting Corosync alone, to compare the copies")
+    SHOWING = Meaning("the rejoin", "showing the copies to a node of an earlier release")
+    RESTORING = Meaning("the rejoin", "restoring the copies as standbys")
+    STARTING = Meaning("the rejoin", "starting the cluster with the newest copies")
+    STARTING_ALONE = Meaning("the rejoin", "starting the cluster, because this node was running alone")
+    JOINING = Meaning("the rejoin", "joining the cluster, which has no primary and may need this node's data")
+
+    @property
+    def label(self) -> str:
+        """The name in messages and in the manual."""
+        return self.name.lower().replace("_", "-")
+
+
+@dataclass(frozen=True, slots=True)
+class Decision:
+    """A state, and a ``reason`` where its description says too little. ``is_final`` outlives its evidence."""
+
+    state: State
+    reason: str = ""
+    rankings: tuple[Ranking, ...] = ()
+    is_final: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class PeerFacts:
+    """Another node, with its ``servers`` for each instance that both nodes keep.
+
+    ``copies`` are there only when they can be ranked. ``is_taking_over``: its pair's keeper is sole or has a primary;
+    ``None`` without a word from a keeper. ``has_announced``: the node is waiting, too.
+    """
+
+    servers: Mapping[str, Server]
+    copies: Mapping[str, Found] = field(default_factory=dict)
+    is_member: bool = False
+    has_pacemaker: bool = False
+    has_announced: bool = False
+    is_taking_over: bool | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class NodeFacts:
+    """The node in one round. After a ``failure``, the facts that were still to be read are not valid.
+
+    ``homes`` maps each instance to its home node. ``copies`` lacks a copy that is unusable. ``idle_s`` is the time
+    since the servers' last progress, ``rested_s`` since the last attempt, and ``waited_s`` in the ``last`` state.
+    ``units`` are those of ``files.UNITS`` that run. The archive has a later timeline of a ``superseded`` instance.
+    """
+
+    node: str
+    cluster: str
+    homes: Mapping[str, str]
+    last: State = State.UNKNOWN
+    waited_s: float = 0.0
+    rested_s: float = 0.0
+    idle_s: float = 0.0
+    is_paused: bool = False
+    is_stopped: bool = False
+    is_fenced: bool = True
+    suspension: str = ""
+    failure: str = ""
+    units: frozenset[str] = frozenset()
+    is_working: bool = False
+    primaries: frozenset[str] = frozenset()
+    has_server: bool = False
+    is_copying: bool = False
+    damage: str = ""
+    full_disk: str = ""
+    copies: Mapping[str, Found] = field(default_factory=dict)
+    pairs: frozenset[str] = frozenset()
+    superseded: str = ""
+
+    @property
+    def is_sole(self) -> bool:
+        """Whether each copy of the node claims to be the only copy with every acknowledged commit."""
+        return bool(self.copies) and all(copy.marks.must_lead for copy in self.copies.values())
+
+    def has_waited(self, state: State, seconds: float) -> bool:
+        """Say whether the node has been in a state for so long."""
+        return self.last is state and self.waited_s >= seconds
+
+
+def decide(own: NodeFacts, peers: Mapping[str, PeerFacts], record: Record) -> Decision:
+    """Return the node's state. No fact that is unknown leads to an action."""
+    if decision := _find_other_owner(own, record) or _find_unfinished_work(own, peers):
+        return decision
+    serving = {name: [node for node in peers if peers[node].servers.get(name) == "primary"] for name in own.homes}
+    for name, nodes in serving.items():
+        if len(nodes) > 1:
+            return Decision(State.REFUSED, f"{name} has two primaries, {' and '.join(nodes)}; power one of them off")
+    if all(nodes or name in own.primaries for name, nodes in serving.items()):
+        return _decide_restore(own, record)
+    if "pacemaker" in own.units:
+        return Decision(State.AWAITING_PRIMARY)
+    if own.rested_s < min(record.pause_s, LONGEST_START_PAUSE_S):
+        return _pause(record)
+    return _prepare_start(own, peers) or _decide_start(own, peers)
+
+
+def _find_other_owner(own: NodeFacts, record: Record) -> Decision | None:
+    is_managed = "pacemaker" in own.units or ("corosync" in own.units and own.has_server and "shown" not in own.units)
+    owners = (
+        (own.is_working, Decision(State.WORKING)),
+        (own.is_paused, Decision(State.PAUSED)),
+        ("standalone" in own.units, Decision(State.STANDALONE)),
+        (own.is_stopped, Decision(State.STOPPED)),
+        (own.suspension, Decision(State.SUSPENDED, own.suspension)),
+        (record.refusal, Decision(State.REFUSED, record.refusal, is_final=True)),
+        (own.failure and own.last is State.FAILING, Decision(State.FAILING, own.failure)),
+        (own.failure and own.has_waited(State.UNKNOWN, UNKNOWN_S), Decision(State.FAILING, own.failure)),
+        (own.failure, Decision(State.UNKNOWN, own.failure)),
+        (is_managed and own.idle_s < GRACE_S, Decision(State.REPAIRING)),
+    )
+    return next((decision for applies, decision in owners if applies), None)
+
+
+def _find_unfinished_work(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision | None:
+    if own.is_copying:
+        return Decision(State.COPYING)
+    if "pacemaker" in own.units:
+        return None
+    if "standby" in own.units or ("shown" in own.units and not _has_server(peers, "shown")):
+        return Decision(State.CLEANING)
+    return Decision(State.UNMANAGED) if own.has_server and "shown" not in own.units else None
+
+
+def _decide_restore(own: NodeFacts, record: Record) -> Decision:
+    if own.damage:
+        return Decision(State.DAMAGED, own.damage)
+    if own.full_disk:
+        return Decision(State.DISK_FULL, f"the disk of {own.full_disk} is full")
+    if limit := record.describe_limit():
+        return Decision(State.FLAPPING, limit)
+    return _pause(record) if own.rested_s < record.pause_s else Decision(State.RESTORING)
+
+
+def _pause(record: Record) -> Decision:
+    reason = f"pausing for {record.pause_s:g} s: {record.last_error or 'an attempt was interrupted'}"
+    return Decision(State.FAILING if record.keeps_failing else State.PAUSING, reason)
+
+
+def _prepare_start(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision | None:
+    """Return what has to happen until the node and its peers can learn each other's facts."""
+    if own.copies.keys() != own.homes.keys():
+        is_elsewhere = _has_server(peers, "primary", "standby", "unknown")
+        return Decision(State.AWAITING_PRIMARY if is_elsewhere else State.NO_DATA)
+    if _has_server(peers, "shown"):
+        return None if "shown" in own.units else Decision(State.SHOWING)
+    if "corosync" not in own.units:
+        is_fenced = own.is_fenced or not _has_server(peers, "primary", "standby", "unreachable", "unknown")
+        return Decision(State.ANNOUNCING if is_fenced else State.AWAITING_FENCING)
+    return None
+
+
+def _decide_start(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision:
+    if running := [peer for peer in peers.values() if peer.has_pacemaker]:
+        return _decide_join(own, running)
+    missing = {node: peer for node, peer in peers.items() if peer.copies.keys() != peer.servers.keys()}
+    if not missing:
+        return _compare_copies(own, peers)
+    if own.is_sole and own.superseded:
+        reason = (
+            f"{own.superseded} was running alone here, but the archive shows that another copy was promoted since"
+        )
+        return Decision(State.REFUSED, f"{reason}; run 'tuchanka restore {own.node} --force'", is_final=True)
+    may_contradict = _has_server(peers, "primary", "unknown") or any(peer.has_announced for peer in peers.values())
+    is_up = _has_server(peers, "closed") or any(peer.is_member for peer in peers.values())
+    if own.is_sole and not may_contradict and own.has_waited(State.AWAITING_PEERS, BOOTING_S if is_up else SILENT_S):
+        return Decision(State.STARTING_ALONE)
+    hint = "; check UDP port 5405 between the nodes" if _has_server(missing, "standby", "unknown") else ""
+    return Decision(
+        State.AWAITING_PEERS, f"waiting for {', '.join(sorted(missing))}, which may have newer data{hint}"
+    )
+
+
+def _decide_join(own: NodeFacts, running: list[PeerFacts]) -> Decision:
+    """Decide beside a cluster without a primary. A pair's keeper tells whether the cluster needs this node."""
+    if own.last is State.AWAITING_LEADER and own.waited_s < COLD_START_S:
+        return Decision(State.AWAITING_LEADER)
+    if any(peer.is_taking_over for peer in running):
+        return Decision(State.AWAITING_PRIMARY)
+    is_awaited = own.pairs == own.homes.keys() and all(peer.is_taking_over is False for peer in running)
+    if is_awaited or own.has_waited(State.AWAITING_PRIMARY, FAILOVER_S):
+        return Decision(State.JOINING)
+    return Decision(State.AWAITING_PRIMARY)
+
+
+def _compare_copies(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision:
+    """Rank the copies; all nodes have the same facts, and so get the same result."""
+    rankings = []
+    for name, home in own.homes.items():
+        copies = {node: peer.copies[name] for node, peer in peers.items() if name in peer.copies}
+        copies[own.node] = own.copies[name]
+        rankings.append(rank_copies(name, dict(sorted(copies.items())), home, is_pair=name in own.pairs))
+        try:
+            rankings[-1].refuse_doubt(own.cluster)
+        except RestoreRefused as refusal:
+            return Decision(State.REFUSED, str(refusal), is_final=True)
+    reason = "; ".join(f"{ranking.instance}: {ranking.best} goes first: {ranking.why}" for ranking in rankings)
+    state = State.STARTING if is_started_first(own.node, rankings) else State.AWAITING_LEADER
+    return Decision(state, reason, tuple(rankings))
+
+
+def _has_server(peers: Mapping[str, PeerFacts], *kinds: Server) -> bool:
+    return any(server in kinds for peer in peers.values() for server in peer.servers.values())

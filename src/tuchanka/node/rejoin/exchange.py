@@ -1,0 +1,96 @@
+"""Lets waiting nodes compare their copies without a server, through a Corosync group.
+
+Each node repeats what its files show. When it has heard all copies, it adds a hash of the WAL that they should share.
+"""
+
+import json
+import time
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field, fields, replace
+from itertools import combinations
+from typing import Any
+
+from tuchanka.node.corosync import Corosync
+from tuchanka.node.pair.election import Role
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.postgres.controldata import ControlData
+from tuchanka.node.postgres.wal import Log
+from tuchanka.node.restore.ranking import Found, find_common_ends
+
+GROUP = "tuchanka-waiting"
+"""The resource agent does not count the members of this group as nodes that have started."""
+FRESH_S = 15.0
+"""Longer than a round in which a peer's server does not answer."""
+
+
+@dataclass(frozen=True, slots=True)
+class Announcement:
+    """A copy and its timeline's history. ``copy.common`` is the hash of its WAL before the LSN ``hashed_at``."""
+
+    copy: Found
+    history: Mapping[str, str] = field(default_factory=dict)
+    hashed_at: int = 0
+
+
+def parse_announcement(values: Mapping[str, Any]) -> Announcement:
+    """Read the JSON form; the fields of a later release are ignored. Pure."""
+
+    def build(kind: Any, known: Mapping[str, Any]) -> Any:
+        return kind(**{field.name: known[field.name] for field in fields(kind) if field.name in known})
+
+    copy = values["copy"]
+    parts = {name: build(kind, copy[name]) for name, kind in (("data", ControlData), ("log", Log), ("marks", Marks))}
+    return Announcement(build(Found, {**copy, **parts}), values["history"], values["hashed_at"])
+
+
+def match_copies(announcements: Mapping[str, Announcement]) -> dict[str, Found]:
+    """Return node → copy for a ranking; empty while a hash is missing. Unrelated copies share no WAL. Pure."""
+    copies = {node: announcement.copy for node, announcement in announcements.items()}
+    ends = find_common_ends(copies)
+    if any(announcements[node].hashed_at != end for node, end in ends.items()):
+        return {}
+    are_unrelated = len({copy.data and copy.data.system for copy in copies.values()}) > 1 or any(
+        second.history.get(timeline, fork) != fork
+        for first, second in combinations(announcements.values(), 2)
+        for timeline, fork in first.history.items()
+    )
+    commons = {node: node if are_unrelated else copies[node].common for node in (copies if are_unrelated else ends)}
+    return {node: replace(copy, common=commons.get(node, "")) for node, copy in copies.items()}
+
+
+class Exchange:
+    """The node's place in the group, and a listener to the keepers of its pairs; raises ``CorosyncUnavailable``."""
+
+    def __init__(self, node: str, pairs: frozenset[str]) -> None:
+        self._node, self._group = node, Corosync(GROUP)
+        self._keepers = {name: Corosync(f"pair-{name}") for name in pairs}
+        self._heard: dict[str, tuple[float, dict[str, Announcement]]] = {}
+        self._roles: dict[str, tuple[float, Role]] = {}
+
+    def receive(self) -> dict[str, dict[str, Announcement]]:
+        """Return peer → instance → its recent announcement."""
+        now = time.monotonic()
+        for message in map(json.loads, self._group.receive()):
+            copies = {name: parse_announcement(values) for name, values in message["copies"].items()}
+            self._heard[message["node"]] = now, copies
+        return {node: copies for node, (heard_at, copies) in self._heard.items() if now < heard_at + FRESH_S}
+
+    def announce(self, copies: Mapping[str, Announcement]) -> None:
+        """Send the node's copies. After ``receive``, the message reaches every peer that was heard."""
+        self._group.send(json.dumps({"node": self._node, "copies": {name: asdict(copies[name]) for name in copies}}))
+
+    def is_peer_taking_over(self) -> bool | None:
+        """Say whether a keeper of the other node is sole or has a primary; ``None`` until all have been heard."""
+        now = time.monotonic()
+        for name, keeper in self._keepers.items():
+            for kind, *words in map(str.split, keeper.receive()):
+                self._roles |= {name: (now, Role.parse(words))} if kind == "role" else {}
+        roles = [role for heard_at, role in self._roles.values() if now < heard_at + FRESH_S]
+        return any(role.sole or role.primary for role in roles) or (
+            None if len(roles) < len(self._keepers) else False
+        )
+
+    def close(self) -> None:
+        """Leave all groups."""
+        for group in (self._group, *self._keepers.values()):
+            group.close()

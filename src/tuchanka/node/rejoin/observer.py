@@ -1,0 +1,202 @@
+"""Reads the facts of a node and of its peers, anew in each round. A probe that fails makes the round unknown."""
+
+import re
+import time
+from collections.abc import Mapping
+from dataclasses import replace
+from fnmatch import filter as filter_names
+from pathlib import Path
+
+from tuchanka.base.errors import TuchankaError
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together
+from tuchanka.node.archive.paths import FETCH
+from tuchanka.node.corosync import CorosyncUnavailable
+from tuchanka.node.crm import CIB
+from tuchanka.node.pair.settings import KEPT as MARKS
+from tuchanka.node.postgres import pg_ctl
+from tuchanka.node.postgres.long_work import Meter
+from tuchanka.node.postgres.work_unit import find_work
+from tuchanka.node.rejoin import files, holds, older_peers, state
+from tuchanka.node.rejoin.decision import SILENT_S, NodeFacts, PeerFacts, Server, State
+from tuchanka.node.rejoin.exchange import Announcement, Exchange, match_copies
+from tuchanka.node.restore.copy_facts import hash_wal, inspect_copy
+from tuchanka.node.restore.facts import CopySeen
+from tuchanka.node.restore.node_state import KeptInstance, NodeSettings, observe_node, run_psql
+from tuchanka.node.restore.ranking import Found, find_common_ends
+
+Peers = dict[str, PeerFacts]
+NO_SERVER: Mapping[str, Server] = {
+    "Connection refused": "closed",
+    "No route|unreachable|timeout expired": "unreachable",
+}
+HAS_HISTORY = f'file=$(mktemp) && {FETCH} "$0" "$1" "$file"; status=$?; rm -f "$file"; exit $status'
+
+
+class Observer:
+    """Remembers the servers' progress, and the inspection of each copy for as long as its files are unchanged."""
+
+    def __init__(self, machine: Runner, settings: NodeSettings) -> None:
+        self.machine, self.settings = machine, settings
+        self.copies: dict[str, CopySeen] = {}
+        self.exchange: Exchange | None = None
+        self.progressed_at = time.monotonic()
+        self._stamps: dict[str, str] = {}
+        self._meter = Meter(machine, servers=[kept.paths.data for kept in settings.instances])
+        self._least: dict[str, int] = {}
+        self._primaries: set[tuple[str, str]] = set()
+
+    async def observe(self, own: NodeFacts, *, seems_healthy: bool) -> tuple[NodeFacts, Peers]:
+        """Add the facts to what the caller knows of the time. A command's node is left alone unless it works."""
+        if self.settings.rejoins:
+            suspension = holds.find_suspension(state.read_text(CIB), own.node, own.homes)
+            is_stopped = not Path(files.WANTED).exists()
+            own = replace(own, is_paused=state.is_paused(), is_stopped=is_stopped, suspension=suspension)
+        try:
+            own = own if own.is_paused and not seems_healthy else await self._observe_own(own)
+            if own.is_working or own.is_paused or own.is_stopped or own.suspension:
+                self.leave_exchange()
+                return own, {}
+            return await self._observe_all(own)
+        except (TuchankaError, CorosyncUnavailable) as error:
+            self.leave_exchange()
+            return replace(own, failure=str(error).removeprefix(f"{own.node}: ")), {}
+
+    def leave_exchange(self) -> None:
+        """Stop announcing the copies."""
+        if self.exchange:
+            self.exchange.close()
+        self.exchange = None
+
+    async def _observe_own(self, own: NodeFacts) -> NodeFacts:
+        command = ["systemctl", "list-units", "--plain", "--no-legend", "--state=active,activating,deactivating"]
+        active = (await self.machine.run([*command, *files.UNITS.values()])).stdout.split()
+        own = replace(own, units=frozenset(name for name, unit in files.UNITS.items() if filter_names(active, unit)))
+        if "pacemaker" not in own.units:
+            return own
+        node = await observe_node(self.machine, self.settings)
+        await self._meter.measure()
+        for part, left in {**self._meter.remaining, **node.backlog}.items():
+            if left < self._least.setdefault(part, left):
+                self._least[part], self.progressed_at = left, time.monotonic()
+        works = all(server.streams or server.primary == own.node for server in node.servers.values())
+        own = replace(own, is_working=node.stack_running and works, primaries=frozenset(node.primaries))
+        if not own.is_working and any(server.is_unknown for server in node.servers.values()):
+            raise TuchankaError("Pacemaker or PostgreSQL did not answer in time")
+        return own
+
+    async def _observe_all(self, own: NodeFacts) -> tuple[NodeFacts, Peers]:
+        machine, instances = self.machine, self.settings.instances
+        damage = await holds.find_damage(machine, self.settings) if self.settings.rejoins else ""
+        places = [(kept, peer) for kept in instances for peer in kept.others]
+        answers = await together(*(self._probe_server(*place) for place in places))
+        servers: dict[str, dict[str, Server]] = {}
+        for (kept, peer), server in zip(places, answers, strict=True):
+            servers.setdefault(peer, {})[kept.name] = server
+            if server == "primary" and (kept.name, peer) not in self._primaries:
+                self._primaries.add((kept.name, peer))
+                self.progressed_at = time.monotonic()
+        runs = " || ".join(f"{{ {pg_ctl.runs(kept.paths.data)}; }}" for kept in instances)
+        own = replace(
+            own,
+            damage=damage,
+            idle_s=time.monotonic() - self.progressed_at,
+            has_server=bool((await machine.run(["sh", "-c", f"if {runs}; then echo yes; fi"])).stdout),
+            is_copying=any([await find_work(machine, kept.paths) for kept in instances]),
+            full_disk=await holds.find_full_disk(machine, self.settings),
+        )
+        peers = {peer: PeerFacts(found) for peer, found in servers.items()}
+        served = {kept.name for (kept, _), server in zip(places, answers, strict=True) if server == "primary"}
+        has_other_server = own.has_server and "shown" not in own.units
+        if "pacemaker" in own.units or has_other_server or own.is_copying or served == own.homes.keys():
+            self.leave_exchange()
+            return own, peers
+        own = await self._inspect_copies(own)
+        if own.copies.keys() != own.homes.keys() or own.units.isdisjoint({"corosync", "shown"}):
+            return own, peers
+        return await (self._match_shown if "shown" in own.units else self._exchange_copies)(own, peers)
+
+    async def _probe_server(self, kept: KeptInstance, peer: str) -> Server:
+        done = await run_psql(self.machine, kept, peer, "SHOW transaction_read_only")
+        if done.stdout.strip() == "on":
+            return "shown" if await older_peers.read_shown(self.machine, kept, peer) else "standby"
+        if done.stdout.strip() == "off":
+            return "primary"
+        return next((server for words, server in NO_SERVER.items() if re.search(words, done.stderr)), "unknown")
+
+    async def _inspect_copies(self, own: NodeFacts) -> NodeFacts:
+        """Any server, rewind or restore changes pg_control. A shown server changes nothing that is ranked."""
+        for kept in self.settings.instances:
+            data = kept.paths.data
+            witnesses = [f"{data}/global/pg_control", f"{data}/pg_wal", data, kept.paths.rewinding, MARKS]
+            stamp = (await self.machine.run(["stat", "-Lc", "%i %z", *witnesses], check=False)).stdout
+            is_kept = kept.name in self.copies and (
+                "shown" in own.units or (stamp and stamp == self._stamps[kept.name])
+            )
+            if not is_kept:
+                self.copies[kept.name] = await inspect_copy(self.machine, kept.paths)
+                self._stamps[kept.name] = stamp
+            if self.copies[kept.name].log.is_unread:
+                del self.copies[kept.name]
+                raise TuchankaError(f"pg_waldump can't read the WAL of {kept.name}")
+        usable = {
+            name: copy for name, copy in self.copies.items() if copy.data and not (copy.half_rewound or copy.stray)
+        }
+        pairs = frozenset(name for name, copy in self.copies.items() if copy.marks)
+        return replace(own, copies={name: Found.from_files(copy) for name, copy in usable.items()}, pairs=pairs)
+
+    async def _exchange_copies(self, own: NodeFacts, peers: Peers) -> tuple[NodeFacts, Peers]:
+        may_start_alone = own.is_sole and own.has_waited(State.AWAITING_PEERS, SILENT_S / 2)
+        superseded = await self._find_superseded(own) if may_start_alone else ""
+        exchange = self.exchange = self.exchange or Exchange(own.node, own.pairs)
+        heard, announced = exchange.receive(), {}
+        members, running = await self._list_members()
+        heard = {peer: copies for peer, copies in heard.items() if peer in members - running}
+        matched: dict[str, dict[str, Found]] = {}
+        for kept in self.settings.instances:
+            seen, name = self.copies[kept.name], kept.name
+            copies = {peer: heard[peer][name] for peer in kept.others if name in heard.get(peer, ())}
+            copy, history = own.copies[name], {str(timeline): fork for timeline, fork in seen.history.items()}
+            end = find_common_ends({own.node: copy} | {peer: copies[peer].copy for peer in copies}).get(own.node, 0)
+            common = await hash_wal(self.machine, kept.paths, seen.data, end) if end and seen.data else ""
+            announced[name] = copies[own.node] = Announcement(replace(copy, common=common), history, end)
+            matched[name] = match_copies(copies) if len(copies) > len(kept.others) else {}
+        exchange.announce(announced)
+        is_taking_over = exchange.is_peer_taking_over()
+        for node, peer in peers.items():
+            peers[node] = PeerFacts(peer.servers, {}, node in members, node in running, node in heard, is_taking_over)
+        return _add_copies(replace(own, superseded=superseded), peers, matched)
+
+    async def _list_members(self) -> tuple[set[str], set[str]]:
+        """Return the members of Corosync, and those of them that run Pacemaker's controller."""
+        listed = await self.machine.run(["corosync-quorumtool", "-l"], check=False)  # its status tells the quorum
+        groups = await self.machine.run(["corosync-cpgtool", "-d", ","])
+        names = dict(re.findall(r"^ *(\d+) +\d+ +(?:(?:N?A,N?V,N?MW|NR) +)?(\S+)", listed.stdout, re.MULTILINE))
+        if self.settings.node not in names.values():
+            raise CorosyncUnavailable("corosync-quorumtool does not list the members")
+        controllers = re.findall(r"^crmd\S*,\d+,(\d+)$", groups.stdout, re.MULTILINE)
+        return {*names.values()}, {names[number] for number in controllers if number in names}
+
+    async def _find_superseded(self, own: NodeFacts) -> str:
+        """Return an instance of which the archive has the next timeline. Without an archive, that can't be learnt."""
+        for name, copy in own.copies.items():
+            command = ["sh", "-c", HAS_HISTORY, name, f"{copy.reached[0] + 1:08X}.history"]
+            if (await self.machine.run(command, user="postgres", check=False)).status == 0:
+                return name
+        return ""
+
+    async def _match_shown(self, own: NodeFacts, peers: Peers) -> tuple[NodeFacts, Peers]:
+        matched: dict[str, dict[str, Found]] = {}
+        for kept in self.settings.instances:
+            shown = {peer: await older_peers.read_shown(self.machine, kept, peer) for peer in kept.others}
+            if all(shown.values()):
+                matched[kept.name] = await older_peers.match_shown(self.machine, kept, self.copies[kept.name], shown)
+        return _add_copies(own, {node: replace(peer, has_announced=True) for node, peer in peers.items()}, matched)
+
+
+def _add_copies(own: NodeFacts, peers: Peers, matched: Mapping[str, Mapping[str, Found]]) -> tuple[NodeFacts, Peers]:
+    def select(node: str) -> dict[str, Found]:
+        return {name: copies[node] for name, copies in matched.items() if node in copies}
+
+    own = replace(own, copies={**own.copies, **select(own.node)})
+    return own, {node: replace(peer, copies=select(node)) for node, peer in peers.items()}

@@ -1,0 +1,94 @@
+"""Runs the last node's copies as primaries without the cluster, until a cold start ends that."""
+
+from functools import partial
+
+from tuchanka.base.errors import RestoreRefused
+from tuchanka.base.waiting import UNLIMITED_S, wait_until
+from tuchanka.cluster.contract.restore import PlannedStep, Restore
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.machines.base import Node, make_ready
+from tuchanka.node.postgres import pg_ctl
+from tuchanka.node.postgres.long_work import wait_for_servers
+from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.recover import UNTIL_RECOVERED, WITHOUT_LOGINS, WITHOUT_STREAMING, make_standby
+from tuchanka.node.rejoin.files import STANDALONE
+from tuchanka.node.restore.copy_facts import inspect_copy
+from tuchanka.node.restore.node_state import find_primary
+from tuchanka.node.restore.pair_marks import declare_sole, read_marks
+from tuchanka.stacks.pacemaker.observe.nodes import observe
+from tuchanka.stacks.pacemaker.operate.control import stop_node
+from tuchanka.stacks.pacemaker.render.files import node_settings
+from tuchanka.stacks.pacemaker.restore.needs import has_primaries
+from tuchanka.topology.types import Cluster, Instance
+
+READY_S = 60.0
+SETTINGS = f"{WITHOUT_STREAMING} {WITHOUT_LOGINS} -c synchronous_standby_names="
+PROMOTE = """\
+rm -f {paths.standby_mark}; [ -e "$1/standby.signal" ] || exit 0
+{recover}
+"$0/pg_ctl" promote --silent --timeout={timeout_s:.0f} -D "$1"
+"""
+
+
+async def plan(deployment: Deployment, cluster: Cluster, node: str) -> Restore:
+    """Return the steps.
+
+    Raises:
+        RestoreRefused: the cluster or another node has a primary, or a copy has no data that can be trusted.
+    """
+    machine, settings, steps = deployment.machine(node), node_settings(cluster, node), []
+    await make_ready(machine)
+    state = await observe(deployment, cluster)
+    for kept in settings.instances:
+        primary = has_primaries(state) and state.instance(kept.name).primary
+        if primary := primary or await find_primary(machine, settings, kept):
+            hint = f"run 'tuchanka restore {cluster.name}' to rejoin the failed nodes"
+            raise RestoreRefused(f"{kept.name} has a primary on {primary}", where=node, hint=hint)
+        copy = await inspect_copy(machine, kept.paths)
+        if copy.data is None or copy.half_rewound:
+            what, hint = f"{kept.name} has no data that can be trusted", "choose another node, or use --from-archive"
+            raise RestoreRefused(what, where=node, hint=hint, code="no-usable-data")
+        loss = f"other nodes may have commits after {copy.written}"
+        loss = "it has every acknowledged commit" if copy.marks and copy.marks.must_lead else loss
+        text = f"{kept.name}: promote {node} without the cluster, at {cluster.node(node).address}:{kept.port}; {loss}"
+        steps.append(PlannedStep("standalone", kept.name, text, loss))
+    return Restore(tuple(steps), partial(_carry_out, machine, cluster))
+
+
+async def _carry_out(machine: Node, cluster: Cluster, progress: Progress) -> None:
+    with progress.step("stop", machine.name):
+        await stop_node(cluster, machine)
+    for instance in (instance for instance in cluster.instances if machine.name in instance.nodes):
+        with progress.step("standalone", instance.name):
+            await _promote(machine, instance)
+
+
+async def _promote(machine: Node, instance: Instance) -> None:
+    """Promote a copy without a login on the standby, and verify that it commits; safe to repeat."""
+    paths, unit = instance.paths, STANDALONE.replace("*", instance.name)
+    if (await machine.run(["systemctl", "is-active", "--quiet", unit], check=False)).status:
+        if instance.is_pair:
+            marks = {machine.name: await read_marks(machine, instance.name)}
+            await declare_sole([machine], instance.name, machine.name, marks, is_forced=True)
+        await make_standby(machine, paths)
+        # Without its pair's keeper, a consumer of a failover slot would wait for the lost standby.
+        settings = SETTINGS + " -c synchronized_standby_slots=" * instance.failover_slots
+        ends = ("Conflicts=corosync.service", "Before=corosync.service", "OOMPolicy=continue", "TasksMax=infinity")
+        await pg_ctl.start_to_stay(machine, paths, settings=settings, properties=ends, name=unit)
+    recover = UNTIL_RECOVERED.format(runs=pg_ctl.runs(paths.data))
+    promote = [
+        "sh",
+        "-c",
+        PROMOTE.format(paths=paths, recover=recover, timeout_s=UNLIMITED_S),
+        paths.programs,
+        paths.data,
+    ]
+    await wait_for_servers(machine, promote, [paths.data], what=f"the promotion of {instance.name}", user="postgres")
+
+    async def has_committed() -> bool:
+        done = await psql(machine, instance.port, "select txid_current()", programs=paths.programs, check=False)
+        return done.status == 0
+
+    hint = f"'journalctl -t postgres-{instance.name}' on that node has the server's log"
+    await wait_until(has_committed, deadline_s=READY_S, what=f"a commit of {instance.name}", hint=hint)
