@@ -17,7 +17,7 @@ from tuchanka.base.files import File
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.contract import stack as contract
 from tuchanka.machines.base import BmcBehaviour, Cut, Missing, PowerState, WatchdogState
-from tuchanka.machines.systems.debian_image import Recipe
+from tuchanka.machines.recipe import Recipe
 from tuchanka.node.postgres.supervisor import Job
 from tuchanka.node.postgres.work_unit import CLIENT
 

@@ -2,6 +2,7 @@
 
 import re
 import sys
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 from tests.imports import imports
@@ -50,6 +51,17 @@ def test_a_package_imports_only_those_before_it():
         if rank(other) > rank(file.relative_to(SOURCE).with_suffix("").parts[0])
     ]
     assert wrong == []
+
+
+def test_no_modules_import_each_other_in_a_circle():
+    """Imports in functions and under ``TYPE_CHECKING`` count, too."""
+    paths = {file: file.relative_to(SOURCE.parent).with_suffix("") for file in MODULES}
+    files = {".".join(path.parts).removesuffix(".__init__"): file for file, path in paths.items()}
+    sorter: TopologicalSorter[str] = TopologicalSorter()
+    for importer, file in files.items():
+        for module, name in imports(file.read_text(encoding="utf-8")):
+            sorter.add(importer, f"{module}.{name}" if f"{module}.{name}" in files else module)
+    sorter.prepare()  # its CycleError names the modules
 
 
 def test_only_stacks_import_a_stack_or_name_it():

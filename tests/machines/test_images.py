@@ -12,7 +12,7 @@ import pytest
 from tests.refusals import raises_code
 from tuchanka.base.errors import HostError, ImageError, InputError
 from tuchanka.machines.providers import images
-from tuchanka.machines.systems.debian_image import Recipe
+from tuchanka.machines.recipe import Recipe
 
 RECIPE = Recipe(suite="s", packages=("p",), before=(), after=())
 

@@ -11,8 +11,8 @@ import pytest
 from tests.services.proxy_bed import DATABASES, NODES, POOLED, PORTS, ROLES, UNPOOLED, ProxyBed, can_query
 from tests.topology.test_endpoint import ROUTED
 from tuchanka.postgres.proxy_access import find_proxy_rules
-from tuchanka.topology.inheritance import Inheritance
 from tuchanka.topology.load import parse
+from tuchanka.topology.single_server import Inheritance
 from tuchanka.topology.types import Topology
 
 pytestmark = pytest.mark.slow

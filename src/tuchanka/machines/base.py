@@ -5,14 +5,11 @@ A stage or a fault asks for the capability it needs and nothing more, so that it
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Literal, Protocol, TypeAlias, runtime_checkable
+from typing import Literal, Protocol, TypeAlias, runtime_checkable
 
 from tuchanka.base.files import File
 from tuchanka.base.runner import Runner
-
-if TYPE_CHECKING:
-    from tuchanka.machines.systems.debian_image import Recipe
-
+from tuchanka.machines.recipe import Recipe
 
 # As an end of a ``Cut``, this name stands for all clients of the lab.
 CLIENT = "client"
@@ -385,7 +382,7 @@ class Provider(Protocol):
         """Return the capabilities that this host can't give, and why."""
 
     @property
-    def recipes(self) -> "tuple[Recipe, ...]":
+    def recipes(self) -> tuple[Recipe, ...]:
         """Those of the images that the lab's machines are made from."""
 
     async def make_image(self, note: Callable[[str], None]) -> None:

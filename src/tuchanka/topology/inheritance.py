@@ -5,53 +5,20 @@ it may contain secrets and any character. The instance's own keys take precedenc
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
+from dataclasses import replace
 
 from tuchanka.base.instance_paths import ROLE_PREFIX, InstancePaths
 from tuchanka.node.slots.rules import SLOT_PARAMETERS
 from tuchanka.topology.requirements import PRELOADED_EXTENSIONS
-
-if TYPE_CHECKING:
-    from tuchanka.topology.types import Instance, Topology
+from tuchanka.topology.single_server import Inheritance
+from tuchanka.topology.types import Instance, Topology
 
 PRELOADED = "shared_preload_libraries"
 OF_ARCHIVE = frozenset({"archive_mode", "archive_command", "archive_library", "archive_timeout"})
 FOR_REWIND = "wal_log_hints"
 
 
-@dataclass(frozen=True, slots=True)
-class NodeReplica:
-    """A node's hand-made replica, which Debian knew as the cluster ``name``, and its ``slot`` on the primary."""
-
-    name: str
-    slot: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class Inheritance:
-    """The configuration of a single server, which Debian knew as the cluster ``name`` of this major ``version``.
-
-    ``hba`` and ``ident`` are the lines of its files, ``slots`` its physical replication slots, and ``packages`` those
-    of its extensions and libraries, in which ``{}`` stands for the major version. ``hba_file`` and ``wal_level`` are
-    what the server has with its own files. ``replicas`` has the nodes that needed no copy. The roles of the
-    ``prefixed_cluster`` begin with ``ROLE_PREFIX``; the record of an earlier release names no such cluster.
-    """
-
-    name: str
-    version: int
-    settings: Mapping[str, str] = field(default_factory=dict)
-    hba: tuple[str, ...] = ()
-    ident: tuple[str, ...] = ()
-    slots: tuple[str, ...] = ()
-    packages: tuple[str, ...] = ()
-    hba_file: str = ""
-    wal_level: str = ""
-    replicas: Mapping[str, NodeReplica] = field(default_factory=dict)
-    prefixed_cluster: str = ""
-
-
-def with_inheritance(topology: "Topology", records: Mapping[str, Inheritance]) -> "Topology":
+def with_inheritance(topology: Topology, records: Mapping[str, Inheritance]) -> Topology:
     """Return the topology in which each instance has the settings of its record beside its own, and no others."""
     prefixed, clusters = {record.prefixed_cluster for record in records.values()}, []
     for cluster in topology.clusters:
@@ -64,13 +31,13 @@ def with_inheritance(topology: "Topology", records: Mapping[str, Inheritance]) -
     return replace(topology, clusters=tuple(clusters))
 
 
-def list_own_settings(instance: "Instance") -> dict[str, str]:
+def list_own_settings(instance: Instance) -> dict[str, str]:
     """Return the settings that the topology file gives an instance."""
     inherited = instance.inherited.settings if instance.inherited else {}
     return {name: value for name, value in instance.settings.items() if name not in inherited}
 
 
-def locate_own_configs(instance: "Instance") -> dict[str, str]:
+def locate_own_configs(instance: Instance) -> dict[str, str]:
     """Return each node that had a server before the cluster → the directory of that server's own configuration."""
     record = instance.inherited
     if record is None or instance.data_from is None:
@@ -79,7 +46,7 @@ def locate_own_configs(instance: "Instance") -> dict[str, str]:
     return {node: InstancePaths(record.version, name).config for node, name in names.items()}
 
 
-def list_preloaded(instance: "Instance") -> list[str]:
+def list_preloaded(instance: Instance) -> list[str]:
     """Return the instance's extensions that are preloaded without a setting."""
     return [name for name in instance.extensions if name in PRELOADED_EXTENSIONS]
 
@@ -89,7 +56,7 @@ def split_list(value: str) -> list[str]:
     return [word for item in value.split(",") if (word := item.strip().strip('"'))]
 
 
-def _inherit(topology: "Topology", instance: "Instance", record: Inheritance | None) -> "Instance":
+def _inherit(topology: Topology, instance: Instance, record: Inheritance | None) -> Instance:
     own = list_own_settings(instance)
     if record is None:
         return replace(instance, settings=own, inherited=None)

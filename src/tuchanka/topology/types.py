@@ -14,13 +14,13 @@ from tuchanka.base.system_paths import Family
 from tuchanka.topology.environment import IN_LAB, ON_SERVERS, Environment
 from tuchanka.topology.failover import Fencing, Helpers, Patroni, Synchronous
 from tuchanka.topology.found import SERVERS, Drills, FoundCluster, FoundInstance
-from tuchanka.topology.inheritance import Inheritance
 from tuchanka.topology.key import Key
 from tuchanka.topology.machines import ACCEPT_SYSTEMS, Libvirt, Limits, Ssh
 from tuchanka.topology.monitoring import METRICS, NOTIFY, Metrics, Notify
 from tuchanka.topology.network import ANYWHERE, Network, Proxy, Site
 from tuchanka.topology.requirements import Requirements
 from tuchanka.topology.services import Accounts, Archive, Heartbeat, Job, ServiceMachine
+from tuchanka.topology.single_server import Inheritance
 from tuchanka.topology.traits import DEFAULT, StackName, Traits, traits_of
 
 OWN_VERSION = 17

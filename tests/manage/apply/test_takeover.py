@@ -30,8 +30,9 @@ from tuchanka.manage.moves.global_objects import let_replicate, of_users, replic
 from tuchanka.manage.moves.guards import list_own_databases
 from tuchanka.postgres.single_server import SingleServer, read_single_server
 from tuchanka.services.heartbeat import Heartbeat
-from tuchanka.topology.inheritance import Inheritance, NodeReplica, with_inheritance
+from tuchanka.topology.inheritance import with_inheritance
 from tuchanka.topology.load import parse
+from tuchanka.topology.single_server import Inheritance, NodeReplica
 from tuchanka.topology.types import Instance, Topology
 
 pytestmark = pytest.mark.slow

@@ -25,8 +25,8 @@ from tuchanka.manage.install import supplies
 from tuchanka.manage.install.firewall import list_openings
 from tuchanka.manage.install.inventory import list_installed_files, list_paths, list_ports
 from tuchanka.manage.install.machines import all_secrets
-from tuchanka.topology.inheritance import Inheritance
 from tuchanka.topology.load import load, parse
+from tuchanka.topology.single_server import Inheritance
 from tuchanka.topology.types import Topology
 
 PATRONI = FEATURES["Patroni"]

@@ -9,8 +9,8 @@ from typing import cast
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.providers.machine import Executor
 from tuchanka.manage.install.supplies import supply_joining_node
-from tuchanka.topology.inheritance import Inheritance
 from tuchanka.topology.load import load
+from tuchanka.topology.single_server import Inheritance
 
 A, B = "tuchanka2a", "tuchanka2b"
 

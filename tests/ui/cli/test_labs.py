@@ -15,7 +15,7 @@ from tests.ui.cli.conftest import Tuchanka, everything
 from tuchanka.base.errors import HostError
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
-from tuchanka.machines.systems.debian_image import Recipe
+from tuchanka.machines.recipe import Recipe
 from tuchanka.topology.load import default_text
 from tuchanka.ui.cli import access
 from tuchanka.ui.cli.output import sys

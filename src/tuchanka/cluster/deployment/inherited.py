@@ -7,7 +7,8 @@ from pydantic import TypeAdapter, ValidationError
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import write_atomically
-from tuchanka.topology.inheritance import Inheritance, with_inheritance
+from tuchanka.topology.inheritance import with_inheritance
+from tuchanka.topology.single_server import Inheritance
 from tuchanka.topology.types import Topology
 
 RECORD = "inherited.json"

@@ -18,8 +18,9 @@ from tuchanka.base.errors import HostError, ImageError, InputError
 from tuchanka.base.files import write_atomically
 from tuchanka.base.waiting import wait_until
 from tuchanka.machines import programs
+from tuchanka.machines.recipe import Recipe
 from tuchanka.machines.systems.debian import DEBIAN
-from tuchanka.machines.systems.debian_image import Recipe, mmdebstrap_command
+from tuchanka.machines.systems.debian_image import mmdebstrap_command
 
 CACHE = Path(os.environ.get("TUCHANKA_IMAGES", "/var/cache/tuchanka/images"))
 BUILD_S = 1800.0

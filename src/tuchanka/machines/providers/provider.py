@@ -14,7 +14,8 @@ from tuchanka.machines.providers.bmc.control import BmcSpec
 from tuchanka.machines.providers.distance import ShapedTraffic
 from tuchanka.machines.providers.paths import DATA, LabPaths
 from tuchanka.machines.providers.router import start_router
-from tuchanka.machines.systems.debian_image import Recipe, added_packages, recipe, service_recipe
+from tuchanka.machines.recipe import Recipe
+from tuchanka.machines.systems.debian_image import added_packages, recipe, service_recipe
 from tuchanka.services import registry
 from tuchanka.topology.load import KEPT
 from tuchanka.topology.types import Topology

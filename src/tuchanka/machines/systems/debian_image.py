@@ -1,12 +1,11 @@
 """What is in the base images of machines. Pure: the recipe's hash names the image it makes."""
 
-import hashlib
-import json
 import re
 import shlex
 from collections.abc import Iterable
-from dataclasses import asdict, dataclass, replace
+from dataclasses import replace
 
+from tuchanka.machines.recipe import Recipe
 from tuchanka.machines.systems.debian import DEBIAN
 from tuchanka.services import registry
 from tuchanka.topology.traits import DEFAULT
@@ -82,22 +81,6 @@ LIFTED = ("glibc", "postgresql-18")
 OF_VERSION = ("postgresql-{}", "postgresql-client-{}", "postgresql-{}-cron", "postgresql-{}-pgaudit")
 """What every version is installed with."""
 POSTGRESQL = tuple(sorted({*OTHER_SUITES, OWN_VERSION}))
-
-
-@dataclass(frozen=True, slots=True)
-class Recipe:
-    """A Debian suite, the packages in it, and the shell commands that mmdebstrap runs around their installation."""
-
-    suite: str
-    packages: tuple[str, ...]
-    before: tuple[str, ...]
-    after: tuple[str, ...]
-
-    @property
-    def name(self) -> str:
-        """The image's name: the same recipe gives the same name."""
-        text = json.dumps(asdict(self), sort_keys=True)
-        return f"{self.suite}-{hashlib.sha256(text.encode()).hexdigest()[:16]}"
 
 
 def added_packages(topology: Topology) -> tuple[str, ...]:

@@ -30,7 +30,8 @@ from tuchanka.machines.providers.virtualbox.machine import (
     template_name,
 )
 from tuchanka.machines.providers.virtualbox.manage import PROGRAM, adapters, ask, info, manage, names
-from tuchanka.machines.systems.debian_image import Recipe, with_kernel
+from tuchanka.machines.recipe import Recipe
+from tuchanka.machines.systems.debian_image import with_kernel
 from tuchanka.topology.types import Topology
 
 NO_NETWORK = "VirtualBox's network can't simulate packet loss or latency"

@@ -7,7 +7,7 @@ from typing import Literal, get_args
 from tuchanka.cluster.contract.configuration import Consequence, Migration
 from tuchanka.cluster.deployment.revision import Stamp
 from tuchanka.postgres.sizing import Sizing
-from tuchanka.topology.inheritance import Inheritance
+from tuchanka.topology.single_server import Inheritance
 
 Kind = Literal["file", "secret", "programs", "setting", "shared", "requirement", "data", "trust"]
 Origin = Literal[

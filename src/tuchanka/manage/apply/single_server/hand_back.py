@@ -32,7 +32,7 @@ from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.logical_slots import list_guard_state, name_stream_slot
 from tuchanka.postgres.single_server import MARK
 from tuchanka.stacks.common import slot_guard
-from tuchanka.topology.inheritance import Inheritance
+from tuchanka.topology.single_server import Inheritance
 from tuchanka.topology.types import Cluster, Instance
 
 CLAIMED = ("create",)

@@ -26,7 +26,8 @@ from tuchanka.postgres.single_server import MARK, SingleServer
 from tuchanka.services import registry
 from tuchanka.services.base import Sql
 from tuchanka.stacks.common.replication_tls import trust_new_instance
-from tuchanka.topology.inheritance import Inheritance, list_own_settings
+from tuchanka.topology.inheritance import list_own_settings
+from tuchanka.topology.single_server import Inheritance
 from tuchanka.topology.types import Cluster, Instance
 
 TOLERANT = "\\set ON_ERROR_STOP off\n"

@@ -23,7 +23,8 @@ from tuchanka.manage.apply.single_server.settings import derive_inheritance, lis
 from tuchanka.manage.apply.single_server.standbys import has_replica, is_copy_begun
 from tuchanka.node.postgres.long_work import run_long
 from tuchanka.postgres.single_server import SingleServer, find_ports, read_single_server
-from tuchanka.topology.inheritance import FOR_REWIND, Inheritance, NodeReplica
+from tuchanka.topology.inheritance import FOR_REWIND
+from tuchanka.topology.single_server import Inheritance, NodeReplica
 from tuchanka.topology.types import Instance, Topology
 
 LOOK_S = 60.0

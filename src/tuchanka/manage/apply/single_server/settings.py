@@ -11,7 +11,8 @@ from tuchanka.postgres.config import SECRET_PARAMETER
 from tuchanka.postgres.known import amount
 from tuchanka.postgres.single_server import CERTIFICATE_FILES, SingleServer, list_other_sockets
 from tuchanka.postgres.sizing import SLOT_BOUND, UNSIZED
-from tuchanka.topology.inheritance import FOR_REWIND, OF_ARCHIVE, Inheritance, list_own_settings
+from tuchanka.topology.inheritance import FOR_REWIND, OF_ARCHIVE, list_own_settings
+from tuchanka.topology.single_server import Inheritance
 from tuchanka.topology.types import Instance
 from tuchanka.topology.values import controlled
 
