@@ -1,6 +1,7 @@
 """Switches an instance over, and restores nodes and clusters."""
 
 from collections.abc import Callable, Coroutine, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
@@ -16,6 +17,7 @@ from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.logical_slots import MAY_BE_LOST, SlotLossNotConfirmed
+from tuchanka.machines.servers import without_login_retries
 from tuchanka.manage.operations import archive, restore
 from tuchanka.manage.operations.outage import Watched
 from tuchanka.manage.operations.restore import RestoreRequest
@@ -88,12 +90,12 @@ def restore_target(
     """Restore a node as a standby, or all nodes of a cluster that need it.
 
     The frontend has to confirm a restore that may lose data. ``announce`` gets a node's steps if they are known
-    before the restore starts.
+    before the restore starts. A ``dry_run`` does not wait for a server that cannot be reached.
 
     Raises:
         RestoreRefused: the restore could destroy the only copy of some data; ``force`` overrides that.
     """
-    with lock_deployment(call) as deployment:
+    with without_login_retries() if dry_run else nullcontext(), lock_deployment(call) as deployment:
         is_cluster = any(cluster.name == target for cluster in deployment.topology.clusters)
         cluster = deployment.topology.cluster(target) if is_cluster else deployment.topology.cluster_of(target)
         if is_cluster and instance is not None:

@@ -8,8 +8,9 @@ import shutil
 import socket
 import tempfile
 import time
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
+from contextvars import ContextVar
 from dataclasses import replace
 from functools import cache
 from ipaddress import IPv4Address
@@ -51,6 +52,17 @@ ECHOES = re.compile(
     r"UNKNOWN port 65535|stdio forwarding failed|^kex_exchange_identification|^@|^Warning: Permanently"
 )
 """What ssh says besides the cause."""
+_GIVEN_UP: ContextVar[set["Server"] | None] = ContextVar("servers given up", default=None)
+
+
+@contextmanager
+def without_login_retries() -> Iterator[None]:
+    """Give up a server at its first failed login: each later use fails at once, and nothing waits for its boot."""
+    token = _GIVEN_UP.set(set())
+    try:
+        yield
+    finally:
+        _GIVEN_UP.reset(token)
 
 
 def login_error(name: str, ssh: str, said: str) -> MachineError:
@@ -86,6 +98,9 @@ class Server(SshNode):
             NoRoot: sudo is refused.
             MachineError: it can't be reached.
         """
+        given_up = _GIVEN_UP.get()
+        if given_up is not None and self in given_up:
+            raise self._explain_failure()
         again = time.monotonic() - self._failed < JUST_S
         master = self._connection.master()
         if master is self._admitted or await master.end((), seconds=AGAIN_S if again else self._login_s):
@@ -101,7 +116,18 @@ class Server(SshNode):
                 await self.log_in()
                 return
         self._failed = time.monotonic()
-        raise login_error(self.name, " ".join((*self.destination.ssh, self.destination.host)), self._failure)
+        if given_up is not None:
+            given_up.add(self)
+        raise self._explain_failure()
+
+    def _explain_failure(self) -> MachineError:
+        return login_error(self.name, " ".join((*self.destination.ssh, self.destination.host)), self._failure)
+
+    async def wait_ready(self) -> None:
+        """Wait until the server has booted; under ``without_login_retries``, only if the server accepts a login."""
+        if _GIVEN_UP.get() is not None:
+            await self.log_in()
+        await super().wait_ready()
 
     @property
     def login(self) -> str:
