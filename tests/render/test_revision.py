@@ -9,9 +9,7 @@ from tests.render.recorded import SOURCE
 from tests.render.test_golden import EXAMPLES
 from tuchanka.cluster.deployment.revision import REVISION
 from tuchanka.manage.install.machines import tree
-from tuchanka.services.bundle import program
 from tuchanka.topology.load import load
-from tuchanka.topology.traits import NAMES
 
 RECORD = Path(__file__).with_name("revision.txt")
 SHIPPED = {".py", ".pl", ".pm", ".sh", ".service", ".conf", ".nft"}
@@ -20,7 +18,6 @@ SHIPPED = {".py", ".pl", ".pm", ".sh", ".service", ".conf", ".nft"}
 def hash_files() -> str:
     """Return a hash of the examples' files, and of the programs in ``node``, some of which no example installs."""
     trees = [tree(load(example)) for example in (None, *EXAMPLES)]
-    trees += [program(f"tuchanka.stacks.{stack}.monitor") for stack in NAMES]
     files = (file for file in SOURCE.glob("node/**/*") if file.suffix in SHIPPED)
     programs = sorted(file.read_text(encoding="utf-8") for file in files)
     return hashlib.sha256(json.dumps([trees, programs], sort_keys=True).encode()).hexdigest()

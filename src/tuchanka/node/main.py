@@ -7,8 +7,10 @@ import sys
 PROGRAMS = {
     "archive-check": "tuchanka.node.archive.checker",
     "archive-keeper": "tuchanka.node.archive.keeper",
+    "pacemaker-monitor": "tuchanka.stacks.pacemaker.monitor",
     "pair": "tuchanka.node.pair.keeper",
     "patroni-guard": "tuchanka.node.guard.main",
+    "patroni-monitor": "tuchanka.stacks.patroni.monitor",
     "proxy": "tuchanka.node.proxy.control",
     "rejoin": "tuchanka.node.rejoin.main",
     "restore": "tuchanka.node.restore.node_command",

@@ -1,10 +1,10 @@
-"""The package that machines get: ``base`` and ``node``, and a launcher for each program. Pure.
+"""The package that machines get: ``base``, ``node``, the monitor's modules, and a launcher for each program. Pure.
 
 Its files are rendered and compared through ``LINK``, but written only to a directory that is named by their hash.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import cache
 from pathlib import Path
 
@@ -17,6 +17,9 @@ HOME = "/usr/lib/tuchanka"
 LINK = f"{HOME}/node/"
 OLD_BUNDLES = tuple(f"{HOME}/{name}/tuchanka/" for name in PROGRAMS)
 SCRIPT_BESIDE = re.compile(r'Path\(__file__\)\.with_name\("([\w.]+)"\)')
+# Imports are read as text: parsing the monitor's modules would slow down every command that renders files.
+IMPORT = re.compile(r"^ *(?:from (tuchanka[\w.]*) import (\([^)]*\)|.+)|import (tuchanka[\w.]*))", re.MULTILINE)
+FOR_TYPE_CHECKER = re.compile(r"^if TYPE_CHECKING:.*\n(?: .*\n|\n)*", re.MULTILINE)
 CHOOSE_PYTHON = """\
 import os, sys
 if sys.version_info < (3, 11):  # a newer Python stands beside the system's
@@ -43,18 +46,46 @@ def read_module(module: Path) -> dict[str, str]:
     return {str(file.relative_to(SOURCE.parent)): file.read_text(encoding="utf-8") for file in (module, *scripts)}
 
 
+def list_imports(text: str) -> list[str]:
+    """Return the full names that a module imports from tuchanka, except those that only a type checker reads."""
+    found = []
+    for module, names, whole_module in IMPORT.findall(FOR_TYPE_CHECKER.sub("", text)):
+        members = re.findall(r"\w+", re.sub(r"#.*| as \w+", "", names))
+        found += [module or whole_module, *(f"{module}.{member}" for member in members)]
+    return found
+
+
+def read_with_imports(modules: Iterable[str], known: Mapping[str, str]) -> dict[str, str]:
+    """Return path → text of the ``known`` files, of the modules, and of all that the modules import from tuchanka.
+
+    The imports of a known file are not followed. No ``__init__.py`` is added, since some import their whole package.
+    """
+    files, waiting = dict(known), list(modules)
+    while waiting:
+        path = f"{waiting.pop().replace('.', '/')}.py"
+        if path.startswith("tuchanka/") and path not in files and (SOURCE.parent / path).is_file():
+            files |= read_module(SOURCE.parent / path)
+            waiting += list_imports(files[path])
+    return files
+
+
 @cache
 def render_package() -> Mapping[str, File]:
     """Return path → file of the package, which is the same on every machine."""
     modules = sorted([SOURCE / "__init__.py", *SOURCE.glob("base/*.py"), *SOURCE.glob("node/**/*.py")])
     modules = [module for module in modules if module.parent.name != "agent"]  # agents are installed by themselves
-    return {LINK + path: File(text) for module in modules for path, text in read_module(module).items()}
+    files = {path: text for module in modules for path, text in read_module(module).items()}
+    return {LINK + path: File(text) for path, text in read_with_imports(PROGRAMS.values(), files).items()}
 
 
-def render_program(name: str, executable: str = "") -> dict[str, File]:
-    """Return the package and a launcher for ``python3 -IB /usr/lib/tuchanka/NAME``, or at the path ``executable``."""
+def render_program(name: str, executable: str = "", *, directory: str = "") -> dict[str, File]:
+    """Return the package and a launcher for ``python3 -IB /usr/lib/tuchanka/NAME``, or at the path ``executable``.
+
+    A ``directory`` takes the place of ``/usr/lib/tuchanka/NAME``.
+    """
     launcher = File(f'{LAUNCHER}run_program("{name}")\n', mode=0o755 if executable else 0o644)
-    return {**render_package(), executable or f"{HOME}/{name}/__main__.py": launcher}
+    directory = directory or f"{HOME}/{name}"
+    return {**render_package(), executable or f"{directory}/__main__.py": launcher}
 
 
 def render_restart(daemon: str, settings: str, owner: str, suffix: str = "json") -> str:

@@ -32,7 +32,7 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.manage.apply.planning.scope import find_refused_keys
 from tuchanka.manage.install.own_files import read_url
 from tuchanka.manage.lint.monitoring import check_monitoring
-from tuchanka.services.bundle import program
+from tuchanka.services.node_package import LINK, render_package
 from tuchanka.stacks.pacemaker.monitor import join_texts
 from tuchanka.topology.load import load, parse
 from tuchanka.topology.traits import NAMES
@@ -221,9 +221,10 @@ def test_the_settings_of_every_example_can_be_read_back():
 
 @pytest.mark.parametrize("stack", NAMES)
 def test_the_program_needs_only_the_standard_library(tmp_path: Path, stack: str):
-    for path, text in program(f"tuchanka.stacks.{stack}.monitor").items():
-        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / path).write_text(text)
+    for path, file in render_package().items():
+        module = tmp_path / path.removeprefix(LINK)
+        module.parent.mkdir(parents=True, exist_ok=True)
+        module.write_text(file.content)
     script = (
         f"from tuchanka.stacks.{stack}.monitor import join_texts\n"
         "from tuchanka.cluster.monitoring import settings, view\n"

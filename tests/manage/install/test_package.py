@@ -97,4 +97,9 @@ def test_a_bundle_of_the_release_stays_while_it_runs(tmp_path: Path):
 def test_each_program_loads_from_the_package_alone(tmp_path: Path, module: str):
     for path, file in render_package().items():
         write(tmp_path / path.removeprefix(LINK), file.content)
-    subprocess.run([sys.executable, "-ESBc", f"from {module} import main"], cwd=tmp_path, check=True)
+    script = f"import sys; from {module} import main; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-ESBc", script], cwd=tmp_path, text=True).split()
+    if module.startswith("tuchanka.node."):
+        assert {name.split(".")[1] for name in loaded if name.startswith("tuchanka.")} <= {"base", "node"}
+    else:
+        assert [name for name in loaded if name in PROGRAMS.values() and ".stacks." in name] == [module]

@@ -7,10 +7,11 @@ from tuchanka.base.sections import limited, side_by_side
 from tuchanka.cluster.deployment.service_health import list_checks
 from tuchanka.cluster.monitoring.settings import make_settings, write_settings
 from tuchanka.cluster.monitoring.view import FAILED_JOBS
+from tuchanka.node.main import PROGRAMS
 from tuchanka.node.postgres.psql import AS_POSTGRES, command
-from tuchanka.services.bundle import program
 from tuchanka.services.extensions import CRON
 from tuchanka.services.monitor import PROGRAM, REPORT, SETTINGS
+from tuchanka.services.node_package import render_program
 from tuchanka.services.zabbix.names import SERVICES
 from tuchanka.topology.types import Topology
 
@@ -35,8 +36,9 @@ def render_monitor_files(topology: Topology, node: str, module: str, report_scri
             psql = shlex.join(command(instance.port, programs=instance.paths.programs))
             query = f"{AS_POSTGRES} {psql} <<'END'{COUNT_FAILED_JOBS}END"
             sections[f"{FAILED_JOBS} {instance.name}"] = limited(JOBS_S, query)
+    (program,) = (name for name, entry_point in PROGRAMS.items() if entry_point == module)
     return {
-        **{f"{PROGRAM}/{path}": File(text) for path, text in program(module).items()},
+        **render_program(program, directory=PROGRAM),
         SETTINGS: File(write_settings(make_settings(topology, node))),
         REPORT: File(f"#!/bin/sh\n{report_script}\n{side_by_side(sections)}\n", mode=0o755),
     }
