@@ -53,7 +53,7 @@ def test_a_package_imports_only_those_before_it():
     assert wrong == []
 
 
-def test_no_modules_import_each_other_in_a_circle():
+def test_no_modules_import_each_other_in_a_circle() -> None:
     """Imports in functions and under ``TYPE_CHECKING`` count, too."""
     paths = {file: file.relative_to(SOURCE.parent).with_suffix("") for file in MODULES}
     files = {".".join(path.parts).removesuffix(".__init__"): file for file, path in paths.items()}

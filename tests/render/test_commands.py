@@ -59,7 +59,7 @@ def test_restore_knows_the_nodes_instances_and_the_addresses_of_the_others(clust
     assert str(cluster.node(node).address) not in files[SETTINGS].content
 
 
-def test_imports_for_a_type_checker_are_left_out():
+def test_imports_for_a_type_checker_are_left_out() -> None:
     text = (
         "if TYPE_CHECKING:\n    from tuchanka.a import A\n\nfrom tuchanka.b import (\n    c as d,  # e\n    f,\n)\n"
     )

@@ -50,7 +50,7 @@ def test_a_new_package_restarts_a_daemon_once(paths: list[str]):
 
 
 @pytest.mark.parametrize("stack", ["pacemaker", "patroni"])
-def test_the_monitor_moves_from_its_bundle_into_the_package(stack: str):
+def test_the_monitor_moves_from_its_bundle_into_the_package(stack: str) -> None:
     example = PAIR if stack == "pacemaker" else load(Path(__file__).parents[3] / "examples/patroni.toml")
     topology, machine = replace(example, metrics=Metrics()), make_machine()
     machine.name = topology.clusters[0].nodes[0].name

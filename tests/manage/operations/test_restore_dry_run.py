@@ -18,6 +18,7 @@ from tuchanka.base.errors import MachineError
 from tuchanka.machines.base import make_ready
 from tuchanka.machines.servers import LOGIN_S, Server, without_login_retries
 from tuchanka.machines.ssh import Destination, SshNode
+from tuchanka.manage.operations import restore
 from tuchanka.stacks.pacemaker.operate.control import switch_on
 
 
@@ -44,7 +45,7 @@ def booted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SshNode, "execute", AsyncMock(return_value=(0, b"active\n", b"")))
 
 
-def test_a_lost_server_is_unreachable_after_one_attempt():
+def test_a_lost_server_is_unreachable_after_one_attempt() -> None:
     lost = FakeServer(B, ignored=1000)
     deployment: Any = SimpleNamespace(machines_of=lambda _: (FakeServer(A, ignored=0), lost))
 
@@ -61,7 +62,7 @@ def test_a_lost_server_is_unreachable_after_one_attempt():
     assert lost.attempts == 1
 
 
-def test_a_server_that_was_given_up_is_awaited_by_the_next_command():
+def test_a_server_that_was_given_up_is_awaited_by_the_next_command() -> None:
     booting = FakeServer(B, ignored=5)
     with without_login_retries(), pytest.raises(MachineError):
         clock.run(make_ready(booting))
@@ -69,7 +70,9 @@ def test_a_server_that_was_given_up_is_awaited_by_the_next_command():
 
 
 @pytest.mark.parametrize("dry_run", [True, False])
-def test_only_a_dry_run_gives_up_a_server_that_missed_the_lock(monkeypatch: pytest.MonkeyPatch, *, dry_run: bool):
+def test_only_a_dry_run_gives_up_a_server_that_missed_the_lock(
+    monkeypatch: pytest.MonkeyPatch, *, dry_run: bool
+) -> None:
     booting = FakeServer(B, ignored=1)
 
     @contextmanager
@@ -84,6 +87,6 @@ def test_only_a_dry_run_gives_up_a_server_that_missed_the_lock(monkeypatch: pyte
 
     monkeypatch.setattr(operating, "lock_deployment", lock_deployment)
     monkeypatch.setattr(operating, "run", clock.run)
-    monkeypatch.setattr(operating.restore, "preview_restore" if dry_run else "plan_restore", plan)
+    monkeypatch.setattr(restore, "preview_restore" if dry_run else "plan_restore", plan)
     with pytest.raises(MachineError, match="can't be reached by SSH" if dry_run else "has booted"):
         operating.restore_target(MagicMock(), B, dry_run=dry_run)
