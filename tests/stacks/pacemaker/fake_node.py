@@ -6,6 +6,7 @@ import re
 import time
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import asdict, dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,14 +18,16 @@ from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, seen
 from tuchanka.base.errors import CommandFailed
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.state import ClusterState
+from tuchanka.node.pair.election import Role
 from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres.controldata import position_text
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.wal import Segment, segment_name
 from tuchanka.node.postgres.work_unit import CLIENT
-from tuchanka.node.rejoin import files, healer, holds
+from tuchanka.node.rejoin import exchange, files, healer, observer
 from tuchanka.node.restore import node_command, restorer
 from tuchanka.node.restore.node_state import KeptInstance, NodeSettings, write_settings
+from tuchanka.node.restore.ranking import Found
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 
 NODE, PRIMARY = B, A
@@ -148,6 +151,7 @@ DIVERGED = Copy()
 HALF_REWOUND = Copy(half_rewound=True)
 EFFECTS = {
     r"^systemctl (start) .*(pacemaker|corosync|pair-keeper)(?:@\S+)?$": r"\1 \2",
+    r"\|\| systemctl (stop) (corosync)$": r"\1 \2",
     r"^systemctl (stop) (?:tuchanka-)?([a-z]+)(?:-\*)?(?:\.service)?$": r"\1 \2",
     r"--unit=tuchanka-(\w+)-": r"start \1",
     r"/pg_ctl (start|stop)": r"\1 server",
@@ -167,11 +171,34 @@ EFFECTS = {
 def redirect_rejoin_files(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Move the files of the automatic rejoin below a folder, as they are on a node that has been in its cluster."""
     for name, path in [*vars(files).items()]:
-        if name.isupper() and path.startswith("/"):
+        if name.isupper() and str(path).startswith("/"):
             monkeypatch.setattr(files, name, f"{folder}{path}")
     for directory in (files.KEPT, files.RUNTIME, Path(files.LOCK_HOLDER).parent):
         Path(directory).mkdir(parents=True)
     Path(files.WANTED).touch()
+
+
+class FakeGroup:
+    """A Corosync group, in which the peer's rejoin answers each announcement, or its keeper tells its role."""
+
+    def __init__(self, node: "FakeNode", name: str) -> None:
+        self.node, self.name = node, name
+
+    def receive(self) -> list[str]:
+        node = self.node
+        if self.name != exchange.GROUP:
+            return [f"role {node.peer_role}", "ticket 1"] if node.peer_role and node.peer == "standby" else []
+        if node.peer != "waiting":
+            return []
+        hashed_at = node.announced[-1]["krogan2"]["hashed_at"] if node.announced else 0
+        announcement = exchange.Announcement(node.peer_copy, {}, hashed_at)
+        return [json.dumps({"node": PRIMARY, "copies": {"krogan2": asdict(announcement)}})]
+
+    def send(self, text: str) -> None:
+        self.node.announced.append(json.loads(text)["copies"])
+
+    def close(self) -> None:
+        self.node.closed.append(self.name)
 
 
 class FakeNode:
@@ -179,8 +206,9 @@ class FakeNode:
 
     ``effects`` are the commands that have changed something, and ``times`` has the second at which each was first
     run. The standby streams under Pacemaker once it has had the effect ``cure``, if there is one. ``peer`` is
-    "primary", "standby", "off", or the value of the setting with which the peer shows its copy. ``answers`` maps
-    patterns for commands and their input to answers that precede the simulation.
+    "primary", "standby", "off", "booting", "waiting" with ``peer_copy``, or the value of the setting with which a
+    peer of an earlier release shows its copy. ``answers`` maps patterns for commands and their input to answers that
+    precede the simulation.
     """
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -189,6 +217,10 @@ class FakeNode:
         self.settings = NodeSettings(NODE, CLUSTER.name, True, services, (kept,), rejoins=True, nodes=2)
         self.copy, self.peer, self.cure, self.is_promoted = LAGGING, "primary", "", False
         self.marks: Marks | None = None
+        self.peer_copy, self.is_member = Found(), True
+        self.peer_role: Role | None = None
+        self.announced: list[dict[str, Any]] = []
+        self.closed: list[str] = []
         self.units: set[str] = set()
         self.answers: dict[str, Answer | Callable[[], Answer]] = {}
         self.effects: list[str] = []
@@ -199,7 +231,8 @@ class FakeNode:
         self.provider = FakeProvider(self._answer)
         self.provider.machine(NODE).on = True
         redirect_rejoin_files(folder, monkeypatch)
-        monkeypatch.setattr(holds, "CIB", str(self.cib))
+        monkeypatch.setattr(observer, "CIB", str(self.cib))
+        monkeypatch.setattr(exchange, "Corosync", partial(FakeGroup, self))
         monkeypatch.setattr(healer, "SETTINGS", str(self._file))
         monkeypatch.setattr(restorer, "delta_restore", lambda machine, *_: machine.run(["delta"]))
         monkeypatch.setattr(ThisMachine, "run", lambda _, argv, **options: self._run(argv, **options))
@@ -290,8 +323,8 @@ class FakeNode:
             return CommandFailed(NODE, step.what, 102, "not connected")
         if step.what.startswith("systemctl is-active"):
             return Completed(int(step.what.split()[-1] not in self.units), "", "")
-        if step.what.startswith("sh -c pwdx"):
-            return Completed(int(self.units.isdisjoint({"pacemaker", "server", "shown", "standby"})), "", "")
+        if "pgbackrest-fetch" in step.what:
+            return Completed(1, "", "")
         if "replication=true" in step.what:
             return self._ask_peer(step.what)
         return Completed(0, self._print(text), "")
@@ -299,7 +332,10 @@ class FakeNode:
     def _take_effect(self, effect: str) -> None:
         verb, _, unit = effect.partition(" ")
         if verb == "start":
+            if unit in self.units:
+                return
             self.units |= {unit, "corosync"} if unit == "pacemaker" else {unit}
+            self.units -= {"shown": {"corosync"}, "corosync": {"shown"}}.get(unit, set())  # the units conflict
         elif verb == "stop":
             if unit not in self.units:
                 return
@@ -312,6 +348,8 @@ class FakeNode:
     def _ask_peer(self, command: str) -> Completed:
         if self.peer == "off":
             return Completed(2, "", "psql: error: No route to host")
+        if self.peer in {"booting", "waiting"}:
+            return Completed(2, "", "psql: error: Connection refused")
         is_showing = self.peer not in {"primary", "standby"}
         values = {
             "port": "5432",
@@ -334,8 +372,14 @@ class FakeNode:
             return f"@@stack\n{stack}\n@@quorum\n{seen('quorum.txt')}\n@@crm\n{crm}\n@@sql krogan2\n{sql}\n"
         if "@@control" in command:
             return self.copy.files + (f"@@pair\n{json.dumps(asdict(self.marks))}\n" if self.marks else "")
+        is_member = self.is_member and self.peer not in {"off", "booting"}
         outputs = {
-            "quorumtool -l": f"{NODE} {PRIMARY}",
+            "list-units": " ".join(files.UNITS[unit].replace("*", "x") for unit in self.units & files.UNITS.keys()),
+            "then echo yes": "yes" * (not self.units.isdisjoint({"pacemaker", "server", "shown", "standby"})),
+            "quorumtool -l": f" 2 1 NR {NODE} (local)\n" + is_member * f" 1 1 A,V,NMW {PRIMARY}\n",
+            "cpgtool": "sbd:cluster\\x00,5,1\n" + (self.peer in {"primary", "standby"}) * "crmd\\x00,7,1\n",
+            "sha256sum": "same  -",
+            "awk -v stopped": "0|0|0||||\n",
             "--rmgr=XLOG": "lsn: 0/4000028, CHECKPOINT_ONLINE redo 0/4000028\n"
             f"error in WAL record at {position_text(self.copy.reached)}: invalid",
             "pg_ls_waldir": self.copy.as_superuser,

@@ -11,10 +11,12 @@ from tuchanka.base.errors import CommandFailed
 from tuchanka.base.runner import Completed
 from tuchanka.node.pair.marks import Marks
 from tuchanka.node.rejoin import files, state
-from tuchanka.node.rejoin.healer import GRACE_S, RUN_S
-from tuchanka.node.rejoin.limits import LAST_RESORT_S, Record
+from tuchanka.node.rejoin.decision import GRACE_S, LONGEST_START_PAUSE_S, UNKNOWN_S
+from tuchanka.node.rejoin.healer import RUN_S
+from tuchanka.node.rejoin.limits import MAX_STARTS, Record
 
 JOIN = ["start corosync", "start pacemaker", "forget-score", "clean-up"]
+DAMAGE, LAST_WORDS = "journalctl .*--priority=err", "^journalctl -t"
 SOLE = Marks(sole=True, complete=True, known=True)
 FAILS = CommandFailed(NODE, "a program", 1, "the disk is full")
 MAINTENANCE = """\
@@ -91,14 +93,16 @@ def test_pacemaker_gets_time_for_a_repair_while_there_is_progress(node: FakeNode
 
 
 @pytest.mark.parametrize(
-    ("nodes", "stops"), [(2, ["stop pacemaker", "stop corosync"]), (3, ["stop pacemaker"])], ids=["pair", "three"]
+    ("nodes", "stops"),
+    [(2, ["stop pacemaker", "stop corosync", "start corosync"]), (3, ["stop pacemaker"])],
+    ids=["pair", "three"],
 )
 def test_a_broken_standby_is_restored_and_a_larger_cluster_keeps_its_vote(
     node: FakeNode, nodes: int, stops: list[str]
 ):
     node.configure(nodes=nodes)
     node.join_cluster(cure="clean-up")
-    assert (node.heal(), node.effects) == (0, [*stops, *JOIN])
+    assert (node.heal(), node.effects) == (0, [*stops, *JOIN[1:]])
 
 
 @pytest.mark.parametrize(
@@ -122,9 +126,65 @@ def test_a_failed_disk_is_not_written_again(node: FakeNode):
     check_waiting(node, "its storage has failed a write")
 
 
-def test_damage_in_the_journal_is_not_overwritten(node: FakeNode):
-    node.answers["^journalctl .*--priority=err"] = Completed(0, "PANIC: invalid page in block 7\n", "")
-    check_waiting(node, "has reported damage (PANIC: invalid page in block 7)")
+def test_damage_is_not_overwritten_even_after_the_journal_is_lost(node: FakeNode):
+    node.answers[DAMAGE] = Completed(0, "PANIC: invalid page in block 7\n", "")
+    for _ in range(2):
+        check_waiting(node, "has reported damage (PANIC: invalid page in block 7)")
+        node.answers = {}
+
+
+def test_damage_is_recorded_while_pacemaker_repairs_and_forgotten_with_health(node: FakeNode):
+    node.join_cluster(cure="clean-up")
+    node.answers[DAMAGE], seen = Completed(0, "PANIC: invalid page in block 7\n", ""), []
+    node.when(2, lambda: seen.append(state.read_text(files.DAMAGE)), cure="")
+    assert (node.heal(), "invalid page" in seen[0], Path(files.DAMAGE).exists()) == (0, True, False)
+
+
+def read_report_at(node: FakeNode, second: float, **changes: object) -> list[str]:
+    reports: list[str] = []
+    node.when(second, lambda: reports.append(state.read_text(files.REPORT)), **changes)
+    return reports
+
+
+def test_a_full_disk_is_named_and_waited_out_without_a_new_copy(node: FakeNode):
+    node.answers["^df .*pg_wal"] = Completed(0, "Avail\n4096\n", "")
+    reports = read_report_at(node, 900, answers={})
+    assert (node.heal(), node.effects, node.now < 910, state.read_record()) == (0, JOIN, True, Record(starts=1))
+    assert reports[0].startswith("waiting the disk of /")
+    assert reports[0].endswith(
+        "is full; free disk space; the node then continues (state: disk-full; owner: the rejoin)\n"
+    )
+
+
+@pytest.mark.parametrize("probe", ["list-units", DAMAGE, "then echo yes"])
+@pytest.mark.parametrize(("seconds", "word"), [(20, "working"), (UNKNOWN_S + 20, "waiting")])
+def test_nothing_is_done_while_a_probe_fails(node: FakeNode, probe: str, seconds: float, word: str):
+    node.answers[probe] = FAILS
+    reports = read_report_at(node, seconds, answers={})
+    assert (node.heal(), node.effects, min(node.times.values()) >= seconds) == (0, JOIN, True)
+    assert reports[0].startswith(f"{word} 'a program'")
+
+
+@pytest.mark.parametrize(
+    "answers",
+    [{"awk -v stopped": Completed(2, "", "")}, {"--rmgr=XLOG": Completed(0, "pg_waldump was killed", "")}],
+    ids=["the count", "the scan"],
+)
+def test_a_failed_pg_waldump_does_not_pass_for_no_commits(node: FakeNode, answers: dict[str, Completed]):
+    node.copy, node.marks, node.answers = DIVERGED, SOLE, answers
+    check_waiting(node, "an unknown number of transactions")
+
+
+def test_a_standby_that_streams_without_accepting_logins_works(node: FakeNode):
+    node.join_cluster()
+    node.answers["crm_mon"] = Completed(0, "@@stack\nactive\nactive\n@@sql krogan2\n\n@@title krogan2\n77\n", "")
+    assert (node.heal(), node.effects, node.now < 1) == (0, [], True)
+
+
+def test_a_standalone_node_is_left_alone(node: FakeNode):
+    node.units = {"standalone", "server"}
+    stop_by_hand()
+    check_waiting(node, "run 'tuchanka up tuchanka2' (state: standalone; owner: an administrator)")
 
 
 def test_a_server_that_was_started_by_hand_is_left_alone(node: FakeNode):
@@ -159,7 +219,7 @@ def test_a_second_full_copy_needs_an_administrator(node: FakeNode, record: Recor
 @pytest.mark.parametrize(
     ("copy", "peer", "failures", "moment"),
     [
-        (LAGGING, "off", 1, 5),
+        (LAGGING, "primary", 1, 5),
         (LAGGING, "primary", 0, "SHOW transaction_read_only"),
         (HALF_REWOUND, "primary", 0, "IDENTIFY_SYSTEM"),
     ],
@@ -175,7 +235,7 @@ def test_a_stop_by_hand_is_obeyed_until_the_first_change(
     assert state.read_record() == Record(failures=failures)
 
 
-@pytest.mark.parametrize(("failures", "pause_s"), [(1, 10), (2, 60)])
+@pytest.mark.parametrize(("failures", "pause_s"), [(1, 10), (2, 30), (5, 300), (50, 600)])
 def test_an_attempt_after_a_failure_follows_a_pause(
     node: FakeNode, failures: int, pause_s: float, capsys: pytest.CaptureFixture[str]
 ):
@@ -185,31 +245,42 @@ def test_an_attempt_after_a_failure_follows_a_pause(
     assert f"pausing for {pause_s} s: no route" in capsys.readouterr().err
 
 
-def test_three_failures_keep_the_node_out_while_its_peer_serves(node: FakeNode):
+def test_a_node_that_keeps_failing_raises_the_alarm_and_never_gives_up(node: FakeNode):
     node.answers["^touch"] = FAILS
-    assert (node.heal(), state.read_record().failures) == (0, 3)
-    node.effects.clear()
-    check_waiting(node, "3 attempts to rejoin have failed ('a program'")
+    reports = read_report_at(node, 1500, answers={})
+    assert (node.heal(), node.effects, state.read_record()) == (0, JOIN, Record(starts=1))
+    assert reports[0].startswith("waiting pausing for 600 s: 'a program'")
+
+
+def test_a_node_that_keeps_leaving_stays_out_while_its_peer_serves(node: FakeNode):
+    state.write_record(Record(starts=MAX_STARTS))
+    check_waiting(node, f"rejoined {MAX_STARTS} times")
 
 
 def test_beyond_its_limits_a_node_still_starts_a_cluster_that_is_down(node: FakeNode):
     node.peer, node.marks = "off", SOLE
-    state.write_record(Record(failures=3))
-    node.when("start corosync", is_promoted=True)
-    assert (node.heal(), node.times["start pacemaker"] > LAST_RESORT_S) == (0, True)
+    state.write_record(Record(starts=MAX_STARTS))
+    node.when("start .*pacemaker", is_promoted=True)
+    assert (node.heal(), node.times["start corosync"]) == (0, pytest.approx(LONGEST_START_PAUSE_S, abs=5))
 
 
-def test_a_standby_is_copied_only_after_a_second_restart_has_failed(node: FakeNode):
-    node.cure = "basebackup"
-    while "basebackup" not in node.effects:
-        assert (node.heal(), node.now < 600) == (0, True)
-    assert node.effects[: node.effects.index("basebackup")].count("start pacemaker") == 2
+@pytest.mark.parametrize(
+    ("error", "is_copied"),
+    [("requested timeline 8 is not a child of this server's history", True), ("anything else", False)],
+)
+def test_a_standby_is_copied_only_on_evidence_against_its_data(
+    node: FakeNode, error: str, is_copied: bool, capsys: pytest.CaptureFixture[str]
+):
+    node.cure, node.answers[LAST_WORDS] = "basebackup", Completed(0, f"FATAL:  {error}", "")
+    node.when(600, cure="")
+    assert (node.heal(), "basebackup" in node.effects) == (0, is_copied)
+    assert is_copied or f"does not stream after a restart: {error}" in capsys.readouterr().err
 
 
 def test_a_cut_network_counts_as_no_failure_and_starts_nothing_that_could_fence(node: FakeNode):
-    node.answers["quorumtool -l"] = Completed(0, NODE, "")
-    assert (node.heal(), state.read_record(), {*node.effects}) == (0, Record(), {"start corosync", "stop corosync"})
-    assert state.read_text(files.REPORT).startswith("working a Corosync membership")
+    node.is_member = False
+    node.when(400, is_member=True)
+    assert (node.heal(), state.read_record(), node.times["start pacemaker"] >= 400) == (0, Record(starts=1), True)
 
 
 def test_a_node_without_usable_data_starts_no_cluster(node: FakeNode):
@@ -218,18 +289,16 @@ def test_a_node_without_usable_data_starts_no_cluster(node: FakeNode):
     assert state.read_record() == Record()
 
 
-@pytest.mark.parametrize("stops", [[], ["stop corosync"]], ids=["after a boot", "after Pacemaker's exit"])
-def test_a_sole_copy_starts_the_cluster_as_a_recorded_attempt(node: FakeNode, stops: list[str]):
-    node.peer, node.marks, node.units = "off", SOLE, {"corosync"} if stops else set()
-    node.when("start corosync", is_promoted=True)
+def test_a_sole_copy_starts_the_cluster_as_a_recorded_attempt(node: FakeNode):
+    node.peer, node.marks = "off", SOLE
+    node.when("start .*pacemaker", is_promoted=True)
     assert (node.heal(), state.read_record()) == (0, Record(starts=1))
-    assert node.effects == [*stops, "start shown", "stop shown", "start pacemaker", "grant"]
-    assert node.count_commands("systemctl stop corosync\n") == len(stops)
+    assert node.effects == ["start corosync", "start pacemaker", "grant"]
 
 
 def test_no_server_is_started_on_data_that_is_still_being_copied(node: FakeNode):
     node.peer, node.marks, node.work_ends = "off", SOLE, 20
-    node.when("start corosync", is_promoted=True)
+    node.when("start .*pacemaker", is_promoted=True)
     assert (node.heal(), min(node.times.values()) >= 20) == (0, True)
 
 
@@ -266,7 +335,8 @@ def test_the_node_is_not_even_inspected_when_it_is_not_the_rejoins_turn(node: Fa
     if reason == "paused":
         Path(files.PAUSED).touch()
     node.configure(rejoins=reason != "manual")
-    assert (node.heal(), node.provider.steps, node.now) == (0, [], 0 if reason == "manual" else RUN_S)
+    assert (node.heal(), node.provider.steps) == (0, [])
+    assert node.now == pytest.approx(0 if reason == "manual" else RUN_S, abs=3)
 
 
 def test_a_pause_does_not_interrupt_an_attempt(node: FakeNode):

@@ -22,7 +22,7 @@ from tuchanka.manage.lint.topology import lint
 from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres.written import Tail
 from tuchanka.node.rejoin import files, state
-from tuchanka.node.rejoin.healer import Healer
+from tuchanka.node.rejoin.actor import Actor
 from tuchanka.node.rejoin.holds import find_suspension
 from tuchanka.node.rejoin.limits import MAX_STARTS, STABLE_S, Record
 from tuchanka.node.restore.facts import Capabilities, NodeSeen, Room, Seen
@@ -95,11 +95,11 @@ def test_the_needed_standbys_leave_too_few_for_a_confirmation():
     assert count_needed_standbys(replace(instance, synchronous=None, accept_loss=True)) == 0
 
 
-@given(st.lists(st.none() | st.floats(0, STABLE_S - 1), min_size=MAX_STARTS, max_size=MAX_STARTS))
-def test_every_loop_of_short_lives_reaches_a_limit(lives: list[float | None]):
+@given(st.lists(st.floats(0, STABLE_S - 1), min_size=MAX_STARTS, max_size=MAX_STARTS))
+def test_every_loop_of_short_lives_reaches_a_limit(lives: list[float]):
     record = Record()
     for healthy_s in lives:
-        record = record.count_attempt() if healthy_s is None else record.count_attempt().forget(healthy_s)
+        record = record.count_attempt().forget(healthy_s)
     assert record.describe_limit()
     assert record.pause_s == 600
     assert not record.forget(STABLE_S).describe_limit()
@@ -138,32 +138,9 @@ def test_what_an_administrator_has_set_in_the_cib(part: str, word: str):
 
 
 @pytest.fixture
-def healer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Healer:
+def actor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Actor:
     redirect_rejoin_files(tmp_path, monkeypatch)
-    return Healer(node_settings(PAIR, NODE), lambda: None, 0.0)
-
-
-def test_a_refusal_outlasts_the_peer_that_gave_the_evidence(healer: Healer):
-    assert healer.record_failure(RestoreRefused("was reverted", code="start-would-lose-commits"))
-    with raises_code(NeedsAdministrator, "needs-administrator"):
-        healer.begin_attempt()
-    state.record_health()
-    healer.begin_attempt()
-
-
-@pytest.mark.parametrize(("code", "failures"), [("not-yet", 0), ("no-primary", 0), ("command-failed", 1)])
-def test_only_the_nodes_own_failures_count(healer: Healer, code: str, failures: int):
-    healer.begin_attempt()
-    assert state.read_record().failures == 1
-    assert not healer.record_failure(DeploymentError("failed", code=code))
-    assert state.read_record().failures == failures
-
-
-def test_a_stop_by_an_administrator_ends_a_running_attempt(healer: Healer):
-    healer.begin_attempt()
-    Path(files.WANTED).unlink()
-    with raises_code(NeedsAdministrator, "needs-administrator"):
-        healer.begin_attempt()
+    return Actor(AsyncMock(), replace(node_settings(PAIR, NODE), rejoins=True), print, 0.0)
 
 
 @pytest.mark.parametrize(
@@ -178,15 +155,15 @@ def test_a_stop_by_an_administrator_ends_a_running_attempt(healer: Healer):
     ],
 )
 def test_only_a_peer_that_has_gone_on_alone_ends_the_wait_for_the_fencing(
-    healer: Healer, has_commit_fence: bool, failures: int, answer: str, may_join: bool
+    actor: Actor, has_commit_fence: bool, failures: int, answer: str, may_join: bool
 ):
-    healer.settings, healer.fenced_at = replace(healer.settings, has_commit_fence=has_commit_fence), float("inf")
-    healer.machine = AsyncMock(**{"run.return_value.stdout": answer})
+    actor.settings, actor.fenced_at = replace(actor.settings, has_commit_fence=has_commit_fence), float("inf")
+    actor.machine = AsyncMock(**{"run.return_value.stdout": answer})
     state.write_record(Record(failures=failures))
-    assert asyncio.run(healer._is_fenced()) == may_join
+    assert asyncio.run(actor._is_fenced()) == may_join
 
 
-def test_a_pause_ends_with_the_holder_of_the_lock(healer: Healer):
+def test_a_pause_ends_with_the_holder_of_the_lock(actor: Actor):
     mark = f"mark.{os.getpid()}"
     for path in (files.PAUSED, files.LOCK_HOLDER):
         Path(path).write_text(f"{mark} 'tuchanka apply'\n")
@@ -195,8 +172,8 @@ def test_a_pause_ends_with_the_holder_of_the_lock(healer: Healer):
     ) as holder:
         assert holder.stdout.readline()
         with raises_code(DeploymentError, "not-yet"):
-            healer.begin_attempt()
-    healer.begin_attempt()
+            actor.begin_attempt()
+    actor.begin_attempt()
 
 
 def test_check_warns_about_servers_that_would_wait():

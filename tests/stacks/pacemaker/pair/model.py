@@ -125,8 +125,7 @@ def list_answers(n: Voter, o: Voter, shortcut: str) -> Iterator[Move]:
 def list_decisions(n: Voter, o: Voter, shortcut: str) -> Iterator[Move]:
     if n.sole:
         yield "give_up_sole", n._replace(sole=False), o
-        if not n.full:
-            yield "keep_quorum: casts its own vote", end_session(n, vote=True), o
+        yield "keep_quorum: casts its own vote", end_session(n, vote=True), o
     elif n.full:
         yield "ask_consent: asks", n._replace(asks=("consent", "sent")), o
         if not n.ticket and n.session and (n.vote or shortcut == "ticket-without-vote"):

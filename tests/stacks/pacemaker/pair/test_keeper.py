@@ -243,6 +243,24 @@ def test_a_lone_sole_copy_needs_no_witness_until_its_peer_is_back(
     assert primary.files.own_vote not in primary.disk.files
 
 
+def test_a_standby_that_shuts_down_without_the_witness_leaves_the_vote(world: World, primary: Node, standby: Node):
+    inject("lose witness", primary)
+    world.run(20)
+    inject("shut down", standby)
+    assert measure_outage(world, 20) < 1.5
+    assert not list_times(primary, "without quorum")
+    inject("restore", standby)
+    world.wait_until(lambda: not primary.is_sole, 10)
+    world.run(0.5)
+    assert (bool(primary.corosync.qdevice), primary.corosync.vote) == (True, False)
+
+
+def test_a_sole_copy_beside_its_peer_leaves_the_vote_to_a_witness_that_answers(world: World, primary: Node):
+    inject("no replication", primary)
+    world.run(30)
+    assert (primary.is_sole, bool(primary.corosync.qdevice)) == (True, True)
+
+
 def test_the_wait_for_the_own_vote_begins_anew_with_each_loss_and_each_qdevice(
     world: World, primary: Node, standby: Node
 ):

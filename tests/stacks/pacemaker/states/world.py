@@ -1,4 +1,4 @@
-"""A pair in steps of seconds. Its nodes follow the shipped ``decide``; Pacemaker and the keepers are reduced to rules.
+"""A pair in steps of seconds. Its nodes follow the shipped ``decide``; Pacemaker and the keepers are mere rules.
 
 ``pair.simulation`` runs the real keeper, and ``fake_node`` the real probes and actions.
 """
@@ -131,15 +131,16 @@ class World:
             self._commit(node, peer, has_consent=has_consent)
         elif node.streams:
             node.disk = replace(node.disk, wal=peer.disk.wal)
-        elif node.disk.is_sole and not (has_keeper and peer.disk.epoch > node.disk.epoch):
-            self._promote(node, peer)
-        elif has_consent and not node.disk.is_sole and node.copies[NAME].rank >= peer.copies[NAME].rank:
+        elif (node.disk.is_sole and not (has_keeper and peer.disk.epoch > node.disk.epoch)) or (
+            has_consent and not node.disk.is_sole and node.copies[NAME].rank >= peer.copies[NAME].rank
+        ):
             self._promote(node, peer)
 
     def _commit(self, node: Node, peer: Node, *, has_consent: bool) -> None:
         wal = (*node.disk.wal, node.disk.wal[-1])
         is_followed = peer.streams and not self.has_fault("cut", "no replication")
         node.disk = replace(node.disk, wal=wal, watched=wal[-1])
+        node.snapshot = node.snapshot or (node.disk if node.disk.is_sole else None)
         if is_followed:
             peer.disk = replace(peer.disk, wal=wal)
             if node.disk.is_sole and has_consent:
@@ -260,8 +261,6 @@ class World:
             peer.lose_processes()
             node.disk = node.snapshot
             self.excuses.add(fault)
-        elif fault == "snapshot":
-            node.snapshot = node.disk
         elif fault == "kill rejoin":
             node.state, node.is_announcing = None, False
         elif fault == "stop" and not node.is_primary:
@@ -269,13 +268,14 @@ class World:
             node.is_stopped = True
             self.excuses.add(fault)
         elif fault == "force":
-            self._force(node, peer)
+            self._force(node, peer, seconds)
         elif fault in LASTING:
             node.faults[fault] = self.now + seconds
 
-    def _force(self, node: Node, peer: Node) -> None:
-        """Run ``restore --force`` while the peer is off."""
-        if "off" in peer.faults and "off" not in node.faults and not node.is_primary and not self.excuses:
+    def _force(self, node: Node, peer: Node, seconds: float) -> None:
+        """Lose the peer, and run ``restore --force``."""
+        if "off" not in node.faults and not node.is_primary and not self.excuses:
+            self.inject("off", peer, seconds)
             node.disk = replace(node.disk, epoch=node.disk.epoch + EPOCH_LEAP)
             node.units, node.record = STACK, Record()
             self._promote(node, peer)
@@ -283,5 +283,16 @@ class World:
             self.excuses.add("force")
 
 
-LASTING = ("cut", "no corosync", "no replication", "no witness", "no login", "probes", "full", "paused", "failing", "slow")
-FAULTS = ("off", "off", "off", "blackout", "blackout", *LASTING, "kill rejoin", "snapshot", "revert", "stop", "force")
+LASTING = (
+    "cut",
+    "no corosync",
+    "no replication",
+    "no witness",
+    "no login",
+    "probes",
+    "full",
+    "paused",
+    "failing",
+    "slow",
+)
+FAULTS = ("off", "off", "off", "blackout", "blackout", *LASTING, "kill rejoin", "revert", "stop", "force")

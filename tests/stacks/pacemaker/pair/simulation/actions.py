@@ -51,6 +51,14 @@ def cut_power(node: Node, seconds: float) -> None:
     node.timers.call_later(seconds, give_order, "start", node, 0)
 
 
+def shut_down(node: Node, seconds: float) -> None:
+    """Stop the server, and a moment later the machine."""
+    give_order("stop", node, 0)
+    if node.pacemaker:
+        node.pacemaker.has_given_up = True
+    node.timers.call_later(1.5, cut_power, node, seconds)
+
+
 def pause(node: Node, seconds: float) -> None:
     """sbd fed the watchdog up to a loop before the pause. After a long pause, it first waits for its servants."""
     world, timers, timing = node.world, node.timers, node.world.setup.timing
@@ -177,6 +185,7 @@ ACTIONS: dict[str, Action] = {
         for name in ("start", "stop", "promote", "fail_promotion", "demote", "fence_commits")
     },
     "power cut": cut_power,
+    "shut down": shut_down,
     "pause": pause,
     "lose witness": lose_witness,
     "flap": flap,

@@ -1,0 +1,312 @@
+"""What a node does while no primary serves, by what its peer tells and by what an administrator does meanwhile."""
+
+import json
+from dataclasses import asdict, replace
+from pathlib import Path
+
+import pytest
+
+from tests.stacks.pacemaker.fake_node import DIVERGED, HALF_REWOUND, LAGGING, NODE, PRIMARY, Copy, FakeNode
+from tests.stacks.pacemaker.test_pair_marks import AGREEMENTS, DISPUTES
+from tuchanka.base.errors import CommandFailed
+from tuchanka.base.runner import Completed
+from tuchanka.node.pair.election import Role
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.postgres.controldata import ControlData, position_text
+from tuchanka.node.postgres.wal import Log
+from tuchanka.node.rejoin import exchange, files, state
+from tuchanka.node.rejoin.decision import (
+    BOOTING_S,
+    COLD_START_S,
+    FAILOVER_S,
+    SILENT_S,
+    NodeFacts,
+    PeerFacts,
+    State,
+    decide,
+)
+from tuchanka.node.rejoin.exchange import Announcement, match_copies, parse_announcement
+from tuchanka.node.rejoin.limits import Record
+from tuchanka.node.rejoin.older_peers import REACHED, SEEN_S, decode_copy, encode_copy
+from tuchanka.node.restore.pair_marks import KEEPER
+from tuchanka.node.restore.ranking import Found
+
+SHOW = ["start shown", "stop shown"]
+RECOVER = ["start server", "stop server"]
+JOIN = ["start corosync", "start pacemaker"]
+RESTART = [*JOIN, "forget-score", "clean-up"]
+CRASHED = Copy(timeline=2)
+STANDBY = Marks(complete=True, known=True)
+SOLE = replace(STANDBY, sole=True)
+BEHIND, AHEAD, NEWER_TIMELINE = "2:1:7", f"2:{1 << 30}:7", "3:1:7"
+"""What a peer of the first release shows."""
+Output = pytest.CaptureFixture[str]
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeNode:
+    node = FakeNode(tmp_path, monkeypatch)
+    node.configure(rejoins=False)
+    return node
+
+
+def boot(node: FakeNode) -> int:
+    return node.restore("--on-boot")
+
+
+def make_copy(ahead: int = 0, *, timeline: int = 2, system: str = "7", common: str = "same") -> Found:
+    position = position_text(LAGGING.reached + ahead)
+    return Found(ControlData("shut down", timeline, position, system), Log(position), common=common)
+
+
+def make_role(*, sole: bool = False, primary: bool = False) -> Role:
+    return Role(sole, primary, 2, complete=True, known=True, data=1)
+
+
+def find_best(node: FakeNode) -> str:
+    (script,) = [step.stdin for step in node.provider.steps if "--update" in step.stdin]
+    return next(name for name in (NODE, PRIMARY) if f"--node {name} --name master-krogan2 --update" in script)
+
+
+@pytest.mark.parametrize("has_run_by_hand", [False, True])
+def test_a_node_restarts_beside_a_primary(node: FakeNode, has_run_by_hand: bool):
+    node.marks = replace(STANDBY, has_unrecorded_run=has_run_by_hand)
+    assert (boot(node), node.count_commands(f"{KEEPER[-1]} krogan2 record")) == (0, has_run_by_hand)
+    assert node.effects == RESTART
+
+
+def test_no_data_is_discarded_without_an_administrator(node: FakeNode, capsys: Output):
+    node.copy = DIVERGED
+    assert (boot(node), node.effects, Path(files.REPORT).exists()) == (0, [], False)
+    assert "waiting for an administrator" in capsys.readouterr().out
+
+
+def test_a_failed_start_at_boot_is_left_to_systemd(node: FakeNode):
+    node.answers["^touch"] = CommandFailed(NODE, "touch", 1, "no")
+    assert (boot(node), state.read_record()) == (3, Record())
+
+
+def test_a_node_that_is_in_its_cluster_is_left_alone(node: FakeNode):
+    node.copy, node.units = HALF_REWOUND, {"corosync", "pacemaker"}
+    assert (boot(node), node.effects) == (0, [])
+
+
+@pytest.mark.parametrize(
+    ("change", "effects"),
+    [({"units": {"pacemaker"}}, ["start corosync"]), ({"peer": "primary"}, RESTART)],
+    ids=["this node", "the peer"],
+)
+def test_a_waiting_node_runs_no_server_until_an_administrator_starts_a_node(
+    node: FakeNode, change: dict[str, object], effects: list[str], capsys: Output
+):
+    node.peer, node.answers["^stat"] = "off", Completed(0, "1 today", "")
+    node.when(500, **change)
+    assert (boot(node), node.effects, node.now < 502) == (0, effects, True)
+    assert capsys.readouterr().out.count(f"waiting for {PRIMARY}, which may have newer data; if it is lost") == 1
+    assert node.count_commands("--rmgr=XLOG") <= 2
+
+
+def test_a_copy_that_changes_while_the_node_waits_is_inspected_again(node: FakeNode):
+    node.peer, node.peer_copy, node.answers["^stat"] = "off", make_copy(8), Completed(0, "1 today", "")
+    node.when(5, copy=replace(LAGGING, reached=LAGGING.reached + 16), answers={"^stat": Completed(0, "1 later", "")})
+    node.when(10, peer="waiting")
+    assert (boot(node), find_best(node)) == (0, NODE)
+
+
+@pytest.mark.parametrize(("ahead", "best"), [(-8, NODE), (0, PRIMARY), (8, PRIMARY)])
+def test_the_nodes_start_together_with_the_newest_copy(node: FakeNode, ahead: int, best: str):
+    node.peer, node.peer_copy, node.marks = "waiting", make_copy(ahead), None
+    assert (boot(node), node.effects, find_best(node), node.now < 1) == (0, [*JOIN, "start-agreed"], best, True)
+    assert node.announced[-1]["krogan2"]["hashed_at"] == LAGGING.reached + min(ahead, 0)
+    assert node.closed == [exchange.GROUP]
+
+
+@pytest.mark.parametrize(("has_commit_fence", "recovery"), [(False, RECOVER), (True, [])])
+def test_only_the_extended_agent_gets_a_crashed_primary(node: FakeNode, has_commit_fence: bool, recovery: list[str]):
+    node.configure(rejoins=True, has_commit_fence=has_commit_fence)
+    node.copy, node.peer, node.peer_copy = CRASHED, "waiting", replace(make_copy(), marks=STANDBY)
+    node.marks = replace(STANDBY, has_unrecorded_run=True)
+    node.when("start .*pacemaker", is_promoted=True)
+    assert (node.heal(), node.effects[:-2]) == (0, ["start corosync", *recovery, "start pacemaker"])
+    commands = "\n".join(step.what for step in node.provider.steps)
+    assert commands.index("krogan2 record") < commands.index("standby.signal") < commands.index("qdevice pacemaker")
+
+
+@pytest.mark.parametrize("peer_copy", [make_copy(common="other"), make_copy(timeline=3, system="8")])
+def test_a_node_that_refuses_to_start_keeps_telling_its_peer(node: FakeNode, peer_copy: Found):
+    node.configure(rejoins=True)
+    node.peer, node.peer_copy = "waiting", peer_copy
+    node.when(20, peer="off")
+    node.when(100, node.announced.clear)
+    node.when(120, peer="primary")
+    assert (node.heal(), node.effects, bool(node.announced)) == (3, ["start corosync", "stop corosync"], True)
+    assert "either node may have the only copy" in state.read_record().refusal
+
+
+def test_a_stale_copy_does_not_join_the_cluster_before_its_primary(node: FakeNode):
+    node.peer, node.peer_copy = "waiting", make_copy(timeline=3)
+    node.when(2, peer="standby")
+    node.when(COLD_START_S - 10, peer="primary")
+    assert (boot(node), node.effects, node.times["start pacemaker"] > COLD_START_S - 11) == (0, RESTART, True)
+
+
+@pytest.mark.parametrize(
+    ("marks", "role", "seconds"),
+    [(None, None, FAILOVER_S), (SOLE, None, FAILOVER_S), (SOLE, make_role(), 0), (STANDBY, make_role(), 0)],
+    ids=["no pair", "no keeper", "a sole copy", "an equal copy"],
+)
+def test_a_cluster_without_a_primary_is_joined_as_soon_as_it_is_known_to_wait(
+    node: FakeNode, marks: Marks | None, role: Role | None, seconds: float
+):
+    node.copy, node.peer, node.marks, node.peer_role = CRASHED, "standby", marks, role
+    assert (boot(node), node.effects) == (0, ["start corosync", *RECOVER, "start pacemaker"])
+    assert node.now == pytest.approx(seconds, abs=1.5)
+
+
+@pytest.mark.parametrize("role", [make_role(sole=True), make_role(primary=True)])
+def test_not_even_a_sole_copy_joins_a_peer_that_is_taking_over(node: FakeNode, role: Role):
+    node.peer, node.marks, node.peer_role = "standby", SOLE, role
+    node.when(900, units={"pacemaker"})
+    assert (boot(node), node.effects) == (0, ["start corosync"])
+
+
+@pytest.mark.parametrize(("peer", "seconds"), [("off", SILENT_S), ("booting", BOOTING_S)])
+def test_a_sole_copy_starts_without_its_peer(node: FakeNode, peer: str, seconds: float):
+    node.peer, node.marks = peer, SOLE
+    assert (boot(node), node.effects, seconds <= node.now < seconds + 2) == (0, JOIN, True)
+
+
+def test_a_sole_copy_does_not_start_beside_a_server_whose_role_is_unknown(node: FakeNode, capsys: Output):
+    node.peer, node.marks = "off", SOLE
+    node.answers["replication=true"] = Completed(2, "", "FATAL: password authentication failed")
+    node.when(900, units={"pacemaker"})
+    assert (boot(node), node.effects) == (0, ["start corosync"])
+    assert "check UDP port 5405" in capsys.readouterr().out
+
+
+def test_a_sole_copy_learns_of_a_forced_start_from_the_archive(node: FakeNode):
+    node.configure(rejoins=True)
+    node.peer, node.marks, node.answers["fetch .* krogan2 00000003.history"] = "off", SOLE, Completed(0, "", "")
+    node.when(30, answers={})
+    node.when(900, peer="primary")
+    assert (node.heal(), "start pacemaker" in node.effects) == (3, False)
+    assert "the archive shows that another copy was promoted" in state.read_text(files.REPORT)
+
+
+@pytest.mark.parametrize(("peer", "seconds"), [("off", 20), ("standby", 20), ("booting", 0)])
+def test_corosync_starts_only_when_no_peer_can_be_fencing_the_node(node: FakeNode, peer: str, seconds: float):
+    node.configure(rejoins=True, fenced_s=20)
+    node.peer = peer
+    node.when(25, peer="primary")
+    assert (node.heal(), node.times["start corosync"]) == (0, pytest.approx(seconds, abs=1))
+
+
+def test_a_copy_whose_wal_is_unreadable_is_not_announced(node: FakeNode):
+    node.peer, node.peer_copy = "waiting", make_copy(-8)
+    node.answers["--rmgr=XLOG"] = Completed(0, "pg_waldump: error: could not read from file", "")
+    node.when(50, answers={})
+    assert (boot(node), find_best(node), min(node.times.values()) >= 50) == (0, NODE, True)
+
+
+def decide_between(copies: dict[str, Found]) -> dict[str, tuple[State, str]]:
+    decisions = {}
+    for name, peer in ([*copies], [*copies][::-1]):
+        own = NodeFacts(name, "prod", {"shop": PRIMARY}, units=frozenset({"corosync"}), pairs=frozenset({"shop"}))
+        facts = PeerFacts({"shop": "closed"}, {"shop": copies[peer]})
+        decision = decide(replace(own, copies={"shop": copies[name]}), {peer: facts}, Record())
+        decisions[name] = decision.state, decision.reason
+    return decisions
+
+
+@pytest.mark.parametrize("case", DISPUTES)
+def test_neither_node_starts_with_a_contradicted_sole_copy(case: str):
+    ((outcome, reason),) = {*decide_between(dict(zip((NODE, PRIMARY), DISPUTES[case][:2], strict=True))).values()}
+    assert (outcome, "was running alone, but" in reason) == (State.REFUSED, True)
+
+
+@pytest.mark.parametrize("case", ["the standby is behind", "the same WAL", "before the promotion"])
+def test_both_nodes_let_a_sole_copy_go_first(case: str):
+    decisions = decide_between(dict(zip((NODE, PRIMARY), AGREEMENTS[case], strict=True)))
+    assert decisions[NODE][0] is State.STARTING
+    assert all(f"{NODE} goes first" in reason for _, reason in decisions.values())
+
+
+def test_two_primaries_are_left_to_an_administrator():
+    peers = dict.fromkeys("bc", PeerFacts({"shop": "primary"}))
+    decision = decide(NodeFacts("a", "prod", {"shop": "a"}), peers, Record())
+    assert (decision.state, "two primaries, b and c" in decision.reason) == (State.REFUSED, True)
+
+
+def test_copies_are_matched_only_by_hashes_of_the_same_wal_and_by_one_history():
+    end, forks = LAGGING.reached, ({"1": "0/10"}, {"1": "0/20"})
+    assert not match_copies({"a": Announcement(make_copy(), {}, end), "b": Announcement(make_copy(8), {}, end + 8)})
+    for history, kinds in zip(forks, (1, 2), strict=True):
+        copies = {"a": Announcement(make_copy(), forks[0]), "b": Announcement(make_copy(timeline=3), history)}
+        assert len({copy.common for copy in match_copies(copies).values()}) == kinds
+
+
+def test_an_announcement_of_a_later_release_is_read():
+    announcement = Announcement(replace(make_copy(), marks=SOLE), {"1": "0/10"}, 7)
+    values = json.loads(json.dumps(asdict(announcement)))
+    values["copy"]["marks"]["later"] = values["copy"]["later"] = values["later"] = 1
+    assert parse_announcement(values) == replace(
+        announcement, copy=replace(announcement.copy, log=Log(announcement.copy.log.last, []))
+    )
+
+
+# Peers of earlier releases
+
+
+def show_copy(node: FakeNode, shown: str) -> None:
+    """Let the peer show a copy, and hold the session which says that it has ranked this node's copy."""
+    node.peer, node.answers["pg_stat_activity where usename"] = shown, Completed(0, f"ranked-{PRIMARY}", "")
+
+
+@pytest.mark.parametrize(
+    ("shown", "is_member", "effects", "seconds"),
+    [
+        (BEHIND, True, JOIN, 0),
+        (BEHIND, False, JOIN, 2 * SEEN_S),
+        (AHEAD, True, JOIN, 0),
+        ("1:1:7", False, ["start pacemaker"], 0),
+    ],
+    ids=["a follower", "a late follower", "a leader", "a stale peer"],
+)
+def test_a_copy_is_shown_to_a_peer_that_shows_its_own(
+    node: FakeNode, shown: str, is_member: bool, effects: list[str], seconds: float
+):
+    show_copy(node, shown)
+    node.is_member = is_member
+    assert (boot(node), node.effects) == (0, [*SHOW, *effects, "start-agreed"])
+    assert (node.now, find_best(node)) == (pytest.approx(seconds, abs=0.5), PRIMARY if shown == AHEAD else NODE)
+
+
+def test_a_stale_copy_is_shown_until_the_peer_has_started(node: FakeNode):
+    show_copy(node, NEWER_TIMELINE)
+    node.when(5, peer="primary")
+    assert (boot(node), node.effects) == (0, [*SHOW, *RESTART])
+
+
+def test_a_copy_is_shown_with_the_limits_that_its_wal_needs(node: FakeNode):
+    show_copy(node, BEHIND)
+    node.answers["max_connections=500"] = Completed(0, "", "")
+    node.answers["systemd-run"] = Completed(1, "", "insufficient parameter settings")
+    node.answers["^env .*pg_controldata"] = Completed(0, "max_connections setting:   500\n", "")
+    assert (boot(node), node.effects[-1]) == (0, "start-agreed")
+
+
+@pytest.mark.parametrize(("ends_s", "shown_s"), [(1, 1), (100, SEEN_S)])
+def test_a_copy_is_shown_until_a_peer_without_a_session_has_stopped_showing(
+    node: FakeNode, ends_s: float, shown_s: float
+):
+    node.peer = BEHIND
+    node.when(ends_s, answers={f"-c SHOW {REACHED}$": Completed(2, "", "")})
+    assert boot(node) == 0
+    assert node.times["stop shown"] == pytest.approx(shown_s, abs=0.5)
+
+
+def test_a_shown_sole_copy_ranks_first_for_the_first_releases():
+    copy = replace(make_copy(common=""), marks=SOLE)
+    values = encode_copy(copy)
+    assert (decode_copy(values).rank, decode_copy(values).marks) == (copy.rank, SOLE)
+    assert decode_copy(values[:1]).reached == (2, 2**64 - 1)
