@@ -11,6 +11,7 @@ from typing import get_type_hints
 from tests.docs.figures import measured
 from tests.docs.keys import topology_keys
 from tests.docs.ports import PORT_COLUMNS, list_port_rows
+from tests.docs.states import list_state_rows
 from tests.docs.support import COLUMNS, list_support
 from tuchanka.cluster.alarms import ALARMS
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
@@ -106,6 +107,7 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "controlled parameters": lambda: ", ".join(f"`{name}`" for name in sorted(CONTROLLED)),
     "weakening settings": weakening,
     "timeouts": timeouts,
+    "node states": lambda: table(["state", "owner", "meaning", "remedy"], list_state_rows()),
     "families": families,
     "faults of a pair": lambda: table(
         ["fault", "effect", "exposes a client that"],

@@ -28,11 +28,6 @@ TOPOLOGY = parse(TEXT, "pair.toml")
 # The faults of other services and of devices need their own labs: services/test_faults, test_routed, test_fencing.
 FITTING = [fault for fault in CATALOGUE.values() if not unfit(fault, TOPOLOGY, TOPOLOGY.cluster(CLUSTER))]
 POSSIBLE = [fault.name for fault in FITTING if not explain_unavailable(fault, kind(TOPOLOGY.provider).missing())]
-OPEN_FAULTS = {
-    "standby-promoted": "the promoted standby archives its timeline, which every later standby tries to follow",
-    "stale-primary": "the old primary sometimes waits for a command, as if an administrator had stopped it",
-}
-"""The pair does not yet recover from these faults by itself. They are not injected, since a lab may be lost."""
 
 
 @pytest.fixture(scope="module")
@@ -57,8 +52,6 @@ def test_a_campaign_takes_every_possible_fault_by_default(started: RealLab) -> N
 
 @pytest.mark.parametrize("fault", POSSIBLE)
 def test_the_pair_recovers(pair: RealLab, tmp_path: Path, fault: str) -> None:
-    if fault in OPEN_FAULTS:
-        pytest.xfail(OPEN_FAULTS[fault])
     trial = run_trial(pair, fault, tmp_path, *(("--load", LOAD) if LOAD else ()))
     assert not trial["uncounted"]
     assert not trial["lost"] or "commits" in CATALOGUE[fault].exempt, trial["failures"]

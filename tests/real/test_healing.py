@@ -123,6 +123,87 @@ def test_the_pair_starts_after_a_blackout(pair: RealLab) -> None:
     assert pair.sql(wait_for_redundancy(pair), "table before_blackout") == "1"
 
 
+def start_batch_job(pair: RealLab) -> None:
+    """Leave a transaction open whose subtransactions keep a standby that starts from accepting logins."""
+    loop = "for i in 1..200 loop begin insert into batch values (i); exception when others then null; end; end loop"
+    job = f"do $$ begin {loop}; perform pg_sleep(600); end $$"
+    primary, standby = pair.primary, pair.standby
+    pair.sql(primary, "drop table if exists batch; create table batch as select 0 as n")
+    pair.execute(primary, "systemd-run", "--uid=postgres", "psql", "-p5432", "-c", job.replace("$", "$$"))
+    sleeps = "select count(*) from pg_stat_activity where wait_event = 'PgSleep'"
+    wait_for(lambda: pair.sql(primary, sleeps) == "1", "the batch job")
+    pair.sql(primary, "checkpoint")
+    position = pair.sql(primary, "select pg_current_wal_lsn()")
+    wait_for(lambda: pair.sql(standby, f"select pg_last_wal_replay_lsn() >= '{position}'") == "t", "the replay")
+    pair.sql(standby, "checkpoint")
+
+
+@pytest.mark.parametrize("fault", ["network-outage", "blackout"])
+def test_the_pair_starts_after_an_outage_during_a_batch_job(pair: RealLab, fault: str) -> None:
+    start_batch_job(pair)
+    pair.run("fault", "inject", fault, CLUSTER)
+    for node in NODES if fault == "network-outage" else ():
+        wait_for(lambda node=node: "awaiting-peers" in read_journal(pair, node), "the wait", every=1)
+        assert not pair.execute(node, "pgrep", "-x", "postgres", status=None)
+    pair.run("fault", "heal", seconds=UP_S)
+    assert pair.sql(wait_for_redundancy(pair), "table batch") == "0"
+
+
+def test_a_standby_rejoins_and_takes_over_during_a_batch_job(pair: RealLab) -> None:
+    primary, node = pair.primary, pair.standby
+    start_batch_job(pair)
+    pair.run("power-off", node)
+    pair.run("power-on", node)
+    wait_for(lambda: "has rejoined its cluster" in read_journal(pair, node), "the rejoin", every=1)
+    assert not ask(pair, node, "select 1")
+    wait_for(lambda: '"ticket": true' in pair.execute(node, "cat", PairFiles(INSTANCE).report), "a ticket", every=1)
+    pair.run("power-off", primary)
+    wait_for(lambda: ask(pair, node, "select pg_is_in_recovery()") == "f", "a failover", every=1)
+    pair.run("power-on", primary)
+    assert wait_for_redundancy(pair) == node
+
+
+def test_the_primary_serves_when_its_standby_shuts_down_without_the_witness(pair: RealLab) -> None:
+    primary, node = pair.primary, pair.standby
+    started = pair.sql(primary, "select pg_postmaster_start_time()")
+    pair.run("power-off", "witness")
+    wait_for(lambda: ",NV," in pair.execute(primary, "corosync-quorumtool", "-l", status=None), "the vote", every=1)
+    pair.sql(primary, "select pg_sleep(3)")  # the keeper lets corosync-qdevice try for two seconds
+    pair.execute(node, "systemd-run", "--on-active=1", "--timer-property=AccuracySec=1ms", "systemctl", "poweroff")
+    wait_for(lambda: node not in pair.execute(primary, "corosync-quorumtool", "-l", status=None), "the end", every=1)
+    pair.sql(primary, "select pg_sleep(10); create table without_witness ()")
+    pair.run("power-on", "witness", node)
+    assert wait_for_redundancy(pair) == primary
+    assert pair.sql(primary, "select pg_postmaster_start_time()") == started
+
+
+def test_a_standby_waits_out_a_full_disk_and_keeps_its_data(pair: RealLab) -> None:
+    node, ballast = pair.standby, "/var/lib/postgresql/ballast"
+    fill = f"fallocate -l $(($(df -B1 --output=avail /{DATA} | tail -n 1) - 1000000)) {ballast}; sync {ballast}"
+    pair.execute(node, "sh", "-c", fill)
+    pair.run("power-off", node)
+    pair.run("power-on", node)
+    wait_for_report(pair, node, "is full")
+    assert any("state: disk-full" in line for line in pair.state()["problems"])
+    pair.execute(node, "rm", ballast)
+    wait_for_redundancy(pair)
+    assert "copy the data" not in read_journal(pair, node)
+
+
+def test_the_last_node_runs_standalone_until_up(pair: RealLab) -> None:
+    node = pair.primary
+    start_batch_job(pair)
+    assert "has a primary" in pair.run("restore", pair.standby, "--standalone", "--yes", status=3).stderr
+    pair.run("power-off")
+    pair.run("power-on", node)
+    wait_for(lambda: "awaiting-peers" in read_journal(pair, node), "the wait", every=1)
+    for _ in range(2):
+        pair.run("restore", node, "--standalone", "--yes", seconds=UP_S)
+    pair.sql(node, "update batch set n = 1")
+    pair.up()
+    assert (pair.primary, pair.sql(pair.standby, "table batch")) == (node, "1")
+
+
 def test_a_standby_takes_over_although_its_pacemaker_had_not_joined_yet(pair: RealLab) -> None:
     old, node, drop_in = pair.primary, pair.standby, "/etc/systemd/system/pacemaker.service.d/held.conf"
     hold = "[Service]\nExecStartPre=/bin/sh -c 'until test -e /run/go; do sleep 0.1; done'"

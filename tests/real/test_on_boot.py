@@ -73,7 +73,7 @@ def test_a_sole_copy_starts_alone_unless_it_was_reverted(pair: RealLab) -> None:
     primary, standby = lose_standby(pair)
     pair.run("power-off", primary)
     pair.run("power-on", primary)
-    pair.execute(primary, "systemctl", "stop", "tuchanka-on-boot", "tuchanka-shown-*")
+    pair.execute(primary, "systemctl", "stop", "tuchanka-on-boot", "corosync")
     pair.execute(primary, "tar", "-C/", "-cf", "/root/snapshot.tar", DATA, MARKS)
     pair.execute(primary, "systemctl", "start", "tuchanka-on-boot")
     wait_for_mode(pair, "alone")
@@ -83,7 +83,7 @@ def test_a_sole_copy_starts_alone_unless_it_was_reverted(pair: RealLab) -> None:
     pair.run("power-off", *NODES)
     pair.run("power-on", primary)
     wait_for_journal(pair, primary, f"waiting for {standby}")
-    pair.execute(primary, "systemctl", "stop", "tuchanka-on-boot", "tuchanka-shown-*")
+    pair.execute(primary, "systemctl", "stop", "tuchanka-on-boot", "corosync")
     pair.execute(
         primary, "sh", "-ec", f"cd /; rm -r {DATA} {MARKS}; tar -xf /root/snapshot.tar; sync -f {DATA} {MARKS}"
     )
@@ -91,6 +91,6 @@ def test_a_sole_copy_starts_alone_unless_it_was_reverted(pair: RealLab) -> None:
     pair.run("power-on", *NODES)
     for node in NODES:
         wait_for_journal(pair, node, f"{primary} was running alone, but {standby} has been in service")
-        assert pair.execute(node, "systemctl", "is-active", "corosync", status=None) == "inactive"
+        assert pair.execute(node, "systemctl", "is-active", "pacemaker", status=None) == "inactive"
     pair.run("restore", CLUSTER, "--force", "--yes", seconds=UP_S)
     assert (pair.primary, pair.sql(standby, "select count(*) from alone")) == (standby, "2")

@@ -73,22 +73,19 @@ def lose_the_sole_copy(bed: Bed) -> None:
 
 
 def test_the_last_node_runs_by_hand_and_keeps_its_commits(bed: Bed) -> None:
-    hold, start, promote, stop, up, resume = read_commands("site-loss.md", "Run the last node without Pacemaker")
+    standalone, up = read_commands("site-loss.md", "Run the last node without Pacemaker")
     preview, force = read_commands("restore.md", "Choose between the copies of a pair")
     lose_the_sole_copy(bed)
     wait_for(
         lambda: "waiting for pg1" in bed.on("pg2", "journalctl -b -u tuchanka-rejoin"), "the node's wait", every=1
     )
-    run(bed, hold)
-    run(bed, start)
-    run(bed, promote)
+    assert "pg2" in run(bed, standalone)
     as_lab(bed).sql("pg2", "insert into kept values ('pg2')")
     power_on(bed, "pg1")
-    run(bed, stop)
     assert "pg1 was running alone, but pg2" in refuse(bed, up, "start-would-lose-commits")
+    assert as_lab(bed).sql("pg2", "select pg_is_in_recovery()") == "f"
     assert "bring pg2 up first" in run(bed, preview)
     run(bed, force)
-    run(bed, resume)
     assert read_rows(bed, "pg1") == read_rows(bed, "pg2") == {"both", "pg2"}
     assert bed.on("pg1", "find /var/lib/postgresql/discarded-wal -type f")
 

@@ -109,7 +109,6 @@ def test_a_broken_standby_is_restored_and_a_larger_cluster_keeps_its_vote(
     ("hold", "reason"),
     [
         (lambda _: stop_by_hand(), "stopped there by a command"),
-        (lambda node: node.cib.write_text(MAINTENANCE), "the cluster is in maintenance"),
         (lambda _: state.write_record(Record(refusal="was reverted")), "was reverted"),
         (lambda _: Path(files.RECORD).write_text("{"), "is damaged"),
     ],
@@ -179,6 +178,15 @@ def test_a_standby_that_streams_without_accepting_logins_works(node: FakeNode):
     node.join_cluster()
     node.answers["crm_mon"] = Completed(0, "@@stack\nactive\nactive\n@@sql krogan2\n\n@@title krogan2\n77\n", "")
     assert (node.heal(), node.effects, node.now < 1) == (0, [], True)
+
+
+def test_the_report_of_a_suspension_ends_with_the_suspension(node: FakeNode):
+    node.join_cluster(cure="clean-up")
+    node.cib.write_text(MAINTENANCE)
+    reports = read_report_at(node, 100)
+    node.when(101, node.cib.unlink, cure="")
+    assert (node.heal(), node.effects, node.now < 103, state.read_text(files.REPORT)) == (0, [], True, "")
+    assert reports[0].startswith("waiting the cluster is in maintenance; undo that")
 
 
 def test_a_standalone_node_is_left_alone(node: FakeNode):

@@ -61,7 +61,9 @@ class Healer:
             elif "shown" in own.units and decision.rankings:
                 await older_peers.wait_until_seen(self.machine, settings.instances)
             # A peer that boots later must still learn of the copy that contradicts it.
-            if needs_person and not (decision.is_final and (self.observer.exchange or "shown" in own.units)):
+            is_telling = decision.is_final and bool(self.observer.exchange or "shown" in own.units)
+            may_resume = decision.state is State.SUSPENDED and "pacemaker" in own.units  # or the report would be late
+            if needs_person and not (is_telling or may_resume):
                 await self._leave_corosync()
                 return RestoreRefused.exit_status
             if own.has_waited(State.PAUSED, RUN_S):
