@@ -1,4 +1,4 @@
-"""The manual's table and picture of a node's states. The arrows are what the shipped ``decide`` does in some scenes."""
+"""The manual's table and picture of a node's states. The arrows are what the shipped ``decide`` does."""
 
 from collections.abc import Iterator
 from itertools import pairwise

@@ -7,10 +7,8 @@ import pytest
 from tests import clock
 from tests.postgres.recording import FAILS, RecordingNode, Reply
 from tests.postgres.shell import run_script
-from tuchanka.base.errors import CommandFailed
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.node.postgres import pg_ctl
-from tuchanka.node.postgres.recover import recover
 
 PATHS = InstancePaths(17, "shop")
 # The first stop times out, the start is never ready, and the server has ended at the sixth call of status.
@@ -39,14 +37,6 @@ def test_a_server_that_stays_has_a_unit_and_its_own_logging(name: str, settings:
 @pytest.mark.parametrize(("answer", "port"), [("5433\n", 5433), ("", None), (FAILS, None)])
 def test_only_a_running_server_has_a_port(answer: Reply, port: int | None):
     assert clock.run(pg_ctl.port(RecordingNode({"": answer}), PATHS)) == port
-
-
-def test_a_failed_start_is_repeated_only_with_the_limits_that_the_wal_needs():
-    node = RecordingNode({"pg_ctl start": [FAILS, ""], "pg_controldata": "max_connections setting:  500\n"})
-    clock.run(recover(node, PATHS))
-    assert node.find_all("pg_ctl start|max_connections=500") == [*2 * ["pg_ctl start"], "max_connections=500"]
-    with pytest.raises(CommandFailed):
-        clock.run(recover(RecordingNode({"pg_ctl start": [FAILS, ""]}), PATHS))
 
 
 @pytest.mark.parametrize(

@@ -113,3 +113,37 @@ def test_servers_start_by_their_old_marks_and_are_updated_by_one_apply(bed: Bed)
     assert (is_synchronous(bed), sql("pg2", "table alone")) == (True, "1")
     (epoch,) = {bed.on(node, "cat /var/lib/tuchanka/pair/shop.epoch") for node in ("pg1", "pg2")}
     assert int(epoch) > 0
+
+
+@pytest.fixture
+def healing_bed(tmp_path: Path) -> Iterator[Bed]:
+    with new_pair_bed("mixed-pair", tmp_path) as made:
+        made.file.write_text(made.file.read_text() + '[notify]\ncommand = "true"\n')
+        servers.deploy_release(made, install("8425ae85", tmp_path))
+        yield made
+
+
+def test_nodes_of_two_releases_start_after_a_blackout_and_are_updated(healing_bed: Bed) -> None:
+    bed, sql = healing_bed, servers.as_lab(healing_bed).sql
+    wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
+    bed.run(*BED, "off", "pg2")
+    assert "except on pg2" in bed.tuchanka(*servers.APPLY, check=False).stdout
+    power_on(bed, "pg2")
+    for number, order in enumerate((("pg1", "pg2"), ("pg2", "pg1"))):
+        wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
+        sql(servers.primary(bed), f"create table before_{number} as select 1")
+        bed.run(*BED, "off", *order)
+        for node in order:
+            power_on(bed, node)
+            wait_for(lambda node=node: "rejoin[" in bed.on(node, "journalctl -qb -u tuchanka-rejoin"), "the rejoin")
+        wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
+        assert "state: showing" in bed.on("pg1", "journalctl -b -u tuchanka-rejoin")
+        assert sql(servers.primary(bed), f"table before_{number}") == "1"
+    with servers.writing(bed):
+        bed.tuchanka(*servers.APPLY)
+        servers.assert_up_to_date(bed)
+    for node in ("pg1", "pg2"):
+        assert bed.on(node, f"{LIST_PACKAGES}; systemctl is-active tuchanka-monitor").split() == [
+            f"{HOME}/node/tuchanka",
+            "active",
+        ]

@@ -32,6 +32,7 @@ from tuchanka.stacks.pacemaker.observe.reports import join_reports
 
 NODE, PRIMARY = B, A
 FORK = 0x5000048
+NO_COMMITS = "0|0|0||||\n"
 START_S = 1000.0
 """What the monotonic clock shows when ``clock.run`` begins."""
 
@@ -134,7 +135,8 @@ class Copy:
     def answer(self, step: Step) -> Answer | None:
         """How the commands end that only look."""
         if "pg_waldump" in step.what:
-            return Completed(0, f"error in WAL record at {position_text(self.reached)}: invalid\n", "")
+            end = f"error in WAL record at {position_text(self.reached)}: invalid\n"
+            return Completed(0, NO_COMMITS if "awk" in step.what else end, "")
         if "pg_controldata" in step.stdin:
             return Completed(0, self.files, "")
         if "crm_mon" in step.stdin:
@@ -379,7 +381,7 @@ class FakeNode:
             "quorumtool -l": f" 2 1 NR {NODE} (local)\n" + is_member * f" 1 1 A,V,NMW {PRIMARY}\n",
             "cpgtool": "sbd:cluster\\x00,5,1\n" + (self.peer in {"primary", "standby"}) * "crmd\\x00,7,1\n",
             "sha256sum": "same  -",
-            "awk -v stopped": "0|0|0||||\n",
+            "awk -v stopped": NO_COMMITS,
             "--rmgr=XLOG": "lsn: 0/4000028, CHECKPOINT_ONLINE redo 0/4000028\n"
             f"error in WAL record at {position_text(self.copy.reached)}: invalid",
             "pg_ls_waldir": self.copy.as_superuser,

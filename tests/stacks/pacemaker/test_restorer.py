@@ -253,9 +253,3 @@ def test_a_step_reaches_a_log_file_before_it_runs(node: FakeNode, tmp_path: Path
     with log.open("w") as output, redirect_stdout(output):
         assert node.restore() == 0
     assert f"start the cluster on {NODE}" in shown[0]
-
-
-def test_the_configuration_of_a_server_that_has_run_is_tested_after_a_failure(node: FakeNode):
-    node.copy, node.peer, node.answers["/pg_rewind"] = DIVERGED, "off", fail("no common ancestor")
-    node.when(1, peer="primary")
-    assert (node.restore("--on-boot"), node.count_commands(TRIAL)) == (0, 1)

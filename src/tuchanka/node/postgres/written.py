@@ -70,7 +70,7 @@ class Tail:
             crashed = self.since and not self.after and _seconds(self.restarted, self.last) < BRIEF_S
             return "" if crashed else "was started again after"
         if self.cut:
-            return "wrote an unknown amount, whose WAL has been removed, after"
+            return "wrote an unknown amount, whose WAL has been removed or is unreadable, after"
         if self.after and _seconds(self.after, self.last) > WENT_ON_S:
             return "went on after"
         return ""

@@ -1,4 +1,4 @@
-"""Reads the facts of a node and of its peers, anew in each round. A probe that fails makes the round unknown."""
+"""Reads the facts of a node and of its peers, again in each round. A probe that fails makes the round unknown."""
 
 import re
 import time
