@@ -12,14 +12,14 @@ SCENES = (
     [("blackout", 0, 40)],
     [("cut", 0, 0), ("no witness", 0, 20), ("no corosync", 0, 20)],
     [("off", 1, 90), ("off", 0, 5)],
-    [("off", 1, 2), ("full", 1, 40)],
-    [("off", 1, 2), ("failing", 1, 14)],
-    [("off", 1, 2), ("paused", 1, 40)],
+    [("off", 1, 5), ("full", 1, 40)],
+    [("failing", 1, 14), ("off", 1, 2)],
+    [("paused", 1, 40), ("off", 1, 2)],
     [("stop", 1, 1)],
 )
 """Each scene is a list of (fault, node, seconds)."""
 COLOURS = {"Pacemaker": "#d7ecd9", "the rejoin": "#dce8f7", "a command": "#fbefd0", "an administrator": "#f8dcda"}
-ROW, LEFT, WIDTH, HEIGHT = 44, 190, 150, 28
+ROW, LEFT, WIDTH, HEIGHT = 44, 230, 170, 28
 
 
 def list_state_rows() -> Iterator[list[str]]:
@@ -63,12 +63,12 @@ def draw_states() -> str:
         start, end = start + 6 * side, end - 6 * side
         parts.append(f'<path d="M{x} {start}C{bend} {start} {bend} {end} {x} {end}" marker-end="url(#tip)"/>')
     boxes = [(LEFT, rows[state.label], state.value.owner, state.label) for state in states]
-    boxes += [(LEFT + WIDTH + 200, 30 + 34 * row, owner, f"owner: {owner}") for row, owner in enumerate(COLOURS)]
+    boxes += [(LEFT + WIDTH + 240, 30 + 34 * row, owner, f"owner: {owner}") for row, owner in enumerate(COLOURS)]
     for x, y, owner, text in boxes:
         box = f'x="{x}" y="{y - HEIGHT // 2}" width="{WIDTH}" height="{HEIGHT}" rx="6" fill="{COLOURS[owner]}"'
         label = f'x="{x + WIDTH // 2}" y="{y + 4}" fill="#111" stroke="none" text-anchor="middle"'
         parts.append(f"<rect {box}/><text {label}>{text}</text>")
-    size = f'width="{LEFT + 2 * WIDTH + 210}" height="{ROW * len(states) + 16}"'
+    size = f'width="{LEFT + 2 * WIDTH + 250}" height="{ROW * len(states) + 16}"'
     tip = 'id="tip" viewBox="0 0 8 8" refX="8" refY="4" markerWidth="7" markerHeight="7" orient="auto"'
     head = (
         f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">',

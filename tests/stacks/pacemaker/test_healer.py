@@ -174,6 +174,12 @@ def test_a_failed_pg_waldump_does_not_pass_for_no_commits(node: FakeNode, answer
     check_waiting(node, "an unknown number of transactions")
 
 
+def test_an_interrupted_inspection_does_not_pass_for_lost_data(node: FakeNode):
+    node.answers["@@control"] = Completed(137, "@@control\n", "")
+    reports = read_report_at(node, 20, answers={})
+    assert (node.heal(), node.effects, "was interrupted" in reports[0]) == (0, JOIN, True)
+
+
 def test_a_standby_that_streams_without_accepting_logins_works(node: FakeNode):
     node.join_cluster()
     node.answers["crm_mon"] = Completed(0, "@@stack\nactive\nactive\n@@sql krogan2\n\n@@title krogan2\n77\n", "")

@@ -151,8 +151,12 @@ class Keeper:
         return not self.copy.is_sole()
 
     def has_received(self, timeline: int, position: int) -> bool:
-        """Say whether the local standby has the WAL of this timeline up to this position."""
-        return self.server.read_received() >= position and self.copy.find_newest_timeline() == timeline
+        """Say whether the local standby has the WAL of this timeline up to this position.
+
+        A standby that has started during a batch job may stream for hours without accepting a login.
+        """
+        received = self.server.read_received() or self.copy.read_received()
+        return received >= position and self.copy.find_newest_timeline() == timeline
 
     def find_chance(self) -> str:
         """Return ``sole`` or ``yes`` if this standby would be allowed a promotion now, and ``no`` otherwise."""

@@ -16,6 +16,8 @@ SEGMENT = re.compile(r"[0-9A-F]{24}")
 WAITING_TITLE = re.compile(r" waiting for [0-9A-F]+/[0-9A-F]+$")
 """Source: PostgreSQL, SyncRepWaitForLSN."""
 RECEIVER_TITLE = re.compile(r": walreceiver\b")
+RECEIVED_TITLE = re.compile(r": walreceiver +streaming ([0-9A-F]+)/([0-9A-F]+)")
+"""The receiver shows an LSN after it has flushed that WAL. Source: PostgreSQL, XLogWalRcvFlush."""
 LABEL_BYTES = OPTIONS_BYTES = 4096
 FIRST_AID = b"tuchanka.first_aid"
 """A setting with which first aid starts a server; nothing else in the cluster starts a server as a primary."""
@@ -170,6 +172,11 @@ class LocalCopy:
                 for name in self.host.list_sockets(pid).intersection(ports):
                     self._receiver = (pid, name, ports[name])
         return self._receiver[2]
+
+    def read_received(self) -> int:
+        """Return the LSN up to which the WAL receiver has flushed, according to its title, or 0."""
+        titles = map(RECEIVED_TITLE.search, self._find_processes(RECEIVED_TITLE).values())
+        return next((int(title[1], 16) << 32 | int(title[2], 16) for title in titles if title), 0)
 
     def find_waiters(self) -> frozenset[tuple[int, str]]:
         """Return the process ID and the title of each session whose commit waits for the standby."""

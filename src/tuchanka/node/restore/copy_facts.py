@@ -6,6 +6,7 @@ Asked by commands on the copy's machine, from outside or by the machine itself.
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 
+from tuchanka.base.errors import DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.base.sections import read_sections
@@ -65,7 +66,11 @@ def render_script(paths: InstancePaths) -> str:
         "stray": f"ls -d {paths.stray}",
         "pair": f"if [ -e {find_settings_file(paths.instance)} ]; then {show_marks}; fi",
     }
-    return "cd /\n" + "\n".join(f"echo '@@{name}'; {command} 2>/dev/null" for name, command in sections.items())
+    return (
+        "cd /\n"
+        + "\n".join(f"echo '@@{name}'; {command} 2>/dev/null" for name, command in sections.items())
+        + "\ntrue"
+    )
 
 
 def read_copy(text: str, *, where: str) -> CopySeen:
@@ -112,6 +117,9 @@ async def inspect_copy(machine: Runner, paths: InstancePaths) -> CopySeen:
     done = await run_long(
         machine, ["sh"], stdin=render_script(paths).encode(), what="the inspection of the data directory", check=False
     )
+    if done.status:  # a missing section would pass for missing data, or for a full disk
+        what = f"the inspection of {paths.instance} was interrupted"
+        raise DeploymentError(what, where=machine.name, hint="repeat the command", code="state-unknown")
     seen = read_copy(done.stdout, where=machine.name)
     return replace(seen, log=await scan_wal(machine, paths, seen))
 

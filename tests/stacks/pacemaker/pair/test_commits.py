@@ -258,7 +258,6 @@ def test_pairing_waits_for_a_late_checkpointer_and_a_lagging_standby(world: Worl
         (".conf", "no login", True, "the checkpointer does not reload settings"),
         ("removes /run/tuchanka-pair/krogan2.conf", "no login", True, "has not confirmed its WAL"),
         ("sends 'confirmed", "kill keeper", False, "has not confirmed the standby's WAL"),
-        ("sends 'confirmed", "no login", False, "has not confirmed the standby's WAL"),
         ("sends 'confirmed", "replace data", False, "has not confirmed the standby's WAL"),
         ("sends 'confirmed", "promote by hand", False, "has not confirmed the standby's WAL"),
     ],
@@ -276,9 +275,16 @@ def test_the_primary_stays_alone_if_a_step_of_the_pairing_fails(
     assert measure_outage(world, 0.2) < 0.11
 
 
-def test_failed_pairings_are_repeated_ever_more_rarely(world: World, primary: Node, standby: Node):
+def test_a_standby_that_accepts_no_login_becomes_synchronous(world: World, primary: Node, standby: Node):
     go_alone(primary)
     inject("no login", standby)
+    reconnect(primary)
+    world.wait_until(world.is_synchronous, 3)
+
+
+def test_failed_pairings_are_repeated_ever_more_rarely(world: World, primary: Node, standby: Node):
+    go_alone(primary)
+    standby.keeper.election._has_received = lambda *_: False
     reconnect(primary)
     world.run(50)
     pauses = [later - earlier for earlier, later in pairwise(list_times(primary, NO_STANDBY))]

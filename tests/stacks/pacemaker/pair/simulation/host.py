@@ -100,7 +100,7 @@ class SimulatedHost:
         """The process ID and the socket of a WAL receiver have the number of its port."""
         server = self.node.server
         if stream := server.upstream:
-            return {stream.port: "postgres: shop: walreceiver streaming 0/40"}
+            return {stream.port: f"postgres: shop: walreceiver streaming 0/{server.received:X}"}
         return {pid: f"postgres: app COMMIT waiting for 0/{record.end:X}" for pid, record in server.waiters.items()}
 
     def list_sockets(self, pid: int) -> set[str]:
