@@ -56,6 +56,10 @@ def wait_for_report(lab: RealLab, node: str, words: str) -> None:
         raise
 
 
+def wait_for_state(lab: RealLab, node: str, state: str) -> None:
+    wait_for(lambda: f"state: {state};" in lab.execute(node, "cat", files.REPORT, status=None), state, every=1)
+
+
 def lose_primary_with_unconfirmed_commit(lab: RealLab, primary: str, nodes: tuple[str, ...] = NODES) -> None:
     lab.sql(primary, "drop table if exists kept; create table kept as select 1")
     commit = "pkill -STOP -f '^postgres: .*walsender'; psql -p5432 -c 'insert into kept values (2)' >/dev/null 2>&1 &"
@@ -143,7 +147,7 @@ def test_the_pair_starts_after_an_outage_during_a_batch_job(pair: RealLab, fault
     start_batch_job(pair)
     pair.run("fault", "inject", fault, CLUSTER)
     for node in NODES if fault == "network-outage" else ():
-        wait_for(lambda node=node: "awaiting-peers" in read_journal(pair, node), "the wait", every=1)
+        wait_for_state(pair, node, "awaiting-peers")
         assert not pair.execute(node, "pgrep", "-x", "postgres", status=None)
     pair.run("fault", "heal", seconds=UP_S)
     assert pair.sql(wait_for_redundancy(pair), "table batch") == "0"
@@ -196,7 +200,7 @@ def test_the_last_node_runs_standalone_until_up(pair: RealLab) -> None:
     assert "has a primary" in pair.run("restore", pair.standby, "--standalone", "--yes", status=3).stderr
     pair.run("power-off")
     pair.run("power-on", node)
-    wait_for(lambda: "awaiting-peers" in read_journal(pair, node), "the wait", every=1)
+    wait_for_state(pair, node, "awaiting-peers")
     for _ in range(2):
         pair.run("restore", node, "--standalone", "--yes", seconds=UP_S)
     pair.sql(node, "update batch set n = 1")
@@ -286,9 +290,17 @@ def test_a_node_without_its_data_directory_waits(pair: RealLab) -> None:
     wait_for_redundancy(pair)
 
 
-def test_a_primary_whose_storage_has_failed_waits(pair: RealLab) -> None:
+def test_a_primary_whose_disk_was_full_rejoins_when_there_is_space(pair: RealLab) -> None:
     old = pair.primary
     pair.run("fault", "inject", "data-disk-full", old)
+    wait_for_state(pair, old, "disk-full")
+    pair.run("fault", "heal", seconds=UP_S)
+    assert wait_for_redundancy(pair) != old
+
+
+def test_a_primary_whose_storage_has_failed_waits(pair: RealLab) -> None:
+    old = pair.primary
+    pair.run("fault", "inject", "pgdata-read-only", old)
     wait_for(lambda: not pair.execute(old, "find", files.STORAGE_FAILED, "-false", status=None), "the note", every=1)
     wait_for_report(pair, old, "storage")
     pair.run("fault", "heal", seconds=UP_S)

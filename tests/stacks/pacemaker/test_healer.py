@@ -146,6 +146,7 @@ def read_report_at(node: FakeNode, second: float, **changes: object) -> list[str
 
 
 def test_a_full_disk_is_named_and_waited_out_without_a_new_copy(node: FakeNode):
+    Path(files.STORAGE_FAILED).touch()
     node.answers["^df .*pg_wal"] = Completed(0, "Avail\n4096\n", "")
     reports = read_report_at(node, 900, answers={})
     assert (node.heal(), node.effects, node.now < 910, state.read_record()) == (0, JOIN, True, Record(starts=1))

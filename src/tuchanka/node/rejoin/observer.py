@@ -87,6 +87,9 @@ class Observer:
 
     async def _observe_all(self, own: NodeFacts) -> tuple[NodeFacts, Peers]:
         machine, instances = self.machine, self.settings.instances
+        full_disk = await holds.find_full_disk(machine, self.settings)
+        if full_disk:  # that explains a failed write, and is no damage
+            Path(files.STORAGE_FAILED).unlink(missing_ok=True)
         damage = await holds.find_damage(machine, self.settings) if self.settings.rejoins else ""
         places = [(kept, peer) for kept in instances for peer in kept.others]
         answers = await together(*(self._probe_server(*place) for place in places))
@@ -103,7 +106,7 @@ class Observer:
             idle_s=time.monotonic() - self.progressed_at,
             has_server=bool((await machine.run(["sh", "-c", f"if {runs}; then echo yes; fi"])).stdout),
             is_copying=any([await find_work(machine, kept.paths) for kept in instances]),
-            full_disk=await holds.find_full_disk(machine, self.settings),
+            full_disk=full_disk,
         )
         peers = {peer: PeerFacts(found) for peer, found in servers.items()}
         served = {kept.name for (kept, _), server in zip(places, answers, strict=True) if server == "primary"}
