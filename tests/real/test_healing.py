@@ -153,8 +153,9 @@ def test_the_pair_starts_after_an_outage_during_a_batch_job(pair: RealLab, fault
     assert pair.sql(wait_for_redundancy(pair), "table batch") == "0"
 
 
-def test_a_standby_rejoins_and_takes_over_during_a_batch_job(pair: RealLab) -> None:
+def test_a_standby_rejoins_and_takes_over_during_a_batch_job(pair: RealLab, request: pytest.FixtureRequest) -> None:
     primary, node = pair.primary, pair.standby
+    request.addfinalizer(lambda: pair.execute(primary, "pkill", "-f", "^postgres: .* DO$", status=None))
     start_batch_job(pair)
     pair.run("power-off", node)
     pair.run("power-on", node)

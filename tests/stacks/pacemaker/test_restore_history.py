@@ -26,3 +26,10 @@ Min recovery ending loc's timeline: {timeline}
 )
 def test_a_history_that_was_fetched_from_the_new_primary_hides_nothing(timeline: int, history: dict[int, str]):
     assert read_copy(SHOWN.format(timeline=timeline), where="pg1").history == history
+
+
+@pytest.mark.parametrize(("recovered", "timeline"), [("0/4000000", 3), ("0/4000028", 1)])
+def test_fetched_wal_counts_only_for_a_copy_that_is_not_past_the_fork(recovered: str, timeline: int):
+    text = SHOWN.format(timeline=1).replace("0/0\n", f"{recovered}\n")
+    copy = read_copy(f"{text}@@wal\n000000010000000000000004\n000000030000000000000005\n", where="pg1")
+    assert (copy.data.timeline, copy.segments[-1].timeline) == (timeline, timeline)

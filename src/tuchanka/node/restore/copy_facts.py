@@ -3,7 +3,7 @@
 Asked by commands on the copy's machine, from outside or by the machine itself.
 """
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import replace
 
 from tuchanka.base.errors import DeploymentError
@@ -84,7 +84,9 @@ def read_copy(text: str, *, where: str) -> CopySeen:
         # A base backup that was never started: its control file is that of the running server it was copied from.
         data = replace(data, state="shut down in recovery")
     found = segments(sections.get("wal", "").split(), data.segment_bytes) if data else ()
+    histories = sections.get("history", "")
     if data:
+        found = tuple(segment for segment in found if _can_follow(data, _read_history(histories, segment.timeline)))
         data = replace(data, timeline=max((data.timeline, *(segment.timeline for segment in found))))
     free = sum(int(sections.get(name) or 0) for name in ("free", "leftovers"))
     return CopySeen(
@@ -97,13 +99,17 @@ def read_copy(text: str, *, where: str) -> CopySeen:
         marks=parse_marks(sections["pair"]) if sections.get("pair") else None,
         server_runs=bool(sections.get("server")),
         written=" ".join(sections.get("written", "").split()[5:8]),
-        history=_read_history(sections.get("history", ""), data),
+        history=_read_history(histories, data.timeline) if data else {},
     )
 
 
-def _read_history(text: str, data: ControlData | None) -> dict[int, str]:
-    """Find the history of the data's timeline. A standby fetches later histories even if it cannot follow them."""
-    own = text.partition(f"/{data.timeline:08X}.history\n")[2] if data else ""
+def _can_follow(data: ControlData, history: Mapping[int, str]) -> bool:
+    """A standby fetches the history and the WAL of a later timeline even if its own data is past the fork."""
+    return lsn(data.position) <= lsn(history.get(data.timeline, data.position))
+
+
+def _read_history(text: str, timeline: int) -> dict[int, str]:
+    own = text.partition(f"/{timeline:08X}.history\n")[2]
     return parse_history(own.partition(".history\n")[0])
 
 
