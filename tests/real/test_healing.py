@@ -182,6 +182,18 @@ def test_the_primary_serves_when_its_standby_shuts_down_without_the_witness(pair
     assert pair.sql(primary, "select pg_postmaster_start_time()") == started
 
 
+def test_a_local_consumer_that_hangs_does_not_hold_up_a_switchover(pair: RealLab) -> None:
+    primary, standby = pair.primary, pair.standby
+    receive = ("pg_recvlogical", "-p5432", "-dpostgres", "-Shung", "--create-slot", "--start", "--file=/dev/null")
+    pair.execute(primary, "systemd-run", "--uid=postgres", "--unit=hung", *receive)
+    streams = "select 1 from pg_stat_replication where application_name = 'pg_recvlogical' and state = 'streaming'"
+    wait_for(lambda: pair.sql(primary, streams), "the consumer", every=1)
+    pair.execute(primary, "systemctl", "kill", "--signal=STOP", "hung")
+    pair.run("switchover", INSTANCE, "--yes")
+    pair.execute(primary, "systemctl", "kill", "--signal=KILL", "hung")
+    assert wait_for_redundancy(pair) == standby
+
+
 def test_a_standby_waits_out_a_full_disk_and_keeps_its_data(pair: RealLab) -> None:
     node, ballast = pair.standby, "/var/lib/postgresql/ballast"
     fill = f"fallocate -l $(($(df -B1 --output=avail /{DATA} | tail -n 1) - 1000000)) {ballast}; sync {ballast}"

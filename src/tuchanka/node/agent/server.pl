@@ -369,8 +369,9 @@ sub find_last_progress {
 }
 
 # Returns the number of the server's processes, and the bytes and CPU ticks of the processes that an action waits for.
+# A process that only rejects a login has no title, and is no progress.
 sub measure_work {
-    my ( $bytes, $ticks, @pids ) = ( 0, 0, list_server_processes() );
+    my ( $bytes, $ticks, @pids ) = ( 0, 0, grep { read_title($_) =~ /^postgres: / } list_server_processes() );
     for my $pid ( grep { read_title($_) =~ /^postgres: (?:.*?: )?(?:startup|checkpointer|walsender)\b/ } @pids ) {
         $bytes += $_ for read_file("/proc/$pid/io") =~ /^[rw]char: (\d+)/mg;
         my @stat = split ' ', read_file("/proc/$pid/stat") =~ s/.*\) //sr;
@@ -435,16 +436,15 @@ my $CONSUMERS_S = 2;
 
 # After its shutdown checkpoint, a server waits until every WAL client has confirmed all WAL. A foreign client may never do so.
 # For a logical consumer it waits before that checkpoint, and consumers have a long wal_sender_timeout.
+# The signal is repeated: after the first, a walsender can block while it sends its last message to a client that hangs.
 sub unblock_stop {
     my ( $watch, $elapsed_s ) = @_;
-    if ( $elapsed_s >= $CONSUMERS_S && !$watch->{has_ended_consumers}++ ) {
-        my @consumers = grep { read_title($_) =~ /\bwalsender\b.*START_REPLICATION/ } @{ $watch->{streams} };
-        log_warning("ended logical consumers that delayed the shutdown: @consumers") if @consumers && kill 'TERM', @consumers;
-    }
-    return if !@{ $watch->{streams} } || !is_in_state( $SHUT_DOWN, $SHUT_DOWN_STANDBY );
-    return if $elapsed_s < ( $watch->{shut_down_s} //= $elapsed_s ) + 0.3;
-    my $ended = kill 'TERM', grep { read_title($_) =~ /\bwalsender\b/ } splice @{ $watch->{streams} };
-    log_warning("ended $ended WAL clients that had not confirmed the shutdown checkpoint") if $ended;
+    my @senders = grep { read_title($_) =~ /\bwalsender\b/ } @{ $watch->{streams} } or return;
+    my $is_late = is_in_state( $SHUT_DOWN, $SHUT_DOWN_STANDBY ) && $elapsed_s >= ( $watch->{shut_down_s} //= $elapsed_s ) + 0.3;
+    my @ended   = grep { $is_late || $elapsed_s >= $CONSUMERS_S && read_title($_) =~ /START_REPLICATION/ } @senders or return;
+    kill 'TERM', @ended;
+    my @new = grep { !$watch->{ended}{$_}++ } @ended;
+    log_warning("ended WAL clients that delayed the shutdown: @new") if @new;
     return;
 }
 

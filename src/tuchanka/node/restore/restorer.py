@@ -41,9 +41,7 @@ from tuchanka.node.restore.plan import RestoreStep, make_plan
 Steps = tuple[RestoreStep, ...]
 STREAM_S = 20.0
 """A standby that answers and makes no progress streams within this time, or its data does not fit the primary's."""
-AGAINST_DATA = re.compile(
-    r"has already been removed|is not a child of|is not in this server's history|minimum recovery point|identifier differs"
-)
+AGAINST_DATA = re.compile(r"has already been removed|this server's history|minimum recovery point|identifier differs")
 """Only these errors, or the plan's own facts, let a node replace its data without an administrator."""
 
 

@@ -121,6 +121,7 @@ table find_last_progress => { measure_work => '1 9000 0', look_at(2) },
 
 table measure_work => { @process, 'proc/9/cmdline' => 'postgres: startup', 'proc/9/io' => "wchar: 5\n", 'proc/9/stat' => '9 (x) ' . '2 ' x 20 },
     [ 'the replay counts as work',          '= 1 5 4' ],
+    [ 'a rejected login is not counted',    '= 0 0 0', 'proc/9/cmdline' => '/usr/bin/postgres -D data' ],
     [ 'a session does not',                 '= 1 0 0', 'proc/9/cmdline' => 'postgres: app idle' ],
     [ 'a process may end meanwhile',        '= 1 5 0', 'proc/9/stat' => undef ];
 
@@ -167,7 +168,8 @@ table unblock_stop => { stop_at(1), control(1), read_title => 'postgres: walsend
     [ 'a consumer is ended before the checkpoint', 'kill(TERM 9), log_warning, =', control(3), stop_at(2), read_title => $consumer ],
     [ 'but not at once',                       '=',             control(3), read_title => $consumer ],
     [ 'a physical client is not',              '=',             control(3), stop_at(2) ],
-    [ 'no other process is ended',             'kill(TERM), =', read_title => 'sshd', kill => 0 ];
+    [ 'a client that stays is signalled again', 'kill(TERM 9), =', args => [ { streams => [9], shut_down_s => 0, ended => { 9 => 1 } }, 1 ] ],
+    [ 'no other process is ended',             '=',             read_title => 'sshd' ];
 
 table note_successors => { 'run/db.successors' => 'old' },
     [ 'streaming standbys are noted',       '= 1, +run/db.successors', fetch_rows => list( ['b'], ['asked'] ) ],
