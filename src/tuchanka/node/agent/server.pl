@@ -350,7 +350,7 @@ sub kill_action {
 # or for restore_command; one such look may be chance.
 sub is_following {
     my ( $watch, $elapsed_s ) = @_;
-    return 0 if $elapsed_s < 1;
+    return 0 if $elapsed_s < 1 || read_file($PID_FILE) =~ /^ready/m;    # then PAF completes the start
     my @children = list_children( find_postmaster() );
     return 1 if $elapsed_s >= 3 && grep { read_title($_) =~ /: walreceiver streaming\b/ } @children;
     my ($startup) = grep { read_title($_) =~ /: startup\b/ } @children or return 0;

@@ -147,7 +147,7 @@ def decide(own: NodeFacts, peers: Mapping[str, PeerFacts], record: Record) -> De
     for name, nodes in serving.items():
         if len(nodes) > 1:
             return Decision(State.REFUSED, f"{name} has two primaries, {' and '.join(nodes)}; power one of them off")
-    if all(nodes or name in own.primaries for name, nodes in serving.items()):
+    if serving and all(nodes or name in own.primaries for name, nodes in serving.items()):
         return _decide_restore(own, record)
     if "pacemaker" in own.units:
         return Decision(State.AWAITING_PRIMARY)

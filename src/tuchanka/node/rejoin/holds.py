@@ -1,6 +1,8 @@
 """Why a node must not act by itself: an administrator has stopped something, or the node is damaged."""
 
+import math
 import shlex
+import time
 import xml.etree.ElementTree as ET
 from collections.abc import Collection
 from pathlib import Path
@@ -55,8 +57,9 @@ async def find_damage(machine: Runner, settings: NodeSettings) -> str:
     """Return the damage that the agent or a server has reported since the node last worked, and record it."""
     if Path(files.STORAGE_FAILED).exists():
         return "its storage has failed a write"
-    search = "journalctl --quiet --output=cat --priority=err"
-    search += f" --since=@{Path(files.WANTED).stat().st_mtime:.0f} --identifier=postgres-$0"
+    age_s = state.measure_age(files.WANTED)
+    worked_at = time.time() - (age_s if math.isfinite(age_s) else 0)  # an administrator has just stopped the node
+    search = f"journalctl --quiet --output=cat --priority=err --since=@{worked_at:.0f} --identifier=postgres-$0"
     for kept in () if Path(files.DAMAGE).exists() else settings.instances:
         script = f'lines=$({search}) || exit; echo "$lines" | grep -Em1 {shlex.quote(DAMAGE)} || true'
         if line := (await machine.run(["sh", "-c", script, kept.name])).stdout.strip():

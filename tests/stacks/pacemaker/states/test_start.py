@@ -231,6 +231,11 @@ def test_both_nodes_let_a_sole_copy_go_first(case: str):
     assert all(f"{NODE} goes first" in reason for _, reason in decisions.values())
 
 
+def test_a_node_without_copies_starts_its_cluster_software():
+    own = NodeFacts("a", "prod", {}, units=frozenset({"corosync"}))
+    assert decide(own, {}, Record()).state is State.STARTING
+
+
 def test_two_primaries_are_left_to_an_administrator():
     peers = dict.fromkeys("bc", PeerFacts({"shop": "primary"}))
     decision = decide(NodeFacts("a", "prod", {"shop": "a"}), peers, Record())

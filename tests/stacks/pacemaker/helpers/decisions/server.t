@@ -103,6 +103,7 @@ table is_following => { %children, 'proc/9/cmdline' => 'postgres: walreceiver st
 
 table is_following => { %children, 'proc/9/cmdline' => 'postgres: startup', 'proc/9/stat' => '9 (x) S 8', control(5), args => [ { sleeps => 9 }, 1 ] },
     [ 'a standby waits for WAL',            '= 1' ],
+    [ 'a ready server is left to PAF',      '= 0', 'data/postmaster.pid' => "8\nready   \n" ],
     [ 'one look may be chance',             '=', args => [ {}, 1 ] ],
     [ 'a replay is awaited',                '=', 'proc/9/stat'            => '9 (x) R 8' ],
     [ 'and so is a file from the archive',  '=', 'proc/9/task/9/children' => '10' ],
