@@ -160,7 +160,7 @@ def test_a_standby_rejoins_and_takes_over_during_a_batch_job(pair: RealLab, requ
     pair.run("power-off", node)
     pair.run("power-on", node)
     wait_for(lambda: "has rejoined its cluster" in read_journal(pair, node), "the rejoin", every=1)
-    assert not ask(pair, node, "select 1")
+    assert "not yet accepting connections" in ask(pair, node, "select 1")
     wait_for(lambda: '"ticket": true' in pair.execute(node, "cat", PairFiles(INSTANCE).report), "a ticket", every=1)
     pair.run("power-off", primary)
     wait_for(lambda: ask(pair, node, "select pg_is_in_recovery()") == "f", "a failover", every=1)

@@ -286,7 +286,10 @@ def test_beyond_its_limits_a_node_still_starts_a_cluster_that_is_down(node: Fake
 def test_a_standby_is_copied_only_on_evidence_against_its_data(
     node: FakeNode, error: str, is_copied: bool, capsys: pytest.CaptureFixture[str]
 ):
-    node.cure, node.answers[LAST_WORDS] = "basebackup", Completed(0, f"FATAL:  {error}", "")
+    node.cure, node.answers[LAST_WORDS] = (
+        "basebackup",
+        Completed(0, f"FATAL:  {error}\nLOG:  starting PostgreSQL", ""),
+    )
     node.when(600, cure="")
     assert (node.heal(), "basebackup" in node.effects) == (0, is_copied)
     assert is_copied or f"does not stream after a restart: {error}" in capsys.readouterr().err

@@ -12,7 +12,7 @@ from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.base.sizes import size
-from tuchanka.node.postgres.complaints import last_complaint
+from tuchanka.node.postgres.complaints import BEGINS_ANEW, last_complaint
 from tuchanka.node.postgres.psql import as_owner
 
 TRIAL_S = 60.0
@@ -76,7 +76,8 @@ async def refusal(machine: Runner, paths: InstancePaths) -> str:
     return "" if WITH_THE_DATA.search(said) else said
 
 
-async def last_words(machine: Runner, paths: InstancePaths, *, since_s: float = 600) -> str:
-    """Return what the instance's own server complained of when it last ended; empty where it didn't."""
-    lines = ["journalctl", "-t", f"postgres-{paths.instance}", f"--since=-{since_s:.0f}s", "-n", "200", "-o", "cat"]
-    return last_complaint((await machine.run(lines, check=False)).stdout)
+async def last_words(machine: Runner, paths: InstancePaths, *, since_s: float) -> str:
+    """Return the last fatal error of the instance's server, which may have been started again since; or nothing."""
+    lines = ["journalctl", "-t", f"postgres-{paths.instance}", f"--since=-{since_s:.0f}s", "-n", "500", "-o", "cat"]
+    runs = BEGINS_ANEW.split((await machine.run(lines, check=False)).stdout)
+    return next(filter(None, map(last_complaint, reversed(runs))), "")

@@ -159,9 +159,11 @@ class Restorer(ABC):
         Raises:
             DeploymentError: a standby does not stream although its data was copied, or a copy would not help.
         """
+        began = time.monotonic()
         while (failed := await self._attempt(steps)) or any(step.action == "attach" for step in steps):
             for name, method in failed.items():
-                complaint = await trial_start.last_words(self.machine, self.settings.instance(name).paths)
+                paths, since_s = self.settings.instance(name).paths, time.monotonic() - began + 1
+                complaint = await trial_start.last_words(self.machine, paths, since_s=since_s)
                 if trial_start.NOT_THE_DATA.search(complaint):
                     raise self._explain_failed_start(name, complaint)
                 if method == "restart" and not (self.capabilities.is_attended or AGAINST_DATA.search(complaint)):
@@ -177,7 +179,7 @@ class Restorer(ABC):
                         code="not-streaming",
                     )
                 self.failed_methods[name].add(method)
-            steps = await self.plan()
+            steps, began = await self.plan(), time.monotonic()
 
     async def _attempt(self, steps: Steps) -> dict[str, str]:
         """Carry out the steps until a method fails, and return instance → failed method."""
