@@ -58,6 +58,23 @@ def test_memory_that_other_programs_hold_is_left_to_them() -> None:
     assert derive(replace(LARGE, available=9 * GB)).settings["shared_buffers"] == "2GB"
 
 
+def test_only_a_new_instance_gets_english_messages_and_other_languages_get_the_sqlstate() -> None:
+    def list_messages(topology: Topology) -> tuple[str, str]:
+        return rendered(topology)["lc_messages"], rendered(topology).get("log_line_prefix", "")
+
+    german = parse(f'locale = "de_DE.UTF-8"\n{SERVERS}', "servers.toml")
+    assert list_messages(german) == ("de_DE.UTF-8", "%m [%p] %e ")
+    assert "lc_messages" not in derive(LARGE, topology=german, is_new=False).settings
+    assert list_messages(replace(german, derived_settings={"shop": derive(LARGE, topology=german).settings})) == (
+        "C",
+        "",
+    )
+    assert list_messages(parse(f'locale = "de_DE.UTF-8"\n{SERVERS}settings.lc_messages = "C"\n', "a.toml")) == (
+        "C",
+        "",
+    )
+
+
 def test_the_topology_wins() -> None:
     own = parse(f'{SERVERS}settings.shared_buffers = "1GB"\n', "servers.toml")
     assert "shared_buffers" not in derive(LARGE, topology=own).settings

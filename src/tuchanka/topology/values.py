@@ -360,7 +360,7 @@ def is_setting(name: str, value: str) -> bool:
     """Say whether the ``settings`` of an adopted instance can have the parameter."""
     try:
         _parameter_value(value)
-        return not controlled(_parameter_name(name)) and name not in LOG_FILES
+        return not controlled(_parameter_name(name)) and name not in {*LOG_FILES, "lc_messages"}
     except ValueError:
         return False
 

@@ -23,7 +23,7 @@ from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres.written import Tail
 from tuchanka.node.rejoin import files, state
 from tuchanka.node.rejoin.actor import Actor
-from tuchanka.node.rejoin.holds import find_suspension
+from tuchanka.node.rejoin.holds import DAMAGE, find_suspension
 from tuchanka.node.rejoin.limits import MAX_STARTS, STABLE_S, Record
 from tuchanka.node.restore.facts import Capabilities, NodeSeen, Room, Seen
 from tuchanka.node.restore.plan import make_plan
@@ -109,6 +109,20 @@ def test_a_copy_is_repeated_once_and_forgotten_after_an_hour():
     assert [Record(begun_copies=begun).may_copy for begun in range(3)] == [True, True, False]
     copied = Record(begun_copies=1, has_copied=True)
     assert [copied.forget(healthy_s).may_copy for healthy_s in (0, 3599, 3600)] == [False, False, True]
+
+
+@pytest.mark.parametrize(
+    ("line", "is_damage"),
+    [
+        ("2027-01-31 09:00:00 UTC [7] FATAL:  invalid page in block 3 of relation base/5/16384", True),
+        ("2027-01-31 09:00:00 UTC [7] XX001 FATAL:  ungültige Seite in Block 3 von Relation base/5/16384", True),
+        ("2027-01-31 09:00:00 UTC [7] 58030 PANIQUE:  erreur d'entrée/sortie", True),
+        ("2027-01-31 09:00:00 UTC [7] 53100 PANIK:  konnte nicht schreiben", False),
+        ("2027-01-31 09:00:00 UTC [58030] FATAL:  the database system is starting up", False),
+    ],
+)
+def test_damage_is_recognised_in_any_language(line: str, is_damage: bool):
+    assert subprocess.run(["grep", "-qE", DAMAGE], input=line.encode(), check=False).returncode == (not is_damage)
 
 
 PAIRS = '<s><nvpair name="{}" value="{}"/></s>'.format

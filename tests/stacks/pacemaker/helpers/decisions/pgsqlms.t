@@ -107,12 +107,13 @@ my @waiting = ( @monitor, 'run/db.alone' => "b\n" );
 table \&agent => { @copies, action('start'), acts => 'system()', output => [ "runtime.members.1.x\n", '' ] },
     [ 'a copy that starts alone has no score', 'system(*--delete), exit 0, +run/db.alone, says WARNING*' ],
     [ 'a start with the others keeps it',      'exit 0', output => $node{output} ],
+    [ 'a member that only waits is missing',   'system(*--delete), exit 0, +run/db.alone, says WARNING*', output => [ $node{output}, "tuchanka-waiting,9,2\n" ] ],
     [ 'an agreed start keeps it',              'exit 0', 'run/start-agreed' => '' ],
     [ 'the sole copy keeps it',                'exit 0', @pair, 'Pair::is_sole' => 1 ],
     [ 'a stop keeps it',                       'exit 0', action('stop') ],
     [ 'the copy goes on waiting',              "exit 0, +$permit", @waiting ],
     [ 'the others end the wait',               "system(*--update=1), exit 0, +$permit, -run/db.alone", @waiting, output => [ $node{output}, '' ] ],
-    [ 'a score from a primary ends it',        "exit 0, +$permit, -run/db.alone", @waiting, output => [ '', 1000 ] ],
+    [ 'a score from a primary ends it',        "exit 0, +$permit, -run/db.alone", @waiting, output => [ '', '', 1000 ] ],
     [ 'only a waiting copy gets a score',      "exit 0, +$permit", @monitor, output => [ $node{output}, '' ] ];
 
 my $guards = 'paf Switchover::promote LastRecord::begin_demotion Pair::allow_promotion Pair::note_demotion() Pair::note_stop Pair::offer_standby';
