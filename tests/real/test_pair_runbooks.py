@@ -12,6 +12,7 @@ from tests.real.test_deploy_archive import ON_HOST, wait_until_whole
 from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
 from tests.real.test_deploy_upgrade import APPLY, as_lab, primary
 from tests.refusals import check_json_error
+from tuchanka.topology.load import load
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -98,7 +99,17 @@ def test_the_loss_of_the_sole_copy_is_accepted_and_its_node_returns(bed: Bed) ->
     assert "after WAL position" in run(bed, preview)
     run(bed, force)
     as_lab(bed).sql("pg2", "insert into kept values ('pg2')")
+    waiting = "select count(*) from pg_ls_archive_statusdir() where name like '%history.ready'"
+    wait_for(lambda: as_lab(bed).sql("pg2", waiting) == "0", "the archived timeline", every=1)
+    address = load(bed.file).clusters[0].node("pg1").address
+    bed.on(
+        "pg2",
+        f"nft 'table inet cut {{ chain in {{ type filter hook input priority 0; ip saddr {address} drop; }}; }}'",
+    )
     power_on(bed, "pg1")
+    wait_for(lambda: "the archive shows" in bed.on("pg1", "journalctl -b -u tuchanka-rejoin"), "the refusal", every=1)
+    assert not bed.on("pg1", "pgrep -x 'postgres|pacemakerd' || true")
+    bed.on("pg2", "nft delete table inet cut")
     assert "it was running alone" in refuse(bed, ["restore", "pg1"], "only-copy")
     run(bed, ["restore", "pg1", "--force"])
     assert read_rows(bed, "pg1") == {"both", "pg2"}
