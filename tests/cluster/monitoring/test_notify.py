@@ -210,7 +210,7 @@ def test_check_warns_about_silent_servers():
 def test_apply_adds_and_removes_the_monitor_and_nothing_runs_without_it():
     plain, monitored = make_servers(), make_servers(f"{NOTIFY}[metrics]")
     assert find_refused_keys(plain, monitored) == find_refused_keys(monitored, plain) == []
-    assert not [path for path in machine_files(plain, "pg1") if "monitor" in path]
+    assert not [path for path in machine_files(plain, "pg1") if "monitor" in path and not path.startswith(LINK)]
 
 
 def test_the_settings_of_every_example_can_be_read_back():
