@@ -51,6 +51,7 @@ async def running(
         stderr=asyncio.subprocess.PIPE,
         limit=LINE_BYTES,
         cwd="/",
+        start_new_session=True,  # Linux shares the CPUs between sessions first; see ``raise_priority``
     )
     stdout = _stream(process.stdout)
 
