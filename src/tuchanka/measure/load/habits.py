@@ -66,6 +66,11 @@ class Habit:
     remove: str = ""
     functions: str = ""
 
+    @property
+    def is_consumer(self) -> bool:
+        """Whether the habit reads a logical slot."""
+        return self.needs == "logical decoding"
+
 
 HABITS: Mapping[str, Habit] = {
     name: Habit(name, **keys)

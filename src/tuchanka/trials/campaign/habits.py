@@ -157,11 +157,19 @@ class HabitRunner:
 
     # While the trial runs
 
-    async def start(self) -> None:
-        """Begin the rounds of all habits."""
+    async def start_consumers(self) -> None:
+        """Begin the rounds that read a logical slot. A standby keeps a new failover slot only after it was read."""
+        if self._tasks:
+            return
         self._tasks += [asyncio.create_task(self._watch_role(node)) for node in self.site.servers]
         await wait_until(truth(lambda: bool(self._primary)), deadline_s=START_S, what="a primary for the habits")
-        loops = [self._repeat(habit) for habit in self.habits if habit.work and not habit.is_heavy]
+        self._tasks += [asyncio.create_task(self._repeat(habit)) for habit in self.habits if habit.is_consumer]
+
+    async def start(self) -> None:
+        """Begin the rounds of all habits."""
+        await self.start_consumers()
+        light = [habit for habit in self.habits if habit.work and not habit.is_heavy]
+        loops = [self._repeat(habit) for habit in light if not habit.is_consumer]
         loops += [
             self._repeat_on_standby(habit, node)
             for habit in self.habits

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 
@@ -42,6 +42,27 @@ class TrialHabits:
     mix: Mix
     keeps_commits: bool
     is_upgraded: bool
+
+
+@dataclass(frozen=True, slots=True)
+class HabitSwitch:
+    """Starts and stops the habits of a trial, if the trial has any. They run for ``lead_s`` before the fault."""
+
+    progress: Progress
+    runner: HabitRunner | None = None
+    lead_s: float = 0.0
+
+    async def start(self) -> None:
+        """Start the habits, and return when the fault is due."""
+        if self.runner:
+            with self.progress.step("habits", f"{len(self.runner.habits)} for {self.lead_s:.0f} s"):
+                await self.runner.start()
+                await asyncio.sleep(self.lead_s)
+
+    async def stop(self) -> None:
+        """End the habits' rounds; safe to repeat."""
+        if self.runner:
+            await self.runner.stop()
 
 
 def find_site(deployment: Deployment, cluster: Cluster, instance: Instance) -> LoadSite:
@@ -84,22 +105,14 @@ async def loaded(
     add: Callable[[Event], None],
     progress: Progress,
     habits: TrialHabits | None = None,
-) -> AsyncIterator[Callable[[], Awaitable[None]]]:
+) -> AsyncIterator[HabitSwitch]:
     """Keep the load on as long as the block runs; nothing where none was asked for.
 
-    The block gets a function that starts the habits, and returns when the fault is due. If the block fails, the
-    load's objects stay until ``remove_leftovers``.
+    If the block fails, the load's objects stay until ``remove_leftovers``.
     """
     runner: HabitRunner | None = None
-
-    async def start_habits() -> None:
-        if runner and habits:
-            with progress.step("habits", f"{len(runner.habits)} for {habits.mix.lead_s:.0f} s"):
-                await runner.start()
-                await asyncio.sleep(habits.mix.lead_s)
-
     if load is None:
-        yield start_habits
+        yield HabitSwitch(progress)
         return
     site, endpoint = find_site(deployment, cluster, instance), find_own_endpoint(deployment.topology, instance)
     config = Config(
@@ -140,12 +153,14 @@ async def loaded(
                 runner = HabitRunner(site, [HABITS[name] for name in chosen.habits], chosen.table_bytes)
                 stack.push_async_callback(runner.close)
                 await runner.set_up(primary)
+                await runner.start_consumers()
         async with running(deployment, "tuchanka.measure.load", to_json(config), add, what="the load"):
-            with progress.step("load", f"{load.rate} a second"):
-                await asyncio.sleep(BEFORE_S)
-            yield start_habits
-            if runner:
-                await runner.stop()
+            if not habits:  # the habits' own time before the fault is at least as long
+                with progress.step("load", f"{load.rate} a second"):
+                    await asyncio.sleep(BEFORE_S)
+            switch = HabitSwitch(progress, runner, habits.mix.lead_s if habits else 0.0)
+            yield switch
+            await switch.stop()
         counted = await ask_primary(deployment, cluster, instance, count, what="to count the load's commits on")
         add(counted)
         if runner:

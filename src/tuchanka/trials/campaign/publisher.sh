@@ -8,7 +8,7 @@ case $action in
 create)
     port=$3 address=$4
     shift 4
-    initdb --pgdata "$data" --auth-local peer --auth-host reject --locale C --encoding UTF8 >/dev/null
+    initdb --no-sync --pgdata "$data" --auth-local peer --auth-host reject --locale C --encoding UTF8 >/dev/null
     {
         echo "local all all peer"
         for client; do echo "host postgres publisher $client/32 scram-sha-256"; done
@@ -24,7 +24,7 @@ min_wal_size = 32MB
 wal_level = logical
 wal_sender_timeout = 10s
 SETTINGS
-    sync "$data/pg_hba.conf" "$data/postgresql.conf"
+    sync --file-system "$data"
     ;;
 serve)
     exec postgres -D "$data"

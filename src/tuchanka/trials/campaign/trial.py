@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass, field
 from itertools import chain
@@ -56,7 +56,7 @@ from tuchanka.trials.campaign.evidence import (
     waiting_log_sampled,
 )
 from tuchanka.trials.campaign.history import History
-from tuchanka.trials.campaign.loaded import TrialHabits, loaded, remove_leftovers
+from tuchanka.trials.campaign.loaded import HabitSwitch, TrialHabits, loaded, remove_leftovers
 from tuchanka.trials.campaign.pinned import pin_writer, run_cancelling_client
 from tuchanka.trials.campaign.plan import INTERRUPTED
 from tuchanka.trials.campaign.promises import BY_NAME, instances_of, promises
@@ -199,7 +199,7 @@ async def _heal_at_any_rate(trial: Trial, state: _TrialState, progress: Progress
 
 def _keep_load(
     deployment: Deployment, trial: Trial, history: History, progress: Progress
-) -> AbstractAsyncContextManager[Callable[[], Awaitable[None]]]:
+) -> AbstractAsyncContextManager[HabitSwitch]:
     habits = None
     if trial.load and trial.load.habits:
         mix = draw_mix(trial.load.habits, trial.seed, trial.number)
@@ -237,7 +237,7 @@ async def _break_and_repair(
     application = TrialApplication(trial.application, trial.objectives, number, history, progress)
     try:
         async with (
-            _keep_load(deployment, trial, history, progress) as start_habits,
+            _keep_load(deployment, trial, history, progress) as habits,
             transacting(deployment, cluster, trial.instance, trial.workload, number, history, keeps_all=keeps_all),
             pin_writer(deployment, cluster, trial.instance, pinned, number, history.add),
             cancelling if "retries" in _promises(deployment, trial) else nullcontext(),
@@ -248,7 +248,7 @@ async def _break_and_repair(
         ):
             with progress.step("heartbeat", cluster.name):
                 await wait_until(truth(lambda: are_steady(watches)), deadline_s=STEADY_S, what="a steady heartbeat")
-            await start_habits()
+            await habits.start()
             with progress.step(trial.fault.name, trial.target.name) as note:
                 returned = await _break(deployment, trial, state, watches, history, note)
                 if returned:
@@ -268,6 +268,7 @@ async def _break_and_repair(
             history.add(RestoreStarted(time.monotonic(), number, trial.target.name))
             await _recover(deployment, trial, () if returned else watches, history, progress)
             history.add(Healthy(time.monotonic(), number, cluster.name))
+            await habits.stop()
             await alarms_closed(deployment, cluster, number, history.add)
             await _watch_aftermath()
             await application.wait_for_recovery()
