@@ -124,7 +124,7 @@ async def make_aside(machine: AsideHost, aside: Aside, point: RecoveryPoint, sub
     )
     recovery = Recovery(machine, paths, original.instance, aside.port, point, f"{paths.data}/server.log", note)
     async with recovery.resumable():
-        later = await _replay_apart(recovery)
+        later = await recovery.replay_with_tablespaces(lambda known: Command(apart.replay(paths, known), user=None))
         recovered = await recovery.verify()
     await psql(machine, aside.port, apart.CUT_OFF)
     await pg_ctl.stop(machine, paths)
@@ -140,18 +140,6 @@ async def _resume_aside(machine: Runner, aside: Aside, options: Sequence[str], n
         return False
     later = await machine.run(["test", "-e", f"{aside.paths.data}.tablespaces/later-1"], check=False)
     return later.status != 0 and await pg_ctl.port(machine, aside.paths) in {None, aside.port}
-
-
-async def _replay_apart(recovery: Recovery) -> list[str]:
-    """Replay the WAL, and return the locations of the tablespaces that were created after the backup."""
-    later: list[str] = []
-    while log := await recovery.replay(Command(apart.replay(recovery.paths, later), user=None)):
-        location = apart.unknown_tablespace(log)
-        if not location or location in later:
-            raise recovery.explain_failure(log)
-        await storage.run_as_root(recovery.machine, "tablespace", (location,))
-        later.append(location)
-    return later
 
 
 def _file(text: str) -> File:

@@ -48,6 +48,25 @@ grep '^/' "$2" | while IFS= read -r location; do
     printf '%s\n' "$there" | grep -qxF -e "$location" || rm -rf "$location/PG_$3_"*
 done
 """
+# A lost data directory names no locations, so the replay of CREATE TABLESPACE may have met such files. Then the link is
+# younger than the restore, and the directory is older, or of unknown age. Arguments: as for FORGET, and RESTORED.
+STALE = r"""
+set -e
+restored=$(stat -c %Y "$1/$4")
+find "$1/pg_tblspc" -type l -newer "$1/$4" -exec readlink {} + | while IFS= read -r location; do
+    born=$(stat -c %W "$location/PG_$3_"* | sort -n | head -n 1)
+    if [ "$born" -le "$restored" ] && ! grep -qxF -e "$location" "$2"; then
+        rm -f "$1/$4" && sync "$1"
+        printf '%s\n' "$location" | tee -a "$2"
+    fi
+done
+"""
+
+
+async def mark_stale_tablespaces(machine: Runner, paths: InstancePaths) -> list[str]:
+    """Return the locations in which a replay may have used old files. The next restore starts anew, without those."""
+    argv = ["sh", "-c", STALE, "stale", paths.data, paths.rewinding, str(paths.version), RESTORED]
+    return (await machine.run(argv, user="postgres")).stdout.splitlines()
 
 
 async def mark_half_changed(machine: Runner, paths: InstancePaths) -> None:

@@ -6,7 +6,7 @@ becomes known only after the verification, so a failed recovery leaves no trace 
 
 import contextlib
 import shlex
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
@@ -22,6 +22,7 @@ from tuchanka.node.archive.recovery import (
     STRIP,
     forget_restore,
     mark_half_changed,
+    mark_stale_tablespaces,
     remember_command,
     restore_backup,
     resume_restore,
@@ -29,7 +30,7 @@ from tuchanka.node.archive.recovery import (
     unmark_command,
 )
 from tuchanka.node.archive.target import RecoveryPoint, find_deviation
-from tuchanka.node.postgres import pg_ctl, psql
+from tuchanka.node.postgres import pg_ctl, psql, storage
 from tuchanka.node.postgres.complaints import complaints
 from tuchanka.node.postgres.data_files import handle
 from tuchanka.node.postgres.long_work import run_long
@@ -124,6 +125,23 @@ class Recovery:
             return ""
         log = await machine.run(["tail", "-n", "200", self.log], user="postgres", check=False)
         return log.stdout or f"FATAL:  {done.stderr.strip() or 'the server has not started'}"
+
+    async def replay_with_tablespaces(self, start: Callable[[Sequence[str]], Command]) -> list[str]:
+        """Replay the WAL, and make the directory of each new tablespace that stops the replay; return these locations.
+
+        ``start`` gets the locations so far, and returns the command that starts the server.
+
+        Raises:
+            DeploymentError: the replay has failed for another reason.
+        """
+        later: list[str] = []
+        while log := await self.replay(start(later)):
+            location = apart.unknown_tablespace(log)
+            if not location or location in later:
+                raise self.explain_failure(log)
+            await storage.run_as_root(self.machine, "tablespace", (location,))
+            later.append(location)
+        return later
 
     def explain_failure(self, log: str) -> DeploymentError:
         """Return the error for a failed replay. The first fatal message is the cause of the later messages."""
@@ -238,8 +256,10 @@ async def _recover(machine: Runner, paths: InstancePaths, port: int, point: Reco
     recovery = Recovery(machine, paths, paths.instance, port, point, paths.log, note)
     settings = shlex.join(f"--{name}={value}" for name, value in (apart.ALONE | UNATTENDED).items())
     async with recovery.resumable():
-        if log := await recovery.replay(Command(pg_ctl.start_command(paths, settings))):
-            raise recovery.explain_failure(log)
+        await recovery.replay_with_tablespaces(lambda _: Command(pg_ctl.start_command(paths, settings)))
+        if stale := await mark_stale_tablespaces(machine, paths):
+            note(f"{', '.join(stale)} had files of the lost data; repeating the recovery without them")
+            return await _recover(machine, paths, port, point, note)
         recovered = await recovery.verify()
         await pg_ctl.stop(machine, paths)
     await machine.run(strip_command(paths).argv, stdin=STRIP.encode(), user="postgres")
