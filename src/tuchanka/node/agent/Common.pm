@@ -153,6 +153,9 @@ sub list_children     { return split ' ', read_file("/proc/$_[0]/task/$_[0]/chil
 # A package upgrade deletes the program that a running server executes.
 sub is_postgres { return ( readlink("/proc/$_[0]/exe") // '' ) =~ m{/postgres(?: \(deleted\))?$} }
 
+# An exiting process loses its program first, then its memory and sockets, and then its working directory. 4 is PF_EXITING.
+sub is_exiting { return read_file("/proc/$_[0]/stat") =~ /.*\)(?: \S+){6} (\d+)/s && $1 & 4 }
+
 # Every process of the server has the data directory as its working directory, even after the postmaster has died.
 sub select_server_processes {
     CORE::state $resolved = do { require Cwd; Cwd::abs_path($DATA) // $DATA };    # only once: the storage may hang later

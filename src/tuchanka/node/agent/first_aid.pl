@@ -70,7 +70,7 @@ sub examine_server {
     $hang ||= describe_lost_memory() || describe_silent_walreceiver() if $answer == $ACCEPTS;
     return $OK if !$hang && $answer == $ACCEPTS;
     Server::close_session();
-    return run_as_user( sub { repair_server( $postmaster, $answer, $hang ) } );
+    return run_as_user( sub { repair_server( $postmaster, $answer, $hang ) }, list_groups() );
 }
 
 # Returns pg_isready's status. The program itself runs only if the login for the monitor's session fails before the deadline.
@@ -132,7 +132,7 @@ sub run_for_watch {
     return $OK if !wait_for_lock($WATCH_S);
     return $OK if measure_age($PERMIT) * 1000 > ( read_meta('interval') || 0 ) + $TIMEOUT_MS;    # monitors no longer run
     return $OK if !is_managed();
-    return run_as_user( sub { repair_for_watch( $event, $pid ) } );
+    return run_as_user( sub { repair_for_watch( $event, $pid ) }, list_groups() );
 }
 
 sub repair_for_watch {
@@ -268,13 +268,16 @@ sub record_restart {
     return $age_s;
 }
 
-# Returns whether all processes of the server have exited within so many seconds.
+# Returns whether all processes of the server have exited. Each needs CPU time to unmap the shared buffers, so the wait ends
+# only after so many seconds in which none has run, or with the action's time.
 sub kill_server {
-    my $deadline = measure_elapsed() + ( $_[0] // $KILL_S );
-    while ( my @pids = grep { is_postgres($_) } list_server_processes() ) {
+    my $still_s  = $_[0] // $KILL_S;
+    my $deadline = measure_elapsed() + $still_s;
+    while ( my @pids = grep { is_postgres($_) || is_exiting($_) } list_server_processes() ) {
         return 0 if measure_elapsed() > $deadline;
         kill 'KILL', @pids;
         pause(0.02);
+        $deadline = measure_elapsed() + $still_s if measure_remaining() > $still_s && grep { read_state($_) eq 'R' } @pids;
     }
     return 1;
 }
@@ -362,17 +365,20 @@ sub write_probe_file {
 
 # Runs the work in a child as the server's user, and returns its status. Root could still write to a full disk.
 sub run_as_user {
-    my ($work) = @_;
+    my ( $work, @groups ) = @_;
     my $pid = fork // return $OK;
     if ( !$pid ) {
         my ( undef, undef, $uid, $gid ) = getpwnam $USER or exit $OK;    # PAF reports a wrong user
-        ( $(, $) ) = ( $gid, "$gid $gid" );
+        ( $(, $) ) = ( $gid, "$gid $gid @groups" );
         ( $<, $> ) = ( $uid, $uid );
         exit( $> == $uid ? $work->() : $OK );
     }
     waitpid $pid, 0;
     return $? >> 8;
 }
+
+# A server needs its user's further groups, such as ssl-cert for its key. A directory service may not answer.
+sub list_groups { return qx{timeout 2 id -G \Q$USER\E} =~ /\d+/g }
 
 # Returns false if the instance's lock is still taken after so many seconds.
 sub wait_for_lock {

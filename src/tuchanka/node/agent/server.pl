@@ -295,6 +295,9 @@ sub supervise {
     }
     return $OK if $? == 0;
     my $status = $? >> 8 || $ERR_GENERIC;
+
+    # A server that crashes during its stop has stopped. After a failed stop, Pacemaker would fence the node.
+    return $OK     if $action eq 'stop' && FirstAid::run_as_user( \&FirstAid::kill_server );
     return $status if $stops || !raise_settings($began);
     exec $^X, $0, $action if $action eq 'start';
     exec 'sh', '-c', '"$0" "$1" start && exec "$0" "$1" promote', $^X, $0 or return $status;    # Pacemaker would wait a minute

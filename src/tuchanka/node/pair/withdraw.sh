@@ -28,6 +28,16 @@ list_processes() {
     } | awk -F / '{ print $(NF - 1) }'
 }
 
+# A process that is exiting (PF_EXITING, 4 in its flags) serves no one, but needs seconds to unmap large buffers.
+list_serving() {
+    for pid in $(list_processes); do
+        { read -r stat <"$root/proc/$pid/stat"; } 2>/dev/null || stat=
+        # shellcheck disable=SC2086 # the fields after the program's name
+        set -- ${stat##*) }
+        [ $((${7-0} & 4)) != 0 ] || echo "$pid"
+    done
+}
+
 case ${MONITOR_SERVICE_RESULT-} in
     signal | core-dump) ;;
     *) exit 0 ;; # sbd could not start, or has left the reset to the watchdog
@@ -40,7 +50,7 @@ systemctl stop --no-block tuchanka-rejoin.service corosync.service
 directories=$(read_parameter pgsqlms datadir)
 [ -n "$directories" ] || refuse "the CIB names no data directory"
 # The unit's timeout ends this loop. Without its permits, postgres-watch starts no server.
-while rm -f "$root"/run/tuchanka/*.permit; processes=$(list_processes); [ -n "$processes" ]; do
+while rm -f "$root"/run/tuchanka/*.permit; processes=$(list_serving); [ -n "$processes" ]; do
     ! systemctl is-active --quiet postgres-watch || systemctl stop postgres-watch
     # shellcheck disable=SC2086 # one argument for each process, which may have ended
     kill -KILL $processes 2>/dev/null || :
@@ -58,6 +68,9 @@ echo "the node has lost its quorum, and has stopped its servers and VIPs in plac
 # Remove what a reboot would have removed. The keepers end before Corosync.
 systemctl stop corosync.service
 systemctl reset-failed sbd.service
+# No server can start before the old shared memory is free. That may take ten minutes before the node is reset.
+systemd-notify EXTEND_TIMEOUT_USEC=600000000
+while [ "$(list_processes)" != "$(list_serving)" ]; do sleep 0.1; done
 rm -f "$root/run/tuchanka/start-agreed"
 for instance in $instances; do
     rm -rf "$root/run/tuchanka/$instance".* "${keeper:?}/$instance".* "${keeper:?}/own-vote-$instance"

@@ -18,6 +18,8 @@ note() { echo "$*" >>"$TUCHANKA_ROOT/$(test ! -e "$SBD_WATCHDOG_DEV" || echo dis
 kill() { shift; for pid; do note kill "$pid"; rm -rf "$TUCHANKA_ROOT/proc/$pid"; done; }
 ip() { note ip "$@"; return "${IP-0}"; }
 systemctl() { if [ "$1" = is-active ]; then return "${WATCH-0}"; fi; note systemctl "$@"; }
+alias systemd-notify=:
+sleep() { note sleep; rm -r "$TUCHANKA_ROOT/proc/12"; }
 fence_commits() { cat >/dev/null; echo "${OTHERS-}"; return "${FENCE-0}"; }
 timeout() { if [ "$2" = sh ]; then return "${PACEMAKER-0}"; else echo "${QUORUM-Quorate:   No}"; fi; }
 """
@@ -84,6 +86,14 @@ def test_servers_and_vips_end_while_the_watchdog_counts(tmp_path: Path):
 def test_any_doubt_resets_the_node(tmp_path: Path, changes: dict[str, str], variables: dict[str, str]):
     assert run_script(tmp_path, changes, **variables) != 0
     assert not (tmp_path / "watchdog").exists()
+
+
+def test_a_server_that_is_freeing_its_memory_delays_only_the_rejoin(tmp_path: Path):
+    stat = "1 (post) gres) R 1 1 1 0 -1 {} 0 0\n"
+    assert run_script(tmp_path, {"proc/12/stat": stat.format(0x40044C), "proc/13/stat": stat.format(0x400040)}) == 0
+    armed, disarmed = ((tmp_path / name).read_text().splitlines() for name in ("armed", "disarmed"))
+    assert [line for line in armed if line.startswith(("kill", "sleep"))] == ["kill 11", "kill 13"]
+    assert disarmed[-2:] == ["sleep", "systemctl start --no-block tuchanka-rejoin.service"]
 
 
 def test_a_node_without_first_aid_withdraws_too(tmp_path: Path):

@@ -24,6 +24,7 @@ Type=oneshot
 EnvironmentFile={{sbd}}
 ExecStart={PROGRAM}
 TimeoutStartSec=15
+NotifyAccess=all
 TimeoutStartFailureMode=kill
 Nice=-15
 """
