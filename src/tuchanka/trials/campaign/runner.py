@@ -246,7 +246,10 @@ class _Campaign:
         nodes = [node.name for node in cluster.nodes]
         with contextlib.suppress(TuchankaError):  # a machine that answers nothing any more is healed afterwards
             await heal_all(self.deployment, nodes)
-        await pipeline.roll_back(self.deployment, dict.fromkeys(nodes, START), self.progress)
+        targets, topology = dict.fromkeys(nodes, START), self.deployment.topology
+        if topology.archive and topology.clusters == (cluster,):  # or the nodes would replay all trials from there
+            targets = pipeline.rollback_targets(self.deployment, START)
+        await pipeline.roll_back(self.deployment, targets, self.progress)
         await heal_all(self.deployment, nodes)
         self.history.add(RolledBack(time.monotonic(), number, cluster.name, START))
         await bring_up(self.deployment, cluster, self.progress)
