@@ -11,7 +11,8 @@ from tests.real.lab import CLUSTER, NODES, UP_S, RealLab, new_lab
 
 HEALING = 'rejoin = "automatic"\n'
 COMMIT_FENCE = "fencing = { commit_fence = true }\n"
-SYNCHRONOUS = "synchronous = { fallback = true }\n"
+MAX_WAIT = ', max_wait = "10m"'
+SYNCHRONOUS = f"synchronous = {{ fallback = true{MAX_WAIT} }}\n"
 ARCHIVE = 'archive.host = "witness"\n'
 NOTIFY = """notify.command = 'logger -t notified "$TUCHANKA_EVENT $TUCHANKA_ALARM $TUCHANKA_TEXT"'\n"""
 

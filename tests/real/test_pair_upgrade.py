@@ -12,7 +12,7 @@ from tests.real import test_deploy_upgrade as servers
 from tests.real.bed.driver import BED, Bed
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
-from tests.real.pairs import EXAMPLE, HEALING, lose_standby, read_pair, remove_keys
+from tests.real.pairs import EXAMPLE, HEALING, MAX_WAIT, lose_standby, read_pair, remove_keys
 from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
 from tests.real.test_old_labs import install
 from tests.real.test_pair_runbooks import power_on
@@ -21,7 +21,7 @@ from tuchanka.services.node_package import HOME
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 RELEASED = "445110cf"
-TOO_NEW = "that release has no automatic rejoin"
+TOO_NEW = "that release lacks the key"
 LIST_PACKAGES = f"echo {HOME}/*/tuchanka"
 RUNS_SINCE = "select pg_postmaster_start_time()"
 
@@ -35,7 +35,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def pair(watched: Watched, released: Path, tmp_path: Path) -> Iterator[RealLab]:
     assert watched
     topology = tmp_path / "pair.toml"
-    topology.write_text(remove_keys(EXAMPLE, HEALING, reason=TOO_NEW))
+    topology.write_text(remove_keys(EXAMPLE, HEALING, MAX_WAIT, reason=TOO_NEW))
     with new_lab() as lab:
         RealLab(lab.folder, released).run("--topology", str(topology), "up", seconds=UP_S)
         client.make_database(lab, lab.primary, "select")
@@ -86,7 +86,7 @@ def test_each_node_of_a_half_updated_lab_survives_the_power_loss_of_the_other(pa
 @pytest.fixture
 def bed(released: Path, tmp_path: Path) -> Iterator[Bed]:
     with new_pair_bed("old-pair", tmp_path) as made:
-        made.file.write_text(remove_keys(made.file.read_text(), HEALING, reason=TOO_NEW))
+        made.file.write_text(remove_keys(made.file.read_text(), HEALING, MAX_WAIT, reason=TOO_NEW))
         servers.deploy_release(made, released)
         yield made
 
@@ -118,8 +118,10 @@ def test_servers_start_by_their_old_marks_and_are_updated_by_one_apply(bed: Bed)
 @pytest.fixture
 def healing_bed(tmp_path: Path) -> Iterator[Bed]:
     with new_pair_bed("mixed-pair", tmp_path) as made:
-        made.file.write_text(made.file.read_text() + '[notify]\ncommand = "true"\n')
+        text = made.file.read_text() + '[notify]\ncommand = "true"\n'
+        made.file.write_text(remove_keys(text, MAX_WAIT, reason=TOO_NEW))
         servers.deploy_release(made, install("8425ae85", tmp_path))
+        (tmp_path / "recommended.toml").write_text(text)
         yield made
 
 
@@ -139,6 +141,7 @@ def test_nodes_of_two_releases_start_after_a_blackout_and_are_updated(healing_be
         wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
         assert "state: showing" in bed.on("pg1", "journalctl -b -u tuchanka-rejoin")
         assert sql(servers.primary(bed), f"table before_{number}") == "1"
+    bed.file.with_name("recommended.toml").replace(bed.file)
     with servers.writing(bed):
         bed.tuchanka(*servers.APPLY)
         servers.assert_up_to_date(bed)

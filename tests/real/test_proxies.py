@@ -13,8 +13,9 @@ from tests.manage.apply.test_proxies import HOSTED, THREE_MACHINES
 from tests.patience import HANGS_S
 from tests.real.conftest import Watched
 from tests.real.lab import UP_S, RealLab, new_lab, wait_for
+from tests.real.pairs import HEALING, MAX_WAIT, remove_keys
 from tests.real.test_old_labs import install
-from tests.real.test_pair_upgrade import RELEASED
+from tests.real.test_pair_upgrade import RELEASED, TOO_NEW
 from tests.real.test_routed import EXAMPLE, NODES, PATRONI, PROXIES, as_client, ask, find_primary, run_clients
 from tests.services.drivers import list_commands
 from tuchanka.cluster.deployment.folder import StateFolder
@@ -34,7 +35,7 @@ def lab(
 ) -> Iterator[RealLab]:
     assert watched
     released, file = install(RELEASED, tmp_path_factory.mktemp("released")), tmp_path_factory.mktemp("t") / "t.toml"
-    file.write_text(EXAMPLE.replace(FENCING, request.param).replace('rejoin = "automatic"', ""))
+    file.write_text(remove_keys(EXAMPLE.replace(FENCING, request.param), HEALING, MAX_WAIT, reason=TOO_NEW))
     with new_lab() as made:
         RealLab(made.folder, released).run("--topology", str(file), "up", seconds=UP_S)
         made.run("psql", "shop", "--", "-c", "create user app password 'app'", "-c", "create database app owner app")
@@ -47,7 +48,7 @@ def is_patroni(lab: RealLab) -> bool:
 
 
 def apply(lab: RealLab, text: str, folder: Path) -> None:
-    text = text.replace(FENCING, PATRONI if is_patroni(lab) else FENCING).replace('rejoin = "automatic"', "")
+    text = text.replace(FENCING, PATRONI if is_patroni(lab) else FENCING)
     (folder / "t.toml").write_text(text)
     lab.run("--topology", str(folder / "t.toml"), "apply", "--prune", "--yes", "main", seconds=UP_S)
 
@@ -83,6 +84,7 @@ def test_one_apply_updates_released_proxies_without_an_error(lab: RealLab, tmp_p
     lab.run("status")
     with run_clients(lab, tmp_path):
         lab.run("apply", "--yes", "main", seconds=UP_S)
+        apply(lab, EXAMPLE, tmp_path)  # the further tests run with the keys that the release lacks
     lab.sql(find_primary(lab), "revoke connect on database postgres from public")
     lab.run("status")
 

@@ -175,3 +175,12 @@ class Synchronous:
             "until it has caught up"
         ),
     ] = False
+    max_wait_s: Annotated[
+        int | None,
+        Key(
+            "with `fallback`, under Pacemaker: how long commits may wait for a standby that is busy but makes "
+            "progress; without the key, a batch job can make the primary run alone",
+            "Duration",
+            called="max_wait",
+        ),
+    ] = None

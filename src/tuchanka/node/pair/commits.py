@@ -2,6 +2,7 @@
 
 import math
 
+from tuchanka.node.pair.backlog import Backlog
 from tuchanka.node.pair.election import Election
 from tuchanka.node.pair.fallback import Fallback
 from tuchanka.node.pair.local_server import LocalServer, Look, Replica
@@ -47,7 +48,7 @@ class Commits:
         self.copy, self.host = election.copy, election.copy.host
         self.fallback, self.damping = Fallback(self.copy, server), Damping()
         self.why = ""
-        self._unconfirmed: tuple[float, int] | None = None
+        self.backlog = Backlog()
         self._pair_at, self._retry_s = 0.0, RETRY_S
         self._needs_replay = False
         """Whether commits were blocked although the standby had flushed them, as with ``remote_apply``."""
@@ -56,7 +57,7 @@ class Commits:
     @property
     def blocked(self) -> str:
         """Why commits wait for longer than a fallback takes; empty if they don't."""
-        if self.fallback.longest_wait_s > 2 * self.settings.patience_s and not self.copy.is_sole():
+        if self.why and self.fallback.longest_wait_s > 2 * self.settings.patience_s and not self.copy.is_sole():
             return f"neither the witness nor pair-keeper on {self.settings.peer} lets the primary go on alone"
         return self.fallback.failure
 
@@ -85,7 +86,7 @@ class Commits:
 
     def commit_alone(self) -> None:
         """Let commits return without the standby. Only the sole copy may."""
-        self._unconfirmed = None
+        self.backlog = Backlog()
         self.copy.name_standbys("" if self.copy.is_sole() else None)
 
     def pair_again(self) -> str:
@@ -179,15 +180,16 @@ class Commits:
         self.fallback.expect_waits()
         namesake = self._find_namesake(look) if look else ""
         self.copy.name_standbys(NO_STANDBY if namesake else None)
-        unflushed_s = self._measure_unflushed(look)
-        waited_s = max(unflushed_s, self.fallback.longest_wait_s)
+        backlog = self.backlog
+        backlog.note(self.host.read_clock(), look, self._find_standby(look))
+        waited_s = max(backlog.unflushed_s, self.fallback.longest_wait_s)
         self.why = namesake or self._find_reason_to_go_alone(look, waited_s)
         if not self.why or not self.election.become_sole(self.why):
             return
         self.commit_alone()
         if waited_s > self.settings.patience_s:
             self.damping.note_stall(self.host.read_clock())
-            self._needs_replay = unflushed_s < waited_s / 2
+            self._needs_replay = backlog.awaits_replay or look is None
 
     def _find_reason_to_go_alone(self, look: Look | None, waited_s: float) -> str:
         peer, role = self.settings.peer, self.election.peer
@@ -201,18 +203,18 @@ class Commits:
             return "synchronous_standby_names is overridden"
         if look and waited_s > DISCONNECTED_S and self._find_standby(look) is None:
             return f"{peer} is not streaming"
-        return f"{peer} has not confirmed commits for {waited_s:.1f} s" if waited_s > self.settings.patience_s else ""
+        return self._judge_wait(waited_s)
 
-    def _measure_unflushed(self, look: Look | None) -> float:
-        """Return for how long the standby has lacked some WAL; 0 if the server does not answer."""
-        standby, now = self._find_standby(look), self.host.read_clock()
-        confirmed = (standby and standby.flushed) or 0
-        if look is None or confirmed >= look.flushed:
-            self._unconfirmed = None
-            return 0.0
-        if self._unconfirmed is None or confirmed >= self._unconfirmed[1]:
-            self._unconfirmed = (now, look.flushed)
-        return now - self._unconfirmed[0]
+    def _judge_wait(self, waited_s: float) -> str:
+        """Return why commits have waited too long for a standby that is connected; empty if they may wait on."""
+        settings = self.settings
+        if waited_s <= settings.patience_s:
+            return ""
+        if self.backlog.idle_s > settings.patience_s:
+            return f"{settings.peer} has not confirmed commits for {waited_s:.1f} s"
+        if waited_s > settings.max_wait_s:
+            return f"{settings.peer} is {waited_s:.1f} s behind, which synchronous.max_wait does not allow"
+        return ""
 
     def _find_standby(self, look: Look | None) -> Replica | None:
         """Return the peer's own copy, if that copy is streaming and no other replica has its name."""

@@ -68,7 +68,8 @@ class Settings:
     """What one keeper is told.
 
     ``standby_names`` is the value of ``synchronous_standby_names`` in postgresql.conf. The primary goes on alone when
-    its standby has not confirmed a commit for ``patience_s``. A fenced peer is kept out of Corosync for ``reset_s``.
+    its standby has not confirmed a commit for ``patience_s``; a standby that makes progress gets ``max_wait_s``.
+    A fenced peer is kept out of Corosync for ``reset_s``.
     ``all_instances`` are those of the cluster if all of them are pairs, and is empty otherwise.
     """
 
@@ -83,6 +84,7 @@ class Settings:
     reset_s: int
     all_instances: tuple[str, ...]
     failover_slots: bool = False
+    max_wait_s: int = 0
 
 
 def find_settings_file(instance: str) -> str:
@@ -93,8 +95,9 @@ def find_settings_file(instance: str) -> str:
 def write_settings(settings: Settings) -> str:
     """Return the text of the settings file."""
     fields = asdict(settings)
-    if not settings.failover_slots:  # an earlier keeper does not know the key
-        del fields["failover_slots"]
+    for key in ("failover_slots", "max_wait_s"):
+        if not fields[key]:  # an earlier keeper does not know the key
+            del fields[key]
     return json.dumps(fields, indent=2) + "\n"
 
 

@@ -162,6 +162,13 @@ def _pairs(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
             timing = timing_of(topology, cluster)
             lost_s, failover_s = predict_lost_standby_s(timing), predict_power_off(timing).seconds
             yield describe_fallback(key, "Pacemaker", standby_s=lost_s, primary_s=failover_s)
+            if not instance.max_wait_s:
+                what = (
+                    f"a batch job that puts the standby {timing.standby_patience_s:g} s behind makes the primary run "
+                    "alone, so that no failover is possible until the standby has caught up"
+                )
+                instead = 'set max_wait = "10m" to let commits wait for a busy standby, or "1s" to keep them fast'
+                yield Remark("warning", f"{instance_key(cluster, instance)}.synchronous.max_wait", what, instead)
     key = f"clusters.{cluster.name}.fencing.commit_fence"
     if cluster.fencing.commit_fence:
         if others := ", ".join(instance.name for instance in cluster.instances if not instance.is_pair):

@@ -20,7 +20,7 @@ from tuchanka.stacks.pacemaker.timing.predict import fenced_when_paused_s, predi
 from tuchanka.topology.load import parse
 
 TEXT = (Path(__file__).parents[4] / "examples/pair.toml").read_text()
-FALLBACK, FENCE = "synchronous = { fallback = true }", "fencing = { commit_fence = true }"
+FALLBACK, FENCE = 'synchronous = { fallback = true, max_wait = "10m" }', "fencing = { commit_fence = true }"
 TOPOLOGY = parse(TEXT, "pair.toml")
 (CLUSTER,) = TOPOLOGY.clusters
 A, B = "tuchanka2a", "tuchanka2b"
@@ -137,3 +137,9 @@ def test_steady_is_short_for_a_pair_and_keeps_the_tolerated_pause_for_every_clus
 def test_a_deployment_keeps_the_timeouts_that_it_was_made_with():
     made = {"token_ms": 3000, "consensus_ms": 3600, "qdevice_sync_timeout_ms": 4000}
     assert timing_of(replace(TOPOLOGY, profile_was=made), CLUSTER).token_ms == 3000
+
+
+@pytest.mark.parametrize(("key", "warnings"), [("", 1), (', max_wait = "1s"', 0)])
+def test_check_explains_the_choice_for_batch_jobs_until_it_is_made(key: str, warnings: int):
+    findings = check_topology(parse(TEXT.replace(', max_wait = "10m"', key), "pair.toml"))
+    assert sum(finding.key.endswith(".max_wait") for finding in findings) == warnings
