@@ -105,8 +105,8 @@ Work = Callable[[C, Callable[[Event], None], asyncio.Event], Awaitable[None]]
 def raise_priority() -> None:
     """Go before the lab's processes, where that is permitted: a recorder that waits for a CPU measures nothing.
 
-    Linux gives each session the same share of the CPUs, and every backend of PostgreSQL is a session. So the nice value
-    alone has no effect against many backends. Source: sched(7), "The autogroup feature".
+    Linux gives each session the same share of the CPUs, and every backend of PostgreSQL is a session. So the nice
+    value alone has no effect against many backends. Source: sched(7), "The autogroup feature".
     """
     with contextlib.suppress(OSError):  # not root, or no autogroups; the check "recorder" reports each gap
         os.setpriority(os.PRIO_PROCESS, 0, NICE)

@@ -48,8 +48,8 @@ grep '^/' "$2" | while IFS= read -r location; do
     printf '%s\n' "$there" | grep -qxF -e "$location" || rm -rf "$location/PG_$3_"*
 done
 """
-# A lost data directory names no locations, so the replay of CREATE TABLESPACE may have met such files. Then the link is
-# younger than the restore, and the directory is older, or of unknown age. Arguments: as for FORGET, and RESTORED.
+# A lost data directory names no locations, so the replay of CREATE TABLESPACE may have met such files. Then the link
+# is younger than the restore, and the directory is older, or of unknown age. Arguments: as for FORGET, and RESTORED.
 STALE = r"""
 set -e
 restored=$(stat -c %Y "$1/$4")

@@ -127,7 +127,7 @@ class Recovery:
         return log.stdout or f"FATAL:  {done.stderr.strip() or 'the server has not started'}"
 
     async def replay_with_tablespaces(self, start: Callable[[Sequence[str]], Command]) -> list[str]:
-        """Replay the WAL, and make the directory of each new tablespace that stops the replay; return these locations.
+        """Replay the WAL, and make the directory of each tablespace that stops the replay; return these locations.
 
         ``start`` gets the locations so far, and returns the command that starts the server.
 

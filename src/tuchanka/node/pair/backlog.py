@@ -8,8 +8,8 @@ from tuchanka.node.pair.local_server import Look, Replica, Waiter
 class Backlog:
     """What the primary's looks have shown of its standby.
 
-    The standby has lacked some WAL for ``unflushed_s``. For ``idle_s``, it has not come closer to confirming the oldest
-    waiting commit. That commit ``awaits_replay`` if the standby has flushed it, as happens with ``remote_apply``.
+    The standby has lacked some WAL for ``unflushed_s``. For ``idle_s``, it has not come closer to confirming the
+    oldest waiting commit. That commit ``awaits_replay`` if the standby has flushed it, as with ``remote_apply``.
     """
 
     def __init__(self) -> None:

@@ -189,10 +189,15 @@ async def _keep_journals(
         history.add(event)
 
 
+async def _heal(trial: Trial, state: _TrialState, progress: Progress) -> None:
+    with progress.step("heal", trial.target.name):
+        await within(HEAL_S, take_back(trial.fault, trial.target), what="the healing")
+        state.healed = True
+
+
 async def _heal_at_any_rate(trial: Trial, state: _TrialState, progress: Progress) -> None:
     try:
-        with progress.step("heal", trial.target.name):
-            await within(HEAL_S, take_back(trial.fault, trial.target), what="the healing")
+        await _heal(trial, state, progress)
     except TuchankaError as error:
         state.problems.append(f"healing failed: {error}")
 
@@ -261,10 +266,8 @@ async def _break_and_repair(
                 await alarms_raised(deployment, cluster, number, history.add)
             if returned:  # before the healing, which might help the application
                 await application.wait_for_recovery()
-            with progress.step("heal", trial.target.name):
-                await within(HEAL_S, take_back(trial.fault, trial.target), what="the healing")
-                state.healed = True
-                history.add(FaultHealed(time.monotonic(), number, trial.fault.name, trial.target.name))
+            await _heal(trial, state, progress)
+            history.add(FaultHealed(time.monotonic(), number, trial.fault.name, trial.target.name))
             history.add(RestoreStarted(time.monotonic(), number, trial.target.name))
             await _recover(deployment, trial, () if returned else watches, history, progress)
             history.add(Healthy(time.monotonic(), number, cluster.name))

@@ -1,4 +1,4 @@
-"""A pair waits for a standby that is busy, for as long as the topology allows, and for no standby that has stalled."""
+"""A pair waits for a busy standby, for as long as the topology allows, and for no standby that has stalled."""
 
 from dataclasses import replace
 
