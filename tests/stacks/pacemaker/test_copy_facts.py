@@ -77,7 +77,9 @@ def test_the_scan_of_the_wal_goes_back_to_a_checkpoint_before_the_promotion(
     segments = (*(Segment(2, number) for number in own), *(Segment(1, number) for number in earlier))
     copy = CopySeen(replace(DATA, timeline=2), segments, history={1: FORK})
     log = clock.run(copy_facts.scan_wal(machine, PATHS, copy))
-    found = re.findall(r"--timeline=(\d) --start=0/(\d)0+ --end=0/(\d)0+", " ".join(machine.provider.commands()))
+    found = re.findall(
+        r"--timeline=(\d) --start=0/(\d)0+ --end=0/(\d)0+ --rmgr", " ".join(machine.provider.commands())
+    )
     assert ([tuple(map(int, scan)) for scan in found], len(log.checkpoints)) == (scans, checkpoints * len(scans))
 
 
@@ -167,3 +169,14 @@ def test_the_wal_of_a_base_backup_needs_space_where_it_arrives(
 @pytest.mark.parametrize(("location", "fits"), [("", False), ("/fast", True)])
 def test_only_the_datas_disk_needs_a_reserve(location: str, fits: bool):
     assert (Room(free=100, primary=100, location=location).too_small is None) == fits
+
+
+@pytest.mark.parametrize(
+    ("output", "starts"), [("", "4764"), ("error in WAL record at 0/7000028", "4"), ("pg_waldump was killed", "4")]
+)
+def test_a_last_record_that_pg_waldump_has_not_named_is_sought_from_the_end(output: str, starts: str):
+    machine = answer_with(output)
+    clock.run(
+        copy_facts.scan_wal(machine, PATHS, CopySeen(DATA, tuple(Segment(1, number) for number in range(4, 8))))
+    )
+    assert "".join(re.findall(r"--start=0/(\d)", " ".join(machine.provider.commands()))) == starts

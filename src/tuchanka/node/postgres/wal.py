@@ -100,6 +100,9 @@ class Log:
 
 NO_LOG = Log()
 WALDUMP_FAILED = "could not (read from|open) file|pg_waldump was killed"
+# An option of pg_waldump, and the filter that leaves the input of ``parse_waldump``.
+CHECKPOINTS = "--rmgr=XLOG", f"grep -E 'CHECKPOINT_|error in WAL|{WALDUMP_FAILED}'"
+LAST_RECORD = "", f"sed -nE '/{WALDUMP_FAILED}/p; /^rmgr/h; ${{x; s/, prev .*//; s/.* lsn: /last record at /p}}'"
 
 
 def parse_waldump(text: str) -> Log:
@@ -108,7 +111,7 @@ def parse_waldump(text: str) -> Log:
     It names the last good record when it comes to the end of the log, as an error. That record's start is all that
     is needed: records begin where others end, so it is either before a parting of timelines or behind it.
     """
-    end = re.search(r"error in WAL record at ([0-9A-F]+/[0-9A-F]+)", text)
+    end = re.search(r"(?:error in WAL|last) record at ([0-9A-F]+/[0-9A-F]+)", text)
     found = re.findall(r"lsn: ([0-9A-F]+/[0-9A-F]+).*CHECKPOINT_(?:ONLINE|SHUTDOWN) redo ([0-9A-F]+/[0-9A-F]+)", text)
     first = re.search(r"lsn: ([0-9A-F]+/[0-9A-F]+), prev 0/0+,", text)
     checkpoints, is_unread = tuple((record, redo) for record, redo in found), bool(re.search(WALDUMP_FAILED, text))

@@ -112,9 +112,11 @@ async def written_after(
     ``stopped``: the server had been stopped there. ``since``: when the primary went on without it, in UTC, if that is
     known.
     """
+    # A logical message is dumped in one line, and mawk takes seconds for a line of some megabytes.
     script = (
         f"TZ=UTC LC_ALL=C {paths.programs}/pg_waldump --path={paths.data}/pg_wal --timeline={timeline} "
-        f"--start={position} 2>&1 | LC_ALL=C awk -v stopped={int(stopped)} -v since='{since or 9}' '{COUNT}'"
+        f"--start={position} 2>&1 | LC_ALL=C sed -E '/^rmgr: LogicalMessage/ {{/pg_waldump: /!d}}' | "
+        f"LC_ALL=C awk -v stopped={int(stopped)} -v since='{since or 9}' '{COUNT}'"
     )
     done = await run_long(
         machine, ["sh", "-c", script, "count"], what="the count of the commits in the WAL", check=False

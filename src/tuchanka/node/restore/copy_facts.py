@@ -17,8 +17,9 @@ from tuchanka.node.postgres.copy_space import estimate_wal
 from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.pg_ctl import runs
 from tuchanka.node.postgres.wal import (
+    CHECKPOINTS,
+    LAST_RECORD,
     NO_LOG,
-    WALDUMP_FAILED,
     Log,
     Segment,
     end_of_run,
@@ -143,7 +144,12 @@ async def scan_wal(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log
     run = newest_run(seen.segments, data.timeline, lsn(data.position), size)
     first = run.number if run else ours[0]
     # Without an end pg_waldump waits for the next file, for 5 s, where the last one is full.
-    log = await _dump_wal(machine, paths, data.timeline, first * size, end_of_run(ours, first) * size)
+    begin, end = first * size, end_of_run(ours, first) * size
+    log, span = await _dump_wal(machine, paths, data.timeline, begin, end), size
+    # pg_waldump names the last record only in its complaint about what follows, so not if the last file is full.
+    while not (log.last or log.is_unread) and span < 2 * (end - begin):
+        tail = await _dump_wal(machine, paths, data.timeline, max(end - span, begin), end, LAST_RECORD)
+        log, span = replace(log, last=tail.last, is_unread=tail.is_unread), 2 * span
     for timeline, left in sorted(seen.history.items(), reverse=True):
         if len(log.checkpoints) > 1 or lsn(left) // size < first:  # the last checkpoint may have diverged
             break
@@ -153,11 +159,14 @@ async def scan_wal(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log
     return log
 
 
-async def _dump_wal(machine: Runner, paths: InstancePaths, timeline: int, begin: int, end: int) -> Log:
+async def _dump_wal(
+    machine: Runner, paths: InstancePaths, timeline: int, begin: int, end: int, wanted: tuple[str, str] = CHECKPOINTS
+) -> Log:
+    option, selection = wanted
     command = (
         f"{{ LC_ALL=C {paths.programs}/pg_waldump --path={paths.data}/pg_wal --timeline={timeline} "
-        f"--start={position_text(begin)} --end={position_text(end)} --rmgr=XLOG 2>&1; "
-        f"[ $? -le 1 ] || echo pg_waldump was killed; }} | grep -E 'CHECKPOINT_|error in WAL|{WALDUMP_FAILED}'"
+        f"--start={position_text(begin)} --end={position_text(end)} {option} 2>&1; "
+        f"[ $? -le 1 ] || echo pg_waldump was killed; }} | LC_ALL=C {selection}"
     )
     done = await run_long(machine, ["sh", "-c", command], what="the scan of the WAL", check=False)
     return parse_waldump(done.stdout)
