@@ -224,10 +224,11 @@ class RealLab:
 
     def in_role(self, role: str) -> str:
         """Return the node with this role."""
-        (copies,) = (instance["copies"] for instance in self.state()["instances"])
-        (node,) = (copy["node"] for copy in copies if copy["role"] == role)
-        assert isinstance(node, str)
-        return node
+        state = self.state()
+        (copies,) = (instance["copies"] for instance in state["instances"])
+        nodes = [copy["node"] for copy in copies if copy["role"] == role]
+        assert len(nodes) == 1, state["problems"]
+        return str(nodes[0])
 
     @property
     def primary(self) -> str:

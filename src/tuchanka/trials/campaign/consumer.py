@@ -56,6 +56,10 @@ class Consumer:
         await self.execute(node, DROP + CREATE)
         return node
 
+    async def drop_slot(self, node: str) -> None:
+        """Drop the slot, which may have become invalid."""
+        await self.execute(node, DROP)
+
     async def read(self, node: str) -> None:
         """Receive the new rows, if the node has a primary."""
         output = await self.execute(node, READ.format(slot=SLOT, confirmed=self._confirmed))
@@ -100,13 +104,10 @@ async def capture_changes(
             reader.cancel()
         await asyncio.wait(readers)
 
-    async def finish(node: str) -> None:
-        await consumer.read(node)
-        await consumer.execute(node, DROP)
-
     try:
-        await ask_primary(deployment, cluster, instance, finish, what="to read the slot on")
+        await ask_primary(deployment, cluster, instance, consumer.read, what="to read the slot on")
     except DeadlineExceeded as error:
         problem = str(error)
     ranges = [[first, last] for first, last in to_ranges(consumer.received)]
     add(ChangesCaptured(time.monotonic(), trial, instance.name, ranges, problem))
+    await ask_primary(deployment, cluster, instance, consumer.drop_slot, what="to drop the slot on")

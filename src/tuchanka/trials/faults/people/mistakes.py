@@ -43,7 +43,7 @@ class Mistake:
     until then no commit ends. ``told``: an alarm has to be on while it lasts. ``switches``: a switchover follows.
     ``outlasts``: the lost primary is restored before it is taken back. ``stack`` is the one whose commands the
     scripts use. ``needs_command``: the lost primary is too damaged to rejoin by itself. ``restarts_daemon``: a step
-    restarts a daemon of the cluster on a node that keeps its power.
+    restarts a daemon of the cluster on a node that keeps its power. ``loses_slots``: every logical slot may lose WAL.
     """
 
     name: str
@@ -62,6 +62,7 @@ class Mistake:
     stack: StackName | None = None
     needs_command: bool = False
     restarts_daemon: bool = False
+    loses_slots: bool = False
 
 
 async def _do(target: Target, cluster: Cluster, instance: Instance, mistake: Mistake) -> float:
@@ -169,6 +170,7 @@ def _alone(mistake: Mistake) -> Fault:
         unfit=needs_standby,
         gives_up="in order",
         promises=("told",) if mistake.told else (),
+        exempt=("changes",) if mistake.loses_slots else (),
     )
 
 
@@ -227,7 +229,9 @@ done
 sql -c checkpoint
 """
 # All but the newest file: the last checkpoint needs one of them, the standbys don't.
+# Until a checkpoint, a prepared transaction is only in the WAL; without that record, only a failover would help.
 DELETE_WAL = """\
+sql -c checkpoint
 for i in 1 2 3; do
     sql -c "select pg_logical_emit_message(false, 'tuchanka', 'x')" -c 'select pg_switch_wal()'
 done
@@ -369,6 +373,7 @@ MISTAKES = (
         undo=DROP_SLOT,
         alone="other clients are not affected; an alarm names the slot",
         proves="An abandoned replication slot does not fill the disk, and is reported before it loses WAL.",
+        loses_slots=True,
     ),
     Mistake(
         name="foreign-file",
@@ -387,6 +392,7 @@ MISTAKES = (
         then_primary="a standby is promoted; the restore replaces the lost node's data with a base backup",
         stack="pacemaker",
         proves="A data directory with missing WAL is reported, and a restore does not reuse it.",
+        loses_slots=True,
         needs_command=True,
     ),
     Mistake(
