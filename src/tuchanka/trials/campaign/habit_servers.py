@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -9,7 +10,7 @@ from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.quoting import literal
 from tuchanka.base.runner import ENVIRONMENT, Completed, Runner
-from tuchanka.base.waiting import UNLIMITED_S
+from tuchanka.base.waiting import UNLIMITED_S, together, wait_until
 from tuchanka.measure.load import schema
 from tuchanka.measure.load.habits import DATABASE, DATABASES, HABITS, TABLESPACE
 from tuchanka.node.postgres.long_work import run_long
@@ -32,6 +33,8 @@ select 'tablespace', spcname, pg_get_userbyid(spcowner), true from pg_tablespace
 END_SESSIONS = f"""
 select count(pg_terminate_backend(pid, 5000)) from pg_stat_activity where application_name = '{APPLICATION}';
 """  # noqa: S608 - our own name
+OWN_SLOT = f"from pg_replication_slots where slot_name = '{DATABASE}' and database = '{schema.DATABASE}'"
+DROP_SLOT = f"select slot_name, pg_drop_replication_slot(slot_name) {OWN_SLOT};"
 # The removal must also end while a synchronous standby is away.
 LOCAL = "set synchronous_commit = local;\n"
 
@@ -176,6 +179,8 @@ async def remove_load(site: LoadSite, primary: str) -> None:
                 await server.run_script(script, DATABASE, variables, functions=habit.functions, what=what)
     if site.publisher:
         await site.publisher.control("remove")
+    if site.has_failover_slots and await server.ask(DROP_SLOT):
+        await together(*map(_wait_for_dropped_slot, site.servers.values()))
     # The databases come before the tablespace. A database takes its replication slot with it.
     drops = [
         f"drop {kind} if exists {name}{' with (force)' if kind == 'database' else ''};\n"
@@ -184,3 +189,13 @@ async def remove_load(site: LoadSite, primary: str) -> None:
     ]
     if drops:
         await server.run_script(LOCAL + "".join(drops), "postgres", {}, what=what)
+
+
+async def _wait_for_dropped_slot(server: Server) -> None:
+    """A standby crashes if it replays DROP DATABASE while it is still synchronizing a new slot of that database."""
+
+    async def is_dropped() -> bool:
+        return not await server.ask(f"select slot_name {OWN_SLOT} and temporary;")
+
+    with suppress(*FAILURES):  # a standby that is down synchronizes nothing
+        await wait_until(is_dropped, deadline_s=ASK_S, interval_s=0.5, what="the removal of the load's slot")
