@@ -300,11 +300,6 @@ class Instance:
         return self.synchronous is not None and self.synchronous.fallback
 
     @property
-    def max_wait_s(self) -> int:
-        """How long commits may wait for a busy standby; 0 if that standby gets no more time than a stalled one."""
-        return (self.synchronous and self.synchronous.max_wait_s) or 0
-
-    @property
     def vips(self) -> tuple[Vip, ...]:
         """The primary VIP, then the standby VIPs."""
         return (self.primary_vip, *self.standby_vips) if self.has_vip else self.standby_vips

@@ -162,7 +162,7 @@ def _pairs(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
             timing = timing_of(topology, cluster)
             lost_s, failover_s = predict_lost_standby_s(timing), predict_power_off(timing).seconds
             yield describe_fallback(key, "Pacemaker", standby_s=lost_s, primary_s=failover_s)
-            if not instance.max_wait_s:
+            if instance.synchronous and not instance.synchronous.max_wait_s:
                 what = (
                     f"a batch job that puts the standby {timing.standby_patience_s:g} s behind makes the primary run "
                     "alone, so that no failover is possible until the standby has caught up"

@@ -83,6 +83,6 @@ def _render_settings(cluster: Cluster, instance: Instance, node: str, timing: Ti
         reset_s=math.ceil(timing.stonith_watchdog_timeout_ms / 1000),
         all_instances=tuple(other.name for other in cluster.instances) if timing.only_pairs else (),
         failover_slots=instance.failover_slots,
-        max_wait_s=instance.max_wait_s,
+        max_wait_s=(instance.synchronous and instance.synchronous.max_wait_s) or 0,
     )
     return write_settings(settings)

@@ -229,9 +229,7 @@ done
 sql -c checkpoint
 """
 # All but the newest file: the last checkpoint needs one of them, the standbys don't.
-# Until a checkpoint, a prepared transaction is only in the WAL; without that record, only a failover would help.
 DELETE_WAL = """\
-sql -c checkpoint
 for i in 1 2 3; do
     sql -c "select pg_logical_emit_message(false, 'tuchanka', 'x')" -c 'select pg_switch_wal()'
 done
@@ -386,7 +384,8 @@ MISTAKES = (
     Mistake(
         name="wal-deleted",
         does="deletes old files from the primary's pg_wal by hand, to free disk space",
-        steps=(("primary", DELETE_WAL),),
+        # Until a checkpoint, a prepared transaction is only in the WAL. Without that, only a failover would help.
+        steps=(("primary", f"sql -c checkpoint\n{DELETE_WAL}"),),
         undo="! is_primary || sql -c checkpoint",
         alone="clients are not affected; an alarm warns that the server could not recover from a crash",
         then_primary="a standby is promoted; the restore replaces the lost node's data with a base backup",
