@@ -18,6 +18,7 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.node.restore.ranking import Ranking
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 from tuchanka.stacks.pacemaker.restore import bring_up as module
+from tuchanka.stacks.pacemaker.restore import offers
 from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan
 from tuchanka.stacks.pacemaker.restore.needs import need_of
 from tuchanka.topology.load import load
@@ -226,3 +227,21 @@ async def test_the_failures_of_a_healthy_cluster_are_cleaned_up(
     await module.bring_up(made.lab, CLUSTER, Silent())
     commands = [step.what for step in made.provider.steps if step.verb == "run"]
     assert commands == [f"crm_resource --cleanup --resource {name} --node {A}" for name in fail_counts]
+
+
+@pytest.mark.parametrize("is_refused", [True, False])
+def test_restore_takes_no_refused_promotion_for_a_primary(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_refused: bool
+):
+    serving = join_reports(CLUSTER, healthy())
+    (instance,) = serving.instances
+    copies = tuple(replace(copy, in_recovery=True) for copy in instance.copies)
+    promoting = replace(serving, instances=(replace(instance, copies=copies),))
+    states = iter([promoting] * 3)
+
+    async def observe(*_: object, **__: object) -> ClusterState:
+        return next(states, NOBODY if is_refused else promoting)
+
+    monkeypatch.setattr(offers, "observe", observe)
+    lab = World(tmp_path, promoting).lab
+    assert clock.run(offers._gets_primary(lab, CLUSTER, "restore", Silent())) != is_refused

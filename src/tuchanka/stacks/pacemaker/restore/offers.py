@@ -11,6 +11,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
 from tuchanka.stacks.pacemaker.observe.nodes import observe
+from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.render.files import noticed_ms
 from tuchanka.stacks.pacemaker.restore import bring_up, cold_start, repair
@@ -33,7 +34,8 @@ async def plan_cold_start(
     if purpose != "start" and await _gets_primary(deployment, cluster, purpose, progress):
         return None
     away = await control.switch_on(deployment, cluster)
-    state = await observe_until_known(partial(observe, deployment, cluster), partial(find_start_unknowns, away=away))
+    look = partial(_observe_outcome, deployment, cluster)
+    state = await observe_until_known(look, partial(find_start_unknowns, away=away))
     if need_of(state, purpose) == "nothing":
         return None
     cold = await cold_start.plan(deployment, cluster, away)
@@ -52,17 +54,30 @@ async def plan_cold_start(
     return ColdStart(steps, choice, cold.away, carry_out, partial(cold.refuse_losses, cluster.name))
 
 
+async def _observe_outcome(deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PacemakerState:
+    """Observe the cluster after any promotion: Pacemaker calls a copy promoted even while the agent refuses that."""
+
+    async def observe_decided() -> PacemakerState | None:
+        state = await observe(deployment, cluster, thorough=thorough)
+        copies = (copy for instance in state.instances for copy in instance.copies)
+        return None if any(copy.role == "primary" and copy.in_recovery for copy in copies) else state
+
+    with suppress(DeadlineExceeded):  # a promotion that lasts so long is replaying WAL
+        return await wait_until(observe_decided, deadline_s=FAILOVER_S, interval_s=0.5, what="a promotion's end")
+    return await observe(deployment, cluster, thorough=thorough)
+
+
 async def _gets_primary(deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress) -> bool:
     """Say whether the cluster has a primary, or elects one in the time that a failover takes."""
-    state = await observe(deployment, cluster)
+    state = await _observe_outcome(deployment, cluster)
     if need_of(state, purpose) != "nothing" and state.quorum.quorate:
-        state = await observe(deployment, cluster, thorough=True)
+        state = await _observe_outcome(deployment, cluster, thorough=True)
         refuse_forbidden(state)
     if (need := need_of(state, purpose)) != "time":
         return need == "nothing"
 
     async def has_primary() -> bool:
-        return has_primaries(await observe(deployment, cluster))
+        return has_primaries(await _observe_outcome(deployment, cluster))
 
     with suppress(DeadlineExceeded), progress.step("failover", cluster.name) as note:
         note("waiting for the cluster to elect a primary")
