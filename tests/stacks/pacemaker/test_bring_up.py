@@ -113,13 +113,13 @@ async def test_where_something_serves_nobody_pulls_the_plug(tmp_path: Path, monk
     assert not [step for step in made.provider.steps if step.verb == "power_off"]
 
 
-async def test_a_primary_keeps_its_power_also_where_pacemaker_does_not_answer(
+def test_a_primary_keeps_its_power_also_where_pacemaker_does_not_answer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     looks = {name: replace(one, crm=None) for name, one in healthy().items()}
     made = world(tmp_path, monkeypatch, join_reports(CLUSTER, looks))
     with pytest.raises(DeadlineExceeded):
-        await module.bring_up(made.lab, CLUSTER, Silent())
+        clock.run(module.bring_up(made.lab, CLUSTER, Silent()))
     assert not [step for step in made.provider.steps if step.verb == "power_off"]
 
 
