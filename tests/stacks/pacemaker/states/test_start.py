@@ -290,6 +290,7 @@ def test_a_stale_copy_is_shown_until_the_peer_has_started(node: FakeNode):
     show_copy(node, NEWER_TIMELINE)
     node.when(5, peer="primary")
     assert (boot(node), node.effects) == (0, [*SHOW, *RESTART])
+    assert node.count_commands("pg_stat_activity where usename"), "the peer waits until its copy has been ranked"
 
 
 def test_a_copy_is_shown_with_the_limits_that_its_wal_needs(node: FakeNode):
