@@ -201,7 +201,9 @@ class Commits:
             return f"the data on {peer} is new, and has not caught up"
         if look and look.standby_names not in {self.settings.standby_names, NO_STANDBY}:
             return "synchronous_standby_names is overridden"
-        if look and waited_s > DISCONNECTED_S and self._find_standby(look) is None:
+        is_disconnected = look is not None and self._find_standby(look) is None
+        # Without the witness, a standby that is shutting down has to consent before its keeper and its vote leave.
+        if is_disconnected and (waited_s > DISCONNECTED_S or not self.election.corosync.has_vote()):
             return f"{peer} is not streaming"
         return self._judge_wait(waited_s)
 

@@ -351,3 +351,16 @@ def test_a_healthy_primary_takes_five_cheap_turns_a_second(world: World, primary
     keeper.host.list_children = keeper.host.list_data_files = Mock(side_effect=AssertionError)
     world.run(2)
     assert 10 <= keeper.server.look.call_count <= 13
+
+
+@pytest.mark.parametrize("has_witness", [True, False])
+def test_an_idle_primary_without_the_witness_gets_the_consent_of_a_stopped_standby(
+    world: World, primary: Node, standby: Node, *, has_witness: bool
+):
+    world.is_adversarial, world.has_clients = True, False
+    for node in () if has_witness else world.nodes:
+        inject("no witness", node)
+    world.run(5)
+    inject("stop", standby)
+    world.run(0.4)
+    assert primary.is_sole != has_witness
