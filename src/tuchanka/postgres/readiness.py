@@ -358,8 +358,8 @@ def of_primary(server: Facts) -> Iterator[Reason]:
         yield Reason(
             "wal",
             f"would not start again after a crash: a WAL segment was deleted (…{lacks})",
-            "run 'select pg_switch_wal()' and 'checkpoint' on the primary, or power it off for a failover if the "
-            "checkpoint fails; never delete files in pg_wal",
+            "run 'select pg_switch_wal()' and 'checkpoint' on the primary, and never delete files in pg_wal; if the "
+            "checkpoint fails, keep the primary running until a standby has every commit, and then fail over",
         )
     if server.read_only:
         yield refuses_writes(server)
