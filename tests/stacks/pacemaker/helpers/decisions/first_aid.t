@@ -133,8 +133,7 @@ table \&kill_within => { args => [3], is_postgres => 1, list_server_processes =>
     [ 'a slow machine gets longer',       '= 0 10', args => [30] ];
 
 my $exits_after_5_s = sub { FirstAid::measure_elapsed() < 5 ? 9 : () };
-my $kill = sub { ( FirstAid::kill_server(), int FirstAid::measure_elapsed() ) };
-table $kill => { list_server_processes => $exits_after_5_s, is_postgres => 0, is_exiting => 1, read_state => 'R' },
+table \&kill_within => { args => [3], list_server_processes => $exits_after_5_s, is_postgres => 0, is_exiting => 1, read_state => 'R' },
     [ 'a process that frees its memory is awaited', '= 1 5' ],
     [ 'not beyond the timeout of the action',       '= 0 4', meta_timeout => 6500 ],
     [ 'a process that hangs is given up',           '= 0 2', read_state => 'D' ],
