@@ -15,9 +15,6 @@ jobs:
       matrix:
         system: [debian-12, debian-13, ubuntu-24.04, ubuntu-26.04, rocky-9, rocky-10, almalinux-9, almalinux-10]
         stack: [pacemaker, patroni]
-        exclude:   # no package of PAF is known for these releases
-          - { system: rocky-10, stack: pacemaker }
-          - { system: almalinux-10, stack: pacemaker }
     steps:
       - uses: actions/checkout@v4
       - name: Install libvirt and tuchanka

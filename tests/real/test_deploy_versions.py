@@ -12,11 +12,22 @@ from tests.real.bed.driver import BED, Bed
 from tests.real.conda_postgresql import ensure_package
 from tests.real.lab import wait_for
 from tests.real.test_deploy_pair import ORDERS, SCHEMA, new_pair_bed
+from tuchanka.machines.systems.debian_image import MIRROR
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
-VERSIONS = (14, 15, 16, 17, 18)
-IN_DEBIAN = 17
+VERSIONS = (14, 15, 16, 17, 18, 19)
+IN_CONDA = (14, 15, 16, 18)
+# Until its release, PostgreSQL 19 is in experimental. It brings the C library of unstable along.
+INSTALL_19 = f"""set -e
+printf 'deb [check-valid-until=no] {MIRROR}/debian %s main\\n' sid experimental > /etc/apt/sources.list.d/next.list
+echo create_main_cluster = false >> /etc/postgresql-common/createcluster.conf
+apt-get -qq update
+DEBIAN_FRONTEND=noninteractive apt-get -qq --no-install-recommends --solver 3.0 --no-strict-pinning \\
+    -o Dpkg::Options::=--force-unsafe-io,confold install postgresql-19
+rm /etc/apt/sources.list.d/next.list
+sync -f /
+"""
 INSTALL = "cat > /root/new.deb; dpkg --force-unsafe-io --install /root/new.deb; rm /root/new.deb; sync -f /"
 INSTANCE = """
 [clusters.prod.instances.v{0}]
@@ -37,9 +48,10 @@ def bed(tmp_path: Path) -> Iterator[Bed]:
     with new_pair_bed("versions", tmp_path) as made:
         cluster = made.file.read_text().partition("[clusters.prod.instances.shop]")[0]
         made.file.write_text(cluster + "".join(map(INSTANCE.format, VERSIONS)))
-        for version in VERSIONS:
-            if version != IN_DEBIAN:
-                install_conda_build(made, version)
+        for node in ("pg1", "pg2"):
+            made.on(node, INSTALL_19)
+        for version in IN_CONDA:
+            install_conda_build(made, version)
         yield made
 
 

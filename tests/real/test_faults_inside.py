@@ -39,7 +39,7 @@ def test_first_aid_starts_the_primary_again_where_it_was(disturbed: RealLab, fau
         wait_for(back, "the server that is back", every=0.5)
         if warned(disturbed, primary, "first aid: the server"):
             break
-        disturbed.up()  # PAF was looking at that very moment, and Pacemaker has recovered it
+        disturbed.up()  # a monitor was running at that very moment, and Pacemaker has recovered it
     assert warned(disturbed, primary, "first aid: the server")
     assert disturbed.primary == primary
 

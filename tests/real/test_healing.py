@@ -11,6 +11,7 @@ from tests.real.pairs import ARCHIVE, HEALING, RECOMMENDED, remove_keys, run_wit
 from tests.real.test_long_work import recycle_wal
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.rejoin import files
+from tuchanka.stacks.pacemaker.render.helpers import SETTINGS
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -106,7 +107,9 @@ def test_a_primary_that_is_lost_before_its_first_checkpoint_is_rewound(pair: Rea
     first, old = pair.primary, pair.standby
     pair.sql(first, "create table dirty as select generate_series(1, 500000)")  # the checkpoint takes minutes
     pair.sql(first, "select pg_switch_wal()")
+    pair.execute(old, "sed", "-i", "1i CHECKPOINT_AFTER_S=3600", SETTINGS)  # as if there were gigabytes to write
     lose_primary_with_unconfirmed_commit(pair, first)
+    pair.execute(old, "sh", "-c", f"sed -i 1d {SETTINGS}; sync -f {SETTINGS}")
     pair.run("power-on", first)
     assert wait_for_redundancy(pair) == old
     timeline = int(pair.sql(old, "select pg_walfile_name(pg_current_wal_lsn())")[:8], 16)

@@ -41,7 +41,7 @@ def fail_over(lab: RealLab, *, lose: int = 0) -> tuple[str, str]:
     lab.sql(primary, INSERT.format(10))
     wait_for_rows(lab, standby, primary)
     if lose:
-        # PAF doesn't promote a standby that it has seen disconnected. A stopped WAL sender does not time out.
+        # No standby is promoted that was seen disconnected. A stopped WAL sender does not time out.
         lab.execute(primary, "sh", "-c", 'kill -STOP "$@"', "kill", *lab.sql(primary, SENDERS).split())
         lab.execute(primary, "nft", CUT)
         lab.sql(primary, INSERT.format(lose))

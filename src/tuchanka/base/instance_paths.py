@@ -15,7 +15,9 @@ PG_SOCKETS = PATHS.sockets
 HELPERS_RUN = "/run/tuchanka"
 """What the helpers on a node tell each other, until it reboots."""
 START_AGREED = f"{HELPERS_RUN}/start-agreed"
-"""Newer than corosync where the copies were compared before the start (``wait_for_others`` in ``pgsqlms.pl``)."""
+"""Newer than corosync where the copies were compared before the start (``scores.pl``)."""
+RUN_SERVER = "/usr/lib/ocf/resource.d/tuchanka/run-server"
+"""The part of the resource agent that gives a server its identity, limits and environment."""
 
 
 def locate_pgpass(role_prefix: str) -> str:

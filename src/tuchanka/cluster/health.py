@@ -215,6 +215,8 @@ def _of_vips(state: ClusterState, cluster: Cluster) -> Iterator[str]:
             yield f"{vip.name} is on {len(vip.nodes)} nodes" if vip.nodes else f"{vip.name} is not started"
         elif vip.role == "primary" and instance.primary and vip.nodes[0] != instance.primary:
             yield f"{vip.name} is on {vip.nodes[0]}, the primary is on {instance.primary}"
+        elif peers := [node for node in vip.unreachable_from if state.node(node).online]:
+            yield f"{vip.name} is on {vip.nodes[0]}, but {peers[0]} can't reach {vip.address}"
         elif (
             vip.role == "standby"
             and vip.nodes[0] == instance.primary

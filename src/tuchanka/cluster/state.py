@@ -210,6 +210,7 @@ class VipState:
     instance: str
     role: str
     nodes: tuple[str, ...]
+    unreachable_from: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

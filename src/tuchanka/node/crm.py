@@ -187,3 +187,9 @@ def read_quorum(text: str, *, witness: bool, nodes: Sequence[str] = ()) -> Quoru
         needed=number("Quorum"),
         without=tuple(nodes[number - 1] for number in without if number <= len(nodes)),
     )
+
+
+def make_score_command(instance: str, node: str, score: int | None) -> list[str]:
+    """Return the command that sets a copy's promotion score, or deletes it for ``None``."""
+    change = ["--delete"] if score is None else ["--update", str(score)]
+    return ["crm_attribute", "--lifetime=forever", "--node", node, "--name", f"{SCORE}{instance}", *change]

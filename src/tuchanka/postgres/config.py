@@ -16,6 +16,7 @@ from tuchanka.postgres.sizing import is_english, sized_settings
 from tuchanka.services import registry
 from tuchanka.services.base import client_networks
 from tuchanka.services.templating import fill
+from tuchanka.topology.endpoint import list_trusted_subnets, replicates_through_vip
 from tuchanka.topology.types import Cluster, Instance, Node, Topology
 from tuchanka.topology.values import SECRET_NAME
 
@@ -96,7 +97,8 @@ def instance_files(
             topology=topology,
             synchronous=synchronous_standby_names(cluster, instance, node),
             timing=timing,
-            primary=locate_primary(cluster, instance, node),
+            primary=locate_primary(topology, instance, node),
+            follows_vip=replicates_through_vip(topology, instance),
             manager=manager,
             overrides=overrides,
             following=following,
@@ -125,7 +127,7 @@ def instance_files(
             others=[member for member in members if member.name != node],
             services=registry.hba(topology, cluster, instance, node),
             rules=instance.hba,
-            subnets=topology.subnets,
+            subnets=list_trusted_subnets(topology),
             networks=networks,
             inherited=hba,
             leading=leading,
@@ -134,7 +136,7 @@ def instance_files(
             heartbeat=paths.heartbeat,
             node_roles=node_roles,
             admits_nodes=not instance.role_prefix,  # clients of an earlier release's takeover may rely on that
-            restricted=bool(instance.hba or hba) or not {*map(str, topology.subnets)} <= {*networks},
+            restricted=bool(instance.hba or hba) or not {*map(str, list_trusted_subnets(topology))} <= {*networks},
             proxies=[*render_server_rules(topology, instance, node, node_roles)],
             requires_tls=instance.ssl == "required",
         ),
@@ -171,13 +173,14 @@ def list_secret_settings(instance: Instance) -> list[str]:
     ]
 
 
-def locate_primary(cluster: Cluster, instance: Instance, node: str) -> str:
+def locate_primary(topology: Topology, instance: Instance, node: str) -> str:
     """Return the words of a connection string by which a standby on ``node`` finds its primary.
 
     Without a VIP these are the other nodes. If there are several, the resource agent overrides the list with the
     primary's address, because a WAL receiver waits without end for a host that accepts connections and is silent.
     """
-    if instance.has_vip:
+    cluster = topology.cluster_of(node)
+    if replicates_through_vip(topology, instance):
         return f"host={instance.primary_vip.address}"
     others = [str(cluster.node(name).address) for name in instance.nodes if name != node]
     if len(others) > 1:

@@ -21,7 +21,11 @@ def find_proxy_rules(topology: Topology, instance: Instance) -> ProxyRules:
     if not (proxy := instance.proxy):
         return ProxyRules((), (), (), (), ())
     declared, accepted = (
-        tuple(IPv4Network(network, strict=False) for network in expand_networks(topology, networks))
+        tuple(
+            IPv4Network(network, strict=False)
+            for network in expand_networks(topology, networks)
+            if ":" not in network
+        )
         for networks in (instance.client_networks, proxy.accept_networks)
     )
     lines = (

@@ -10,6 +10,7 @@ from typing import ClassVar, Literal
 
 from tuchanka.base.files import File
 from tuchanka.services.claims import OwnedPath, Port
+from tuchanka.topology.endpoint import list_trusted_subnets
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 TLS_CERTIFICATE = "/etc/tuchanka/tls.pem"
@@ -38,7 +39,7 @@ def client_networks(topology: Topology, instance: Instance) -> tuple[str, ...]:
 
 def expand_networks(topology: Topology, names: tuple[str, ...]) -> tuple[str, ...]:
     """Return the networks with the sites' subnets in place of ``subnet``."""
-    named = (topology.subnets if network == "subnet" else (network,) for network in names)
+    named = (list_trusted_subnets(topology) if network == "subnet" else (network,) for network in names)
     return tuple(dict.fromkeys(str(network) for networks in named for network in networks))
 
 

@@ -1,9 +1,10 @@
 """Where clients find an instance's primary: at a VIP, at proxies, or in the list of its nodes. Pure."""
 
 from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv4Network
 from typing import Literal
 
-from tuchanka.topology.network import PROXY
+from tuchanka.topology.network import PROXY, Witness
 from tuchanka.topology.types import NO_VIP, AnyMachine, Instance, Topology, Vip
 
 BESIDE_SERVER_OFFSET, UNPOOLED_OFFSET = 100, 200
@@ -75,3 +76,26 @@ def list_proxied(topology: Topology, machine: str) -> tuple[Instance, ...]:
     """Return the instances for which a machine is a proxy."""
     every = (instance for cluster in topology.clusters for instance in cluster.instances)
     return tuple(instance for instance in every if instance.proxy and machine in instance.proxy.machines)
+
+
+def find_local_address(machine: AnyMachine) -> IPv4Address:
+    """Return the address that a machine's own interface has; the other machines may reach it through NAT."""
+    return (machine.private_address if isinstance(machine, Witness) else None) or machine.address
+
+
+def list_trusted_subnets(topology: Topology) -> tuple[IPv4Network, ...]:
+    """Return the subnets that ``subnet`` stands for. A subnet with only the witness may be shared with strangers."""
+    witness = topology.witness
+    if witness is None or topology.has_old_defaults:
+        return topology.subnets
+    used = {topology.subnet_of(machine.name) for machine in topology.machines if machine != witness}
+    used |= {topology.network.subnet} if topology.environment.owns_network else set()  # of a lab's clients
+    return tuple(
+        subnet for subnet in topology.subnets if subnet in used or subnet != topology.subnet_of(witness.name)
+    )
+
+
+def replicates_through_vip(topology: Topology, instance: Instance) -> bool:
+    """Say whether the standbys connect to the primary's VIP. A pair needs no VIP to find its only other node."""
+    is_direct = instance.is_pair and not topology.has_old_defaults
+    return instance.has_vip and not is_direct and topology.cluster_of(instance.home).traits.standbys_follow_vip

@@ -128,8 +128,8 @@ class Helpers:
         bool, Key("detect a crashed or suspended postmaster immediately, instead of at the next monitor action")
     ] = True
     pacemaker_watch: Annotated[bool, Key("kill hung cluster daemons, and speed up fencing requests")] = True
-    paf_order: Annotated[bool, Key("make PAF try the standby with the highest LSN first")] = True
-    paf_shortcuts: Annotated[bool, Key("skip unnecessary work in PAF's actions during a failover")] = True
+    paf_order: Annotated[bool, Key("use tuchanka's agent, which tries the standby with the highest LSN first")] = True
+    paf_shortcuts: Annotated[bool, Key("defer the agent's work that a promotion does not need")] = True
     forget_address: Annotated[bool, Key("flush the nodes' ARP entry for the primary's VIP when the VIP moves")] = True
     refuse_elsewhere: Annotated[bool, Key("reject connections to a VIP that is on another node")] = True
     caught_up: Annotated[
@@ -145,6 +145,11 @@ class Helpers:
             change="fence agent",
         ),
     ] = True
+
+    @property
+    def has_own_agent(self) -> bool:
+        """Whether the instances have tuchanka's resource agent instead of PAF."""
+        return self.first_aid or self.paf_order or self.paf_shortcuts or self.forget_address
 
 
 ALL = Helpers()

@@ -15,7 +15,7 @@ TABLES: Mapping[type, str] = {
     network.Site: "``[sites.SITE]``.",
     network.Proxy: "``proxy``.",
     types.Node: "``[clusters.CLUSTER.nodes.NODE]``.",
-    types.Witness: "``[witness]``.",
+    network.Witness: "``[witness]``.",
     services.ServiceMachine: "``[services.NAME]``.",
     types.Vip: "``primary_vip`` and each of ``standby_vips``.",
     failover.Synchronous: "``synchronous``.",

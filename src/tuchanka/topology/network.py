@@ -144,3 +144,16 @@ class Proxy:
     def is_pooled(self) -> bool:
         """Whether clients connect to PgBouncer."""
         return self.pooling != "none"
+
+
+@dataclass(frozen=True, slots=True)
+class Witness:
+    """The machine that runs corosync-qnetd, the quorum device of every cluster with ``witness = true``."""
+
+    name: Annotated[str, Key("the witness's host name", "HostName")]
+    address: Annotated[IPv4Address, Key("the witness's IPv4 address", "Address")]
+    site: Annotated[str, Key("the witness's site, preferably a site without nodes", "GroupName", change="in place")]
+    private_address: Annotated[
+        IPv4Address | None,
+        Key("servers only: the address of the witness's interface, if NAT translates `address` to it", "Address"),
+    ] = None

@@ -17,7 +17,7 @@ from tuchanka.topology.found import SERVERS, Drills, FoundCluster, FoundInstance
 from tuchanka.topology.key import Key
 from tuchanka.topology.machines import ACCEPT_SYSTEMS, Libvirt, Limits, Ssh
 from tuchanka.topology.monitoring import METRICS, NOTIFY, Metrics, Notify
-from tuchanka.topology.network import ANYWHERE, Network, Proxy, Site
+from tuchanka.topology.network import ANYWHERE, Network, Proxy, Site, Witness
 from tuchanka.topology.requirements import Requirements
 from tuchanka.topology.services import Accounts, Archive, Heartbeat, Job, ServiceMachine
 from tuchanka.topology.single_server import Inheritance
@@ -72,15 +72,6 @@ class Node:
     ] = 0
 
 
-@dataclass(frozen=True, slots=True)
-class Witness:
-    """The machine that runs corosync-qnetd, the quorum device of every cluster with ``witness = true``."""
-
-    name: Annotated[str, Key("the witness's host name", "HostName")]
-    address: Annotated[IPv4Address, Key("the witness's IPv4 address", "Address")]
-    site: Annotated[str, Key("the witness's site, preferably a site without nodes", "GroupName", change="in place")]
-
-
 AnyMachine: TypeAlias = Node | Witness | ServiceMachine
 
 
@@ -101,7 +92,7 @@ NO_VIP = Vip("", IPv4Address(0))
 
 @dataclass(frozen=True, slots=True)
 class Instance:
-    """A PostgreSQL database cluster (data directory, port), kept by PAF on ``nodes``; ``home`` is preferred.
+    """A PostgreSQL database cluster (data directory, port), kept on ``nodes``; ``home`` is preferred.
 
     ``postgresql`` is its major version: the instances of a cluster may have different ones, as during an upgrade.
     ``failback``: whether the primary goes back to ``home`` by itself, or waits for a switchover. ``settings`` are the
@@ -217,8 +208,9 @@ class Instance:
     client_networks: Annotated[
         tuple[str, ...],
         Key(
-            "the networks from which clients may log in with a password; `subnet` stands for the sites' subnets",
-            "ClientNetwork",
+            "the IPv4 or IPv6 networks from which clients may log in with a password; `subnet` stands for the "
+            "sites' subnets, except for a subnet that has only the witness",
+            "AnyClientNetwork",
             change="in place",
         ),
     ] = ("subnet",)
@@ -484,7 +476,7 @@ class Topology:
     limits: Annotated[Limits, Key("the resource limits of each machine", called="machine", default={})]
     ssh: Annotated[Ssh, Key("SSH access to the machines", default={})]
     helpers: Annotated[
-        Helpers, Key("the optional helpers that tuchanka adds to Pacemaker and PAF", default={}, all_keys="in place")
+        Helpers, Key("the optional helpers that tuchanka adds to Pacemaker", default={}, all_keys="in place")
     ]
     services: Annotated[
         tuple[ServiceMachine, ...],
@@ -518,6 +510,7 @@ class Topology:
     metrics: Annotated[Metrics | None, METRICS] = None
     accept_systems: Annotated[tuple[str, ...], ACCEPT_SYSTEMS] = ()
     family: Family = "debian"  # of the operating system; the first ``apply`` reads it from the servers
+    has_old_defaults: bool = False  # see ``StateFolder.has_old_defaults``
 
     @property
     def on_servers(self) -> bool:

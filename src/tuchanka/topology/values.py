@@ -8,8 +8,9 @@ A validator raises ``ValueError(what, hint)``.
 import math
 import re
 import unicodedata
+from contextlib import suppress
 from dataclasses import dataclass
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import IPv4Address, IPv4Network, IPv6Network
 from typing import Annotated, Any
 
 from pydantic import (
@@ -442,14 +443,21 @@ HostName = Annotated[
 Domain = Annotated[str, BeforeValidator(_domain), _like(_DOMAIN, maxLength=180)]
 Address = Annotated[IPv4Address, BeforeValidator(_address), _like(_IPV4)]
 Subnet = Annotated[IPv4Network, BeforeValidator(_subnet), _like(_SUBNET)]
+_NETWORK = re.compile(rf"subnet|{_IPV4.pattern}/([0-9]|[12][0-9]|3[0-2])")
 ClientNetwork = Annotated[
-    str,
-    Matching(
-        re.compile(rf"subnet|{_IPV4.pattern}/([0-9]|[12][0-9]|3[0-2])"),
-        "isn't a network",
-        'use "subnet", or an IPv4 network like "10.1.0.0/16"',
-    ),
+    str, Matching(_NETWORK, "isn't a network", 'use "subnet", or an IPv4 network like "10.1.0.0/16"')
 ]
+
+
+def _any_client_network(value: object) -> str:
+    with suppress(ValueError):
+        if isinstance(value, str) and _ANY_NETWORK.fullmatch(value):
+            return str(IPv6Network(value, strict=False)) if ":" in value else value
+    raise ValueError("isn't a network", 'use "subnet", or a network like "10.1.0.0/16" or "2001:db8::/48"')
+
+
+_ANY_NETWORK = re.compile(rf"{_NETWORK.pattern}|[0-9a-fA-F]*:[0-9a-fA-F:]+/[0-9]{{1,3}}")
+AnyClientNetwork = Annotated[str, BeforeValidator(_any_client_network), _like(_ANY_NETWORK)]
 ListenAddress = Annotated[
     str, Matching(re.compile(rf"\*|{_IPV4.pattern}"), "isn't an address to listen on", 'use "*" or an IPv4 address')
 ]
@@ -558,7 +566,7 @@ def _port(value: int) -> int:
     return value
 
 
-Version = Annotated[int, Field(ge=13, le=18)]
+Version = Annotated[int, Field(ge=13, le=19)]
 Port = Annotated[
     int, Field(ge=1024, le=65535, json_schema_extra={"not": {"enum": [*TAKEN_PORTS]}}), AfterValidator(_port)
 ]

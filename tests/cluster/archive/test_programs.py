@@ -246,12 +246,6 @@ def test_a_patient_fetch_remembers_nothing(bench: Bench):
     assert list(bench.run_folder.iterdir()) == []
 
 
-def test_nothing_is_fetched_where_it_is_refused(bench: Bench):
-    (bench.folder / "archive.refused").touch()
-    assert bench.fetch() == 1
-    assert bench.calls == []
-
-
 @pytest.mark.parametrize("program", ["push", "fetch"])
 def test_wrong_arguments_fail_and_do_not_end_a_recovery(bench: Bench, program: str):
     assert bench.call(program) == 1

@@ -33,7 +33,7 @@ from tuchanka.stacks.pacemaker.adopt.adjust import (
 from tuchanka.stacks.pacemaker.adopt.cib import read_cib
 from tuchanka.stacks.pacemaker.adopt.corosync import read_corosync
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
-from tuchanka.stacks.pacemaker.render.helpers import AGENT, SETTINGS, UNKNOWN_PAF, render_paf_check
+from tuchanka.stacks.pacemaker.render.helpers import AGENT, SETTINGS
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.stacks.patroni.adopt.adjust import find_changes, find_short_watchdogs
@@ -130,7 +130,6 @@ def test_adopt_reads_back_what_apply_has_installed(name: str) -> None:
         ("pair", "sbd_servant_s = 3\n", "", "set sbd_servant_s = 3 in [timing]"),
         ("pair", "stonith_watchdog_timeout_ms = 5800\n", "", "= 10800 in [timing], or 5800 if"),
         ("trio", "device_timeout_s = 60\n", "", "set device_timeout_s = 60 in [timing]"),
-        ("pair", "", "start_opts", "helpers.first_aid = false"),
         ("pair", "", "pghost", "helpers.stock = true"),
     ],
 )
@@ -147,13 +146,10 @@ def test_refusals(name: str, old: str, parameter: str, hint: str) -> None:
     assert [hint in todo for _, todo in refusals] == [True] * bool(hint)
 
 
-@pytest.mark.parametrize("status", [0, UNKNOWN_PAF])
-def test_an_unknown_paf_is_refused_by_the_plan(status: int, tmp_path: Path) -> None:
+def test_the_plan_for_the_helpers_refuses_nothing(tmp_path: Path) -> None:
     topology, host = ours("pair"), hosts_of("pair")[0]
 
     def answer(step: Step) -> Completed:
-        if step.stdin == render_paf_check():
-            return Completed(status, "", "PAF is unknown: install PAF\n")
         if "pg_settings" in step.stdin:
             return Completed(0, "".join(f"{name}|1\n" for name in OF_POSTGRES), "")
         look = f"@@helpers\n@@cmap\n@@device\n@@digests\n@@programs\n{' '.join(NEEDED)}\n"
@@ -164,8 +160,7 @@ def test_an_unknown_paf_is_refused_by_the_plan(status: int, tmp_path: Path) -> N
         provider.machine(node.name).on = True
         asyncio.run(provider.machine(node.name).put({COROSYNC: File(host["corosync"])}))
     comparison = asyncio.run(compare(Lab(StateFolder(tmp_path), topology, provider), cluster, found("pair")))
-    expected = [f"on {node.name}, PAF is unknown" for node in cluster.nodes if status]
-    assert [what for what, _ in comparison.refusals] == expected
+    assert not comparison.refusals
 
 
 def test_a_resource_from_a_template_is_refused() -> None:

@@ -19,14 +19,12 @@ from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.health import CATCHING_UP
 from tuchanka.manage.apply.acting.copies import refuse_foreign_data
 from tuchanka.manage.apply.planning.model import Plan
-from tuchanka.manage.apply.planning.rehearsal import check_preconditions, rehearse_work
+from tuchanka.manage.apply.planning.rehearsal import rehearse_work
 from tuchanka.manage.apply.planning.steps import Step, Work
 from tuchanka.manage.apply.transition import Transition
 from tuchanka.node.data_directory import CONTROL
 from tuchanka.postgres.dependencies import PROBE
 from tuchanka.stacks.common.replication_tls import NO_ROOT
-from tuchanka.stacks.pacemaker.render.helpers import PATCH_PAF, SETTINGS, UNKNOWN_PAF, render_paf_check
-from tuchanka.topology.failover import STOCK
 from tuchanka.topology.load import default_text, load, parse
 from tuchanka.topology.types import Topology
 
@@ -60,34 +58,6 @@ def test_an_empty_directory_and_a_copy_are_accepted(identifier: str):
 def test_other_data_is_not_taken_for_a_copy(identifier: str):
     with raises_code(DeploymentError, "foreign-data"):
         copy_onto(identifier)
-
-
-def refuse_paf_on_b(step: fake_machines.Step) -> Completed | None:
-    is_check = (step.machine, step.stdin) == (B, render_paf_check())
-    return Completed(UNKNOWN_PAF, "", "unknown PAF (changes: one): install PAF\n") if is_check else None
-
-
-def rehearse(*steps: Step, topology: Topology = TOPOLOGY) -> None:
-    lab = make_lab(refuse_paf_on_b, topology)
-    asyncio.run(rehearse_work(Transition(lab, {"": lab}), Plan(), Work(steps, (), (), ()), Silent()))
-
-
-@pytest.mark.parametrize("step", [Step("update", B), Step("write", B), Step("equip", B)])
-def test_an_unknown_paf_on_the_last_node_is_refused_before_the_first_step(step: Step):
-    with pytest.raises(DeploymentError) as refusal:
-        rehearse(*(replace(step, where=node, subjects=(PATCH_PAF,)) for node in (A, B)))
-    error = refusal.value
-    assert (error.where, error.what, error.hint) == (B, "unknown PAF (changes: one)", "install PAF")
-
-
-def test_an_unknown_paf_is_refused_on_a_machine_that_gets_all_files():
-    with pytest.raises(DeploymentError, match="unknown PAF"):
-        asyncio.run(check_preconditions(make_lab(refuse_paf_on_b), B))
-
-
-def test_an_unknown_paf_prevents_neither_new_settings_nor_the_removal_of_the_agent():
-    rehearse(Step("write", B, subjects=(SETTINGS,)))
-    rehearse(Step("write", B, subjects=(PATCH_PAF,)), topology=replace(TOPOLOGY, helpers=STOCK))
 
 
 def test_a_lagging_standby_is_waited_for_and_any_other_problem_is_refused():

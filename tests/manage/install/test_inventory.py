@@ -72,7 +72,7 @@ def list_verdicts(text: str, *, is_change: bool = False) -> list[tuple[str, str]
         (PACEMAKER, "/var/lib/tuchanka/pair/shop.sole", ""),
         (PACEMAKER, "/var/run/tuchanka-pair/shop.conf", ""),
         (PACEMAKER, "/sbin/fence_commits", ""),
-        (PACEMAKER, "/usr/lib/ocf/resource.d/tuchanka/paf.pl", ""),
+        (PACEMAKER, "/usr/lib/ocf/resource.d/tuchanka/run-server", ""),
         (PACEMAKER, "/usr/lib/tuchanka/node/extra.py", ""),
         (PACEMAKER, "/etc/tuchanka", ""),
         (PACEMAKER, "/etc/tuchanka/tls.key", ""),

@@ -19,6 +19,7 @@ from tuchanka.cluster.deployment.folder import StateFolder, read_stages, write_s
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.manage.install import pipeline
+from tuchanka.manage.install.needs import needs_of
 from tuchanka.stacks.pacemaker.render.helpers import AGENT
 from tuchanka.topology.failover import ALL, STOCK, Helpers
 from tuchanka.topology.load import default_text, load
@@ -108,12 +109,10 @@ def test_the_nodes_are_off_at_the_end_and_nothing_of_the_cluster_was_started(fol
 
 
 @pytest.mark.parametrize("helpers", [ALL, STOCK], ids=["helpers", "stock"])
-def test_paf_is_checked_where_it_is_corrected_and_stock_nodes_have_nothing_of_ours(
-    folder: StateFolder, helpers: Helpers
-):
+def test_a_node_gets_either_our_agent_or_paf(folder: StateFolder, helpers: Helpers):
     lab, provider = new_lab(folder, replace(TOPOLOGY, helpers=helpers))
     run(pipeline.install, lab)
-    assert (f"{AGENT} install" in provider.commands(NODES[0])) is helpers.paf_order
+    assert ("-paf" in " ".join(needs_of(lab.topology, NODES[0]).packages)) is not helpers.has_own_agent
     assert (AGENT in provider.machine(NODES[0]).files) is helpers.paf_order
 
 

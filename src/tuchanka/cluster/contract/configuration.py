@@ -34,7 +34,6 @@ class ChangeImpact:
     ``of_voters``: it says who votes, so it changes only while nodes or the witness come or go.
     ``guard`` is shell code that runs before the file is replaced by a newer version's, in the same script; its
     ``$1`` is the node. It keeps the stack from using the file until that script ends.
-    ``precondition`` is a read-only script that fails with "what: remedy" if the machine can't use the file.
     """
 
     consequence: Consequence
@@ -47,7 +46,6 @@ class ChangeImpact:
     fences: bool = False
     of_voters: bool = False
     guard: str = ""
-    precondition: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ from tuchanka.cluster.deployment.record import RECORD, digest, read_digests
 from tuchanka.machines.base import Node
 
 NEW = ".tuchanka-new"
-RENAME = f'sync "$1{NEW}"; mv -T "$1{NEW}" "$1"; sync "${{1%/*}}"\n'
+RENAME = f'sync -d "$1{NEW}"; mv -T "$1{NEW}" "$1"; sync "${{1%/*}}"\n'
 ADD_TO_RECORD = f'[ ! -e {RECORD} ] || {{ echo "$2" >> {RECORD}; sync {RECORD}; }}\n'
 """The arguments of both scripts: the file, and its line for the record."""
 # Arguments: the file, and the command. Prints the hashes before and after.

@@ -60,6 +60,8 @@ def write_stages(file: Path, record: Mapping[str, Sequence[str]]) -> None:
 DEFAULT_ROOT = Path("/var/lib/tuchanka")
 USERS_ROOT = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "tuchanka"
 VERSION = 2
+DEFAULTS = 2
+"""The generation of the defaults that a new deployment gets."""
 # Of labs that were made before the name was kept.
 FIRST_PROVIDER = "nspawn"
 
@@ -130,6 +132,14 @@ class StateFolder:
         except (OSError, ValueError, KeyError, TypeError, AttributeError):
             return None
 
+    @property
+    def has_old_defaults(self) -> bool:
+        """Whether version 0.2.0 or an earlier version has made the deployment.
+
+        Its pairs replicate through the VIP, and its databases admit the witness's subnet. No update changes that.
+        """
+        return self.exists and "defaults" not in self.read_marker()
+
     def keep_profile(self, timeouts: Mapping[str, int]) -> None:
         """Keep the timeouts that the lab was made with; the caller holds its lock."""
         write_atomically(self.marker, json.dumps({**self.read_marker(), "profile": timeouts}))
@@ -164,7 +174,7 @@ class StateFolder:
                 self.must_be_a_lab()
             self.path.mkdir(parents=True, exist_ok=True, mode=0o700 if provider == SERVERS else 0o755)
             kept = {"version": VERSION, "founded": time.time(), "provider": provider, "profile": profile}
-            write_atomically(self.marker, json.dumps(kept))
+            write_atomically(self.marker, json.dumps(kept | {"defaults": DEFAULTS}))
             write_stages(self.record_file, {})
         if not self.topology_file.exists():
             self.keep_beside(relative_to)

@@ -45,7 +45,7 @@ keep-state)
     mkdir -p "${file%/*}"
     cat > "$file.new"
     test "$(stat --format=%s "$file.new")" = "$5"
-    sync "$file.new"
+    sync -d "$file.new"
     mv "$file.new" "$file"
     sync "${file%/*}"
     ;;

@@ -27,6 +27,10 @@ TOLERANCE_S = 0.15
 """A reset this much after a multiple of the timeout counts as that multiple: the rules have more slack."""
 PROBE_S = 5
 """The timeout that is measured, unless the cluster's is shorter. A fixed delay weighs less on longer timeouts."""
+LOAD_DRIVER = (
+    "load the hardware watchdog's driver, also at boot; without hardware, 'modprobe softdog' gives a kernel timer, "
+    "which does not reset a hung kernel or a paused virtual machine"
+)
 
 Basis = Literal["measured", "exact", "unmeasured", "outdated", "failed"]
 
@@ -36,13 +40,14 @@ class Device:
     """A server's /dev/watchdog. ``fingerprint`` changes with the hardware, the firmware and the driver.
 
     ``holders`` are the processes that have it open. ``runtime_setting`` is systemd's ``RuntimeWatchdogSec``, if that
-    makes systemd open it now or at the next boot.
+    makes systemd open it now or at the next boot. ``shortest_s`` is the least timeout, if the driver tells it.
     """
 
     identity: str
     fingerprint: str
     holders: tuple[str, ...] = ()
     runtime_setting: str = ""
+    shortest_s: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,8 +6,10 @@ from importlib import import_module
 from ipaddress import IPv4Address
 from typing import Any
 
+from tuchanka.topology.endpoint import list_trusted_subnets
 from tuchanka.topology.monitoring import Metrics
-from tuchanka.topology.types import Cluster, Topology, Witness
+from tuchanka.topology.network import Witness
+from tuchanka.topology.types import Cluster, Topology
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +35,7 @@ def make_settings(topology: Topology, node: str) -> MonitorSettings:
     # A measured watchdog changes the factor without a change of the topology.
     cluster = replace(cluster, instances=instances, fencing=replace(cluster.fencing, devices=devices), reset_factor=1)
     if metrics:
-        named = (topology.subnets if name == "subnet" else (name,) for name in metrics.client_networks)
+        named = (list_trusted_subnets(topology) if name == "subnet" else (name,) for name in metrics.client_networks)
         metrics = replace(metrics, client_networks=tuple(str(network) for networks in named for network in networks))
     return MonitorSettings(topology.name, node, cluster, topology.witness, bool(topology.notify), metrics)
 

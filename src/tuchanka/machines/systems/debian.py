@@ -3,13 +3,13 @@
 from tuchanka.base.files import File
 from tuchanka.machines.systems.apt import Apt
 from tuchanka.machines.systems.lacking import read_script
-from tuchanka.machines.systems.system import OF_CLUSTERS, PAF, Commands, Packages, StackPackages, System
+from tuchanka.machines.systems.system import OF_CLUSTERS, Commands, Packages, StackPackages, System
 from tuchanka.services.extensions import AUDIT, CRON
 
 PACEMAKER = StackPackages(
     node=(
         *("pacemaker", "pacemaker-cli-utils", "pcs", "sbd", "corosync", "corosync-qdevice"),
-        *("resource-agents|resource-agents-base", f"resource-agents-paf|{PAF}", "nftables", "iputils-arping"),
+        *("resource-agents|resource-agents-base", "nftables", "iputils-arping"),
     ),
     witness=("corosync-qnetd",),
     image=(

@@ -10,13 +10,20 @@ from tuchanka.machines.systems.lacking import FETCH_S, FLUSH, INSTALL_S, ask_lac
 from tuchanka.machines.systems.system import Change
 from tuchanka.machines.unattended import run_to_its_end
 
-DNF = ("dnf", "--quiet", "--assumeyes")
+DNF = ("dnf", "--quiet", "--assumeyes", "--setopt=allow_vendor_change=False")
+OF_PGDG = {"": "psql", "-server": "postgres", "-contrib": "oid2name"}
 VERSIONS = read_script("dnf_versions.sh")
 # RPMs start no service, and restart only a service that runs: ``update`` has stopped a node's stack.
 UPGRADE = f'{" ".join(DNF)} upgrade "$@"\n{FLUSH}'
 # A new package may pull in the upgrade of a daemon that serves now. The variable keeps scriptlets from restarting it.
 ADD = f'SYSTEMD_OFFLINE=1 {" ".join(DNF)} --setopt=install_weak_deps=False install "$@"\n{FLUSH}'
 FORMAT = "--queryformat=%{name} %{version}-%{release}\n"
+
+
+def insist_on_pgdg(package: str) -> str:
+    """Return a program's path for a package of PostgreSQL: release 10 has other builds with PGDG's names. Pure."""
+    found = re.fullmatch(r"postgresql(\d+)(|-server|-contrib)", package)
+    return f"/usr/pgsql-{found[1]}/bin/{OF_PGDG[found[2]]}" if found else package
 
 
 def parse_versions(text: str) -> dict[str, str]:
@@ -34,7 +41,12 @@ class Dnf:
     async def find_missing(self, server: Node, wanted: Sequence[str]) -> tuple[str, ...]:
         """Return the packages that a server has to install, if its repositories also have their dependencies."""
         if missing := await ask_lacking(server, VERSIONS, wanted, self.sources):
-            tried = await server.run(["dnf", "--assumeno", "install", *missing], timeout=FETCH_S, check=False)
+            command = ["env", "LC_ALL=C", "dnf", "--assumeno", "install", *map(insist_on_pgdg, missing)]
+            tried = await server.run(command, timeout=FETCH_S, check=False)
+            if lacking := re.search(r"Unable to find a match:.* (/usr/pgsql-\S+)", tried.stderr):
+                hint = next(hint for pattern, hint in self.sources.items() if re.match(pattern, "postgresql"))
+                what = f"no package has {lacking[1]}"
+                raise DeploymentError(what, where=server.name, hint=hint, code="package-unavailable")
             if unmet := re.search(r"nothing provides .*", tried.stderr):
                 hint = "enable the repositories EPEL and CRB (on RHEL, CodeReady Builder)"
                 raise DeploymentError(unmet[0], where=server.name, hint=hint, code="package-unavailable")
@@ -43,7 +55,7 @@ class Dnf:
     async def install(self, server: Node, packages: Sequence[str]) -> None:
         """Install them, and restart no daemon."""
         if packages:
-            await run_to_its_end(server, "dnf install", ADD, packages, INSTALL_S)
+            await run_to_its_end(server, "dnf install", ADD, [*map(insist_on_pgdg, packages)], INSTALL_S)
 
     async def read_versions(self, machine: Node, packages: Sequence[str]) -> dict[str, str]:
         """Return package → version of those that are installed."""

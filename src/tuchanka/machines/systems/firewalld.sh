@@ -17,7 +17,8 @@ for opening; do
     IFS=, read -r network protocol port <<< "$opening"
     [ -n "${zones[$network]}" ] || zones[$network]=$(firewall-cmd --get-zone-of-source="$network" 2> /dev/null) ||
         zones[$network]=$usual
-    wanted+="${zones[$network]} rule family=\"ipv4\" source address=\"$network\" "
+    if [[ $network == *:* ]]; then family=ipv6; else family=ipv4; fi
+    wanted+="${zones[$network]} rule family=\"$family\" source address=\"$network\" "
     wanted+="port port=\"$port\" protocol=\"$protocol\" accept"$'\n'
 done
 

@@ -5,18 +5,18 @@ from tuchanka.base.quoting import with_variables
 from tuchanka.base.system_paths import FAMILY_PATHS, PATHS
 from tuchanka.machines.systems.dnf import VERSIONS, Dnf
 from tuchanka.machines.systems.lacking import read_script
-from tuchanka.machines.systems.system import OF_CLUSTERS, PAF, UNITS, Commands, Packages, StackPackages, System
+from tuchanka.machines.systems.system import OF_CLUSTERS, UNITS, Commands, Packages, StackPackages, System
 from tuchanka.services.extensions import AUDIT, CRON
 
 PYTHON = "python3.12"
 PERL_MODULES = (
     *("lib", "constant", "Cwd", "Data::Dumper", "English", "Fcntl", "FindBin", "POSIX", "Sys::Syslog", "Time::HiRes"),
-    *("File::Basename", "File::Copy", "File::Path", "File::Spec", "File::Temp", "IO::Socket"),
+    *("File::Basename", "File::Copy", "File::Path", "File::Spec", "File::Temp", "IO::Socket", "Text::ParseWords"),
 )
 PACEMAKER = StackPackages(
     node=(
         *("pacemaker", "pacemaker-cli", "pcs", "sbd", "corosync", "corosync-qdevice", "libknet1-plugins-all"),
-        *("nss-tools", "resource-agents", f"resource-agents-paf|{PAF}", "nftables", "iputils"),
+        *("nss-tools", "resource-agents", "nftables", "iputils"),
     ),
     witness=("corosync-qnetd", "nss-tools"),
     measured=("pacemaker", "corosync", "corosync-qdevice", "sbd", "resource-agents-paf", "resource-agents", "pcs"),
@@ -30,7 +30,7 @@ PATRONI = StackPackages(
 )
 ENABLE = "run 'dnf config-manager --set-enabled"
 SOURCES = {
-    "resource-agents-paf": "no package has PAF there, so install PAF 2.3.0 from its source into /usr/lib/ocf",
+    "resource-agents-paf": "remove helpers.stock, or install PAF 2.3.0 from its source into /usr/lib/ocf",
     "pacemaker|pcs|sbd|corosync|libknet|resource-agents|fence-agents": (
         f"{ENABLE} highavailability', or on RHEL 'subscription-manager repos --enable "
         "rhel-$(rpm -E %rhel)-for-$(arch)-highavailability-rpms'"

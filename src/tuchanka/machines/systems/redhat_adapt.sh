@@ -7,6 +7,13 @@ for version in $versions; do  # also for those that the owner installs later, fo
     [ -L "$links/$version" ] || ln -sT "/usr/pgsql-$version" "$links/$version"
 done
 
+# The journal is volatile by default, but the rejoin looks there for damage that was logged before a reset.
+if [ ! -d /var/log/journal ]; then
+    mkdir /var/log/journal
+    systemd-tmpfiles --create --prefix /var/log/journal
+    journalctl --flush
+fi
+
 # Only the server's package and pgBackRest create this user, but a proxy needs the user too. 26 is its reserved ID.
 if ! getent passwd postgres > /dev/null && [ -e /usr/bin/pgbouncer ]; then
     groupadd --force --system --gid 26 postgres

@@ -22,7 +22,7 @@ MINIMUMS = {
     "vip-manager": "2.8",  # the first version that can ask Patroni
     "haproxy": "2.6",
 }
-"""PAF is checked by its text. The minimums of pgBackRest and PgBouncer depend on the topology."""
+"""The minimums of pgBackRest and PgBouncer depend on the topology."""
 READ_S = 20.0
 # Arguments: programs. Source: os-release(5).
 IDENTIFY = """\

@@ -11,6 +11,7 @@ from tuchanka.topology.traits import StackName
 from tuchanka.topology.types import Topology
 
 UNITS = "/etc/systemd/system"
+PAF_PACKAGE = "resource-agents-paf"
 PAF = "/usr/lib/ocf/resource.d/heartbeat/pgsqlms"
 OF_CLUSTERS = (
     *("corosync", "pacemaker", "pcs", "sbd", "resource-agents", "patroni", "etcd", "vip-manager"),

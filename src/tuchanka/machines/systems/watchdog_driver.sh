@@ -10,7 +10,7 @@ fi
 for module in "$1/sys/module/ipmi_watchdog" "$device/device/driver/module" "$1/sys/module/softdog"; do
     [ -e "$module" ] || continue
     basename "$(readlink -f "$module")" > "$note.new"
-    sync "$note.new"
+    sync -d "$note.new"
     mv "$note.new" "$note"
     sync "${note%/*}"
     break

@@ -25,7 +25,7 @@ from tuchanka.manage.apply.planning.membership import find_member_changes
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.observe import observe_machine
 from tuchanka.manage.apply.planning.plan import compare_machine, plan_deployment
-from tuchanka.manage.apply.planning.rehearsal import is_tried_late, try_new_ports, try_step
+from tuchanka.manage.apply.planning.rehearsal import is_tried_late, try_network, try_step
 from tuchanka.manage.apply.planning.steps import Step, Work, find_new_sql, is_below_primary
 from tuchanka.manage.apply.planning.update_order import RELOAD_UNITS, find_outdated_paths
 from tuchanka.manage.apply.planning.wanted import render_wanted
@@ -139,7 +139,7 @@ async def apply_topology(
                 act = partial(measure, cluster, instance, act)
     try:
         if await _open_firewalls(transition.deployment, plan, "add", progress):
-            await try_new_ports(transition.deployment, plan, work, progress, are_opened=True)
+            await try_network(transition, plan, work, progress, are_opened=True)
         for step in first:
             await _make_machines(transition, step.subjects, plan, work, progress)
         await act()

@@ -120,6 +120,7 @@ def inherit_timing(deployment: Deployment, topology: Topology) -> Topology:
     kept = deployment.folder.profiles(deployment.topology.profile).get(topology.profile, {})
     topology = with_recorded_inheritance(deployment.path, with_recorded_sizes(deployment.path, topology))
     topology = with_recorded_family(deployment.path, topology)
+    topology = replace(topology, has_old_defaults=deployment.folder.has_old_defaults)
     ssh = deployment.topology.ssh
     ssh = (
         topology.ssh if topology.environment.owns_network else replace(ssh, hosts={**topology.ssh.hosts, **ssh.hosts})

@@ -6,6 +6,7 @@ from typing import Literal, NamedTuple
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.install.inventory import list_ports
+from tuchanka.topology.endpoint import find_local_address, list_trusted_subnets
 from tuchanka.topology.types import Topology
 
 OPEN_S = 120.0
@@ -24,8 +25,16 @@ def list_openings(topology: Topology, machine: str) -> list[Opening]:
     openings = list[Opening]()
     for port in (port for port in list_ports(topology, machine) if port.bind != "loopback"):
         addresses = (topology.machine(caller).address for caller in port.callers if caller != machine)
-        routed = (address for address in addresses if not any(address in subnet for subnet in topology.subnets))
-        networks = (*map(str, topology.subnets), *port.networks, *(f"{address}/32" for address in routed))
+        routed = (
+            address
+            for address in addresses
+            if not any(address in subnet for subnet in list_trusted_subnets(topology))
+        )
+        networks = (
+            *map(str, list_trusted_subnets(topology)),
+            *port.networks,
+            *(f"{address}/32" for address in routed),
+        )
         openings += (Opening(network, port.protocol, port.number) for network in networks)
     return [*dict.fromkeys(openings)]
 
@@ -42,5 +51,5 @@ async def open_ports(
     """Open these ports; with ``only``, also close the other ports that this deployment has opened."""
     if script := system_of(topology).commands.open_ports:
         words = (",".join(map(str, opening)) for opening in openings)
-        address = str(topology.machine(machine.name).address)
+        address = str(find_local_address(topology.machine(machine.name)))
         await machine.run(["bash", "-ec", script, "firewall", verb, topology.name, address, *words], timeout=OPEN_S)

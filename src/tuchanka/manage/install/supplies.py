@@ -4,7 +4,7 @@ import hashlib
 import os
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from tuchanka.base.directories import belongs_to_postgres
@@ -14,6 +14,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.machines.providers.machine import Executor
 from tuchanka.machines.systems import carry_packages, system_of
+from tuchanka.machines.systems.system import PAF, PAF_PACKAGE
 from tuchanka.manage.install.inventory import list_required_files
 from tuchanka.manage.install.needs import find_hosting_needs, instances_on
 from tuchanka.manage.install.own_files import read_required_file
@@ -33,7 +34,7 @@ OF_SERVICES = frozenset({"archive_command", "krb_server_keyfile", *CERTIFICATE_F
 WRITE = """\
 cat | install -D -m "$2" -g postgres /dev/stdin "$1.tuchanka-new"
 [ "$(stat --format=%s "$1.tuchanka-new")" = "$3" ]
-sync "$1.tuchanka-new"; mv -T "$1.tuchanka-new" "$1"; sync "${1%/*}/"
+sync -d "$1.tuchanka-new"; mv -T "$1.tuchanka-new" "$1"; sync "${1%/*}/"
 """
 # Arguments: the locale's source, its character set if its name has one, and its name.
 # A running server would not see an addition to glibc's archive, and locale-gen would remove it.
@@ -72,6 +73,8 @@ def list_required(topology: Topology, node: str) -> Supplies:
 async def find_unmet(topology: Topology, machine: Node) -> Supplies:
     """Return the requirements that an installed machine does not meet."""
     required = list_required(topology, machine.name)
+    if await _lacks_paf(topology, machine):
+        required = replace(required, packages=(*required.packages, PAF_PACKAGE))
     if required == Supplies():
         return required
     locales = [Dependency("locale", name) for name in required.locales]
@@ -81,6 +84,14 @@ async def find_unmet(topology: Topology, machine: Node) -> Supplies:
         tuple(locale.name for locale in lacking),
         {path: local for path, local in required.files.items() if not await _has_file(machine, path, Path(local))},
     )
+
+
+async def _lacks_paf(topology: Topology, machine: Node) -> bool:
+    """Say whether a node that was installed for tuchanka's agent is to run PAF."""
+    if topology.helpers.has_own_agent or not instances_on(topology, machine.name):
+        return False
+    is_pacemaker = topology.cluster_of(machine.name).stack == "pacemaker"
+    return is_pacemaker and bool((await machine.run(["test", "-e", PAF], check=False)).status)
 
 
 async def _find_uninstalled(topology: Topology, machine: Node, packages: Collection[str]) -> tuple[str, ...]:

@@ -33,6 +33,30 @@ def subnets_fit(topology: Topology) -> Iterator[Remark]:
     for cluster in topology.clusters:
         for instance in cluster.instances:
             yield from _lint_vips(topology, cluster, instance)
+            yield from _lint_ipv6(cluster, instance)
+    yield from _lint_nat(topology)
+
+
+def _lint_nat(topology: Topology) -> Iterator[Remark]:
+    if (witness := topology.witness) and witness.private_address:
+        key = "witness.private_address"
+        if topology.environment.owns_network:
+            yield Remark("error", key, "a lab has no NAT", "remove this key")
+        elif list_proxied(topology, witness.name):
+            yield Remark("error", key, "a machine behind NAT can't be a proxy", "choose other proxy.machines")
+
+
+def _lint_ipv6(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
+    if network := next((network for network in instance.client_networks if ":" in network), ""):
+        key = f"{instance_key(cluster, instance)}.client_networks"
+        if "*" not in instance.listen_addresses:
+            what = f"{network} is an IPv6 network, but PostgreSQL listens only on IPv4"
+            yield Remark("error", key, what, 'set listen_addresses = ["*"]')
+        elif instance.vips or instance.proxy:
+            what = f"clients in {network} can't use a VIP or a proxy, which have only IPv4"
+            yield Remark(
+                "warning", key, what, "let these clients list the nodes, with target_session_attrs=read-write"
+            )
 
 
 def _lint_vips(topology: Topology, cluster: Cluster, instance: Instance) -> Iterator[Remark]:

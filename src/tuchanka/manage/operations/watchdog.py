@@ -54,6 +54,7 @@ def parse_device(text: str) -> Device | None:
         fingerprint=hashlib.sha256("\n".join(values.get("hardware", ())).encode()).hexdigest()[:16],
         holders=tuple(dict.fromkeys(values.get("holder", ()))),
         runtime_setting=setting if systemd_opens_it else "",
+        shortest_s=max((int(text) for text in values.get("shortest", ()) if text.isdecimal()), default=0),
     )
 
 

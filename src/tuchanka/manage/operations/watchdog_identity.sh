@@ -9,6 +9,8 @@ class=$root/sys/class/watchdog/watchdog0
 if [ -e "$class/identity" ]; then
     echo "identity $(cat "$class/identity")"
     echo "hardware $(readlink "$class/device/driver")"
+    echo "shortest $(cat "$class/min_timeout" 2> /dev/null)"
+    ! grep -qx iTCO_wdt "$class/identity" || echo "shortest 3" # that driver publishes no minimum
 elif [ ! -e "$class" ] && [ -d "$root/sys/module/ipmi_watchdog" ]; then
     echo "identity IPMI"
     echo "hardware $(cat "$root/sys/module/ipmi_watchdog/parameters/action")"

@@ -10,19 +10,20 @@ use warnings;
 $ENV{LC_ALL} = 'C';    # the agent parses the output of PostgreSQL's programs
 
 # OCF's exit statuses, the states in pg_control.h, and Linux's values of what Fcntl and Socket define.
-our ( $OK, $ERR_GENERIC, $ERR_PERM, $ERR_INSTALLED, $NOT_RUNNING, $RUNNING_PRIMARY, $FAILED_PRIMARY ) = ( 0, 1, 4, 5, 7, 8, 9 );
+our ( $OK, $ERR_GENERIC, $ERR_ARGS, $ERR_UNIMPLEMENTED, $ERR_PERM, $ERR_INSTALLED ) = 0 .. 5;
+our ( $NOT_RUNNING, $RUNNING_PRIMARY, $FAILED_PRIMARY ) = 7 .. 9;
 our ( $STARTING, $SHUT_DOWN, $SHUT_DOWN_STANDBY, $SHUTTING_DOWN, $CRASH_RECOVERY, $ARCHIVE_RECOVERY, $IN_PRODUCTION ) = 0 .. 6;
 our ( $LOCK_EX, $LOCK_NB, $AF_UNIX, $AF_INET, $SOCK_STREAM, $SOCK_DGRAM ) = ( 2, 4, 1, 2, 1, 2 );
 my ( $SOL_SOCKET, $SO_RCVTIMEO, $SO_SNDTIMEO ) = ( 1, 20, 21 );
 
-# The parameters of the resource, with PAF's defaults.
+# The parameters of the resource, with the defaults of metadata.xml.
 our $RESOURCE = $ENV{OCF_RESOURCE_INSTANCE} // '';
 our $INSTANCE = $RESOURCE =~ s/:.*//r;
 our $NODE     = read_meta('on_node');
 our $BINDIR   = $ENV{OCF_RESKEY_bindir}      || '/usr/bin';
 our $CONFIG   = $ENV{OCF_RESKEY_pgdata}      || '/var/lib/pgsql/data';
 our $DATA     = $ENV{OCF_RESKEY_datadir}     || $CONFIG;
-our $SOCKETS  = $ENV{OCF_RESKEY_pghost}      || '/tmp';
+our $SOCKETS  = $ENV{OCF_RESKEY_pghost}      || '/var/run/postgresql';
 our $PORT     = $ENV{OCF_RESKEY_pgport}      || 5432;
 our $USER     = $ENV{OCF_RESKEY_system_user} || 'postgres';
 
@@ -34,8 +35,8 @@ our ( $PID_FILE, $STANDBY_SIGNAL, $AUTO_CONF, $WAL, $STRAY_MARK, $STANDBY_MARK )
 our ( $SOCKET, $SOCKET_LOCK ) = map { "$SOCKETS/.s.PGSQL.$PORT$_" } '', '.lock';
 our ( $AID_STAMP, $HUNG_STAMP ) = map { "$SOCKETS/$RESOURCE.first-aid$_" } '', '.hung';
 our $RUN = $ENV{TUCHANKA_RUN} // '/run/tuchanka';
-our ( $LOCK_FILE, $PERMIT, $SUCCESSORS, $ALONE_MARK, $SLOTS_STAMP, $UNIT_FAILED, $ATTRIBUTES, $SWITCHOVER_NOTE, $QUIET_MARK ) =
-    map { "$RUN/$RESOURCE.$_" } qw(lock permit successors alone slots unit-failed attribute switchover switchover.quiet);
+our ( $LOCK_FILE, $PERMIT, $SUCCESSORS, $ALONE_MARK, $SLOTS_STAMP, $UNIT_FAILED, $SWITCHOVER_NOTE, $QUIET_MARK ) =
+    map { "$RUN/$RESOURCE.$_" } qw(lock permit successors alone slots unit-failed switchover switchover.quiet);
 our $SCORES_STAMP  = "$RUN/$RESOURCE.scores";
 our $CIB_FILE      = $ENV{TUCHANKA_CIB} // '/var/lib/pacemaker/cib/cib.xml';
 our $PRIMARY_CONF  = ( $ENV{TUCHANKA_FOLLOWING}     // '/run/tuchanka-' ) . "$INSTANCE.primary.conf";
@@ -45,6 +46,7 @@ our $REFUSAL_NOTE  = ( $ENV{TUCHANKA_LAST_RECORDS}  // '/var/lib/tuchanka/last-r
 our $SOLE_MARK     = ( $ENV{TUCHANKA_PAIR_KEPT}     // '/var/lib/tuchanka/pair' ) . "/$INSTANCE.sole";
 our $PAIR_SETTINGS = ( $ENV{TUCHANKA_PAIR_SETTINGS} // '/etc/tuchanka/pair' ) . "/$INSTANCE.json";
 our $PAIR_RUN      = $ENV{TUCHANKA_PAIR_RUN} // '/run/tuchanka-pair';
+our $BEST_STANDBY  = 1000;    # a score; scores.pl lists the others
 
 sub import {
     no strict 'refs';
@@ -56,18 +58,42 @@ sub import {
 sub is_among { my $value = shift; return scalar grep { $_ eq $value } @_ }
 sub pause    { select undef, undef, undef, $_[0]; return }
 
+sub read_clock { require Time::HiRes; return Time::HiRes::clock_gettime( Time::HiRes::CLOCK_MONOTONIC() ) }
+
 # --- Pacemaker
 
 sub read_meta         { return $ENV{"OCF_RESKEY_CRM_meta_$_[0]"} // '' }
 sub read_notification { return read_meta('notify_type') . '-' . read_meta('notify_operation') }
 sub is_promoted_role  { return is_among( read_meta('role'), qw(Promoted Master) ) }
 
-# Returns the nodes on which this transition runs an operation, such as "promote".
-sub list_nodes { return split ' ', read_meta("notify_$_[0]_uname") }
+# Returns the nodes on which this transition runs an operation, such as "promote", or that had a role before the transition.
+# Only Pacemaker 2.0, in an adopted cluster, needs the old names of the roles.
+sub list_nodes {
+    my ($kind) = @_;
+    my $old = { promoted => 'master', unpromoted => 'slave' }->{$kind} // $kind;
+    return split ' ', read_meta("notify_${kind}_uname") || read_meta("notify_${old}_uname");
+}
 
 sub make_score_command { return ( qw(crm_attribute --quiet --lifetime=forever), "--node=$_[0]", "--name=master-$INSTANCE" ) }
-sub set_score          { return system make_score_command( $_[0] ), "--update=$_[1]" }
-sub log_warning        { return system 'logger', '-p', 'daemon.warning', '-t', "pgsqlms($RESOURCE)", "WARNING: $_[0]" }
+
+# The only function of the agent that writes a score; undef deletes the score.
+sub set_score { return system make_score_command( $_[0] ), defined $_[1] ? "--update=$_[1]" : '--delete' }
+
+sub read_score {
+    my $output = read_output( make_score_command( $_[0] ), '--query' );
+    return $output =~ /^\+?INFINITY/m ? 1_000_000 : $output =~ /^(-?\d+)/m ? $1 : 0;
+}
+
+# A private attribute is not written to the CIB, and so starts no transition.
+sub make_attribute_command { return ( qw(attrd_updater --private), "--name=$_[0]", "--node=$_[1]" ) }
+
+# Returns an empty string if the node lacks the attribute, and undef if Pacemaker did not answer.
+sub read_attribute {
+    my $output = read_output( make_attribute_command(@_), '--query' );
+    return $output =~ /value="([^"]*)"/ ? $1 : $output =~ /attribute does not exist/ ? '' : undef;
+}
+
+sub log_warning { return system 'logger', '-p', 'daemon.warning', '-t', "pgsqlms($RESOURCE)", "WARNING: $_[0]" }
 
 # Gives Pacemaker the reason for a failure, and returns the status.
 sub report_failure {
@@ -146,6 +172,21 @@ sub find_newest_timeline {
 
 # --- Processes
 
+sub read_output { return join '', map { readline $_ } start_program(@_) }
+
+# Returns the program's output as a handle.
+sub start_program {
+    my $pid = open( my $output, '-|' ) // return;
+    if ( !$pid ) {
+        open STDERR, '>&', \*STDOUT;    # attrd_updater reports there that an attribute is not set
+        exec @_ or CORE::exit 1;
+    }
+    return $output;
+}
+
+# Returns the letter of a process's state (proc_pid_stat(5)).
+sub read_state { return read_file("/proc/$_[0]/stat") =~ /.*\) (\S)/ ? $1 : '' }
+
 sub read_recorded_pid { return read_file($PID_FILE) =~ /^(\d+)/ ? $1 : 0 }
 sub read_title        { return read_file("/proc/$_[0]/cmdline") =~ s/[\0 ]+$//r }
 sub list_children     { return split ' ', read_file("/proc/$_[0]/task/$_[0]/children") }
@@ -166,5 +207,8 @@ sub list_server_processes { return select_server_processes( map { m{(\d+)$} } gl
 
 # Returns the postmaster's PID, or 0. After a crash, postmaster.pid may name any process.
 sub find_postmaster { return ( select_server_processes( read_recorded_pid() ) )[0] // 0 }
+
+# Whether the postmaster has completed its start. The eighth line is its status (pidfile.h).
+sub is_serving { return ( ( read_lines($PID_FILE) )[7] // '' ) =~ /^(?:ready|standby)\b/ ? 1 : 0 }
 
 1;

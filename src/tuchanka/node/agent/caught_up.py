@@ -18,7 +18,7 @@ DATABASE = "dbname=postgres options='-c search_path=pg_catalog,pg_temp -c role=n
 """With any other search path, a role's own functions could run as the superuser."""
 MOST_UNKNOWN = 10
 """A yes outlives so many monitors without an answer: nothing streams while the primary moves here, and a 0 would send
-the primary back. PAF forbids the promotion of a disconnected standby in any case."""
+the primary back. Its score forbids the promotion of a disconnected standby in any case."""
 PRIMARY_LSN = """select case when not pg_is_in_recovery() then 'yes' else (
 select case when pg_last_wal_replay_lsn() >= latest_end_lsn then 'yes' else latest_end_lsn::text end
 from pg_stat_wal_receiver where status = 'streaming') end"""

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 # Copyright (c) 2026 The tuchanka authors
 #
-# First aid repairs a server in place, in the recurring monitor of ocf:tuchanka:pgsqlms and before PAF's own monitor.
+# First aid repairs a server in place, in the recurring monitor of ocf:tuchanka:pgsqlms.
 #
 # - A crashed server is restarted in its role. Crash recovery loses nothing, and takes a fraction of the time that Pacemaker
 #   needs to demote, stop, start and promote.
@@ -17,23 +17,23 @@
 # removes the permit, and waits for the instance's lock.
 #
 # If a standby can take over, a primary is restarted only once in FIRST_AID_AGAIN_S, and gives way if its crash recovery takes
-# longer than FIRST_AID_HANG_S. What first aid cannot repair is left to PAF and Pacemaker.
+# longer than FIRST_AID_HANG_S. What first aid cannot repair is left to Pacemaker.
 package FirstAid;
 use strict;
 use warnings;
-use POSIX qw(ENOSPC WNOHANG _exit);
-use Time::HiRes qw(clock_gettime CLOCK_MONOTONIC);
+use POSIX qw(ENOSPC _exit);
 use Common;
+require 'postmaster.pl';
 
 my ( $HANG_S, $STORAGE_S, $SILENT_S, $AGAIN_S, $KILL_S ) = ( 5, 15, 13, 300, 2 );
 my $HUNG_AGAIN_S = 0.5;    # the timeout for storage that hung less than a minute ago
-my $PAF_S        = 2;      # the part of the monitor's timeout that is reserved for PAF
+my $MONITOR_S    = 2;      # the part of the monitor's timeout that is reserved for its own queries
 my $WATCH_S      = 2;      # how long postgres-watch waits for the lock, and for the CIB
 my $PROBE_FILE   = 'pgsql_tmp.first-aid';    # base backups, pg_rewind and pg_checksums skip such names
 my ( $ACCEPTS, $REJECTS, $NO_ANSWER ) = ( 0, 1, 2 );    # the exit statuses of pg_isready(1)
-my ( $KILLED, $LEFT_TO_PACEMAKER, $BUSY ) = ( 100, 101, 102 );    # results beside the OCF statuses
+my ( $KILLED, $LEFT_TO_PACEMAKER, $BUSY, $MAY_START ) = 100 .. 103;    # results beside the OCF statuses
 
-my $BEGAN      = $ENV{TUCHANKA_BEGAN} // clock_gettime(CLOCK_MONOTONIC);
+my $BEGAN      = $ENV{TUCHANKA_BEGAN} // read_clock();
 my $TIMEOUT_MS = read_meta('timeout') || 20_000;
 my $lock;    # the instance's open lock file, if it has one
 
@@ -49,7 +49,7 @@ sub configure {
 
 # --- In the agent's actions
 
-# Returns whether the action ends without PAF, its OCF status in that case, and whether a failure is left to Pacemaker.
+# Returns whether the action ends here, its OCF status in that case, and whether a failure is left to Pacemaker.
 sub run {
     ( my $action, $lock ) = @_;
     my $status = $action eq 'monitor' ? examine_server() : run_as_user( sub { prepare_stop($action) } );
@@ -70,7 +70,7 @@ sub examine_server {
     $hang ||= describe_lost_memory() || describe_silent_walreceiver() if $answer == $ACCEPTS;
     return $OK if !$hang && $answer == $ACCEPTS;
     Server::close_session();
-    return run_as_user( sub { repair_server( $postmaster, $answer, $hang ) }, list_groups() );
+    return restart_after( sub { repair_server( $postmaster, $answer, $hang ) } );
 }
 
 # Returns pg_isready's status. The program itself runs only if the login for the monitor's session fails before the deadline.
@@ -88,14 +88,14 @@ sub repair_server {
     wait_for_lock( measure_remaining() ) or return $OK;    # postgres-watch may be restarting the server
     my $postmaster = find_postmaster();
     return $OK                           if !$hang && ( $answer != $NO_ANSWER || $postmaster );    # it is starting or stopping
-    return restart_server('has crashed') if !$postmaster;
+    return prepare_start('has crashed')  if !$postmaster;
     return $OK                           if $postmaster != $examined;                              # it has just been restarted
     return $BUSY                         if $answer != $ACCEPTS && is_busy($postmaster);
     log_aid("$hang: killing it");
-    return restart_server('');
+    return prepare_start('');
 }
 
-# PAF's queries have no timeout. If the server begins to hang during them, the monitor is repeated once, and finds the hang.
+# The monitor's queries have no timeout. If the server begins to hang during them, the monitor is repeated once, and finds the hang.
 sub repeat_monitor_if_it_hangs {
     return if $ENV{TUCHANKA_BEGAN};
     $ENV{TUCHANKA_BEGAN} = $BEGAN;
@@ -112,7 +112,7 @@ sub prepare_stop {
     log_aid("can't write to $DATA: $error; killing it instead of stopping it") if $error;
     my $is_gone = kill_server( $error && has_hung_lately() ? $HUNG_AGAIN_S : $KILL_S );
     return refuse( $ERR_GENERIC, 'its processes wait for storage that hangs, and do not end' ) if !$is_gone;
-    return $OK if !$error && $action eq 'demote';    # PAF starts it as a standby
+    return $OK if !$error && $action eq 'demote';    # the demotion starts it as a standby
     return $KILLED;
 }
 
@@ -132,7 +132,7 @@ sub run_for_watch {
     return $OK if !wait_for_lock($WATCH_S);
     return $OK if measure_age($PERMIT) * 1000 > ( read_meta('interval') || 0 ) + $TIMEOUT_MS;    # monitors no longer run
     return $OK if !is_managed();
-    return run_as_user( sub { repair_for_watch( $event, $pid ) }, list_groups() );
+    return restart_after( sub { repair_for_watch( $event, $pid ) }, $PERMIT );
 }
 
 sub repair_for_watch {
@@ -141,9 +141,9 @@ sub repair_for_watch {
     my $persists   = $event eq 'stopped' ? $postmaster == $pid && read_state($pid) =~ /^[Tt]$/ : !$postmaster;
     return $OK if !$persists;
     return $OK if needs_write_test() && find_write_error();    # the next monitor reports that
-    return restart_server( 'has crashed', $PERMIT ) if $event ne 'stopped';
+    return prepare_start( 'has crashed', $PERMIT ) if $event ne 'stopped';
     log_aid('is stopped: killing it');
-    return restart_server( '', $PERMIT );
+    return prepare_start( '', $PERMIT );
 }
 
 # Whether Pacemaker runs here, and nothing in the cluster is in maintenance or unmanaged.
@@ -161,9 +161,6 @@ sub is_managed {
 # --- Symptoms
 
 sub ping_server { return system( "$BINDIR/pg_isready", '--quiet', '-h', $SOCKETS, '-p', $PORT, '-t', $_[0] ) >> 8 }
-
-# Returns the letter of a process's state (proc_pid_stat(5)).
-sub read_state { return read_file("/proc/$_[0]/stat") =~ /.*\) (\S)/ ? $1 : '' }
 
 # Whether a silent server is busy rather than hung: the postmaster or a login waits for a CPU, a disk or another session's lock.
 sub is_busy {
@@ -217,7 +214,7 @@ sub give_way {
 
 # Returns the address of a standby after whose LSN this server's WAL has no commit. The login is that of primary_conninfo.
 sub find_caught_up_standby {
-    chomp( my $login = qx{"$BINDIR/postgres" -C primary_conninfo -D "$CONFIG" 2>/dev/null} );
+    my ($login) = Server::read_setting('primary_conninfo') =~ /(.*)$/;
     for my $standby ( grep { $_ ne '-' } read_lines($SUCCESSORS) ) {
         last if measure_remaining() < 5;    # the next monitor tries again
         my $conninfo = "$login host=$standby target_session_attrs=any connect_timeout=2";
@@ -229,8 +226,8 @@ sub find_caught_up_standby {
     return;
 }
 
-# Kills what is left of the server, and starts it in its role. If a permit is given, it has to exist still.
-sub restart_server {
+# Kills what is left of the server, and decides whether it is started again. If a permit is given, it has to exist still.
+sub prepare_start {
     my ( $cause, $permit ) = @_;
     $cause &&= "$cause and ";
     if ( !kill_server() ) {
@@ -243,21 +240,21 @@ sub restart_server {
         return $LEFT_TO_PACEMAKER;
     }
     return $OK if defined $permit && !-e $permit;
-    unlink $PID_FILE, $SOCKET_LOCK;    # their PID may still exist, as a zombie or as another process
-    my $pid = fork // return $OK;
-    if ( !$pid ) {
-        # By this option in postmaster.opts, the keeper of a pair tells first aid from a start by hand.
-        my @options = -e $PAIR_SETTINGS ? ( '-o', '-c tuchanka.first_aid=on' ) : ();
-        exec "$BINDIR/pg_ctl", '--silent', '--wait', '--timeout=' . int measure_remaining(), '--pgdata', $CONFIG, @options, 'start' or _exit(1);
-    }
     log_aid("${cause}is started again as it was");
-    my $deadline = measure_elapsed() + $HANG_S;
-    while ( waitpid( $pid, WNOHANG ) == 0 ) {
+    return $MAY_START;
+}
 
-        # Once the new postmaster exists, a waiting action of Pacemaker goes first. The next monitor follows a long recovery.
-        last if ( measure_elapsed() > $deadline || defined $permit && !-e $permit ) && find_postmaster();
-        pause(0.02);
-    }
+# Runs the repair, and starts the server in its role if the repair permits that. Once the new postmaster exists, a waiting
+# action of Pacemaker goes first. The next monitor follows a long recovery.
+sub restart_after {
+    my ( $repair, $permit ) = @_;
+    my $status = run_as_user($repair);
+    return $status if $status != $MAY_START;
+    my $deadline = measure_elapsed() + $HANG_S;
+
+    # By this option in postmaster.opts, the keeper of a pair tells first aid from a start by hand.
+    my @options = -e $PAIR_SETTINGS ? '-c tuchanka.first_aid=on' : ();
+    Postmaster::start( sub { measure_elapsed() > $deadline || defined $permit && !-e $permit }, @options );
     return $OK;
 }
 
@@ -268,19 +265,7 @@ sub record_restart {
     return $age_s;
 }
 
-# Returns whether all processes of the server have exited. Each needs CPU time to unmap the shared buffers, so the wait ends
-# only after so many seconds in which none has run, or with the action's time.
-sub kill_server {
-    my $still_s  = $_[0] // $KILL_S;
-    my $deadline = measure_elapsed() + $still_s;
-    while ( my @pids = grep { is_postgres($_) || is_exiting($_) } list_server_processes() ) {
-        return 0 if measure_elapsed() > $deadline;
-        kill 'KILL', @pids;
-        pause(0.02);
-        $deadline = measure_elapsed() + $still_s if measure_remaining() > $still_s && grep { read_state($_) eq 'R' } @pids;
-    }
-    return 1;
-}
+sub kill_server { return Postmaster::kill_all( $_[0] // $KILL_S, measure_remaining() ) }
 
 # --- Storage
 
@@ -365,20 +350,17 @@ sub write_probe_file {
 
 # Runs the work in a child as the server's user, and returns its status. Root could still write to a full disk.
 sub run_as_user {
-    my ( $work, @groups ) = @_;
+    my ($work) = @_;
     my $pid = fork // return $OK;
     if ( !$pid ) {
-        my ( undef, undef, $uid, $gid ) = getpwnam $USER or exit $OK;    # PAF reports a wrong user
-        ( $(, $) ) = ( $gid, "$gid $gid @groups" );
+        my ( undef, undef, $uid, $gid ) = getpwnam $USER or exit $OK;    # a start reports a wrong user
+        ( $(, $) ) = ( $gid, "$gid $gid" );
         ( $<, $> ) = ( $uid, $uid );
         exit( $> == $uid ? $work->() : $OK );
     }
     waitpid $pid, 0;
     return $? >> 8;
 }
-
-# A server needs its user's further groups, such as ssl-cert for its key. A directory service may not answer.
-sub list_groups { return qx{timeout 2 id -G \Q$USER\E} =~ /\d+/g }
 
 # Returns false if the instance's lock is still taken after so many seconds.
 sub wait_for_lock {
@@ -390,8 +372,8 @@ sub wait_for_lock {
     return 1;
 }
 
-sub measure_elapsed   { return clock_gettime(CLOCK_MONOTONIC) - $BEGAN }
-sub measure_remaining { return $TIMEOUT_MS / 1000 - $PAF_S - measure_elapsed() }
+sub measure_elapsed   { return read_clock() - $BEGAN }
+sub measure_remaining { return $TIMEOUT_MS / 1000 - $MONITOR_S - measure_elapsed() }
 sub log_aid           { return log_warning("first aid: the server $_[0]") }
 
 sub refuse {

@@ -30,8 +30,7 @@ sub follow {
 sub find_primary {
     my ($action) = @_;
     if ( $action eq 'start' || $action eq 'notify' && read_meta('notify_operation') eq 'promote' ) {
-        my ($named) = grep { /\S/ } map { read_meta("notify_${_}_uname") } qw(promote promoted master);
-        return split ' ', $named // '';
+        return list_nodes( list_nodes('promote') ? 'promote' : 'promoted' );
     }
     return if $action ne 'recurring monitor' || is_promoted_role();
     return if abs( measure_age($PRIMARY_CONF) ) < $EVERY_S;

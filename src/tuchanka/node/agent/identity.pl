@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: MIT
 # Copyright (c) 2026 The tuchanka authors
 #
-# Makes ocf:tuchanka:pgsqlms act on the instance's own server and data only. PAF asks whichever server answers on the
-# socket, so it would monitor and promote another PostgreSQL that has taken the port, such as Debian's 17/main after a boot.
+# Makes ocf:tuchanka:pgsqlms act on the instance's own server and data only. Otherwise it would monitor
+# another PostgreSQL that has taken the port, such as Debian's 17/main after a boot.
 #
 # - The lock file beside the socket names the data directory of the server that holds the socket.
 # - The system identifier of the data is recorded by the first monitor on this node. Data with another identifier in the
@@ -41,12 +41,7 @@ sub refuse {
     return report_failure( $action eq 'start' ? $ERR_GENERIC : $ERR_PERM, $reason );
 }
 
-sub stop_own_server {
-    my $pid = find_postmaster() or return $OK;
-    kill 'INT', $pid;    # fast shutdown; Pacemaker's timeout ends this wait
-    pause(0.05) while find_postmaster();
-    return $OK;
-}
+sub stop_own_server { require 'postmaster.pl'; return Postmaster::stop() ? $OK : $ERR_GENERIC }
 
 sub is_same_directory {
     my ( $first, $second ) = map { join ':', map { $_ // '' } ( stat $_ )[ 0, 1 ] } @_;

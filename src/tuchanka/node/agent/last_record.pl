@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: MIT
 # Copyright (c) 2026 The tuchanka authors
 #
-# After a clean stop of the primary, no standby is promoted without the primary's last WAL record. PAF checks that only where
-# the old primary stays a standby, so "pcs node standby", "systemctl stop pacemaker" and a reboot would promote a standby
-# however far behind it is.
+# After a clean stop of the primary, no standby is promoted without the primary's last WAL record. The election covers
+# only running copies, so "pcs node standby", "systemctl stop pacemaker" and a reboot would promote a standby however far
+# behind it is.
 #
 # The demotion tells every other node with a copy where the shutdown checkpoint is, by a private attribute of that node: it
 # outlasts the old primary's departure, and starts no new transition. A standby that lacks the record refuses its promotion,
@@ -19,7 +19,7 @@ my $OVERRIDE_SCORE = 100_000;
 my $POSITION = q{greatest( pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn() ) - '0/0'};
 my ( $LEAST_BYTES, $MOST_BYTES ) = ( 112, 176 );    # a checkpoint record, and the same with the header of a page that it crosses
 
-my @attribute = ( 'attrd_updater', '--private', "--name=last-record-$INSTANCE" );
+my $ATTRIBUTE = "last-record-$INSTANCE";
 my $before;    # the last checkpoint when the demotion of a running primary began
 
 sub begin_demotion {
@@ -36,7 +36,7 @@ sub end_demotion {
     return if !defined $before || !defined $checkpoint;
     return if $checkpoint == $before || $checkpoint != $redo;
     my @others = grep { $_ ne $NODE } @nodes;
-    my @updates = map { start_program( @attribute, "--node=$_", "--update=$system-$timeline-$checkpoint" ) } @others;
+    my @updates = map { start_program( make_attribute_command( $ATTRIBUTE, $_ ), "--update=$system-$timeline-$checkpoint" ) } @others;
     () = readline $_ for @updates;
     set_score( $_, 1 ) for grep { $limits_lag && read_score($_) < 0 } @others;
     return ( $timeline, $checkpoint );
@@ -57,10 +57,7 @@ sub check_promotion {
 }
 
 # Returns the record that was last announced to this node: empty if there is none, undef if Pacemaker did not answer.
-sub query_announced_record {
-    my $output = read_output( @attribute, "--node=$NODE", '--query' );
-    return $output =~ /value="([\d-]*)"/ ? $1 : $output =~ /attribute does not exist/ ? '' : undef;
-}
+sub query_announced_record { return read_attribute( $ATTRIBUTE, $NODE ) }
 
 # Whether the WAL of this standby ends with the record, its replay is not paused, and it has not refused a promotion.
 sub is_end_of_wal {
@@ -91,23 +88,6 @@ sub is_missing {
     return 0 if $row && $row->[0] > $checkpoint;
     my @record = ( '--path', $WAL, '--timeline', $timeline, '--start', format_lsn($checkpoint), '--limit', 1 );
     return Server::run_program( 3, 'pg_waldump', @record ) !~ /CHECKPOINT_SHUTDOWN/;
-}
-
-sub read_score {
-    my $output = read_output( make_score_command( $_[0] ), '--query' );
-    return $output =~ /^\+?INFINITY/m ? 1_000_000 : $output =~ /^(-?\d+)/m ? $1 : 0;
-}
-
-sub read_output { return join '', map { readline $_ } start_program(@_) }
-
-# Returns the program's output as a handle.
-sub start_program {
-    my $pid = open( my $output, '-|' ) // return;
-    if ( !$pid ) {
-        open STDERR, '>&', \*STDOUT;    # it reports there that an attribute is not set
-        exec @_ or CORE::exit 1;
-    }
-    return $output;
 }
 
 1;

@@ -3,10 +3,8 @@
 #
 # The part of ocf:tuchanka:pgsqlms for a synchronous pair: no copy is promoted without the consent of its keeper.
 #
-# The keeper is asked after PAF's election, so that of two complete copies the copy with more WAL is promoted. The sole
+# The keeper is asked after the election, so that of two complete copies the copy with more WAL is promoted. The sole
 # copy needs no election. A refusal is also expressed as a score, so that Pacemaker does not try again.
-#
-# patch_paf.pl inserts both into PAF.
 package Pair;
 use strict;
 use warnings;
@@ -46,10 +44,10 @@ sub note_demotion { return @_ && is_sole() && ask( $INSTANCE, "demoted @_", $TEL
 
 sub note_stop { return is_sole() && ask( $INSTANCE, 'stopped', $TELL_S ) }
 
-# A standby that may be promoted while there is no primary gets a score: PAF gives scores only on a primary.
+# A standby that may be promoted while there is no primary gets a score: otherwise only a primary's monitor gives scores.
 sub offer_standby {
     my $score = $SCORES{ ask( $INSTANCE, 'chance', $TELL_S ) } // return;
-    set_score( $NODE, $score ) if !LastRecord::has_refused() && LastRecord::read_score($NODE) < $score;
+    set_score( $NODE, $score ) if !LastRecord::has_refused() && read_score($NODE) < $score;
     return;
 }
 

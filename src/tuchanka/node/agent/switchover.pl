@@ -2,16 +2,15 @@
 # Copyright (c) 2026 The tuchanka authors
 #
 # A switchover without an election. A standby that has the shutdown checkpoint of the demotion just before has all WAL that
-# exists, so the other copies need not be asked for their positions. This also saves PAF's own check, which writes all dirty
-# buffers of the standby while no client can write.
+# exists, so the other copies need not be asked for their positions.
 #
 #   notification   on the target                                on the other nodes
 #   pre-demote     notes the last record that it knows of
 #   pre-promote    has a newer record, and WAL up to its end?   the election waits in the background
-#   promote        pg_promote(), without PAF
+#   promote        asks no other copy
 #   post-promote   nothing to clear                             the waiting election is dropped
 #
-# In any other case the target leaves the promotion to PAF, and the other nodes report their positions after $ELECTION_S.
+# In any other case the target holds an election, and the other nodes report their positions after $ELECTION_S.
 #
 # Pacemaker runs one action at a time on each copy, and waits for the notifications of all copies. So a standby that keeps
 # its role skips its monitor for $QUIET_S after a notification.
@@ -82,19 +81,6 @@ sub can_skip_monitor {
     return 0;
 }
 
-# Returns the OCF status. The caller ends the wait when the replay stops making progress.
-sub promote {
-    Server::run_query( 'SELECT pg_promote( false )', \my @rows );
-    for ( my $polls = 1; !is_in_state($IN_PRODUCTION); $polls++ ) {
-        return report_failure( $ERR_GENERIC, 'the server refused pg_promote()' )       if !@rows || $rows[0][0] ne 't';
-        return report_failure( $ERR_GENERIC, 'the server ended during its promotion' ) if Shortcuts::has_exited();
-        Shortcuts::wake_startup_process($polls);
-        pause(0.005);
-    }
-    write_note('no election');
-    my $message = 'INFO: Promote complete, without an election: it had the shutdown checkpoint of the old primary';
-    Shortcuts::run_logger( 'logger', '-t', "pgsqlms($RESOURCE)", '-p', 'daemon.info', $message );
-    return $OK;
-}
+sub note_promotion { return write_note('no election') }
 
 1;

@@ -14,8 +14,7 @@
 #
 # Exit status: 0 it is there, 1 it isn't. Never another one: PostgreSQL ends its recovery for one above 125.
 #
-# Settings, NAME=value in /etc/tuchanka/archive.conf: FETCH_TIMEOUT_S, BREAKER_S. While the file archive.refused is beside
-# it, nothing is fetched.
+# Settings, NAME=value in /etc/tuchanka/archive.conf: FETCH_TIMEOUT_S, BREAKER_S.
 use strict;
 use warnings;
 
@@ -32,7 +31,6 @@ my %settings = ( FETCH_TIMEOUT_S => 5, BREAKER_S => 10, Bounded::settings() );
 my $patient  = ( $ENV{ARCHIVE_FETCH} // '' ) eq 'patient';
 my ( $breaker, $absent, $pushed ) = map { Bounded::until_boot("$stanza.$_") } qw(fetch-failed fetch-absent push-failed);
 
-exit 1 if -e Bounded::conf() =~ s/\.conf$/.refused/r;
 exit 0 if have_history();
 my %absent = $patient ? () : recently_absent();
 # What a push has found out counts as well: a primary that becomes a standby asks at once.

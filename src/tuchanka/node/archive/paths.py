@@ -26,8 +26,6 @@ CHECKER = f"{PROGRAMS}/archive-check"
 VERIFY_S = 7 * 86400
 SETTINGS = "/etc/tuchanka/archive.conf"
 KEPT = "/etc/tuchanka/archive-keeper.json"
-REFUSED = "/etc/tuchanka/archive.refused"
-"""While it is there nothing is fetched from the archive; its text says why."""
 STORE_CA = "/etc/tuchanka/archive-ca.pem"
 """The user's own certificates for the S3 service."""
 DEPLOYMENTS = "deployments"

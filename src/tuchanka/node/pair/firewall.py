@@ -1,6 +1,7 @@
 """The reasons for which a keeper drops Corosync's packets for a while. The kernel ends each block by itself."""
 
 import logging
+import re
 import signal
 from collections.abc import Sequence
 
@@ -9,6 +10,7 @@ from tuchanka.node.pair.host import Host
 from tuchanka.node.pair.settings import Settings
 
 LOG = logging.getLogger(__name__)
+FIRST_LINK_PORT = 5405
 NFT_S = 2.0
 REJOIN_S = 0.4
 """How long Corosync needs after a pause until the link to the peer is up."""
@@ -20,22 +22,32 @@ TOLERANT_S = 4.0
 """From this token + consensus on, an absence after a stall of the keeper alone changes no membership."""
 RULES = """\
 table inet tuchanka-pair {{
-    set fenced {{ type ipv4_addr; flags timeout; }}
+    set links {{ type inet_service; flags timeout; }}
     set witness {{ type inet_service; flags timeout; }}
     chain in {{ type filter hook input priority 0; }}
     chain out {{ type filter hook output priority 0; }}
 }}
 flush table inet tuchanka-pair
-flush set inet tuchanka-pair fenced
-add rule inet tuchanka-pair in ip saddr @fenced udp dport 5405 drop
-add rule inet tuchanka-pair out ip daddr @fenced udp dport 5405 drop
+flush set inet tuchanka-pair links
+add rule inet tuchanka-pair in iif != lo meta l4proto {{ udp, sctp }} th dport @links drop
+add rule inet tuchanka-pair out oif != lo meta l4proto {{ udp, sctp }} th dport @links drop
 add rule inet tuchanka-pair out tcp dport @witness tcp flags syn drop
-add element inet tuchanka-pair fenced {{ {address} timeout {ms}ms }}
+add element inet tuchanka-pair links {{ {links} }}
 """
 NO_NEW_SESSION = """\
 flush set inet tuchanka-pair witness
 add element inet tuchanka-pair witness {{ {port} timeout {ms}ms }}
 """
+
+
+def list_link_ports(configuration: str) -> list[int]:
+    """Return the ports of all links in corosync.conf, also of those that were added by hand. Pure.
+
+    A pair has only one peer, so the port identifies its packets, whichever address a link uses.
+    """
+    defaults = (FIRST_LINK_PORT + int(link) for link in re.findall(r"(?m)^\s*ring([0-7])_addr\s*:", configuration))
+    chosen = map(int, re.findall(r"(?m)^\s*mcastport\s*:\s*(\d+)", configuration))
+    return sorted(port for port in {FIRST_LINK_PORT, *defaults, *chosen} if port < 1 << 16)
 
 
 class Firewall:
@@ -97,6 +109,8 @@ class Firewall:
         now = self.host.read_clock()
         seconds = max(seconds, self._blocked_until - now)
         self._blocked_until = now + seconds
-        script = rules.format(address=self.settings.peer_address, port=QNETD_PORT, ms=round(1000 * seconds))
+        ms = round(1000 * seconds)
+        links = ", ".join(f"{port} timeout {ms}ms" for port in list_link_ports(self.host.read_corosync_conf()))
+        script = rules.format(links=links, port=QNETD_PORT, ms=ms)
         if error := self.host.run_command(["nft", "-f", "-"], NFT_S, script):
             LOG.warning("cannot keep %s out of the cluster: %s", self.settings.peer, error)

@@ -60,6 +60,13 @@ class Host:
         except FileNotFoundError:
             return None
 
+    def read_corosync_conf(self) -> str:
+        """Return Corosync's configuration, or nothing if it cannot be read: the first link has a known port."""
+        try:
+            return Path("/etc/corosync/corosync.conf").read_text(encoding="utf-8", errors="replace")
+        except OSError:
+            return ""
+
     def replace_file(self, path: str, text: str | None, *, durable: bool = False) -> None:
         """Replace a file atomically; ``None`` removes the file."""
         target = Path(path)

@@ -2,7 +2,7 @@
 # Takes a node of a pair out of service in place of its reset, after Pacemaker has killed sbd for the loss of quorum.
 #
 # The other node relies on that reset. So the watchdog keeps counting, and is disarmed only when nothing is left that
-# Pacemaker has started. After any failure of this script, systemd resets the node at once.
+# Pacemaker has started. After any failure of this script, the node is reset at once.
 set -eu
 root=${TUCHANKA_ROOT-}
 cib=$root/var/lib/pacemaker/cib/cib.xml
@@ -38,6 +38,21 @@ list_serving() {
     done
 }
 
+# With nowayout, the driver accepts the magic close, and the reset still follows. A container sees the host's /sys.
+is_still_armed() {
+    [ ! -e "$root/run/systemd/container" ] || return 1
+    device=$(readlink -m "$SBD_WATCHDOG_DEV")
+    number=${device##*watchdog}
+    grep -qsx active "$root/sys/class/watchdog/watchdog${number:-0}/state" ||
+        grep -qsx Y "$root/sys/module/ipmi_watchdog/parameters/nowayout"
+}
+
+# The unit calls this after the withdrawal. systemd's own reboot would wait for the disks, and then stop the watchdog.
+if [ "${1-}" = conclude ]; then
+    [ "$SERVICE_RESULT" = success ] || [ -e "$root/run/systemd/container" ] || echo b >"$root/proc/sysrq-trigger"
+    exit 0
+fi
+
 case ${MONITOR_SERVICE_RESULT-} in
     signal | core-dump) ;;
     *) exit 0 ;; # sbd could not start, or has left the reset to the watchdog
@@ -63,6 +78,7 @@ others=$(printf 'action=unprotected\ninstances=%s\n' "$(echo "$instances" | past
 [ -z "$others" ] || refuse "the cluster has other resources: $others"
 
 printf V >"${SBD_WATCHDOG_DEV:?}"
+! is_still_armed || refuse "its watchdog cannot be disarmed (nowayout)"
 echo "the node has lost its quorum, and has stopped its servers and VIPs in place of a reset"
 
 # Remove what a reboot would have removed. The keepers end before Corosync.

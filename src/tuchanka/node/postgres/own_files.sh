@@ -88,7 +88,7 @@ put_back_settings() {
         grep -aE '^ *(#|[A-Za-z_][A-Za-z0-9_.]*[ =])' "$stash/$auto" | grep -aviE "$of_cluster" || true
         grep -saiE "$of_cluster" "$data/$auto" || true
     } > "$data/$auto.tmp"
-    sync "$data/$auto.tmp"
+    sync -d "$data/$auto.tmp"
     mv "$data/$auto.tmp" "$data/$auto"
     if grep -a . "$stash/$auto" | grep -qavxFf "$data/$auto"; then discard "$stash/$auto"; fi
 }

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tuchanka.base.errors import CommandFailed
-from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.instance_paths import RUN_SERVER, InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import UNLIMITED_S, paced
 from tuchanka.node.postgres.long_work import PROGRAM, SERVER_STILL_S, wait_for_servers
@@ -12,6 +12,8 @@ from tuchanka.node.postgres.psql import AS_POSTGRES
 
 AS_OWNER = f'as_owner() {{ if [ "$(id -u)" = 0 ]; then {AS_POSTGRES} "$@"; else "$@"; fi; }}'
 """A shell function for reading the server's files: root would follow a link of postgres to any file."""
+AS_SERVER = f'[ ! -x {RUN_SERVER} ] || exec {RUN_SERVER} postgres "$@"; HOME=~postgres exec {AS_POSTGRES} "$@"'
+"""The script by which root starts a server that will serve clients: as the resource agent does, if installed."""
 RESTART = f"{AS_OWNER}\n" + Path(__file__).with_name("restart_server.sh").read_text(encoding="utf-8")
 WAIT = ("-w", "-s", "-t", f"{UNLIMITED_S:.0f}")
 """Recovery and the shutdown checkpoint grow with the data, so pg_ctl waits for as long as they make progress."""
@@ -57,11 +59,11 @@ async def start_to_stay(
     When the node shuts down it is stopped after Pacemaker, which may have taken it over, unless its ``properties``
     say something else. Unless it ``waits``, the function returns before the server accepts connections.
     """
-    unit = ["systemd-run", "--quiet", "--collect", "--uid=postgres", "--gid=postgres", "--property=Type=forking"]
-    unit += ["--property=TimeoutSec=infinity", "--property=KillSignal=SIGINT"]
+    unit = ["systemd-run", "--quiet", "--collect", "--property=Type=forking", "--property=OOMPolicy=continue"]
+    unit += ["--property=TimeoutSec=infinity", "--property=KillSignal=SIGINT", "--property=TasksMax=infinity"]
     unit += [*(f"--property={one}" for one in properties), *([f"--unit={name}"] if name else []), "--"]
     command = [*start_command(paths, settings, stays=True), *([] if waits else ["--no-wait"])]
-    await _run(machine, paths, [*unit, *command], None)
+    await _run(machine, paths, [*unit, "sh", "-c", AS_SERVER, "start", *command], None)
 
 
 def start_command(paths: InstancePaths, settings: str = "", *, stays: bool = False) -> list[str]:
@@ -108,7 +110,8 @@ async def stop(machine: Runner, paths: InstancePaths, *, check: bool = True) -> 
 
 def restart_command(paths: InstancePaths, stop_s: float) -> list[str]:
     """Return root's command for a restart; the stop becomes immediate after ``stop_s`` seconds without progress."""
-    pg_ctl = [*AS_POSTGRES.split(), f"{paths.programs}/pg_ctl", "--silent", "--wait", "--pgdata", paths.config]
+    pg_ctl = ["sh", "-c", AS_SERVER, "pg_ctl", f"{paths.programs}/pg_ctl", "--silent", "--wait"]
+    pg_ctl += ["--pgdata", paths.config]
     limits = f"{paced(stop_s):.0f}", f"{paced(SERVER_STILL_S):.0f}"
     return ["sh", "-c", RESTART, "restart", PROGRAM, paths.data, paths.log, *limits, *pg_ctl]
 

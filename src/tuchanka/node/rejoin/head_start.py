@@ -19,9 +19,8 @@ async def start_standby(machine: Runner, kept: KeptInstance, say: Note) -> None:
     if (await machine.run(["sh", "-c", IS_PLAIN_STANDBY, kept.paths.data], user="postgres", check=False)).status:
         return
     await machine.run(["systemctl", "start", "--no-block", f"pair-keeper@{kept.name}.service"])
-    properties = ("Before=pacemaker.service", "OOMPolicy=continue", "TasksMax=infinity")
     unit = HEAD_START.replace("*", kept.name)
     try:  # the standby may stream for hours before it accepts a login
-        await pg_ctl.start_to_stay(machine, kept.paths, properties=properties, name=unit, waits=False)
+        await pg_ctl.start_to_stay(machine, kept.paths, name=unit, waits=False)
     except CommandFailed as error:
         say(f"{kept.name}: the start is left to Pacemaker: {error.what}")

@@ -14,6 +14,7 @@ from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentErro
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import wait_until
 from tuchanka.node.archive.recovery import delta_restore
+from tuchanka.node.crm import make_score_command
 from tuchanka.node.postgres import own_files, pg_ctl, replicator, trial_start
 from tuchanka.node.postgres.base_backup import base_backup
 from tuchanka.node.postgres.data_files import handle
@@ -211,11 +212,9 @@ class Restorer(ABC):
                 await self.stop_cluster()
             case "start-cluster":
                 await self.start_cluster()
-            case "forget-score":  # PAF stores its scores until they are deleted; a stale score could win an election
-                score = ["--lifetime=forever", "--node", self.node, "--name", f"master-{step.instance}"]
-                await self.tell_pacemaker(
-                    self.settings.instance(step.instance), ["crm_attribute", *score, "--delete"]
-                )
+            case "forget-score":  # scores are permanent, and a stale score could win an election
+                delete = make_score_command(step.instance, self.node, None)
+                await self.tell_pacemaker(self.settings.instance(step.instance), delete)
             case "clean-up":
                 await self.clean_up(self.settings.instance(step.instance))
             case _:

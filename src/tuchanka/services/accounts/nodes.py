@@ -37,6 +37,7 @@ from tuchanka.services.base import (
 from tuchanka.services.claims import OwnedPath
 from tuchanka.services.node_package import render_program
 from tuchanka.services.templating import fill
+from tuchanka.topology.endpoint import replicates_through_vip
 from tuchanka.topology.services import Directory
 from tuchanka.topology.types import DIRECTORY, KDC, Cluster, Instance, Topology
 
@@ -90,13 +91,10 @@ class AccountsService(Service):
 
     def _tickets(self, topology: Topology, node: str) -> dict[str, File]:
         cluster, here = topology.cluster_of(node), _here(topology, node)
-        if not (cluster.traits.standbys_follow_vip and all(instance.has_vip for instance in here)):
+        primaries = [instance.primary_vip.address for instance in here if replicates_through_vip(topology, instance)]
+        if len(primaries) < len(here):
             names = dict.fromkeys(name for one in here for name in one.nodes if name != node)
-            primaries = [cluster.node(name).address for name in names]
-            if cluster.traits.standbys_follow_vip:
-                primaries += (instance.primary_vip.address for instance in here if instance.has_vip)
-        else:
-            primaries = [one.primary_vip.address for one in here]
+            primaries[:0] = (cluster.node(name).address for name in names)
         values = {"principal": REPLICATOR, "keytab": STANDBY_KEYTAB, "primaries": primaries}
         values["program"] = TICKETS_PROGRAM
         return {TICKETS_PROGRAM: File(fill(PACKAGE, "tickets.sh.j2", **values), mode=0o755)} | {

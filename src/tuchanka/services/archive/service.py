@@ -17,7 +17,6 @@ from tuchanka.node.archive.paths import (
     MARKER,
     PROBE,
     PUSH,
-    REFUSED,
     REPOSITORY_CONF,
     SECRETS,
     SPOOL,
@@ -361,7 +360,6 @@ class ArchiveService(Service):
             return
         yield OwnedPath(SECRETS, "the file with the archive's passphrase", "installed")
         yield from (OwnedPath(locate("*"), "the path of an archive") for locate in (own_conf, source_conf))
-        yield OwnedPath(REFUSED, "a mark of the archive")
         yield OwnedPath("/run/archive-check-*.lock", "a lock of the archive")
         if archive.ca_file:
             yield OwnedPath(STORE_CA, "the copy of archive.ca_file", "installed")
@@ -409,9 +407,7 @@ class ArchiveService(Service):
             return ""
         here = archived_here(topology.cluster_of(machine), machine)
         probe = PROBE if archive_of(topology).directory else ""
-        return fill(
-            PACKAGE, "check.sh.j2", instances=here, unit=keeper_unit, run=PG_SOCKETS, refused=REFUSED, probe=probe
-        )
+        return fill(PACKAGE, "check.sh.j2", instances=here, unit=keeper_unit, run=PG_SOCKETS, probe=probe)
 
 
 def read_resource(name: str) -> str:

@@ -19,7 +19,7 @@ from tuchanka.stacks.common.node_facts import Moment, differing
 from tuchanka.topology.types import Cluster
 
 LOOK_S = 15.0
-# Standbys replay, and PAF sets its scores, within a monitor interval or two after the cluster is healthy.
+# Standbys replay, and get their scores, within a monitor interval or two after the cluster is healthy.
 SETTLE_S = 12.0
 AGAIN_S = 1.0
 # After three failures PostgreSQL's archiver tries again a minute later (pgarch.c), if nothing new comes.

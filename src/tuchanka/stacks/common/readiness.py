@@ -5,13 +5,15 @@ by it.
 """
 
 import json
+import re
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.base.sizes import size
-from tuchanka.cluster.state import Copy
+from tuchanka.base.waiting import paced
+from tuchanka.cluster.state import Copy, VipState
 from tuchanka.node.postgres.complaints import complaints
 from tuchanka.node.postgres.psql import as_owner, command
 from tuchanka.node.postgres.trial_start import glance, read_glance
@@ -56,6 +58,13 @@ STREAMING = "could not connect to the primary"
 PLACES = {"/dev/shm": 16 << 20, "/run": 4 << 20, "/": 16 << 20, "/var/lib/etcd": 128 << 20}  # noqa: S108
 
 
+REACH_S = 2.5
+# A refusal proves nothing: the server may be restarting. The line "connecting" shows that the node had time to try.
+REACH = (
+    "LC_ALL=C timeout {2:g} bash -c 'echo connecting; : < /dev/tcp/{0}/{1} && echo reached' 2>&1; echo \"status $?\""
+)
+
+
 @dataclass(frozen=True, slots=True)
 class Inspected:
     """What a thorough look at one copy found.
@@ -67,7 +76,8 @@ class Inspected:
     one ends that ends soon, ``refusal`` why the server would not start. ``claims`` are the programs that
     would take a port of the cluster at the next boot. ``wal_room`` is the number of bytes that the WAL disk can take
     before the slot guard drops a slot. ``timed_out``: the server did not tell its ``facts`` in time.
-    ``inventory`` is what its databases need outside the data directory.
+    ``inventory`` is what its databases need outside the data directory. ``reaches`` says for the name of a VIP
+    whether this node can connect to it, if that is known.
     """
 
     facts: Facts | None = None
@@ -86,6 +96,7 @@ class Inspected:
     wal_room: int | None = None
     timed_out: bool = False
     inventory: Inventory | None = None
+    reaches: Mapping[str, bool] = field(default_factory=dict)
 
 
 def sections(one: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
@@ -101,6 +112,7 @@ def sections(one: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
         f"facts {one.name}": limited(
             3, f"{as_owner(one.paths)} {psql} <<'END'{quiet}{FACTS};{FILES}END\n{MARK_TIMEOUT}"
         ),
+        **{f"reach {one.name} {vip.name}": REACH.format(vip.address, one.port, paced(REACH_S)) for vip in one.vips},
         f"start {one.name}": limited(GLANCE_S, glance(one.paths)),
         f"dependencies {one.name}": limited(GLANCE_S, render_probe(one)),
         f"claims {one.name}": "true" if one.found else claims_command((one.port, *stack_ports), one.paths.config),
@@ -157,6 +169,7 @@ def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
                 facts=_facts(shown.get(f"facts {name}", "")),
                 timed_out=TIMED_OUT in shown.get(f"facts {name}", ""),
                 inventory=None if probed is None else parse_inventory(probed),
+                reaches=dict(_read_reaches(shown, name)),
                 free=free,
                 disk=disk,
                 mount=mount,
@@ -172,6 +185,20 @@ def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
                 no_files=next((one[4] for one in inodes if len(one) == 5 and _lacks_inodes(one[2], one[3])), ""),
             )
     return found
+
+
+def _read_reaches(shown: Mapping[str, str], instance: str) -> Iterator[tuple[str, bool]]:
+    for heading, text in shown.items():
+        if heading.startswith(f"reach {instance} ") and re.search(r"reached|No route|connecting\s+status 124", text):
+            yield heading.split()[-1], "reached" in text
+
+
+def with_reachability(vip: VipState, inspected: Mapping[str, Mapping[str, Inspected]]) -> VipState:
+    """Return the VIP with the nodes that failed to connect to it, unless another node than its holder succeeded."""
+    peers = {node: found[vip.instance] for node, found in inspected.items() if vip.instance in found}
+    results = {node: found.reaches.get(vip.name) for node, found in peers.items() if node not in vip.nodes}
+    failed = tuple(node for node, result in results.items() if result is False)
+    return replace(vip, unreachable_from=failed) if vip.nodes and not any(results.values()) else vip
 
 
 def pending(here: Inspected | None) -> tuple[str, ...]:

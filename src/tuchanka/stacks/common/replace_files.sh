@@ -20,7 +20,7 @@ for path in $paths; do
         chown --reference="$target" "$target.new"
         chmod --reference="$target" "$target.new"
     fi
-    sync "$target.new"
+    sync -d "$target.new"
     mv "$target.new" "$target"
     sync "${target%/*}"
 done

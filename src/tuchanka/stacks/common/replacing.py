@@ -13,7 +13,7 @@ REPLACE = Path(__file__).with_name("replace_files.sh").read_text(encoding="utf-8
 STAGED = "/run/tuchanka-staged"
 REPLACE_S = 300
 # Arguments: the directory, the copy's name in it, and the command that prints the content.
-KEEP = 'umask 077; install -d -m 700 "$0"; copy=$0/$1; shift; mkdir -p "${copy%/*}"; "$@" > "$copy"; sync "$copy"'
+KEEP = 'umask 077; install -d -m 700 "$0"; copy=$0/$1; shift; mkdir -p "${copy%/*}"; "$@" > "$copy"; sync -d "$copy"'
 
 
 async def replace_files(

@@ -36,7 +36,7 @@ select json_build_object(
     where source in ('configuration file', 'command line') and reset_val is distinct from boot_val
     and name !~ '{SECRET_NAME}'))
 """  # noqa: S608 - of constants
-OLDEST, NEWEST = 13, 18
+OLDEST, NEWEST = 13, 19
 """The major versions of PostgreSQL that a topology can have."""
 FILES = "files"
 """The section that only a host has which stands for files, not for a server."""

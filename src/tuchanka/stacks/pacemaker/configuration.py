@@ -5,7 +5,7 @@ import re
 import shlex
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from types import MappingProxyType
 
@@ -49,7 +49,7 @@ from tuchanka.stacks.pacemaker.render.role_checks import RESTART_ROLE_CHECKS, RO
 from tuchanka.stacks.pacemaker.render.withdrawal import WITHDRAWAL_PATHS
 from tuchanka.stacks.pacemaker.timing import between
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
-from tuchanka.topology.failover import STOCK
+from tuchanka.topology.failover import ALL, STOCK
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 QUERY_S, SETTLE_S = 8, 60
@@ -67,7 +67,8 @@ WITHOUT_MONITORS = f"if systemctl is-active --quiet pacemaker; then\n{IN_MAINTEN
 """A monitor that read one half of the agent before an update and the other half after it could fail."""
 OF_HELPERS = (
     *(helpers.SETTINGS, helpers.FOLDER, helpers.WATCH, helpers.POSTGRES_WATCH, helpers.RULES, helpers.INSTANCE_UNIT),
-    *(f"{helpers.UNITS}/{name}" for name in (*helpers.SERVICES, helpers.PATCH_UNIT, "pacemaker.service.d/")),
+    *(f"{helpers.UNITS}/{name}" for name in (*helpers.SERVICES, "pacemaker.service.d/")),
+    *helpers.FORMER_FILES,
 )
 RELOAD_HELPERS = ChangeImpact("service", activation=helpers.IN_FORCE, guard=WITHOUT_MONITORS)
 RESTART_QNETD = ChangeImpact("qdevice", activation="systemctl daemon-reload; systemctl try-restart corosync-qnetd")
@@ -92,7 +93,6 @@ USAGES = {
     **dict.fromkeys(ROLE_CHECK_PATHS, ChangeImpact("service", activation=RESTART_ROLE_CHECKS)),
     **dict.fromkeys(PAIR_PATHS, ChangeImpact("service", activation=RESTART_KEEPERS)),
     **dict.fromkeys(WITHDRAWAL_PATHS, ChangeImpact("nothing", activation="systemctl daemon-reload")),
-    helpers.PATCH_PAF: replace(RELOAD_HELPERS, precondition=helpers.render_paf_check()),
     **dict.fromkeys(OF_HELPERS, RELOAD_HELPERS),
     NONLOCAL_BIND: ChangeImpact("nothing", activation=APPLY_NONLOCAL_BIND),
     node_state.SETTINGS: ChangeImpact("nothing", activation=""),
@@ -175,7 +175,7 @@ class PacemakerConfiguration:
         return ChangeImpact("vip" if is_vip else "nothing", fences=key == "property stonith-watchdog-timeout")
 
     def server_settings(self, instance: Instance) -> Mapping[str, str | None]:
-        """Return what a pair's keeper or the agent varies; otherwise PAF starts a server with its files."""
+        """Return what a pair's keeper or the agent varies; otherwise a server starts with its files."""
         if helpers.is_told_primary(instance):
             return {"primary_conninfo": None}
         return {"synchronous_standby_names": None} if instance.is_pair else {}
@@ -334,9 +334,11 @@ async def _render(deployment: Deployment, topology: Topology, cluster: Cluster, 
         if _digest(of_setup.stdout) == digest:
             text = (await node.get(f"{WORK}/cib.xml")).decode()
         else:
-            # pcs asks an agent about itself, and the node may not have ours yet. PAF's own gives the same answers.
+            # pcs asks an agent about itself, and the node may have only the other agent, which answers the same.
             # A fence agent that it lacks adds nothing to the CIB.
-            files = {name: text.replace(agent, helpers.agent(STOCK)) for name, text in texts.items()}
+            lacks_ours = (await node.run(["test", "-x", helpers.AGENT], check=False)).status
+            present = helpers.agent(STOCK if lacks_ours else ALL)
+            files = {name: text.replace(agent, present) for name, text in texts.items()}
             files = {
                 name: text.replace("pcs stonith create ", "pcs stonith create --force ")
                 for name, text in files.items()

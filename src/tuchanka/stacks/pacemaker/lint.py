@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from tuchanka.stacks.pacemaker.render.helpers import wrapped
 from tuchanka.stacks.pacemaker.timing.derive import timing_of, timing_with_exact_watchdogs, unfenced
 from tuchanka.stacks.pacemaker.timing.predict import predict_lost_standby_s, predict_power_off
 from tuchanka.stacks.pacemaker.timing.rules import LEVELS, PAIR_RULES, least_fencing_ms, rules
@@ -95,11 +94,11 @@ def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[
     for cluster in clusters:
         yield from _pairs(topology, cluster)
     limited = (instance_key(c, one) for c in clusters for one in c.instances if one.max_lag_bytes)
-    for key in () if wrapped(topology.helpers) else limited:
+    for key in () if topology.helpers.has_own_agent else limited:
         yield Remark(
             "error", f"{key}.max_lag", "requires tuchanka's resource agent", "remove max_lag, or enable a helper"
         )
-    if not topology.helpers.paf_order and topology.archive is not None:
+    if not topology.helpers.has_own_agent and topology.archive is not None:
         what = (
             "PAF elects the standby that has received the most WAL by streaming, and would overlook WAL from "
             "the archive"

@@ -1,6 +1,6 @@
 """Pacemaker's part in ``data_from`` and ``hand-back``: see ``contract.single_server``.
 
-Pacemaker's first probe finds each server in its role, and PAF's probe gives a running primary the highest score.
+Pacemaker's first probe finds each server in its role, and gives a running primary the highest score.
 """
 
 from tuchanka.base.files import File
@@ -25,7 +25,7 @@ name_slot = helpers.slot_name
 
 
 def start_options(instance: Instance) -> str:
-    """Return none: PAF starts a server with its files."""
+    """Return none: the agent starts a server with its files."""
     del instance
     return ""
 

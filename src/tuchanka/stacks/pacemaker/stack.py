@@ -16,14 +16,12 @@ from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.machines.base import Node
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.node.archive.restore import Recovered
-from tuchanka.services.archive.service import archived_here
 from tuchanka.stacks.common import on_duty
 from tuchanka.stacks.common.proxy_files import render_proxy_files
 from tuchanka.stacks.pacemaker.importing import lazily
 from tuchanka.stacks.pacemaker.observe.journal import EVIDENCE, RULES
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
-from tuchanka.stacks.pacemaker.render.helpers import AGENT, wrapped
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.predict import predict
 from tuchanka.topology.prediction import Prediction, Reaction
@@ -76,12 +74,6 @@ class Pacemaker:
             and deployment.topology.cluster_of(machine.name).stack == "pacemaker"
         ):
             await machine.put({files.COROSYNC_KEY: File(deployment.secrets().corosync_key, mode=0o400)})
-            if wrapped(deployment.topology.helpers):
-                await machine.run([AGENT, "install"])
-            if deployment.topology.archive and archived_here(
-                deployment.topology.cluster_of(machine.name), machine.name
-            ):
-                await setup.allow_fetches(machine)
 
     async def setup(self, deployment: Lab | Bare, cluster: Cluster) -> None:
         """Make instances, certificates and Pacemaker's configuration."""

@@ -13,8 +13,8 @@ from urllib.parse import urlsplit
 
 from tuchanka.base.system_paths import PATHS
 from tuchanka.topology.found import FoundInstance
-from tuchanka.topology.network import ROLE_CHECK_OFFSET
-from tuchanka.topology.types import Cluster, Instance, Node, Topology, Witness
+from tuchanka.topology.network import ROLE_CHECK_OFFSET, Witness
+from tuchanka.topology.types import Cluster, Instance, Node, Topology
 
 CLIENT_PORT, PEER_PORT = 2379, 2380
 MOST_MEMBERS = 7

@@ -35,6 +35,7 @@ from tuchanka.stacks.patroni.names import (
     peers,
 )
 from tuchanka.stacks.patroni.settings import sender_timeout_s, settings_of
+from tuchanka.topology.endpoint import find_local_address
 from tuchanka.topology.traits import PATRONI
 from tuchanka.topology.types import Cluster, Instance, Node, Topology
 
@@ -245,14 +246,14 @@ def etcd_files(topology: Topology, machine: str) -> dict[str, File]:
             return {
                 ETCD_CONFIG: File(etcd_config(cluster, here, voters)),
                 ETCDCTL_ENV: File(FOR_ETCDCTL),
-                f"{UNITS}/etcd.service.d/{LATE_ADDRESS}": wait_for_address(here.address),
+                f"{UNITS}/etcd.service.d/{LATE_ADDRESS}": wait_for_address(find_local_address(here)),
             }
     return {}
 
 
 def etcd_config(cluster: Cluster, here: Member, voters: tuple[Member, ...], phase: Phase = "tls") -> str:
     """Return the environment of a member of etcd."""
-    scheme = "https" if phase == "tls" else "http"
+    scheme, local = "https" if phase == "tls" else "http", find_local_address(here)
     schemes = ("http", "https") if phase == "both" else (scheme,)
     return fill(
         PACKAGE,
@@ -262,9 +263,10 @@ def etcd_config(cluster: Cluster, here: Member, voters: tuple[Member, ...], phas
         peers=peers(voters, scheme),
         client=CLIENT_PORT,
         peer=PEER_PORT,
+        local=local,
         phase=phase,
         scheme=scheme,
-        listen=",".join(f"{word}://{host}:{CLIENT_PORT}" for word in schemes for host in (here.address, "127.0.0.1")),
+        listen=",".join(f"{word}://{host}:{CLIENT_PORT}" for word in schemes for host in (local, "127.0.0.1")),
         ca=PATRONI_CA,
         certificate=PATRONI_CERTIFICATE,
         key=ETCD_KEY,

@@ -405,7 +405,8 @@ def _quorum(
 def _vip(instance: Instance, reports: Mapping[str, NodeReport]) -> VipState:
     vip = instance.primary_vip
     here = tuple(name for name in instance.nodes if str(vip.address) in reports[name].addresses)
-    return VipState(vip.name, str(vip.address), instance.name, "primary", here)
+    state = VipState(vip.name, str(vip.address), instance.name, "primary", here)
+    return readiness.with_reachability(state, {name: report.inspected for name, report in reports.items()})
 
 
 def _instance(

@@ -30,7 +30,7 @@ TRIES = 5
 STEADY_S = 0.05
 # No kernel lets a clock run faster or slower by more; what differs by more has stopped in between.
 MOST_SKEW = 0.11
-# Answers each line with the boot and both clocks. Perl is there where PAF is, and starts in a few milliseconds.
+# Answers each line with the boot and both clocks. Perl is on every node, and starts in a few milliseconds.
 SCRIPT = (
     'open my $f, "<", "/proc/sys/kernel/random/boot_id"; chomp(my $boot = <$f>); $| = 1;'
     'printf "%s %.6f %.6f\\n", $boot, clock_gettime(CLOCK_MONOTONIC), clock_gettime(CLOCK_REALTIME) while <STDIN>'

@@ -1,4 +1,4 @@
-"""A node in a directory: the shipped agents and the packaged PAF, among imitated programs and keepers."""
+"""A node in a directory: the shipped agents among imitated programs and keepers."""
 
 import os
 import pwd
@@ -17,17 +17,11 @@ from tests.patience import HANGS_S
 SOURCES = Path(tuchanka.node.__file__).with_name("agent")
 SHUT_DOWN, IN_RECOVERY, IN_PRODUCTION = 1, 5, 6
 PROGRAMS = {
-    **dict.fromkeys(("logger", "journalctl", "pg_isready", "pg_waldump", "ip"), ""),
-    "pg_ctl": "case $* in *promote) cp promoted data/global/pg_control; rm data/standby.signal;; esac",
-    "psql": "if test -e data/standby.signal; then echo t; else echo f; fi",
-    "crm_node": "case $1 in -n) echo a;; *) echo a b;; esac",
-    "pacemakerd": "echo Pacemaker 3.0.0",
+    **dict.fromkeys(("logger", "journalctl", "pg_isready", "ip"), ""),
+    "pg_waldump": "echo invalid record length at 0/64",
+    "pg_ctl": "case $* in promote*) cp promoted data/global/pg_control; rm data/standby.signal;; esac",
     "crm_attribute": "case $* in *--query*) cat score;; *--update=*) for w; do :; done; echo ${w#*=} > score;; esac",
-    "crm_master": "case $* in *--update*) for w; do :; done; echo $w > paf-score;; *) cat paf-score;; esac",
-    "attrd_updater": """\
-case $* in *lsn_location*'node b') v=$(cat peer-lsn);; *lsn_location*) v=1#100;; *nodes-*) v='a b';; esac
-echo "name=\\"x\\" host=\\"a\\" value=\\"$v\\""
-""",
+    "attrd_updater": 'echo "value=\\"$(cat peer-lsn)\\""',
 }
 
 
@@ -36,14 +30,21 @@ def pack_control(state: int, system: int = 7, checkpoint: int = 100, redo: int =
     return struct.pack("=Q8xi12xQQI", system, state, checkpoint, redo, 1)
 
 
+def install_agent(folder: Path) -> Path:
+    """Copy the agent's files into a folder, and return the agent. It does not call the host's systemd."""
+    folder.mkdir(parents=True, exist_ok=True)
+    for source in (*SOURCES.glob("*.p[lm]"), SOURCES / "metadata.xml"):
+        (folder / source.name.replace("run_server.pl", "run-server")).write_text(source.read_text())
+    (folder / "own_unit.pl").write_text("sub OwnUnit::move_in_background { } 1;")
+    return folder / "pgsqlms.pl"
+
+
 class Node:
     """The node a, with a standby of the instance db. Each imitated program logs its call."""
 
     def __init__(self, home: Path) -> None:
         self.home, self.folder = home, home / "resource.d/tuchanka"
-        for source in SOURCES.glob("*.p[lm]"):
-            if source.name != "own_unit.pl":  # it would call the host's systemd
-                self.write(f"resource.d/tuchanka/{source.name}", source.read_text())
+        install_agent(self.folder)
         for name, script in PROGRAMS.items():
             self.imitate(name, script)
         texts = {"data/PG_VERSION": "17\n", "data/standby.signal": "", "score": "0\n", "peer-lsn": "1#100"}
@@ -78,7 +79,7 @@ class Node:
         return (self.home / name).read_text()
 
     def imitate(self, name: str, script: str) -> None:
-        self.write(f"bin/{name}", f'#!/bin/sh\ncd\necho "{name} $*" >> calls\n{script}\n').chmod(0o755)
+        self.write(f"bin/{name}", f'#!/bin/sh\ncd {self.home}\necho "{name} $*" >> calls\n{script}\n').chmod(0o755)
 
     def run(
         self, *words: str, program: str = "pgsqlms.pl", stdin: str = "", **variables: str

@@ -13,52 +13,40 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tuchanka.base.files import File
+from tuchanka.base.instance_paths import RUN_SERVER
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.node import agent as package
 from tuchanka.stacks.pacemaker.render.helpers import (
     AGENT,
     CAUGHT_UP,
-    COMMON,
-    FIRST_AID,
-    FOLLOW_PRIMARY,
-    IDENTITY,
+    FOLDER,
     INSTANCE_UNIT,
-    LAST_RECORD,
-    OWN_UNIT,
-    PATCH_PAF,
     POSTGRES_WATCH,
     RULES,
-    SERVER,
     SETTINGS,
-    SHORTCUTS,
-    STORAGE_PROGRESS,
-    SWITCHOVER,
-    WAL_SLOTS,
     WATCH,
     Settings,
     agent,
     helper_files,
     text,
 )
+from tuchanka.stacks.pacemaker.render.helpers import PARTS as AGENT_PARTS
 from tuchanka.topology.failover import ALL, STOCK, Helpers
 from tuchanka.topology.load import load
 
 NAMES = [field.name for field in fields(Helpers)]
 PARTS = {"first_aid", "postgres_watch", "paf_order", "paf_shortcuts", "forget_address"}
 WRAPPED = {"first_aid", "paf_order", "paf_shortcuts", "forget_address"}
-OF_AGENT = {
-    *(COMMON, PATCH_PAF, IDENTITY, OWN_UNIT, INSTANCE_UNIT),
-    *("/etc/systemd/system/patch-paf.service", "/etc/systemd/system/pacemaker.service.d/patch-paf.conf"),
-}
+OF_AGENT = {RUN_SERVER, INSTANCE_UNIT, *(f"{FOLDER}/{name}" for name in AGENT_PARTS)}
 OWN = {
-    "first_aid": {AGENT, SERVER, FIRST_AID, STORAGE_PROGRESS, LAST_RECORD, WAL_SLOTS, FOLLOW_PRIMARY},
+    "first_aid": {AGENT},
     "postgres_watch": {
         POSTGRES_WATCH,
         "/etc/systemd/system/postgres-watch.service",
         "/etc/systemd/system/pacemaker.service.d/postgres-watch.conf",
     },
     "paf_order": {AGENT},
-    "paf_shortcuts": {AGENT, SERVER, SHORTCUTS, SWITCHOVER},
+    "paf_shortcuts": {AGENT},
     "forget_address": {AGENT},
     "pacemaker_watch": {
         WATCH,
@@ -158,4 +146,4 @@ def test_the_folder_brings_the_licence_along():
 def test_the_folder_says_how_each_is_installed():
     readme = text("README.md")
     for path in set(files_of()):
-        assert path in readme, path
+        assert path.removeprefix(f"{FOLDER}/") in readme, path

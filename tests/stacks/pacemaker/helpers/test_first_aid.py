@@ -19,15 +19,14 @@ import pytest
 
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.helpers.clock import own_clock
-from tests.stacks.pacemaker.helpers.node import pack_control
-from tests.stacks.pacemaker.helpers.paf import install_imitation
+from tests.stacks.pacemaker.helpers.node import install_agent, pack_control
 from tuchanka.stacks.pacemaker.render.helpers import text
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")]
 # The server's user is the one who runs the tests: to become another takes root.
 USER = pwd.getpwuid(os.geteuid()).pw_name
 SETTINGS = {"FIRST_AID_HANG_S": "300", "FIRST_AID_SILENT_S": "8", "FIRST_AID_AGAIN_S": "20"}
-GOES_ON = 99  # PAF's own action follows
+GOES_ON = 99  # the agent's own action follows
 PG_ISREADY = """#!/bin/sh
 echo "$*" >> {home}/asked
 passed=$(cat {home}/clock 2> /dev/null)
@@ -72,9 +71,8 @@ class Server:
             (home / name).chmod(0o755)
         (home / "logger").write_text(f'#!/bin/sh\necho "$*" >> {home}/noted\n')
         (home / "logger").chmod(0o755)
-        (home / "aid.pl").write_text(text("first_aid.pl"))
-        for name in ("Common.pm", "server.pl", "storage_progress.pl"):
-            (home / name).write_text(text(name))
+        self.agent = install_agent(home)
+        (home / "run-server").write_text("shift; exec @ARGV;")
         (home / "proc").mkdir()
         self.is_("up", "in production")
 
@@ -107,7 +105,7 @@ class Server:
         settle = ", ".join(f"{name} => {value}" for name, value in settings.items())
         run = f"my ($done, $status) = FirstAid::run('{action}');"
         run += f"exit($done ? $status : {GOES_ON});"
-        load = "require 'server.pl'; require 'aid.pl'; *Server::fetch_rows = sub { map { [0 + $_] } qx{psql} };"
+        load = "require 'server.pl'; require 'first_aid.pl'; *Server::fetch_rows = sub { map { [0 + $_] } qx{psql} };"
         command = ["perl", "-e", f"{load} FirstAid::configure({settle}); {run}"]
         environment = self.environment | {"TUCHANKA_RUN": str(self.home)} | changed
         return subprocess.run(command, capture_output=True, text=True, check=False, env=environment, timeout=HANGS_S)
@@ -138,9 +136,8 @@ def test_a_crashed_server_is_started_again(server: Server, state: str):
     lock.touch()
     assert server.aid().returncode == GOES_ON
     assert not lock.exists()
-    # Of the 5 s of a monitor 2 are PAF's.
     started = (server.home / "started").read_text()
-    assert started == "--silent --wait --timeout=3 --pgdata /etc/krogan start\n"
+    assert started == "start --silent --wait --timeout=604800 --pgdata /etc/krogan\n"
     assert "first aid: the server has crashed and is started again as it was" in server.noted()
 
 
@@ -153,7 +150,7 @@ def test_a_crashed_server_is_started_again(server: Server, state: str):
         ("starting", "in production"),
     ],
 )
-def test_what_was_stopped_or_is_starting_is_paf_s(server: Server, seen: str, state: str):
+def test_what_was_stopped_or_is_starting_gets_no_aid(server: Server, seen: str, state: str):
     server.is_(seen, state)
     assert server.aid().returncode == GOES_ON
     assert not server.started()
@@ -380,23 +377,15 @@ def test_a_primary_that_cannot_write_is_killed_instead_of_stopped(server: Server
             process.kill()
 
 
-# One that hangs is looked at until the alarm that first aid has set.
-PAF = """#!/usr/bin/perl
-open my $calls, '>>', '{home}/calls';
-print $calls "$ARGV[0]\\n";
-close $calls;
-kill 'ALRM', $$ if -s '{home}/calls' < 10;
-exit 8;
+# A server that hangs is queried until the alarm that first aid has set.
+HANGS_ONCE = """no warnings;
+*find_status = sub { system "echo monitor >> $BINDIR/calls"; kill 'ALRM', $$ if -s "$BINDIR/calls" < 10; return 8 };
 """
 
 
-def test_a_server_that_begins_to_hang_while_paf_looks_makes_the_monitor_begin_anew_once(tmp_path: Path):
+def test_a_server_that_begins_to_hang_during_the_monitor_makes_it_begin_anew_once(tmp_path: Path):
     server = Server(tmp_path)
-    install_imitation(tmp_path / "tuchanka", PAF.replace("{home}", str(tmp_path)))
-    (tmp_path / "aid.pl").rename(tmp_path / "tuchanka" / "first_aid.pl")
-    (tmp_path / "tuchanka" / "server.pl").write_text(text("server.pl"))
-    agent = tmp_path / "tuchanka" / "pgsqlms"
-    agent.write_text(text("pgsqlms.pl"))
+    (tmp_path / "server.pl").write_text(text("server.pl") + HANGS_ONCE)
     (tmp_path / "helpers.conf").write_text("".join(f"{name}={value}\n" for name, value in SETTINGS.items()))
     environment = {
         **server.environment,
@@ -404,7 +393,7 @@ def test_a_server_that_begins_to_hang_while_paf_looks_makes_the_monitor_begin_an
         "TUCHANKA_HELPERS_CONF": str(tmp_path / "helpers.conf"),
         "TUCHANKA_RUN": str(tmp_path / "run"),
     }
-    done = subprocess.run(["perl", agent, "monitor"], check=False, env=environment, timeout=HANGS_S)
+    done = subprocess.run(["perl", server.agent, "monitor"], check=False, env=environment, timeout=HANGS_S)
     assert (done.returncode, (tmp_path / "calls").read_text()) == (8, "monitor\nmonitor\n")
 
 

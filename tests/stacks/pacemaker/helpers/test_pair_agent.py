@@ -1,28 +1,32 @@
-"""The agent, with the packaged PAF, promotes a pair's copy only with its keeper's consent and its own data."""
+"""The agent promotes a pair's copy only with its keeper's consent and its own data."""
 
+import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.helpers.node import Node
-from tests.stacks.pacemaker.helpers.paf import copy_package, needs_paf
 
-pytestmark = needs_paf
 PATIENT = f"FIRST_AID_HANG_S={HANGS_S:.0f}\nPROMOTE_STILL_S={HANGS_S:.0f}\n"
 # In pair.pl, five seconds pass between two looks at the clock.
 CLOCK = "my $now = 0; *Pair::time = sub () { $now += 5 }; 1;"
 
 
 @pytest.fixture
-def node(tmp_path: Path) -> Node:
-    copy_package(tmp_path)
+def node(tmp_path: Path) -> Iterator[Node]:
     node = Node(tmp_path)
     node.write("pair_settings/db.json")
     node.write("helpers_conf", PATIENT)
     node.write("Clock.pm", CLOCK)
     node.environment["PERL5OPT"] = f"-I{tmp_path} -MClock"
-    return node
+    node.write("data/pg_wal/000000010000000000000000", "x" * 256)
+    lists = {"promote": "a", "unpromoted": "a b"}
+    node.environment |= {f"OCF_RESKEY_CRM_meta_notify_{kind}_uname": nodes for kind, nodes in lists.items()}
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=tmp_path / "data") as postmaster:
+        node.write("data/postmaster.pid", str(postmaster.pid))
+        yield node
 
 
 def is_promoted(node: Node) -> bool:
@@ -62,11 +66,6 @@ def test_only_the_sole_copy_is_promoted_although_its_peer_has_more_wal(node: Nod
 
 def test_the_keeper_is_also_asked_without_the_other_parts_of_the_agent(node: Node):
     node.write("helpers_conf", "FIRST_AID=no\nPAF_SHORTCUTS=no\nPAF_ORDER=no\n")
-    node.imitate("crm_resource", "echo true")
-    node.imitate("postgres", "case $2 in recovery*) echo latest;; *) echo application_name=a;; esac")
-    control = "Database cluster state: in archive recovery\nLatest checkpoint's REDO location: 0/64\n"
-    node.imitate("pg_controldata", f'echo "{control}Latest checkpoint\'s TimeLineID: 1\nwal_level setting: replica"')
-    node.environment |= {"OCF_RESKEY_crm_feature_set": "3.20.0", "OCF_RESKEY_CRM_meta_master_max": "1"}
     with node.run_keeper("no", "yes"):
         assert (node.run("promote").returncode, is_promoted(node)) == (1, False)
         assert (node.run("promote").returncode, is_promoted(node)) == (0, True)

@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 
 from tests.patience import HANGS_S, until
-from tests.stacks.pacemaker.helpers.paf import install_imitation
 from tests.stacks.pacemaker.helpers.test_files import files_of
 from tests.stacks.pacemaker.helpers.test_first_aid import SETTINGS, Server
 from tuchanka.stacks.pacemaker.render.helpers import POSTGRES_WATCH, text
@@ -68,7 +67,7 @@ class Watched(Server):
             **SETTINGS,
             "WATCH_STOPPED_S": str(stopped_s),
             "WATCH_PERMITS": str(self.home / RUN),
-            "WATCH_AID": str(self.home / "aid.pl"),
+            "WATCH_AID": str(self.home / "first_aid.pl"),
         }
         with subprocess.Popen(
             ["perl", str(self.home / "watch")], env={**os.environ, **settings, "PATH": self.environment["PATH"]}
@@ -199,21 +198,16 @@ print(flush=True)
 time.sleep(1)
 print(pathlib.Path(sys.argv[2]).exists(), flush=True)
 """
-PAF = """#!/usr/bin/perl
-open my $calls, '>>', '{home}/calls';
-print $calls "$ARGV[0]\\n";
-close $calls;
-exit(-s '{home}/calls' < 10 ? {first} : {later});
+WORK = """no warnings;
+$INC{'supervision.pl'} = 1;
+*find_status = *Supervision::supervise =
+    sub { system "echo @ARGV >> $BINDIR/calls"; -s "$BINDIR/calls" < 10 ? %d : %d };
 """
 
 
 def agent(server: Watched, action: str, first: int, later: int, **changed: str) -> tuple[int, str]:
-    """Run the agent with a PAF that ends like this; returns its exit status, and what PAF was asked."""
-    paf = PAF.replace("{home}", str(server.home)).replace("{first}", str(first)).replace("{later}", str(later))
-    install_imitation(server.home / "tuchanka", paf)
-    for name in ("server.pl", "first_aid.pl"):
-        (server.home / "tuchanka" / name).write_text(text(name))
-    (server.home / "tuchanka" / "pgsqlms").write_text(text("pgsqlms.pl"))
+    """Run the agent, whose work on the server has these results; return its exit status, and the work done."""
+    (server.home / "server.pl").write_text(text("server.pl") + WORK % (first, later))
     settings = {**SETTINGS, "POSTGRES_WATCH": changed.pop("watch", "yes")}
     (server.home / "helpers.conf").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
     environment = {
@@ -223,7 +217,7 @@ def agent(server: Watched, action: str, first: int, later: int, **changed: str) 
         "TUCHANKA_RUN": str(server.home / RUN),
         **changed,
     }
-    command = ["perl", server.home / "tuchanka" / "pgsqlms", action]
+    command = ["perl", server.agent, action]
     done = subprocess.run(command, check=False, env=environment, timeout=HANGS_S)
     calls = server.home / "calls"
     return done.returncode, calls.read_text() if calls.exists() else ""
@@ -253,11 +247,11 @@ def test_every_other_action_waits_until_first_aid_has_ended(server: Watched):
         assert aid.stdout
         aid.stdout.readline()
         assert agent(server, "start", 0, 0) == (0, "start\n")
-        assert aid.stdout.read() == b"False\n"  # PAF wasn't asked while first aid had the lock
+        assert aid.stdout.read() == b"False\n"  # no work was done while first aid had the lock
 
 
 @pytest.mark.parametrize(("later", "status"), [(8, 8), (1, 1)])
-def test_a_server_that_goes_wrong_while_paf_looks_is_looked_at_once_more(server: Watched, later: int, status: int):
+def test_a_server_that_goes_wrong_during_the_monitor_is_looked_at_once_more(server: Watched, later: int, status: int):
     with server.running():
         assert agent(server, "monitor", 9, later) == (status, "monitor\nmonitor\n")
     assert server.permit.exists()

@@ -12,27 +12,13 @@ from pathlib import Path
 import pytest
 
 from tests.patience import HANGS_S
-from tests.stacks.pacemaker.helpers.paf import install_imitation
+from tests.stacks.pacemaker.helpers.node import SOURCES
 from tuchanka.base.connections import format_options
-from tuchanka.stacks.pacemaker.render.helpers import text
 
 pytestmark = pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")
 USER = pwd.getpwuid(os.geteuid()).pw_name
-# "_query" is what PAF calls; it says when psql would be asked.
-PAF = r"""#!/usr/bin/perl
-use strict;
-use warnings;
-sub _query {
-    return 'psql';
-}
-sub _pg_isready {
-    return 2;
-}
-if ( $ENV{READY} ) { print _pg_isready(), "\n"; exit 0 }
-my @rows;
-my $answer = _query( 'SELECT 1', \@rows );
-print join( ';', $answer, map { join ',', @{$_} } @rows ), "\n";
-exit 0;
+ASK = """require 'server.pl'; *Server::run_program = sub { print 'psql'; exit };
+print join ';', 0, map { join ',', @{$_} } @{ Server::ask('SELECT 1') };
 """
 
 
@@ -69,14 +55,9 @@ class Server(threading.Thread):
             self.heard += client.recv(1000)
 
 
-def ask(home: Path, user: str = USER, ready: str = "") -> str:
-    install_imitation(home / "tuchanka", PAF)
-    (home / "tuchanka" / "pgsqlms").write_text(text("pgsqlms.pl"))
-    for name in ("server.pl", "paf_shortcuts.pl"):
-        (home / "tuchanka" / name).write_text(text(name))
-    environment = {**os.environ, "OCF_RESKEY_pghost": str(home), "OCF_RESKEY_system_user": user, "READY": ready}
-    environment["TUCHANKA_HELPERS_CONF"] = str(home / "none")
-    command = ["perl", str(home / "tuchanka" / "pgsqlms"), "methods"]
+def ask(home: Path, user: str = USER) -> str:
+    environment = {**os.environ, "OCF_RESKEY_pghost": str(home), "OCF_RESKEY_system_user": user}
+    command = ["perl", f"-I{SOURCES}", "-e", ASK]
     done = subprocess.run(command, capture_output=True, text=True, check=False, env=environment, timeout=HANGS_S)
     assert (done.returncode, done.stderr) == (0, "")
     return done.stdout.strip()
@@ -90,7 +71,7 @@ def ask(home: Path, user: str = USER, ready: str = "") -> str:
         pytest.param(row(None), "0", id="one that is null, which psql prints as nothing"),
     ],
 )
-def test_an_answer_is_what_paf_would_make_of_psql_s(tmp_path: Path, answer: bytes, rows: str):
+def test_an_answer_is_a_list_of_rows(tmp_path: Path, answer: bytes, rows: str):
     server = Server(tmp_path, TRUSTED, message(b"T", b"") + answer + END)
     server.start()
     assert ask(tmp_path) == rows
@@ -134,12 +115,3 @@ def test_where_nobody_listens_psql_says_so(tmp_path: Path):
     assert ask(tmp_path) == "psql"
     (tmp_path / "other").mkdir()
     assert ask(tmp_path / "other", "no-such-user") == "psql"
-
-
-def test_a_server_that_answers_is_ready_and_pg_isready_is_asked_about_any_other(tmp_path: Path):
-    server = Server(tmp_path, TRUSTED, message(b"T", b"") + row(b"1") + END)
-    server.start()
-    assert ask(tmp_path, ready="yes") == "0"
-    server.join(10)
-    (tmp_path / "other").mkdir()
-    assert ask(tmp_path / "other", ready="yes") == "2"

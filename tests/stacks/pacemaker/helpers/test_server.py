@@ -23,7 +23,7 @@ pytestmark = [
     pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host"),
     pytest.mark.skipif(PROGRAMS is None, reason="no PostgreSQL server programs on this host"),
 ]
-LOAD = f"use lib '{SOURCES}'; require 'server.pl';"
+LOAD = f"use lib '{SOURCES}'; require $_ for qw(supervision.pl election.pl);"
 SLEEPS = "select pg_sleep(60)"
 
 
@@ -31,6 +31,7 @@ def perl(server: Server, script: str, **environment: str) -> subprocess.Complete
     """Run a script beside the agent's part for the server."""
     given = {"pghost": server.folder, "pgport": server.port, "system_user": "postgres", "datadir": server.data}
     environment = {f"OCF_RESKEY_{name}": str(value) for name, value in given.items()} | environment
+    environment["OCF_RESKEY_bindir"] = str(PROGRAMS)
     command = ["perl", "-e", LOAD + script]
     environment = {**os.environ, "OCF_RESKEY_CRM_meta_timeout": "60000", **environment}
     return subprocess.run(command, capture_output=True, text=True, check=False, env=environment, timeout=60)
@@ -92,7 +93,7 @@ def test_a_promotion_ends_the_query_that_holds_the_log_up_and_no_other(primary: 
             standby,
             "select exists (select from pg_stat_activity where backend_type = 'startup' and wait_event = 'relation')",
         )
-        clear = r"my %way; for (1 .. 20) { Server::unblock_replay(\%way); select undef, undef, undef, 0.05 }"
+        clear = r"my %way; for (1 .. 20) { Supervision::unblock_replay(\%way); select undef, undef, undef, 0.05 }"
         assert perl(standby, clear).returncode == 0
         until(standby, "select to_regclass('later') is not null")
         assert "terminating connection" in report.communicate(timeout=patience.HANGS_S)[0]
@@ -150,8 +151,8 @@ def test_the_end_of_the_log_can_be_read_without_a_login(primary: Server, standby
     )
     has, redo = standby.sql(question, database="postgres")[0]
     for since in (redo, "0/10"):  # the log of that is gone, or another timeline's
-        look = f"print Server::find_end_of_wal({{ tl => 1, redo => '{since}' }})"
-        assert perl(standby, look, OCF_RESKEY_bindir=str(PROGRAMS)).stdout == has
+        look = f"print Election::find_end_of_wal(1, Common::parse_lsn('{since}'))"
+        assert perl(standby, look).stdout == has
 
 
 # A checkpoint while it is open makes a standby that starts again wait for its end.
@@ -163,8 +164,6 @@ def test_a_standby_that_waits_for_a_transaction_before_it_lets_anybody_in_is_sta
     primary: Server, standby: Server
 ):
     primary.sql("create table load (n int primary key)", database="postgres")
-    ready = f"'{PROGRAMS}/pg_isready', '-q', '-h', '{standby.folder}', '-p', '{standby.port}'"
-    paf = f"sub main::paf_pg_isready {{ return system({ready}) >> 8 }} "
     with ended(psql(primary, SAVEPOINTS)):
         until(primary, "select count(*) = 1 from pg_stat_activity where wait_event = 'PgSleep'")
         primary.sql("checkpoint", database="postgres")
@@ -172,9 +171,9 @@ def test_a_standby_that_waits_for_a_transaction_before_it_lets_anybody_in_is_sta
         standby.sql("checkpoint", database="postgres")
         standby.stop()
         standby.launch()
-        assert perl(standby, "exit Server::supervise('start', 30, sub { sleep 600 })").returncode == 0
-        assert perl(standby, f"{paf} print main::paf_pg_isready()").stdout == "1"
-        assert perl(standby, f"{paf} print Server::check_alive('promote')").stdout == "0"
+        assert perl(standby, "exit Supervision::supervise('start', 30, sub { sleep 600 })").returncode == 0
+        assert perl(standby, "print Server::run_query('SELECT 1', []), Server::find_status(1)").stdout == "00"
+        assert perl(standby, "print Postmaster::promote()").stdout == "0"
         end = "select pg_terminate_backend(pid) from pg_stat_activity where wait_event = 'PgSleep'"
         primary.sql(end, "drop table load", database="postgres")
 
@@ -191,7 +190,7 @@ def test_a_client_that_never_confirms_the_log_does_not_keep_a_server_from_its_en
         until(standby, "select exists (select from pg_stat_replication where state = 'streaming')")
         stop = f"'{PROGRAMS}/pg_ctl', '-s', '-D', '{standby.data}', '-m', 'fast', '-t', '300', 'stop'"
         user = "$) = $( = (stat $Common::DATA)[5]; $> = $< = (stat $Common::DATA)[4];"
-        script = f"exit Server::supervise('demote', 30, sub {{ {user} exec {stop} }})"
+        script = f"exit Supervision::supervise('demote', 30, sub {{ {user} exec {stop} }})"
         done = perl(standby, script, OCF_RESKEY_CRM_meta_notify_all_uname="a b")
         assert (done.returncode, done.stderr) == (0, "")
 
@@ -204,12 +203,12 @@ def test_a_client_that_never_confirms_the_log_does_not_keep_a_server_from_its_en
         ("start", 5, "sleep 60", 1, "ocf-exit-reason:not done after 2 s\n"),
     ],
 )
-def test_an_action_ends_as_paf_does_or_when_nothing_moves(
+def test_an_action_ends_with_its_work_or_when_nothing_moves(
     tmp_path: Path, action: str, timeout_s: int, does: str, status: int, why: str
 ):
     limit = {"OCF_RESKEY_CRM_meta_timeout": f"{timeout_s}000"}
     without_processes = Server(tmp_path, Path())
-    done = perl(without_processes, f"exit Server::supervise('{action}', 2, sub {{ {does}; }})", **limit)
+    done = perl(without_processes, f"exit Supervision::supervise('{action}', 2, sub {{ {does}; }})", **limit)
     assert (done.returncode, done.stderr) == (status, why)
 
 
@@ -225,7 +224,7 @@ def test_a_standby_with_less_than_its_primary_s_settings_gets_them(primary: Serv
     around = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "OCF_RESOURCE_INSTANCE": "krogan"}
     settings = primary.data / "postgresql.auto.conf"
     before = settings.read_text()
-    done = perl(primary, r"print Server::raise_settings(0)", **around)
+    done = perl(primary, r"print Supervision::raise_settings(0)", **around)
     assert (done.stdout, settings.read_text()) == ("1", f"{before}max_connections = 300\n")
     settings.write_text(before)
 
@@ -248,12 +247,12 @@ def test_where_all_connections_are_taken_the_agent_is_answered_still(primary: Se
 
 
 def test_a_server_whose_socket_was_removed_is_alive_and_one_that_ended_is_not(primary: Server, standby: Server):
-    lives = "sub main::paf_pg_isready { return 2 } print Server::check_alive('monitor')"
-    assert perl(primary, lives).stdout == "2"  # its socket is there: it hangs
+    lives = "print Server::find_status(1)"
+    assert perl(primary, lives).stdout == "8"
     (standby.folder / f".s.PGSQL.{standby.port}").unlink()
     assert perl(standby, lives).stdout == "0"
     standby.stop()
-    assert perl(standby, lives).stdout == "2"
+    assert perl(standby, lives).stdout == "1"
 
 
 def test_a_server_whose_shared_memory_was_removed_lets_nobody_in_and_fails_its_monitor(standby: Server):
@@ -261,7 +260,7 @@ def test_a_server_whose_shared_memory_was_removed_lets_nobody_in_and_fails_its_m
     with ended(psql(standby, SLEEPS)):
         until(standby, f"select count(*) = 1 {asleep}")
         maps = Path(f"/proc/{standby.sql(f'select pid {asleep}', database='postgres')[0][0]}/maps").read_text()
-    role = "print Server::read_role([]), $ENV{TUCHANKA_LOST}"
+    role = "print Server::find_status(Common::read_meta('interval')), $ENV{TUCHANKA_LOST}"
     for lost, interval, said in ((False, "3000", "0"), (True, "0", "0"), (True, "3000", "11")):
         if lost:
             for file in {word for word in maps.split() if "/PostgreSQL." in word}:

@@ -19,22 +19,7 @@ pytestmark = [
     pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host"),
     pytest.mark.skipif(PROGRAMS is None, reason="no PostgreSQL server programs on this host"),
 ]
-# PAF's part is to run pg_ctl(1) as the server's user.
-STOP = """
-sub _runas {
-    my $child = fork // die;
-    if ( !$child ) {
-        $> = $) = ( stat $ARGV[1] )[4];
-        $< = $>;
-        exec @_;
-    }
-    waitpid $child, 0;
-    return $? >> 8;
-}
-( $INC[@INC], $ENV{OCF_RESKEY_datadir} ) = @ARGV;
-require "$_.pl" for qw(server paf_shortcuts);
-exit Shortcuts::run_pg_ctl( @ARGV[ 2 .. $#ARGV ] );
-"""
+STOP = "( $INC[@INC], $ENV{OCF_RESKEY_datadir} ) = @ARGV; require 'postmaster.pl'; exit !Postmaster::stop()"
 
 
 @pytest.fixture
@@ -66,9 +51,8 @@ def test_a_client_that_says_nothing_does_not_keep_a_server_from_its_end(refusing
     with silent_client(refusing):
         time.sleep(0.5)
         programs = str(files("tuchanka.node.agent"))
-        stop = [str(PROGRAMS / "pg_ctl"), "-w", "--timeout", "300", "-D", str(refusing.data), "-m", "fast", "stop"]
         done = subprocess.run(
-            ["perl", "-e", STOP, programs, str(refusing.data), *stop],
+            ["perl", "-e", STOP, programs, str(refusing.data)],
             capture_output=True,
             text=True,
             timeout=HANGS_S,

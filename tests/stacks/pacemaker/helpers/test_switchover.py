@@ -1,4 +1,4 @@
-"""Without PAF the agent promotes only a standby that has this switchover's shutdown checkpoint: real servers."""
+"""Only a standby that has this switchover's shutdown checkpoint is promoted without an election: real servers."""
 
 import os
 import shutil
@@ -13,8 +13,7 @@ import pytest
 
 from tests.measure.heartbeat.server import Server, binaries, created
 from tests.patience import HANGS_S, until
-from tests.stacks.pacemaker.helpers.paf import install_imitation
-from tuchanka.stacks.pacemaker.render.helpers import text
+from tests.stacks.pacemaker.helpers.node import install_agent
 
 PROGRAMS = binaries()
 pytestmark = [
@@ -22,10 +21,12 @@ pytestmark = [
     pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host"),
     pytest.mark.skipif(PROGRAMS is None, reason="no PostgreSQL server programs on this host"),
 ]
-PAF = r"""
-open my $log, '>>', "$ENV{HOME}/paf"; print {$log} "$ENV{OCF_RESKEY_CRM_meta_on_node} $ARGV[0]\n"; close $log;
-if ( $ARGV[0] eq 'demote' ) { kill 'INT', $ENV{POSTMASTER}; select undef, undef, undef, 0.01 while -e $ENV{PID_FILE} }
-exit 0;
+ELECTION = """package Election;
+use Common;
+sub publish_position { return system "echo $NODE @ARGV >> $ENV{HOME}/elections" }
+sub clear_position   { return publish_position() }
+sub check_promotion  { publish_position(); exit 0 }
+1;
 """
 ATTRD_UPDATER = """#!/bin/sh
 file=$HOME/told-${3#--node=}
@@ -37,7 +38,7 @@ echo "value=\\"$(cat "$file")\\""
 
 @dataclass
 class Nodes:
-    """The agent on the nodes a (the primary), b (the target) and c, without Pacemaker; PAF only logs and stops."""
+    """The agent on the nodes a (the primary), b (the target) and c, without Pacemaker; an election only logs."""
 
     home: Path
     primary: Server
@@ -49,14 +50,11 @@ class Nodes:
         meta = {"on_node": node, "notify_type": when, "notify_operation": operation, "timeout": "600000"}
         meta |= {"notify_demote_uname": "a", "notify_promote_uname": "b"}
         given = {"pghost": server.folder, "pgport": server.port, "datadir": server.data, "bindir": PROGRAMS}
-        assert self.primary.process is not None
         environment = {
             **{f"OCF_RESKEY_CRM_meta_{name}": value for name, value in meta.items()},
             **{f"OCF_RESKEY_{name}": str(value) for name, value in given.items()},
             "PATH": f"{self.home}:{os.environ['PATH']}",
             "HOME": str(self.home),
-            "POSTMASTER": str(self.primary.process.pid),
-            "PID_FILE": str(self.primary.data / "postmaster.pid"),
             "OCF_RESOURCE_INSTANCE": "db",
             "TUCHANKA_HELPERS_CONF": str(self.home / "helpers.conf"),
             "TUCHANKA_RUN": str(self.home / f"run-{node}"),
@@ -67,8 +65,8 @@ class Nodes:
         command = ["perl", str(self.home / "tuchanka/pgsqlms.pl"), "notify" if when else action]
         return subprocess.run(command, env=environment, check=False, timeout=HANGS_S).returncode
 
-    def list_paf_actions(self, node: str) -> list[str]:
-        lines = (self.home / "paf").read_text().splitlines()
+    def list_elections(self, node: str) -> list[str]:
+        lines = (self.home / "elections").read_text().splitlines()
         return [line.removeprefix(f"{node} ") for line in lines if line.startswith(f"{node} ")]
 
     def is_promoted(self) -> bool:
@@ -78,10 +76,9 @@ class Nodes:
 @pytest.fixture
 def nodes(tmp_path: Path) -> Iterator[Nodes]:
     assert PROGRAMS is not None
-    parts = ("pgsqlms", "server", "paf_shortcuts", "first_aid", "last_record", "switchover")
-    files = {f"tuchanka/{part}.pl": text(f"{part}.pl") for part in parts}
-    install_imitation(tmp_path / "tuchanka", PAF)
-    files |= {"helpers.conf": "COPIES_db=1:a,2:b,3:c\n", "paf": ""}
+    install_agent(tmp_path / "tuchanka")
+    files = {"tuchanka/election.pl": ELECTION, "tuchanka/run-server": ""}  # the demoted server stays down
+    files |= {"helpers.conf": "COPIES_db=1:a,2:b,3:c\n", "elections": ""}
     for name, content in (files | {"attrd_updater": ATTRD_UPDATER, "crm_attribute": "#!/bin/sh\n"}).items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(content)
@@ -99,14 +96,14 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
             standby.stop()
 
 
-def test_the_target_is_promoted_without_paf_and_no_election_is_held(nodes: Nodes):
+def test_the_target_is_promoted_and_no_election_is_held(nodes: Nodes):
     nodes.primary.sql("create table last_commit ()")
     steps = [("b", "pre-demote"), ("a", "demote"), ("c", "pre-promote"), ("b", "pre-promote"), ("b", "promote")]
     for node, action in (*steps, ("b", "post-promote"), ("c", "post-promote")):
         assert nodes.run(node, action, TUCHANKA_ELECTION_S="30") == 0
     assert nodes.is_promoted()
     nodes.standby.sql("insert into last_commit default values")
-    assert nodes.list_paf_actions("b") == nodes.list_paf_actions("c") == []
+    assert nodes.list_elections("b") == nodes.list_elections("c") == []
     assert (nodes.home / "told-c").read_text() == (nodes.home / "told-b").read_text()
     assert [note.parent.name for note in nodes.home.glob("run-*/db.switchover.quiet")] == ["run-c"]
     os.utime(nodes.home / "run-c/db.switchover.quiet", (0, 0))
@@ -121,12 +118,12 @@ def test_a_target_that_lacks_the_last_record_is_refused_and_the_others_report_th
         assert nodes.run(node, action, TUCHANKA_ELECTION_S="0") == 0
     assert nodes.run("b", "promote") == 1
     assert not nodes.is_promoted()
-    until(lambda: nodes.list_paf_actions("c") == ["notify"], "the election on the third node")
+    until(lambda: nodes.list_elections("c") == ["notify"], "the election on the third node")
 
 
 def test_a_primary_has_sent_all_only_when_its_standby_has_confirmed_the_shutdown_checkpoint(nodes: Nodes):
     def ask(expression: str) -> str:
-        command = ["perl", f"-I{nodes.home}/tuchanka", "-e", f"require 'paf_shortcuts.pl'; print 0 + {expression}"]
+        command = ["perl", f"-I{nodes.home}/tuchanka", "-e", f"require 'postmaster.pl'; print 0 + {expression}"]
         return subprocess.check_output(["env", f"OCF_RESKEY_datadir={data}", *command], text=True)
 
     data, postmaster = nodes.primary.data, nodes.primary.process
@@ -135,18 +132,18 @@ def test_a_primary_has_sent_all_only_when_its_standby_has_confirmed_the_shutdown
     nodes.standby.freeze()
     postmaster.send_signal(signal.SIGINT)
     until(lambda: ask("Common::read_control()->{state}") == "1", "the checkpoint")
-    assert ask("Shortcuts::has_sent_all_wal()") == "0"
+    assert ask("Postmaster::has_sent_all_wal()") == "0"
     postmaster.send_signal(signal.SIGSTOP)  # as if it were freeing its memory
     nodes.standby.thaw()
     os.kill(walsender, signal.SIGUSR2)
-    until(lambda: ask("Shortcuts::has_sent_all_wal()") == "1", "the walsender's end")
+    until(lambda: ask("Postmaster::has_sent_all_wal()") == "1", "the walsender's end")
 
 
-def test_any_doubt_leaves_the_promotion_to_paf(nodes: Nodes):
-    def is_left_to_paf(*actions: str, **variables: str) -> bool:
+def test_any_doubt_leads_to_an_election(nodes: Nodes):
+    def holds_election(*actions: str, **variables: str) -> bool:
         for action in actions:
             assert nodes.run("b", action, **variables) == 0
-        return nodes.list_paf_actions("b")[-1] == "promote" and not nodes.is_promoted()
+        return nodes.list_elections("b")[-1] == "promote" and not nodes.is_promoted()
 
     def begin_switchover() -> None:
         told.unlink()
@@ -156,11 +153,11 @@ def test_any_doubt_leaves_the_promotion_to_paf(nodes: Nodes):
     nodes.run("a", "demote")
     told = nodes.home / "told-b"
     record = told.read_text()
-    assert is_left_to_paf("pre-demote", "pre-promote", "promote"), "the record of an earlier demotion"
+    assert holds_election("pre-demote", "pre-promote", "promote"), "the record of an earlier demotion"
     begin_switchover()
-    assert is_left_to_paf("pre-promote", "promote", OCF_RESKEY_CRM_meta_notify_stop_uname="a"), "a failover"
+    assert holds_election("pre-promote", "promote", OCF_RESKEY_CRM_meta_notify_stop_uname="a"), "a failover"
     begin_switchover()
-    assert is_left_to_paf("pre-promote", "start", "promote"), "a restart in between"
+    assert holds_election("pre-promote", "start", "promote"), "a restart in between"
     begin_switchover()
     nodes.standby.sql("select pg_wal_replay_pause()")
-    assert is_left_to_paf("pre-promote", "promote"), "a paused replay"
+    assert holds_election("pre-promote", "promote"), "a paused replay"

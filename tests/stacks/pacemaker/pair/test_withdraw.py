@@ -39,7 +39,7 @@ STALE = ("run/tuchanka/shop.permit", "run/tuchanka/start-agreed", "run/tuchanka-
 KEPT = ("etc/tuchanka/pair/shop.json", "run/tuchanka/look.socket", "dev/shm/qb-14-1/a")
 
 
-def run_script(root: Path, changes: dict[str, str], **variables: str) -> int:
+def run_script(root: Path, changes: dict[str, str], *words: str, **variables: str) -> int:
     files = {f"proc/{pid}/cgroup": f"0::/system.slice/{unit}.service\n" for pid, unit in UNITS.items()}
     files |= {"var/lib/pacemaker/cib/cib.xml": CIB, **dict.fromkeys((*STALE, *KEPT), ""), **changes}
     for path, text in files.items():
@@ -49,7 +49,9 @@ def run_script(root: Path, changes: dict[str, str], **variables: str) -> int:
     environment = {"PATH": os.defpath, "TUCHANKA_ROOT": str(root), "SBD_WATCHDOG_DEV": str(root / "watchdog")}
     environment |= {"MONITOR_SERVICE_RESULT": "signal", **variables}
     script = f"{COMMANDS}{render_withdrawal_files(CLUSTER, 'debian')[PROGRAM].content}"
-    return subprocess.run(["sh", "-c", script], env=environment, timeout=HANGS_S, check=False).returncode
+    return subprocess.run(
+        ["sh", "-c", script, "withdraw", *words], env=environment, timeout=HANGS_S, check=False
+    ).returncode
 
 
 def test_servers_and_vips_end_while_the_watchdog_counts(tmp_path: Path):
@@ -111,3 +113,25 @@ def test_other_clusters_keep_their_reset():
     assert not render_withdrawal_files(
         replace(CLUSTER, fencing=replace(CLUSTER.fencing, commit_fence=False)), "debian"
     )
+
+
+@pytest.mark.parametrize(
+    ("files", "status"),
+    [
+        ({"sys/class/watchdog/watchdog0/state": "inactive", "sys/class/watchdog/watchdog1/state": "active"}, 0),
+        ({"sys/class/watchdog/watchdog0/state": "active"}, 1),
+        ({"sys/class/watchdog/watchdog0/state": "active", "run/systemd/container": ""}, 0),
+        ({"sys/module/ipmi_watchdog/parameters/nowayout": "Y"}, 1),
+    ],
+)
+def test_a_watchdog_that_keeps_counting_fails_the_withdrawal(tmp_path: Path, files: dict[str, str], status: int):
+    assert run_script(tmp_path, files) == status
+
+
+@pytest.mark.parametrize(
+    ("result", "mark", "written"), [("timeout", "x", "b\n"), ("success", "x", ""), ("timeout", "container", "")]
+)
+def test_a_failed_withdrawal_resets_a_machine_by_sysrq(tmp_path: Path, result: str, mark: str, written: str):
+    files = {"proc/sysrq-trigger": "", f"run/systemd/{mark}": ""}
+    assert run_script(tmp_path, files, "conclude", SERVICE_RESULT=result) == 0
+    assert (tmp_path / "proc/sysrq-trigger").read_text() == written

@@ -61,7 +61,7 @@ async def _stage(machine: Node, topology: Topology, paths: Collection[str], secr
         quoted = shlex.quote(place)
         prepare.append(f"test ! -e {quoted} || cp -p --parents --backup=numbered {quoted} {REPLACED}")
         if path in files and path not in packaged:
-            prepare += [line_for(path, "touch", new), line_for(path, "sync", new)]
+            prepare += [line_for(path, "touch", new), line_for(path, "sync", "-d", new)]
             exchange.append(line_for(path, "mv", "-T", new, place))
             finish.append(f"sync {shlex.quote(path.rpartition('/')[0])}")
         elif path not in packaged:

@@ -11,11 +11,13 @@ from dataclasses import replace
 from pathlib import Path
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
-from tuchanka.base.sections import limited, read_sections, side_by_side
+from tuchanka.base.quoting import with_variables
+from tuchanka.base.sections import read_sections, side_by_side
 from tuchanka.base.waiting import paced, together
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.watchdogs import LOAD_DRIVER
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.apply.planning.archive_place import FORMER_OWNER, judge_repository_host
@@ -26,6 +28,7 @@ from tuchanka.manage.install.supplies import list_required
 from tuchanka.services.archive.repository import is_repository_host
 from tuchanka.services.claims import Port
 from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
+from tuchanka.topology.endpoint import find_local_address
 from tuchanka.topology.inheritance import locate_own_configs
 from tuchanka.topology.types import Topology, Vip
 
@@ -36,6 +39,14 @@ HIDES_PROCESSES = """\
 findmnt --noheadings --output OPTIONS /proc | grep -q hidepid= &&
     ! setpriv --reuid=hacluster --regid=haclient --init-groups test -r /proc/1/status && echo hidden"""
 LISTEN = Path(__file__).with_name("listen.pl").read_text(encoding="utf-8")
+# A host that drops pings still answers ARP. A cloud may answer ARP for every address, as it does for the peer.
+VIP_IN_USE = """\
+ip neigh flush to "$vip"
+answers() { timeout 3 ping -c 1 -W 1 "$1" > /dev/null; }
+mac() { ip neigh show to "$1" | grep -o 'lladdr [^ ]*'; }
+if answers "$vip" || { [ -n "$(mac "$vip")" ] && [ "$(mac "$vip")" != "$(answers "$peer"; mac "$peer")" ]; }; then
+    echo answers
+fi"""
 KNOCK = Path(__file__).with_name("knock.pl").read_text(encoding="utf-8")
 
 
@@ -57,20 +68,18 @@ def list_checks(topology: Topology, machine: str, vips: Collection[Vip]) -> dict
         "claims": claims_command((port.number for port in list_ports(topology, machine)), own_config),
         "taken": needs_of(topology, machine).taken or "true",
         "files": f"set -- {paths}\n{system_of(topology).commands.find_modified}",
-    } | _list_vip_checks(vips)
+    } | _list_vip_checks(topology, machine, vips)
 
 
 def _list_password_files(topology: Topology, machine: str) -> list[str]:
     return [topology.cluster_of(machine).instances[0].paths.pgpass] if topology.is_node(machine) else []
 
 
-def _list_vip_checks(vips: Iterable[Vip]) -> dict[str, str]:
-    """Return a check for each VIP's address; a host that drops pings still answers ARP."""
-    return {
-        f"vip {vip.name}": f"ip neigh flush to {vip.address}; {{ {limited(3, f'ping -c 1 -W 1 {vip.address}')} || "
-        f"ip neigh show to {vip.address} | grep lladdr; }} > /dev/null && echo answers"
-        for vip in vips
-    }
+def _list_vip_checks(topology: Topology, machine: str, vips: Iterable[Vip]) -> dict[str, str]:
+    """Return a check for each VIP's address."""
+    peers = (node for instance in instances_on(topology, machine) for node in instance.nodes if node != machine)
+    peer = str(topology.machine(next(peers, machine)).address)
+    return {f"vip {vip.name}": with_variables(VIP_IN_USE, vip=str(vip.address), peer=peer) for vip in vips}
 
 
 def _report_used_vips(machine: str, shown: Mapping[str, str]) -> Iterator[Obstacle]:
@@ -92,14 +101,15 @@ def _report_claims(machine: str, claims: Iterable[PortClaim]) -> Iterator[Obstac
 
 def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: bool) -> Iterator[Obstacle]:
     """Yield the obstacles that a server's checks show; ``ours``: ``apply`` has begun to install it. Pure."""
-    needs, address = needs_of(topology, machine), str(topology.machine(machine).address)
+    needs, address = needs_of(topology, machine), str(find_local_address(topology.machine(machine)))
     if not shown["system"]:
         yield Obstacle(machine, "has no systemd", "boot the server with systemd")
         return
     if address not in shown["addresses"].split():
-        yield Obstacle(machine, f"no interface has the address {address}", "correct address in the topology")
+        nat = "; behind NAT, set witness.private_address" if topology.machine(machine) == topology.witness else ""
+        yield Obstacle(machine, f"no interface has the address {address}", f"correct address in the topology{nat}")
     if needs.watchdog and not shown["watchdog"]:
-        yield Obstacle(machine, "has no /dev/watchdog", "load the hardware watchdog's driver, also at boot")
+        yield Obstacle(machine, "has no /dev/watchdog", LOAD_DRIVER)
     if topology.is_node(machine) and topology.cluster_of(machine).fencing.watchdog and shown.get("hidepid"):
         what = "/proc is mounted with hidepid, so Pacemaker would not see sbd, and the watchdog would reset the node"
         yield Obstacle(
@@ -167,7 +177,7 @@ async def inspect_deployed_server(
     addresses = {vip.address for one in earlier for c in one.clusters for i in c.instances for vip in i.vips}
     homed = (instance for instance in instances_on(topology, machine) if instance.home == machine)
     vips = [vip for instance in homed for vip in instance.vips if vip.address not in addresses]
-    asked = {"listening": LISTENING, "claims": claims_command(ports)} | _list_vip_checks(vips)
+    asked = {"listening": LISTENING, "claims": claims_command(ports)} | _list_vip_checks(topology, machine, vips)
     shown = read_sections((await ask(deployment.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
     claims, new = read_claims(shown.get("claims", "")), [port for port in ports if port not in had]
     obstacles = [
@@ -221,7 +231,8 @@ async def try_ports(
 
     async def listen(name: str) -> None:
         wanted = dict.fromkeys(f"{port.protocol}:{port.number}" for port in ports[name])
-        await deployment.machine(name).run(["perl", "-e", LISTEN, address[name], *wanted], timeout=LOOK_S + KNOCK_S)
+        local = str(find_local_address(deployment.topology.machine(name)))
+        await deployment.machine(name).run(["perl", "-e", LISTEN, local, *wanted], timeout=LOOK_S + KNOCK_S)
 
     async def knock(name: str) -> list[str]:
         own = [

@@ -1,7 +1,5 @@
 """Checks a change as far as that is possible before anything is changed."""
 
-from collections.abc import Collection
-
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.waiting import apart, together
 from tuchanka.cluster.contract.configuration import configuration_of
@@ -18,6 +16,7 @@ from tuchanka.manage.apply.planning.archive_place import refuse_other_versions
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.steps import Step, Work
 from tuchanka.manage.apply.planning.trial import try_configuration
+from tuchanka.manage.apply.planning.vip_trial import list_new_vips, try_vips
 from tuchanka.manage.apply.planning.wanted import render_wanted
 from tuchanka.manage.apply.single_server.access import list_standbys
 from tuchanka.manage.apply.single_server.standbys import refuse_other_data
@@ -49,7 +48,6 @@ async def rehearse_work(transition: Transition, plan: Plan, work: Work, progress
             raise DeploymentError(wrong[0], where=name, hint=hint)
     for step in work.steps:
         await _refuse_data(transition, plan, step)
-        await _refuse_unusable_files(transition, step)
     await _check_dependencies(transition.deployment, plan, work)
     await _check_certificates(transition.deployment, plan, work)
     await _refuse_other_passphrase(transition, plan, work)
@@ -91,27 +89,6 @@ async def try_step(transition: Transition, step: Step) -> None:
         cluster = lasting.topology.cluster(step.where)
         for node in cluster.nodes:
             await stack_of(cluster).plan_absence(lasting, cluster, node.name)
-
-
-async def _refuse_unusable_files(transition: Transition, step: Step) -> None:
-    """Refuse a step that would give a machine a file which it cannot use. A lab's bare machines don't exist yet."""
-    deployment = transition.deployment
-    if step.action == "update":
-        await check_preconditions(transition.find_last_with(step.where)[1], step.where, step.subjects)
-    elif step.action in {"write", "equip"}:
-        await check_preconditions(deployment, step.where, step.subjects)
-    elif step.action == "make" and not deployment.topology.environment.owns_machines:
-        await together(*(check_preconditions(deployment, name) for name in step.subjects))
-
-
-async def check_preconditions(deployment: Deployment, name: str, paths: Collection[str] | None = None) -> None:
-    """Raise ``DeploymentError`` if a machine fails the precondition of a wanted file, among ``paths`` if given."""
-    for path, impact in render_wanted(name, deployment.topology, (), {}).usages.items():
-        if impact.precondition and (paths is None or path in paths):
-            done = await deployment.machine(name).run(["sh"], stdin=impact.precondition.encode(), check=False)
-            if done.status:
-                what, _, hint = done.stderr.strip().rpartition(": ")
-                raise DeploymentError(what or f"cannot use {path}", where=name, hint=hint)
 
 
 async def _refuse_data(transition: Transition, plan: Plan, step: Step) -> None:
@@ -186,29 +163,32 @@ async def _refuse_other_passphrase(transition: Transition, plan: Plan, work: Wor
         )
 
 
-async def try_new_ports(
-    deployment: Deployment, plan: Plan, work: Work, progress: Progress, *, are_opened: bool
+async def try_network(
+    transition: Transition, plan: Plan, work: Work, progress: Progress, *, are_opened: bool
 ) -> None:
-    """Check that the servers reach each other's new ports; until they ``are_opened``, not those that apply opens."""
-    topology = deployment.topology
+    """Check that the servers reach new ports and VIPs; until the firewalls ``are_opened``, not those behind them."""
+    deployment, topology = transition.deployment, transition.deployment.topology
     growing = {step.where for step in work.steps if step.action in {"create", "copy", "regroup", "equip"}}
     growing.update(plan.bare)
     for cluster in topology.clusters:
         machines = [name for name in needed_by(topology, [cluster]) if name not in plan.silent]
-        if growing & {cluster.name, *machines}:
-            with progress.step("ports", cluster.name):
-                closed = [
-                    own
-                    for own in machines
-                    if not are_opened and await has_firewall(topology, deployment.machine(own))
-                ]
-                await bare.try_ports(deployment, machines, plan.bare, closed)
+        vips = list_new_vips(cluster, () if cluster.name in plan.new else transition.topologies)
+        if not (vips or growing & {cluster.name, *machines}):
+            continue
+        with progress.step("ports", cluster.name):
+            closed = [
+                own for own in machines if not are_opened and await has_firewall(topology, deployment.machine(own))
+            ]
+            await bare.try_ports(deployment, machines, plan.bare, closed)
+        if vips := [(instance, vip) for instance, vip in vips if {*closed, *plan.silent}.isdisjoint(instance.nodes)]:
+            with progress.step("VIPs", cluster.name):
+                await try_vips(deployment, vips, plan.bare)
 
 
 async def _try_servers(transition: Transition, plan: Plan, work: Work, progress: Progress) -> None:
     """Check the ports, and that all packages are available. A cluster that runs may keep its older versions."""
     deployment, topology = transition.deployment, transition.deployment.topology
-    await try_new_ports(deployment, plan, work, progress, are_opened=False)
+    await try_network(transition, plan, work, progress, are_opened=False)
     founding = needed_by(topology, [*map(topology.cluster, plan.new)])
 
     async def ask_for_packages(name: str) -> None:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.blueprint import blueprint_of, watchdog_s
 from tuchanka.cluster.deployment.watchdogs import (
+    LOAD_DRIVER,
     PROBE_S,
     Basis,
     Device,
@@ -161,9 +162,12 @@ def find_conflicts(topology: Topology, watchdog: NodeWatchdog, *, is_bare: bool)
     device, node = watchdog.device, watchdog.node
     if device is None:
         if not is_bare and requires_watchdogs(topology.cluster(watchdog.cluster)):
-            yield Obstacle(node, "has no /dev/watchdog", "load the watchdog driver, and configure it to load at boot")
+            yield Obstacle(node, "has no /dev/watchdog", LOAD_DRIVER)
         return
     yield from find_holders(node, device)
+    if not topology.cluster(watchdog.cluster).traits.sets_watchdog and device.shortest_s > watchdog_s(topology):
+        what = f"its watchdog ({device.identity}) takes no timeout below {device.shortest_s} s"
+        yield Obstacle(node, what, "choose a slower profile, or load another driver")
     if watchdog.basis == "failed":
         again = "apply --measure-watchdogs" if is_bare else f"watchdog --measure {node}"
         hint = f"enable it in the firmware, or load another driver; then run 'tuchanka {again}'"

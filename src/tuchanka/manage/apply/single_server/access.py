@@ -26,7 +26,7 @@ SET_RULES = f"""\
 file=$(readlink -f "$1")
 cp -p "$file" "$file.new"
 {{ cat; sed '/# {MARK}$/d' "$file"; }} > "$file.new"
-sync "$file.new"
+sync -d "$file.new"
 mv "$file.new" "$file"
 """
 # Arguments: a unit, then its command, which reads the file PROGRAM that this script fills from standard input.

@@ -14,6 +14,7 @@ from tuchanka.machines.base import Node
 from tuchanka.machines.systems import system_of
 from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.node.postgres.long_work import SERVER_STILL_S, Meter
+from tuchanka.node.postgres.pg_ctl import AS_SERVER
 from tuchanka.topology.single_server import Inheritance
 from tuchanka.topology.types import Instance
 
@@ -75,6 +76,7 @@ async def restart_as(
         data=paths.data,
         programs=paths.programs,
         log=paths.log,
+        as_server=AS_SERVER,
         suffix=SUFFIX,
         options=handover_of(deployment.topology.cluster_with_instance(instance.name)).start_options(instance),
         overruled=ANY_PARAMETER if replica else join_names(overruled),

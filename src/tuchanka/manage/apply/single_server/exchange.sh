@@ -5,7 +5,8 @@
 # While the cluster has the server, its own postgresql.conf has another name. The system then knows no such server:
 # no unit starts it, and no tool deletes its data.
 # Variables: own, config (the directories of both configurations), unit (the system's), data, programs, log, suffix,
-# options (for postgres), overruled and of_cluster (patterns of parameters), vips, slots (which the server loses).
+# options (for postgres), overruled and of_cluster (patterns of parameters), vips, slots (which the server loses),
+# as_server (pg_ctl.AS_SERVER).
 # shellcheck disable=SC2154 # the caller sets the variables
 cd /
 exec 9< "$own"
@@ -19,7 +20,7 @@ postmaster() { head -n 1 "$data/postmaster.pid" 2> /dev/null; }
 is_running() { [ "/proc/$(postmaster)/cwd" -ef "$data" ]; }
 runs_with() { is_running && grep -qF -e "$1/postgresql.conf\"" -e "\"$1\"" "$data/postmaster.opts"; }
 # shellcheck disable=SC2016 # the text of another script
-replace() { as_postgres sh -ec 'umask 077; cat > "$0.new"; sync "$0.new"; mv "$0.new" "$0"; sync "${0%/*}"' "$1"; }
+replace() { as_postgres sh -ec 'umask 077; cat > "$0.new"; sync -d "$0.new"; mv "$0.new" "$0"; sync "${0%/*}"' "$1"; }
 matching() { as_postgres sed -n -E "/^\s*($1)\s*=/I$2p" "$system"; }
 rename() { [ ! -e "$own/$1" ] || { as_postgres mv -T "$own/$1" "$own/$2" && sync "$own"; }; }
 
@@ -36,8 +37,9 @@ start_in_cluster() {
         lines=$(matching "$overruled" '') && echo "$lines" | replace "$saved" || return
     fi
     lines=$(matching "$overruled" '!') && echo "$lines" | replace "$system" || return
-    systemd-run --quiet --collect --uid=postgres -p Type=forking -p TimeoutSec=infinity -p KillSignal=SIGINT \
+    systemd-run --quiet --collect -p Type=forking -p TimeoutSec=infinity -p KillSignal=SIGINT \
         -p OOMPolicy=continue -p TasksMax=infinity -p Before=pacemaker.service -p After=network.target \
+        sh -c "$as_server" start \
         "$programs/pg_ctl" start --silent --timeout=604800 -D "$config" -l "$log" -o "$options" && is_running
 }
 

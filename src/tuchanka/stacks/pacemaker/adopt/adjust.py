@@ -240,9 +240,6 @@ async def _write_cib(
     change = change_cib(await _read_cib(machine), cluster, timing, found_wait_ms)
     for what, hint in await _find_side_effects(machine, change):
         raise DeploymentError(what, where=cluster.name, hint=hint)
-    if change.exchanged and helpers.wrapped(timing.helpers):
-        keeping = {node for instance in editing.list_paf_instances(cluster) for node in instance.nodes}
-        await together(*(deployment.machine(node).run([helpers.AGENT, "install"]) for node in sorted(keeping)))
     await keep_output(machine, kept, "cib.xml", "cibadmin", "--query")
     archive = Patch(change.old, change.agents).archive
     if change.exchanged:
@@ -251,13 +248,6 @@ async def _write_cib(
     else:
         await machine.run(["sh", "-ec", PATCH, "cibadmin"], stdin=archive, timeout=2 * SETTLE_S)
     await control.wait_healthy(deployment, cluster)
-
-
-async def _check_paf(machine: Node) -> list[tuple[str, str]]:
-    """Return what is wrong and what to do, if the node has an unknown PAF."""
-    done = await machine.run(["sh"], stdin=helpers.render_paf_check().encode(), check=False)
-    what, _, hint = done.stderr.strip().rpartition(": ")
-    return [(f"on {machine.name}, {what}", f"{hint}, or set helpers.stock = true")] if done.status else []
 
 
 async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> Comparison:
@@ -273,8 +263,6 @@ async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> 
     for node, view in views.items():
         hint = "install Debian's packages nftables and pacemaker, or set helpers.stock = true"
         refusals += ((f"the helpers need {path} on {node}", hint) for path in view.lacking if wanted)
-        if editing.list_paf_instances(cluster) and find_helper_changes(view, wanted).get(helpers.PATCH_PAF):
-            refusals += await _check_paf(deployment.machine(node))
 
     wait_ms = found.overrides.get(editing.WAIT) if cluster.fencing.watchdog else None
     change, of_cib = change_cib(live, cluster, timing, wait_ms), list[Adjustment]()
@@ -287,7 +275,7 @@ async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> 
         if change.exchanged:
             of_cib[0] = replace(of_cib[0], consequence="maintenance")
 
-    stays = helpers.wrapped(timing.helpers)
+    stays = timing.helpers.has_own_agent
     is_in_use = any(database.primitive.get("provider") == "tuchanka" for database in was.databases)
     of_helpers = [
         adjustment

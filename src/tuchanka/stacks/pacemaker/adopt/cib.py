@@ -125,7 +125,8 @@ class Cib:
     def properties(self) -> dict[str, str]:
         """The cluster's options, by the names that they had before Pacemaker 3.0.2."""
         told = pairs(self.root, "crm_config/cluster_property_set")
-        return {re.sub(r"^fencing-", "stonith-", name): value for name, value in told.items()}
+        old = {name: re.sub(r"^fencing-", "stonith-", name) for name in told} | {"fencing-reaction": "fence-reaction"}
+        return {old[name]: told[name] for name in sorted(told, key=lambda name: name != old[name])}  # new names win
 
     @property
     def nodes(self) -> dict[str, str]:

@@ -75,7 +75,7 @@ def render_helpers(cluster: Cluster, timing: Timing) -> dict[str, File]:
 
 def list_helper_paths(cluster: Cluster, timing: Timing) -> list[str]:
     """Return every path that any helper may have."""
-    return sorted(render_helpers(cluster, replace(timing, helpers=ALL)))
+    return sorted((*render_helpers(cluster, replace(timing, helpers=ALL)), *helpers.FORMER_FILES))
 
 
 def find_refusals(
@@ -95,13 +95,10 @@ def find_refusals(
         yield "apply doesn't change fence agents", "set helpers.fencing_at_once = false"
     if timing.helpers.refuse_elsewhere and not any(instance.vips for instance in cluster.instances):
         yield "the helper refuse_elsewhere needs a VIP", "set helpers.refuse_elsewhere = false"
-    if helpers.wrapped(timing.helpers) and not instances:
+    if timing.helpers.has_own_agent and not instances:
         yield "the helpers need PAF, but all instances have the agent pgsql", "set helpers.stock = true"
-    for instance in instances if helpers.wrapped(timing.helpers) else ():
+    for instance in instances if timing.helpers.has_own_agent else ():
         told = pairs(cib.primitives[instance.resource])
-        if timing.helpers.first_aid and told.get("start_opts"):
-            what = f"first aid would restart {instance.resource} without its start_opts"
-            yield what, "set helpers.first_aid = false"
         if not told.get("pghost", "/").startswith("/"):
             what = f"the helpers need a Unix socket, but {instance.resource} has pghost={told['pghost']}"
             yield what, "set helpers.stock = true"
@@ -157,7 +154,7 @@ def edit_fencing_wait(configuration: Element, found_ms: float, wanted_ms: int) -
 def edit_agents(configuration: Element, cluster: Cluster, timing: Timing) -> list[str]:
     """Give PAF's instances the wanted agent in place, and return the names of those that have changed.
 
-    First aid knows none of PAF's defaults, which also differ between distributions.
+    The parameters are written out, because PAF's defaults differ between distributions.
     """
     primitives, changed = {primitive.get("id"): primitive for primitive in configuration.iter("primitive")}, []
     provider = helpers.agent(timing.helpers).split(":")[1]
@@ -171,7 +168,7 @@ def edit_agents(configuration: Element, cluster: Cluster, timing: Timing) -> lis
         needed = {"bindir": paths.programs, "pgdata": paths.data, "datadir": paths.data}
         needed |= {"pghost": paths.sockets, "pgport": str(instance.port)}
         for name, value in needed.items():
-            if name not in told and helpers.wrapped(timing.helpers):
+            if name not in told and timing.helpers.has_own_agent:
                 _set_pair(primitive, "instance_attributes", name, value)
     return changed
 
@@ -199,7 +196,7 @@ def _set_operation(
 
 def _set_property(configuration: Element, name: str, value: str) -> None:
     options = next(configuration.iter("crm_config"))
-    renamed = name.replace("stonith-", "fencing-")  # its name from Pacemaker 3.0.2 on
+    renamed = re.sub(r"^(stonith|fence)-", "fencing-", name)  # its name from Pacemaker 3.0.2 on
     is_renamed = options.find(f".//nvpair[@name='{renamed}']") is not None
     _set_pair(options, "cluster_property_set", renamed if is_renamed else name, value)
 

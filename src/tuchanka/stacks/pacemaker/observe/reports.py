@@ -17,7 +17,14 @@ from tuchanka.node.crm import CrmView, device_resource, parse, read_quorum
 from tuchanka.node.postgres.work_state import WorkState, read_running
 from tuchanka.postgres.tls import listen_addresses
 from tuchanka.stacks.common.copies import Answer, copies, read_answers
-from tuchanka.stacks.common.readiness import check_drift, check_durability, list_slots, list_unchecked, pending
+from tuchanka.stacks.common.readiness import (
+    check_drift,
+    check_durability,
+    list_slots,
+    list_unchecked,
+    pending,
+    with_reachability,
+)
 from tuchanka.stacks.pacemaker.observe.journal import recent_fencings
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport, judge_pair, read_keepers
 from tuchanka.stacks.pacemaker.observe.readiness import Inspected, findings, read_constraints, read_inspected
@@ -101,22 +108,23 @@ def join_reports(cluster: Cluster, looks: dict[str, NodeReport]) -> PacemakerSta
     nodes = tuple(_node(cluster, node.name, looks[node.name], view) for node in cluster.nodes)
     tie_breaker = cluster.found.tie_breaker if cluster.found and len(nodes) % 2 == 0 else None
     decides = next((node.name for node in nodes if node.name == tie_breaker and node.online), None)
+    vips = (
+        VipState(
+            vip.name,
+            str(vip.address),
+            instance.name,
+            "primary" if vip == instance.primary_vip else "standby",
+            tuple(node.name for node in nodes if (vip.resource or f"{vip.name}-vip", node.name) in view.roles),
+        )
+        for instance in cluster.instances
+        for vip in instance.vips
+    )
     return PacemakerState(
         name=cluster.name,
         nodes=nodes,
         quorum=replace(_quorum(cluster, list(looks.values())), tie_breaker=decides),
         instances=tuple(_instance(cluster, instance, looks, view, constraints) for instance in cluster.instances),
-        vips=tuple(
-            VipState(
-                vip.name,
-                str(vip.address),
-                instance.name,
-                "primary" if vip == instance.primary_vip else "standby",
-                tuple(node.name for node in nodes if (vip.resource or f"{vip.name}-vip", node.name) in view.roles),
-            )
-            for instance in cluster.instances
-            for vip in instance.vips
-        ),
+        vips=tuple(with_reachability(vip, {name: look.inspected for name, look in looks.items()}) for vip in vips),
         coordinator=view.coordinator,
         fencing=view.fencing,
         maintenance=view.maintenance,

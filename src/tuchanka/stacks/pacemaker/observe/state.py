@@ -44,9 +44,9 @@ class PacemakerNode(NodeState):
 
 @dataclass(frozen=True, slots=True)
 class PacemakerCopy(Copy):
-    """``score`` is PAF's promotion score.
+    """``score`` is the promotion score.
 
-    PAF scores the standbys when it monitors the primary. One without a positive score isn't promoted when the primary
+    The primary's monitor scores the standbys. One without a positive score isn't promoted when the primary
     is lost. The agent pgsql goes by its ``data_status``, and scores one of several standbys only after that loss.
     """
 

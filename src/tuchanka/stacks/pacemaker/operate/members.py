@@ -12,6 +12,7 @@ from tuchanka.cluster.contract.configuration import Needs
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.machines.systems import system_of
+from tuchanka.machines.systems.system import PAF, PAF_PACKAGE
 from tuchanka.node.corosync import QNETD_PORT
 from tuchanka.node.crm import CIB
 from tuchanka.node.postgres.identity import forget_identifier
@@ -30,7 +31,7 @@ from tuchanka.stacks.pacemaker.operate.setup import (
     install_qnetd,
 )
 from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
-from tuchanka.stacks.pacemaker.render.helpers import FOLDER, PATCHED_PAF
+from tuchanka.stacks.pacemaker.render.helpers import FOLDER
 from tuchanka.stacks.pacemaker.render.role_checks import list_checked
 from tuchanka.topology.endpoint import list_callers
 from tuchanka.topology.network import ROLE_CHECK_OFFSET
@@ -57,6 +58,7 @@ def needs(topology: Topology, cluster: Cluster, machine: str) -> Needs:
     if all(node.name != machine for node in cluster.nodes):
         return Needs(known.stacks["pacemaker"].witness, WITNESS_TAKEN)
     packages = (*known.stacks["pacemaker"].node, *(known.for_fencing(topology) if cluster.fencing.devices else ()))
+    packages += () if topology.helpers.has_own_agent else (f"{PAF_PACKAGE}|{PAF}",)
     return Needs(packages, NODE_TAKEN, watchdog=cluster.fencing.watchdog)
 
 
@@ -84,7 +86,6 @@ def list_paths(topology: Topology, cluster: Cluster, machine: str) -> Iterator[O
     for path in ("/var/lib/corosync", "/run/corosync*", str(PurePosixPath(CIB).parents[1]), "/run/resource-agents"):
         yield OwnedPath(path, "the cluster's state")
     yield OwnedPath(WORK, "the scripts that configure the cluster")
-    yield OwnedPath(PATCHED_PAF, "a part of the resource agent")
     yield OwnedPath(FOLDER, "the files of the resource agent", "reserved")
 
 

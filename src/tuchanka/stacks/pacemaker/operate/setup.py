@@ -19,12 +19,10 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.cluster.deployment.system import ENABLE
 from tuchanka.machines.base import Node, make_ready
-from tuchanka.node.archive.paths import REFUSED
 from tuchanka.node.crm import CIB
 from tuchanka.node.postgres.identity import RECORDS
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.pacemaker.render import pcs_scripts
-from tuchanka.stacks.pacemaker.render.helpers import AGENT
 from tuchanka.stacks.pacemaker.render.pcs import scripts
 from tuchanka.topology.types import Cluster
 
@@ -46,15 +44,6 @@ rm -rf {CLIENT}/nssdb
 mkdir -p {CLIENT}
 base64 --decode | tar --extract --directory={CLIENT}
 """
-
-
-async def allow_fetches(node: Node) -> None:
-    """Let the node fetch from the archive, unless the agent's election would overlook what is fetched."""
-    found = await node.run([AGENT, "check-positions"], check=False)
-    if found.status == 0:
-        await node.run(["rm", "-f", REFUSED])
-    else:
-        await node.put({REFUSED: File(f"{(found.stderr or found.stdout).strip()}\n")})
 
 
 async def install_qnetd(witness: Node, *, anew: bool) -> None:

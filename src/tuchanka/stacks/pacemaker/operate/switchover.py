@@ -1,6 +1,6 @@
 """A planned switchover: chooses the standby, waits for it, has Pacemaker move the primary's role, and waits for that.
 
-The role is moved by PAF's own promotion score: the target's is raised above the primary's. Nothing is left behind by
+The role is moved by the promotion score: the target's is raised above the primary's. Nothing is left behind by
 that, however the command ends: the next monitor of the new (or old) primary sets all scores anew. A location
 constraint, which `pcs resource move` makes, would stay where the command is killed.
 """
@@ -22,6 +22,7 @@ from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
 from tuchanka.cluster.proxies import is_paused, pause_clients
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
+from tuchanka.node.crm import make_score_command
 from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.long_work import Meter
 from tuchanka.node.postgres.psql import psql
@@ -150,7 +151,7 @@ def standby_refusal(state: ClusterState, node: str, instances: tuple[Instance, .
 # A primary may be missing for a moment: a killed switchover is still under way.
 PRIMARY_S = 30.0
 CATCH_UP_S = 20.0
-# Above every score of PAF (1001), a preference for the home node (500) and stickiness.
+# Above every score of the agent (1001), a preference for the home node (500) and stickiness.
 SCORE = 9000
 # A primary that serves on so long after the score was set won't move: a monitor, which was under way, undid it.
 BEGIN_S = 5.0
@@ -166,7 +167,7 @@ REMEMBER_S = 600.0
 # Runs on the primary, whose monitor, where it is under way, could set the score back.
 SET_SCORE = """
 for _ in $(seq 50); do pgrep -f '^/usr/bin/perl .*/pgsqlms monitor' >/dev/null || break; sleep 0.1; done
-exec crm_attribute --lifetime=forever --node "$1" --name "$2" --update "$3"
+exec "$@"
 """
 
 
@@ -315,7 +316,7 @@ async def move(deployment: Deployment, cluster: Cluster, switch: Switch, note: N
     """Move the primary's role, and wait until the target has it.
 
     Raises:
-        SwitchoverRefused: Pacemaker and PAF would not have it; the old primary serves again.
+        SwitchoverRefused: Pacemaker and the agent would not have it; the old primary serves again.
         DeadlineExceeded: the old primary's shutdown, or the target's replay, stopped making progress.
     """
     await _shorten_shutdown(deployment, cluster, switch, note)
@@ -336,7 +337,7 @@ async def move(deployment: Deployment, cluster: Cluster, switch: Switch, note: N
 
 
 async def _set_score(deployment: Deployment, switch: Switch, score: int) -> None:
-    words = ["sh", "-c", SET_SCORE, "sh", switch.target, f"master-{switch.instance}", str(score)]
+    words = ["sh", "-c", SET_SCORE, "sh", *make_score_command(switch.instance, switch.target, score)]
     await deployment.machine(switch.source).run(words)
 
 
@@ -371,7 +372,7 @@ async def _taken_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
         hint="run 'tuchanka status' for details",
     )
     if result == "stayed":
-        await _set_score(deployment, switch, 1000)  # as PAF's next monitor would
+        await _set_score(deployment, switch, 1000)  # as the next monitor would
     return result == "moved"
 
 

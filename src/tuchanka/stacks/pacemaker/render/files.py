@@ -31,7 +31,7 @@ from tuchanka.stacks.pacemaker.observe import readiness
 from tuchanka.stacks.pacemaker.observe.nodes import report_script, report_sections
 from tuchanka.stacks.pacemaker.render import pcs
 from tuchanka.stacks.pacemaker.render.fencing import fencing_files
-from tuchanka.stacks.pacemaker.render.helpers import FOLLOWING, UNITS, is_told_primary, slot_name, wrapped
+from tuchanka.stacks.pacemaker.render.helpers import FOLLOWING, UNITS, is_told_primary, slot_name
 from tuchanka.stacks.pacemaker.render.pairs import render_pair_files
 from tuchanka.stacks.pacemaker.render.rejoin import count_needed_standbys, render_rejoin_files
 from tuchanka.stacks.pacemaker.render.role_checks import render_role_check_files
@@ -162,7 +162,7 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
     files["/etc/systemd/system/corosync.service.d/died.conf"] = File(died)
     if node:
         files[f"/etc/systemd/system/corosync.service.d/{LATE_ADDRESS}"] = wait_for_address(cluster.node(node).address)
-    if not wrapped(topology.helpers):
+    if not topology.helpers.has_own_agent:
         files[f"{UNITS}/pacemaker.service.d/around-postgres.conf"] = File(AROUND_POSTGRESQL)
     if witness:
         bounds = {"least_ms": qdevice.HEARTBEAT_LEAST_MS, "most_ms": qdevice.longest_heartbeat_ms(timing)}

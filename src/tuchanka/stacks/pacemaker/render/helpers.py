@@ -9,29 +9,19 @@ from dataclasses import dataclass, field
 from importlib import resources
 
 from tuchanka.base.files import File
+from tuchanka.base.instance_paths import RUN_SERVER
 from tuchanka.topology.failover import Helpers
 from tuchanka.topology.types import Instance
 
 OCF_ROOT = "/usr/lib/ocf"
 FOLDER = f"{OCF_ROOT}/resource.d/tuchanka"
 AGENT = f"{FOLDER}/pgsqlms"
-PATCH_PAF = f"{FOLDER}/patch_paf.pl"
-PATCHED_PAF = f"{FOLDER}/paf.pl"
-"""The file that the node generates from the packaged PAF, and that the agent runs."""
-PATCH_UNIT = "patch-paf.service"
-UNKNOWN_PAF = 5
-"""The exit status with which patch_paf.pl refuses the packaged PAF."""
-COMMON = f"{FOLDER}/Common.pm"
-IDENTITY = f"{FOLDER}/identity.pl"
-OWN_UNIT = f"{FOLDER}/own_unit.pl"
-STORAGE_PROGRESS = f"{FOLDER}/storage_progress.pl"
-SERVER = f"{FOLDER}/server.pl"
-SHORTCUTS = f"{FOLDER}/paf_shortcuts.pl"
-SWITCHOVER = f"{FOLDER}/switchover.pl"
-FIRST_AID = f"{FOLDER}/first_aid.pl"
-LAST_RECORD = f"{FOLDER}/last_record.pl"
-WAL_SLOTS = f"{FOLDER}/wal_slots.pl"
-FOLLOW_PRIMARY = f"{FOLDER}/follow_primary.pl"
+PARTS = (
+    *("Common.pm", "metadata.xml", "validation.pl", "identity.pl", "server.pl", "postmaster.pl", "supervision.pl"),
+    *("scores.pl", "election.pl", "switchover.pl", "last_record.pl", "own_unit.pl", "follow_primary.pl"),
+    *("first_aid.pl", "storage_progress.pl", "wal_slots.pl"),
+)
+"""The files beside the agent, which it loads."""
 FOLLOWING = "/run/tuchanka-{}.primary.conf"
 """The file in which follow_primary.pl names an instance's primary."""
 CAUGHT_UP = f"{FOLDER}/caught-up"
@@ -41,6 +31,11 @@ POSTGRES_WATCH = "/usr/local/sbin/postgres-watch"
 RULES = "/etc/tuchanka/vips.nft"
 UNITS = "/etc/systemd/system"
 INSTANCE_UNIT = f"{UNITS}/postgres-instance@.service"
+FORMER_FILES = (
+    *(f"{FOLDER}/patch_paf.pl", f"{FOLDER}/paf_shortcuts.pl"),
+    *(f"{UNITS}/patch-paf.service", f"{UNITS}/pacemaker.service.d/patch-paf.conf"),
+)
+"""The files with which version 0.2.0 generated ``paf.pl``. An update removes them."""
 SBIN = "/usr/sbin"
 """Where Pacemaker looks for fence agents."""
 SERVICES = ("pacemaker-watch.service", "postgres-watch.service", "vips-elsewhere.service")
@@ -55,11 +50,8 @@ systemctl daemon-reload
 for unit in {" ".join(SERVICES)}; do
     test ! -e {UNITS}/$unit || ! systemctl is-active --quiet pacemaker || systemctl reload-or-restart $unit
 done
-if test -e {PATCH_PAF}; then {AGENT} install || test $? = {UNKNOWN_PAF}; else rm -f {PATCHED_PAF}; fi"""
-"""The script that puts changed files of the helpers in force while Pacemaker runs.
-
-An unknown PAF does not keep the settings from changing: the agent goes on with the file that it has.
-"""
+rm -f {FOLDER}/paf.pl"""
+"""The script that puts changed files of the helpers in force while Pacemaker runs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,8 +87,8 @@ class Settings:
 
 
 def agent(helpers: Helpers) -> str:
-    """Return the resource agent of the instances: PAF's own, or the one that wraps it."""
-    return "ocf:tuchanka:pgsqlms" if wrapped(helpers) else "ocf:heartbeat:pgsqlms"
+    """Return the resource agent of the instances: tuchanka's agent, or PAF."""
+    return "ocf:tuchanka:pgsqlms" if helpers.has_own_agent else "ocf:heartbeat:pgsqlms"
 
 
 def at_once(fence_agent: str) -> str:
@@ -114,11 +106,6 @@ def is_told_primary(instance: Instance) -> bool:
     return not instance.has_vip and len(instance.nodes) > 2
 
 
-def wrapped(helpers: Helpers) -> bool:
-    """Say whether a helper that is on works within PAF's agent."""
-    return helpers.first_aid or helpers.paf_order or helpers.paf_shortcuts or helpers.forget_address
-
-
 def watched(helpers: Helpers) -> bool:
     """Say whether servers are watched; the watch only calls first aid, so it is nothing without that."""
     return helpers.first_aid and helpers.postgres_watch
@@ -127,16 +114,9 @@ def watched(helpers: Helpers) -> bool:
 def helper_files(helpers: Helpers, settings: Settings) -> dict[str, File]:
     """Return path → file of the helpers that are on, the same on every node of a cluster; none: nothing."""
     files: dict[str, File] = {}
-    if wrapped(helpers):
-        files[AGENT] = _program("pgsqlms.pl")
-        files |= _as_they_are(COMMON, PATCH_PAF, IDENTITY, OWN_UNIT, INSTANCE_UNIT)
-        files |= _unit(PATCH_UNIT, drop_in="patch-paf.conf")
-    if helpers.paf_shortcuts or helpers.first_aid:
-        files[SERVER] = File(text("server.pl"))
-    if helpers.paf_shortcuts:
-        files |= {SHORTCUTS: File(text("paf_shortcuts.pl")), SWITCHOVER: File(text("switchover.pl"))}
-    if helpers.first_aid:
-        files |= _as_they_are(FIRST_AID, STORAGE_PROGRESS, LAST_RECORD, WAL_SLOTS, FOLLOW_PRIMARY)
+    if helpers.has_own_agent:
+        files |= {AGENT: _program("pgsqlms.pl"), RUN_SERVER: _program("run_server.pl")}
+        files |= _as_they_are(*(f"{FOLDER}/{name}" for name in PARTS), INSTANCE_UNIT)
     if watched(helpers):
         files[POSTGRES_WATCH] = _program("postgres_watch.pl")
         files |= _unit("postgres-watch.service", drop_in="postgres-watch.conf")
@@ -157,7 +137,7 @@ def helper_files(helpers: Helpers, settings: Settings) -> dict[str, File]:
 def settings_lines(helpers: Helpers, settings: Settings) -> list[str]:
     """Return the lines of the settings file: only what a helper that is on, or the agent that it shares, reads."""
     lines = []
-    if wrapped(helpers):
+    if helpers.has_own_agent:
         parts = ("first_aid", "postgres_watch", "paf_order", "paf_shortcuts", "forget_address")
         lines += [f"{part.upper()}={'yes' if getattr(helpers, part) else 'no'}" for part in parts]
         lines += [f"MAX_LAG_{name}={most}" for name, most in sorted(settings.max_lag.items())]
@@ -193,12 +173,6 @@ def settings_lines(helpers: Helpers, settings: Settings) -> list[str]:
         "# Settings of the helpers on this node, NAME=value: see docs/reference/failover.md of tuchanka.",
         *lines,
     ]
-
-
-def render_paf_check(root: str = OCF_ROOT) -> str:
-    """Return the script that fails if a node has a PAF that this version does not know; it needs no helper there."""
-    check = f"perl - check {root} <<'END_OF_PROGRAM'\n{text('patch_paf.pl')}END_OF_PROGRAM\n"
-    return f"test ! -e {root}/resource.d/heartbeat/pgsqlms || {check}"
 
 
 def text(name: str) -> str:

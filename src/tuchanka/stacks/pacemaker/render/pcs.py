@@ -22,7 +22,7 @@ from tuchanka.topology.types import Cluster, Instance, Topology
 # A walreceiver that works ends by itself after wal_receiver_timeout without a word from the primary.
 SILENT_SLACK_S = 3
 PREFERENCE = 500
-"""More than the difference of PAF's scores (1001 of a primary, 690 or more of a standby that streams) and the
+"""More than the difference of the scores (1001 of a primary, 690 or more of a standby that streams) and the
 stickiness of the primary and its VIP; so little that a score below 0 stays below 0."""
 MET_JOINING_S = 0.3
 """Nodes that start by themselves are members already, so a new controller waits only for the other daemons."""

@@ -25,7 +25,7 @@ from tuchanka.topology.types import Cluster
 
 # The resource agent starts no server whose data is marked as half changed. A mark that is there already stays.
 HOLD = """
-[ -e "$1" ] || { echo held > "$1.new" && sync "$1.new" && mv "$1.new" "$1"; }
+[ -e "$1" ] || { echo held > "$1.new" && sync -d "$1.new" && mv "$1.new" "$1"; }
 sync "${1%/*}"
 """
 LET_GO = '[ "$(cat "$1" 2>/dev/null)" != held ] || rm "$1"; sync "${1%/*}"'

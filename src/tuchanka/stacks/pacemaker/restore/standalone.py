@@ -74,7 +74,7 @@ async def _promote(machine: Node, instance: Instance) -> None:
         await make_standby(machine, paths)
         # Without its pair's keeper, a consumer of a failover slot would wait for the lost standby.
         settings = SETTINGS + " -c synchronized_standby_slots=" * instance.failover_slots
-        ends = ("Conflicts=corosync.service", "Before=corosync.service", "OOMPolicy=continue", "TasksMax=infinity")
+        ends = ("Conflicts=corosync.service", "Before=corosync.service")
         await pg_ctl.start_to_stay(machine, paths, settings=settings, properties=ends, name=unit)
     recover = UNTIL_RECOVERED.format(runs=pg_ctl.runs(paths.data))
     promote = [

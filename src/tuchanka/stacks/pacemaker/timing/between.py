@@ -11,7 +11,6 @@ from itertools import permutations
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.configuration import PARTS, Part
-from tuchanka.stacks.pacemaker.render.helpers import wrapped
 from tuchanka.stacks.pacemaker.timing.derive import KEYS
 from tuchanka.stacks.pacemaker.timing.rules import (
     PAIR_RULES,
@@ -94,5 +93,5 @@ def _safe_order(cluster: str, was: Timing, now: Timing) -> tuple[Part, ...]:
 def _has_its_agents(was: Timing, now: Timing, parts: Sequence[Part]) -> bool:
     """Say whether the nodes have our resource agent, and that of the commit fence, whenever the CIB names them."""
     nodes_first = parts.index("nodes") < parts.index("shared")
-    changes = ((wrapped(was.helpers), wrapped(now.helpers)), (was.only_pairs, now.only_pairs))
+    changes = ((was.helpers.has_own_agent, now.helpers.has_own_agent), (was.only_pairs, now.only_pairs))
     return all(comes in {had, nodes_first} for had, comes in changes)

@@ -34,9 +34,9 @@ def monitors_differ(timing: Timing) -> RuleResult:
 def first_aid_fits_in_the_monitor(timing: Timing) -> RuleResult:
     """The monitor's timeout >= 2 x hang_timeout + 5 s.
 
-    The monitor must be able to detect a hung server, kill and restart it, and run PAF's checks. hang_timeout counts
-    twice, because the monitor starts again if the server hangs during PAF's checks.
-    Source: the resource agent (``first_aid.pl``): 2 s to kill, 2 s for PAF's own monitor, the rest to start.
+    The monitor must be able to detect a hung server, kill and restart it, and run its own checks. hang_timeout counts
+    twice, because the monitor starts again if the server hangs during those checks.
+    Source: the resource agent (``first_aid.pl``): 2 s to kill, 2 s for the queries, the rest to start.
     """
     least = 2 * timing.hang_timeout_s + AID_S
     return RuleResult(

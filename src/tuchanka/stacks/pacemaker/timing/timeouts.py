@@ -69,11 +69,11 @@ class Timing:
         "the timeout of a fencing device's start and monitor; a start blocks all other actions",
     ]
     device_delay_s: Annotated[int, "in a pair without a witness, the delay before the first node is fenced"]
-    monitor_primary_s: Annotated[int, "PAF: monitor interval of the primary"]
-    monitor_standby_s: Annotated[int, "PAF: monitor interval of a standby"]
+    monitor_primary_s: Annotated[int, "resource agent: monitor interval of the primary"]
+    monitor_standby_s: Annotated[int, "resource agent: monitor interval of a standby"]
     monitor_timeout_s: Annotated[
         int,
-        "PAF: timeout of a monitor, including first aid; with first aid, a busy node gets three times as long",
+        "resource agent: timeout of a monitor with its first aid, for which a busy node gets three times as long",
     ]
     hang_timeout_s: Annotated[
         int, "resource agent: a PostgreSQL server that doesn't answer for this time is killed and restarted"
@@ -84,15 +84,19 @@ class Timing:
     first_aid_again_s: Annotated[
         int, "resource agent: if PostgreSQL fails again within this time, Pacemaker recovers it instead of the agent"
     ]
-    start_timeout_s: Annotated[int, "PAF: timeout of start"]
+    start_timeout_s: Annotated[int, "resource agent: timeout of start"]
     stop_timeout_s: Annotated[
         int,
-        "PAF: timeout of stop, after which the node is fenced; first aid kills the server 3 s earlier",
+        "resource agent: timeout of stop, after which the node is fenced; first aid kills the server 3 s earlier",
     ]
-    promote_timeout_s: Annotated[int, "PAF: timeout of promote; with first aid, the longest time without progress"]
-    demote_timeout_s: Annotated[int, "PAF: timeout of demote; with first aid, the longest time without progress"]
+    promote_timeout_s: Annotated[
+        int, "resource agent: timeout of promote; with first aid, the longest time without progress"
+    ]
+    demote_timeout_s: Annotated[
+        int, "resource agent: timeout of demote; with first aid, the longest time without progress"
+    ]
     busy_timeout_s: Annotated[int, "resource agent: timeout of promote and demote while the server makes progress"]
-    notify_timeout_s: Annotated[int, "PAF: timeout of notify"]
+    notify_timeout_s: Annotated[int, "resource agent: timeout of notify"]
     failure_forgotten_s: Annotated[int, "Pacemaker: a resource's fail count expires after this time"]
     vip_monitor_s: Annotated[int, "VIP: monitor interval"]
     vip_timeout_s: Annotated[int, "VIP: timeout of each operation"]

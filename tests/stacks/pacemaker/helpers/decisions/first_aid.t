@@ -9,7 +9,7 @@ sub after { my ( $seconds, $answer ) = @_; return sub { Table::pause($seconds); 
 sub begin { no warnings 'once'; local *FirstAid::examine_server = sub { 0 }; return FirstAid::run( 'monitor', 'lock' ) }
 
 table run => { examine_server => sub { FirstAid::run_as_user() }, args => [ 'monitor' ] },
-    [ 'PAF monitors a healthy server',    '= 0 0',   run_as_user => 0 ],
+    [ 'the monitor goes on',              '= 0 0',   run_as_user => 0 ],
     [ 'a failure is left to Pacemaker',   '= 0 0 1', run_as_user => 101 ],
     [ 'a busy primary is running',        '= 1 8',   run_as_user => 102 ],
     [ 'a busy standby is running',        '= 1 0',   run_as_user => 102, @standby ],
@@ -20,13 +20,13 @@ table run => { examine_server => sub { FirstAid::run_as_user() }, args => [ 'mon
 table run_as_user => { args => [ sub { 4 } ], fork => 0 },
     [ 'a child does the work',            'exit 4' ],
     [ 'the parent returns its status',    '= 4',    fork => 77, waitpid => sub { $? = 4 << 8 } ],
-    [ 'an unknown user is left to PAF',   'exit 0', OCF_RESKEY_system_user => 'no such user' ];
+    [ 'an unknown user gets no aid',      'exit 0', OCF_RESKEY_system_user => 'no such user' ];
 
 table repeat_monitor_if_it_hangs => { acts => 'alarm()' },
     [ 'the first monitor has a deadline', 'alarm(5), =' ],
     [ 'the second monitor has none',      '=', TUCHANKA_BEGAN => 1 ];
 
-table run_for_watch => { args => [qw(ended)], 'run/db.permit' => '', 'run/db.lock' => '', run_as_user => 'helps' },
+table run_for_watch => { args => [qw(ended)], 'run/db.permit' => '', 'run/db.lock' => '', restart_after => 'helps' },
     [ 'the watch helps with a permit',    '= helps', flock => [ 0, 1 ], output => '<nvpair name="maintenance" value="false"/>' ],
     [ 'not with an old permit',           '= 0', 'run/db.permit' => [ '', 60 ] ],
     [ 'not during another action',        '= 0', flock  => 0 ],
@@ -36,31 +36,31 @@ table run_for_watch => { args => [qw(ended)], 'run/db.permit' => '', 'run/db.loc
 
 table wait_for_lock => { args => [1], flock => 0 }, [ 'without a watch no lock is needed', '= 1' ];
 
-table repair_for_watch => { args => [qw(ended 9)], find_postmaster => 0, find_write_error => '', read_state => 'T', acts => 'log_aid restart_server' },
-    [ 'a crashed server is restarted',    'restart_server, =' ],
-    [ 'a suspended server is killed',     'log_aid, restart_server, =', args => [qw(stopped 9)], find_postmaster => 9 ],
+table repair_for_watch => { args => [qw(ended 9)], find_postmaster => 0, find_write_error => '', read_state => 'T', acts => 'log_aid prepare_start' },
+    [ 'a crashed server is restarted',    'prepare_start, =' ],
+    [ 'a suspended server is killed',     'log_aid, prepare_start, =', args => [qw(stopped 9)], find_postmaster => 9 ],
     [ 'a new server is left alone',       '= 0', find_postmaster => 10 ],
     [ 'bad storage is left to a monitor', '= 0', find_write_error => 'full' ];
 
 table prepare_stop => { args => ['demote'], find_write_error => '', find_postmaster => 9, kill_server => 1, acts => 'log_aid kill_server' },
-    [ 'a healthy server is left to PAF',  '= 0' ],
+    [ 'a healthy server gets no aid',     '= 0' ],
     [ 'a crashed primary is demoted',     'kill_server, = 0',         find_postmaster => 0 ],
     [ 'a crashed server is stopped',      'kill_server, = 100',       find_postmaster => 0, args => ['stop'] ],
     [ 'a primary without space is killed', 'log_aid, kill_server, = 100', find_write_error => 'full' ],
     [ 'surviving processes are an error', 'log_aid, kill_server, log_aid, = 1, says *hangs*', find_write_error => 'slow', kill_server => 0 ];
 
-my %healthy = ( run_as_user => sub { $_[0]->() }, 'Server::open_session' => 0, find_write_error => '', find_postmaster => 9, ping_server => 0, describe_silent_walreceiver => '', is_busy => 0, has_successor => 0, wait_for_recovery => 0, wait_for_lock => 1 );
-table examine_server => { %healthy, acts => 'wait_for_lock log_aid restart_server give_way' },
+my %healthy = ( restart_after => sub { $_[0]->() }, run_as_user => sub { $_[0]->() }, 'Server::open_session' => 0, find_write_error => '', find_postmaster => 9, ping_server => 0, describe_silent_walreceiver => '', is_busy => 0, has_successor => 0, wait_for_recovery => 0, wait_for_lock => 1 );
+table examine_server => { %healthy, acts => 'wait_for_lock log_aid prepare_start give_way' },
     [ 'a healthy server needs no lock',   '= 0' ],
     [ 'a login replaces pg_isready',      '= 0',                        'Server::open_session' => 1, ping_server => 2 ],
-    [ 'a hung login is not repeated',     'wait_for_lock, log_aid, restart_server, =', 'Server::open_session' => after( 5, 0 ), ping_server => sub { exit 9 } ],
+    [ 'a hung login is not repeated',     'wait_for_lock, log_aid, prepare_start, =', 'Server::open_session' => after( 5, 0 ), ping_server => sub { exit 9 } ],
     [ 'a starting server is not queried', 'wait_for_lock, = 0', ping_server => 1, describe_silent_walreceiver => 'silent' ],
     [ 'a primary without space moves',    'log_aid, = 4, says *full',      find_write_error => 'full' ],
-    [ 'a crash is repaired in place',     'wait_for_lock, restart_server, =',       ping_server => 2, find_postmaster => 0 ],
+    [ 'a crash is repaired in place',     'wait_for_lock, prepare_start, =',       ping_server => 2, find_postmaster => 0 ],
     [ 'a starting server is awaited',     'wait_for_lock, = 0',                  ping_server => 1 ],
     [ 'a long recovery gives way',        'give_way, =',                ping_server => 1, has_successor => 1 ],
-    [ 'a hung server is killed',          'wait_for_lock, log_aid, restart_server, =', ping_server => after( 5, 2 ) ],
-    [ 'a hung walreceiver is killed',     'wait_for_lock, log_aid, restart_server, =', describe_silent_walreceiver  => 'silent' ],
+    [ 'a hung server is killed',          'wait_for_lock, log_aid, prepare_start, =', ping_server => after( 5, 2 ) ],
+    [ 'a hung walreceiver is killed',     'wait_for_lock, log_aid, prepare_start, =', describe_silent_walreceiver  => 'silent' ],
     [ 'a busy server is not killed',      'wait_for_lock, = 102',                ping_server => after( 5, 2 ), is_busy => 1 ],
     [ 'a restarted server is not killed', 'wait_for_lock, = 0',                  ping_server => after( 5, 2 ), find_postmaster => [ 9, 10 ] ];
 
@@ -81,7 +81,7 @@ table give_way => { find_caught_up_standby => 'b', ping_server => 1, kill_server
     [ 'not while its processes survive',  'kill_server, = 0', kill_server => 0 ],
     [ 'not after its recovery',           '= 0', ping_server => 0 ];
 
-table find_caught_up_standby => { before => \&begin, 'run/db.successors' => "b\n", 'Server::run_program' => [ '7|1|0/A|', '' ] },
+table find_caught_up_standby => { before => \&begin, 'run/db.successors' => "b\n", 'Server::read_setting' => '', 'Server::run_program' => [ '7|1|0/A|', '' ] },
     [ 'the standby has every commit',     '= b' ],
     [ 'the standby lacks a commit',       '=', 'Server::run_program' => [ '7|1|0/A|', 'desc: COMMIT' ] ],
     [ 'the WAL is not read in time',      '=', 'Server::run_program' => [ '7|1|0/A|', 'was killed' ] ],
@@ -89,15 +89,19 @@ table find_caught_up_standby => { before => \&begin, 'run/db.successors' => "b\n
     [ 'the monitor has no time left',     '=', meta_timeout => 3000 ];
 
 my %crashed = ( kill_server => 1, control(6), record_restart => 999, has_successor => 1, find_postmaster => 9 );
-table restart_server => { %crashed, args => ['has crashed'], acts => 'fork pause' },
-    [ 'the start is awaited',             'fork, pause, = 0', waitpid => [ 0, 77 ] ],
-    [ 'a long recovery is not awaited',   'fork, = 0',        waitpid => after( 6, 0 ), acts => 'fork' ],
-    [ 'a child runs pg_ctl',              'fork, exec(/usr/bin/pg_ctl * data start)', fork => 0 ],
-    [ 'a pair is told of the first aid',  'fork, exec(/usr/bin/pg_ctl * -o -c tuchanka.first_aid=on start)', fork => 0, 'pair_settings/db.json' => '' ],
+table prepare_start => { %crashed, args => ['has crashed'] },
+    [ 'a crashed server may start',       '= 103' ],
     [ 'no start beside old processes',    '= 1, +run/db.first-aid.hung, says *do not end', kill_server => 0 ],
     [ 'no start after a clean stop',      '= 0',   control(1) ],
     [ 'no start without the permit',      '= 0',   args => [ '', 'run/db.permit' ] ],
     [ 'a second crash is a failover',     '= 101', record_restart => 1 ];
+
+sub waits { my ($is_impatient) = @_; Table::pause(1) until $is_impatient->(); return }
+table restart_after => { run_as_user => 103, acts => 'Postmaster::start() pause', args => [ 'repair', 'run/db.permit' ] },
+    [ 'no start without a repair',        '= 101', run_as_user => 101 ],
+    [ 'a pair is told of the first aid',  'Postmaster::start(* -c tuchanka.first_aid=on), = 0', 'pair_settings/db.json' => '' ],
+    [ 'an action of Pacemaker goes first', 'Postmaster::start(CODE(*)), = 0', 'Postmaster::start' => \&waits ],
+    [ 'a long recovery is not awaited',   'Postmaster::start(*), ' . 'pause, ' x 6 . '= 0', 'Postmaster::start' => \&waits, 'run/db.permit' => '' ];
 
 table describe_silent_walreceiver => { 'Server::fetch_rows' => list( [20] ) }, [ 'a silent walreceiver hangs', '= *20 s', @standby ], [ 'a primary has none', '=' ];
 
@@ -135,8 +139,7 @@ table \&kill_within => { args => [3], is_postgres => 1, list_server_processes =>
 my $exits_after_5_s = sub { FirstAid::measure_elapsed() < 5 ? 9 : () };
 table \&kill_within => { args => [3], list_server_processes => $exits_after_5_s, is_postgres => 0, is_exiting => 1, read_state => 'R' },
     [ 'a process that frees its memory is awaited', '= 1 5' ],
-    [ 'not beyond the timeout of the action',       '= 0 4', meta_timeout => 6500 ],
+    [ 'not beyond the timeout of the action',       '= 1 4', meta_timeout => 6500 ],
+    [ 'a process that is not exiting may serve',    '= 4',   meta_timeout => 6500, is_postgres => 1 ],
     [ 'a process that hangs is given up',           '= 0 2', read_state => 'D' ],
     [ 'a shell in the data directory is ignored',   '= 1 0', is_exiting => 0 ];
-
-table list_groups => {}, [ 'a restarted server gets the groups of its user', '= 104 103', output => "104 103\n" ];

@@ -2,7 +2,7 @@ use strict;
 use warnings;
 use Table;
 
-subject 'pair.pl', 'Pair', acts => 'set_score()', 'LastRecord::has_refused' => 0, 'LastRecord::read_score' => 0;
+subject 'pair.pl', 'Pair', acts => 'set_score()', 'LastRecord::has_refused' => 0, read_score => 0;
 
 table allow_promotion => {},
     [ 'the keeper agrees',             '= 1',                                                         ask => [ '', 'yes' ] ],
@@ -14,7 +14,7 @@ table offer_standby => { ask => 'yes' },
     [ 'the sole copy gets the highest',  'set_score(a 1001), =', ask => 'sole' ],
     [ 'another copy gets none',          '=', ask => 'no' ],
     [ 'a silent keeper gives none',      '=', ask => '' ],
-    [ 'a higher score stays',            '=', 'LastRecord::read_score' => 1000 ],
+    [ 'a higher score stays',            '=', read_score => 1000 ],
     [ 'a refusal stays',                 '=', 'LastRecord::has_refused' => 1 ];
 
 table note_demotion => { acts => 'ask()', 'pair_kept/db.sole' => '', args => [ 1, 200 ] },

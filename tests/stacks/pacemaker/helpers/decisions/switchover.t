@@ -25,9 +25,3 @@ table can_skip_monitor => { 'run/db.switchover.quiet' => 1 },
     [ 'a standby skips its monitor', '= 1' ],
     [ 'a primary never does',        '= 0, -run/db.switchover.quiet', meta_role => 'Promoted' ],
     [ 'the pause ends',              '= 0, -run/db.switchover.quiet', 'run/db.switchover.quiet' => [ 1, 10 ] ];
-
-table promote => { 'Server::run_query' => sub { push @{ $_[-1] }, ['t'] }, 'Shortcuts::run_logger' => 0, 'Shortcuts::has_exited' => 0,
-    'Shortcuts::wake_startup_process' => 0, is_in_state => [ 0, 1 ] },
-    [ 'the promotion is awaited', '= 0, +run/db.switchover' ],
-    [ 'the server refuses',       '= 1, says *refused*', 'Server::run_query'   => 0 ],
-    [ 'the server ends',          '= 1, says *ended*',   'Shortcuts::has_exited' => 1 ];

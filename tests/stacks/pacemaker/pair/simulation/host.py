@@ -127,12 +127,15 @@ class SimulatedHost:
             self.node.corosync.end_qdevice()
             self.node.timers.call_later(0.5, self.node.corosync.start_qdevice)
 
+    def read_corosync_conf(self) -> str:
+        return ""
+
     def run_command(self, argv: Sequence[str], _seconds: float, stdin: str = "") -> str:
         self.node.begin_effect(self.process, f"runs {argv[0]}")
         if "failing commands" in self.node.faults:
             return "exit status 1"
         if argv == ["nft", "-f", "-"]:
-            seconds = int(re.search(rf"{self.node.settings.peer_address} timeout (\d+)ms", stdin)[1]) / 1000
+            seconds = int(re.search(r"5405 timeout (\d+)ms", stdin)[1]) / 1000
             self.node.shut_out_peer(seconds, with_witness="5403 timeout" in stdin)
         else:
             assert argv == ["systemctl", "start", "--no-block", "corosync-qdevice"]

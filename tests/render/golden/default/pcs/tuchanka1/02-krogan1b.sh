@@ -4,8 +4,7 @@
 set -eu
 pcs() { command pcs ${CIB:+-f "$CIB"} "$@"; }
 
-# PostgreSQL, kept by PAF: one primary, the others standbys.
-# (ocf:tuchanka:pgsqlms runs PAF's own agent, ocf:heartbeat:pgsqlms, with additions: docs/reference/failover.md.)
+# PostgreSQL: one primary, the others standbys.
 pcs resource create --future krogan1b ocf:tuchanka:pgsqlms \
     bindir=/usr/lib/postgresql/17/bin pgdata=/etc/postgresql/17/krogan1b datadir=/var/lib/postgresql/17/krogan1b \
     pghost=/run/postgresql pgport=5434 \

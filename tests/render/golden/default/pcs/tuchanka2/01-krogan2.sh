@@ -4,8 +4,7 @@
 set -eu
 pcs() { command pcs ${CIB:+-f "$CIB"} "$@"; }
 
-# PostgreSQL, kept by PAF: one primary, the others standbys.
-# (ocf:tuchanka:pgsqlms runs PAF's own agent, ocf:heartbeat:pgsqlms, with additions: docs/reference/failover.md.)
+# PostgreSQL: one primary, the others standbys.
 pcs resource create --future krogan2 ocf:tuchanka:pgsqlms \
     bindir=/usr/lib/postgresql/17/bin pgdata=/etc/postgresql/17/krogan2 datadir=/var/lib/postgresql/17/krogan2 \
     pghost=/run/postgresql pgport=5432 \

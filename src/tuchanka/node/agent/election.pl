@@ -1,0 +1,97 @@
+# SPDX-License-Identifier: MIT
+# Copyright (c) 2026 The tuchanka authors
+#
+# Lets only the copy with the most WAL be promoted. The scores are as old as the primary's last monitor, so they only name a
+# candidate.
+#
+# Before the promotion, each other running copy publishes its position as "TIMELINE#LSN", both decimal, in a private attribute.
+# A candidate that is behind gives its score to the best copy, and fails; Pacemaker then promotes that copy. PAF uses the same
+# attribute, so that nodes with either agent can elect together.
+package Election;
+use strict;
+use warnings;
+use Common;
+require 'server.pl';
+
+my $ATTRIBUTE = "lsn_location-$INSTANCE";
+my $POLLS     = 200;    # of 0.05 s, for the position of another copy
+
+# Returns the nodes, other than the candidate, that have a running copy at the time of the promotion. A primary that
+# Pacemaker recovers in place needs no election.
+sub list_rivals {
+    my ($candidate) = list_nodes('promote') or return;
+    return if is_among( $candidate, list_nodes('promoted') );
+    my %runs = map { $_ => 1 } list_nodes('promoted'), list_nodes('unpromoted');
+    delete @runs{ list_nodes('stop') };
+    $runs{$_} = 1 for list_nodes('start');
+    return grep { $_ ne $candidate } sort keys %runs;
+}
+
+# Returns when the attribute is visible, because the candidate must not read the position of an earlier election.
+sub publish_position {
+    return $OK if !is_among( $NODE, list_rivals() );
+    my $position = join '#', find_position();
+    system make_attribute_command( $ATTRIBUTE, $NODE ), $position ? "--update=$position" : '--delete';
+    for ( 1 .. $POLLS ) {
+        last if ( read_attribute( $ATTRIBUTE, $NODE ) // 'unknown' ) eq $position;
+        pause(0.01);
+    }
+    return $position ? $OK : report_failure( $ERR_GENERIC, 'the end of its WAL is unknown' );
+}
+
+sub clear_position { return read_attribute( $ATTRIBUTE, $NODE ) && system make_attribute_command( $ATTRIBUTE, $NODE ), '--delete' }
+
+# Returns why this copy may not be promoted, or nothing.
+sub check_promotion {
+    return 'only Pacemaker can hold the election that a promotion needs' if !is_among( $NODE, list_nodes('promote') );
+    my @rivals = list_rivals() or return;
+    my ( $winner, @best ) = ( $NODE, find_position() );
+    return 'the end of its WAL is unknown' if !@best;
+    for my $rival (@rivals) {
+        my @position = wait_for_position($rival) or return "$rival may have more WAL, and has not reported its position";
+        ( $winner, @best ) = ( $rival, @position ) if ( $position[0] <=> $best[0] || $position[1] <=> $best[1] ) > 0;
+    }
+    return if $winner eq $NODE;
+    set_score( $NODE,   1 );
+    set_score( $winner, $BEST_STANDBY );
+    return "$winner has more WAL, up to " . format_lsn( $best[1] ) . " on timeline $best[0]";
+}
+
+sub wait_for_position {
+    my ($node) = @_;
+    for ( 1 .. $POLLS ) {
+        my @position = ( read_attribute( $ATTRIBUTE, $node ) // '' ) =~ /^(\d+)#(\d+)$/;
+        return @position if @position;
+        pause(0.05);
+    }
+    return;
+}
+
+# Returns the timeline and the LSN up to which this copy has WAL, or nothing. pg_control has a standby's timeline only after a
+# restartpoint. A standby that has not asked for a stream yet may still be replaying its own files.
+sub find_position {
+    my $control = read_control();
+    return if !%{$control};
+    return ( $control->{timeline}, $control->{checkpoint} + 1 ) if $control->{state} == $SHUT_DOWN;
+    my ($timeline) = sort { $b <=> $a } $control->{timeline}, find_newest_timeline();
+    my ($row) = Server::fetch_rows(q{SELECT pg_last_wal_receive_lsn() - '0/0', pg_last_wal_replay_lsn() - '0/0'});
+    my ( $received, $replayed ) = @{ $row // [] };
+    my ($lsn) = sort { $b <=> $a } grep { $_ } $replayed, $received || find_end_of_wal( $timeline, $control->{redo} );
+    return $lsn ? ( $timeline, $lsn ) : ();
+}
+
+# Returns the LSN at which pg_waldump(1) finds no more records. The last checkpoint may be older than the timeline's first file.
+# The search begins near the file in the title of the startup process, because gigabytes of WAL may follow the checkpoint.
+sub find_end_of_wal {
+    my ( $timeline, $redo ) = @_;
+    my ($first) = sort glob sprintf "$WAL/%08X%s", $timeline, '[0-9A-F]' x 16;
+    my $size = -s ( $first // '' ) or return;
+    my $locate = sub { my ( $high, $segment ) = map { hex } $_[0] =~ /(.{8})(.{8})$/; $high << 32 | $segment * $size };
+    my @replayed = map { read_title($_) =~ /: startup .*\b([0-9A-F]{24})\b/ } list_server_processes();
+    my ($start) = sort { $b <=> $a } $redo, $locate->($first), map { $locate->($_) - 2 * $size } @replayed;
+    my @range = ( '--path', $WAL, '--timeline', $timeline, '--start', format_lsn($start), '--quiet' );
+    my ($end) = Server::run_program( 5, 'pg_waldump', @range ) =~ m{.* (?:at|after) ([0-9A-F]+/[0-9A-F]+)}s or return;
+    return parse_lsn($end);
+}
+
+1;

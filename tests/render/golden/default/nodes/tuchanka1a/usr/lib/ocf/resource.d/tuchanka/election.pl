@@ -1,0 +1,1 @@
+node/agent/election.pl, as it is

@@ -1,1 +1,0 @@
-node/agent/paf_shortcuts.pl, as it is

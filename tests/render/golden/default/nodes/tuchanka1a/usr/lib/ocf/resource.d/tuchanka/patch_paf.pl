@@ -1,1 +1,0 @@
-node/agent/patch_paf.pl, as it is

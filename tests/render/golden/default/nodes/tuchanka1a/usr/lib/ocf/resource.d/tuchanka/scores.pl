@@ -1,0 +1,1 @@
+node/agent/scores.pl, as it is

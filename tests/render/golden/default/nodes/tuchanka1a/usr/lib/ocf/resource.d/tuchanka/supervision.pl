@@ -1,0 +1,1 @@
+node/agent/supervision.pl, as it is

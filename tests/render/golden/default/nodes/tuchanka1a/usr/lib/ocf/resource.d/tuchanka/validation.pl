@@ -1,0 +1,1 @@
+node/agent/validation.pl, as it is
