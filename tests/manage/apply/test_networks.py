@@ -50,7 +50,7 @@ def test_etcd_behind_nat_listens_on_the_private_address_and_advertises_the_other
 def test_ipv6_clients_are_admitted_where_the_server_listens(key: str, levels: list[str]):
     topology = parse(f'{EXAMPLE}client_networks = ["2001:DB8::1/48"]\n{key}', "my.toml")
     assert "2001:db8::/48 " in read_config(topology, "pg_hba")
-    assert [remark.level for remark in subnets_fit(topology)] == levels
+    assert [remark.severity for remark in subnets_fit(topology)] == levels
 
 
 @pytest.mark.parametrize("network", ["::/129", ":::/1", "fe80::%eth0/64", "::1"])

@@ -20,7 +20,7 @@ from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.observe import Observed, ObservedFile
 from tuchanka.manage.apply.planning.steps import Work, decide_steps
 from tuchanka.manage.apply.planning.wanted import render_wanted
-from tuchanka.stacks.pacemaker.render.helpers import AGENT, SERVER
+from tuchanka.stacks.pacemaker.render.helpers import AGENT, WATCH
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology
 
@@ -76,8 +76,8 @@ def test_an_older_corosync_conf_does_not_block_a_change_of_the_timeouts():
 
 
 def test_new_secrets_reach_every_node_before_a_migration_and_that_comes_before_the_programs():
-    migration = Migration("use TLS", "clients notice nothing", frozenset({SERVER}), run=None)
-    plan = plan_for(AGENT, SERVER, secrets={KEY: File("x")}, migrations=(("prod", migration),))
+    migration = Migration("use TLS", "clients notice nothing", frozenset({WATCH}), run=None)
+    plan = plan_for(AGENT, WATCH, secrets={KEY: File("x")}, migrations=(("prod", migration),))
     work = decide_steps(plan, PROD, PROD)
     assert steps(work) == ["give secrets pg2", "give secrets pg1", "migrate prod", "update pg2", "update pg1"]
     assert work.steps[-1].subjects == (AGENT,)
@@ -104,10 +104,10 @@ def test_a_program_that_this_version_has_no_more_is_removed():
 
 
 def test_a_program_that_was_edited_is_not_mixed_with_newer_ones():
-    plan = plan_for(AGENT, SERVER, edited=SERVER)
-    with raises_code(DeploymentError, "changed-by-hand", r"server\.pl .*--take-over"):
+    plan = plan_for(AGENT, WATCH, edited=WATCH)
+    with raises_code(DeploymentError, "changed-by-hand", r"pacemaker-watch .*--take-over"):
         decide_steps(plan, PROD, PROD)
-    assert {*decide_steps(plan, PROD, PROD, take_over=True).steps[0].subjects} == {AGENT, SERVER}
+    assert {*decide_steps(plan, PROD, PROD, take_over=True).steps[0].subjects} == {AGENT, WATCH}
 
 
 def test_an_edited_file_that_this_version_does_not_change_stays():

@@ -16,7 +16,7 @@ from tuchanka.machines.providers.machine import Executor
 from tuchanka.machines.systems import carry_packages, system_of
 from tuchanka.machines.systems.system import PAF, PAF_PACKAGE
 from tuchanka.manage.install.inventory import list_required_files
-from tuchanka.manage.install.needs import find_hosting_needs, instances_on
+from tuchanka.manage.install.needs import find_hosting_needs, instances_on, needs_of
 from tuchanka.manage.install.own_files import read_required_file
 from tuchanka.manage.lint.ownership import refuse_path_conflicts
 from tuchanka.node.postgres import storage
@@ -88,10 +88,8 @@ async def find_unmet(topology: Topology, machine: Node) -> Supplies:
 
 async def _lacks_paf(topology: Topology, machine: Node) -> bool:
     """Say whether a node that was installed for tuchanka's agent is to run PAF."""
-    if topology.helpers.has_own_agent or not instances_on(topology, machine.name):
-        return False
-    is_pacemaker = topology.cluster_of(machine.name).stack == "pacemaker"
-    return is_pacemaker and bool((await machine.run(["test", "-e", PAF], check=False)).status)
+    is_needed = any(name.startswith(PAF_PACKAGE) for name in needs_of(topology, machine.name).packages)
+    return is_needed and bool((await machine.run(["test", "-e", PAF], check=False)).status)
 
 
 async def _find_uninstalled(topology: Topology, machine: Node, packages: Collection[str]) -> tuple[str, ...]:

@@ -178,8 +178,8 @@ class Trio:
     def crash(self, node: str) -> None:
         """End a server by an immediate shutdown, which also frees its shared memory."""
         with suppress(FileNotFoundError, ProcessLookupError):
-            os.kill(self.read_postmaster(node), signal.SIGQUIT)
-            until(lambda: not (self.servers[node].data / "postmaster.pid").exists(), "the server's exit")
+            os.kill(pid := self.read_postmaster(node), signal.SIGQUIT)
+            until(lambda: not Path(f"/proc/{pid}/cwd").exists(), "the server's exit")
 
 
 @contextmanager
