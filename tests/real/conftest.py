@@ -49,7 +49,11 @@ def watched() -> Watched:
 
 @pytest.fixture(scope="session")
 def lab(watched: Watched) -> Iterator[RealLab]:
-    """The shared lab, healthy. A test that changes anything asks for ``disturbed`` instead."""
+    """The shared lab, healthy. A test that changes anything asks for ``disturbed`` instead.
+
+    The lab has the built-in topology, because its tests concern that topology, the lab itself, or repairs by
+    command, which an automatic rejoin would forestall. Every other test takes ``pairs.RECOMMENDED``.
+    """
     with new_lab() as made:
         with watched.processes:
             made.up()

@@ -54,6 +54,11 @@ def test_all_habits_survive_a_network_outage(pair: RealLab, tmp_path: Path) -> N
     assert (trial["recovered"], trial["unattended"], trial["lost"]) == (True, True, 0), trial["failures"]
 
 
+def test_a_power_loss_in_the_middle_of_heavy_work_loses_nothing(pair: RealLab, tmp_path: Path) -> None:
+    trial = run_trial(pair, "power-off", tmp_path, "--load", "create-index,vacuum-full,300MB", "--seed", "1")
+    assert (trial["recovered"], trial["unattended"], trial["lost"]) == (True, True, 0), trial["failures"]
+
+
 def test_a_crash_with_warm_buffers_is_repaired_in_place(pair: RealLab) -> None:
     primary = pair.primary
     pair.sql(primary, "create extension pg_prewarm; create unlogged table warm ()")

@@ -36,6 +36,8 @@ AGAIN_S = 30.0
 """How long a last round is tried again, for example while another backup is running."""
 REST_S = 5.0
 """The least time between two heavy rounds; it lets the service count as stable."""
+BACKLOG_S, AIM_S, AIM_FROM_BYTES = 6.0, 120.0, 128 << 20
+"""A backlog that outlasts a pair's timeouts, the longest wait for it, and the smallest table that may cause it."""
 MOST_FINDINGS = 3
 VIOLATED = "violated: "
 ROLE = """
@@ -178,6 +180,20 @@ class HabitRunner:
         ]
         loops.append(self._take_turns([habit for habit in self.habits if habit.is_heavy]))
         self._tasks += map(asyncio.create_task, loops)
+
+    async def wait_for_backlog(self) -> None:
+        """Wait until heavy work has kept a standby behind for a while, or each heavy habit has had its turn.
+
+        A fault at a random moment would mostly hit the rest between two heavy rounds.
+        """
+        heavy = [self.tallies[habit.name] for habit in self.habits if habit.is_heavy]
+        began = caught_up = time.monotonic()
+        while self._rows >= AIM_FROM_BYTES // ROW_BYTES and not all(tally.rounds + tally.failed for tally in heavy):
+            now = time.monotonic()
+            caught_up = now if self._is_caught_up else caught_up
+            if now >= min(caught_up + BACKLOG_S, began + AIM_S):
+                return
+            await asyncio.sleep(LOOK_S / 4)
 
     async def _watch_role(self, node: str) -> None:
         """Follow a node's role. While an old primary still answers, its successor has precedence."""

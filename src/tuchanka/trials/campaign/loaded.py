@@ -58,6 +58,7 @@ class HabitSwitch:
             with self.progress.step("habits", f"{len(self.runner.habits)} for {self.lead_s:.0f} s"):
                 await self.runner.start()
                 await asyncio.sleep(self.lead_s)
+                await self.runner.wait_for_backlog()
 
     async def stop(self) -> None:
         """End the habits' rounds; safe to repeat."""
