@@ -20,6 +20,7 @@ from tuchanka.base.runner import Completed
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.family import record_family, with_recorded_family
 from tuchanka.machines.systems.debian import DEBIAN
+from tuchanka.machines.systems.dnf import insist_on_pgdg
 from tuchanka.machines.systems.lacking import ask_lacking, read_script
 from tuchanka.machines.systems.redhat import EXCLUDE, RED_HAT
 from tuchanka.machines.systems.releases import Release, find_outdated, parse_release, with_minimums
@@ -207,3 +208,8 @@ def test_a_standby_that_streams_has_to_be_synchronous(rows: str, is_short: bool,
     deployment = SimpleNamespace(topology=PATRONI, machine=lambda _: primary)
     with raises_code(DeploymentError, "not-synchronous") if is_short else nullcontext():
         asyncio.run(replication_mode.verify_replication(deployment, Plan(primaries={"shop": "pg1"})))
+
+
+def test_postgresql_is_installed_by_the_paths_of_pgdg():
+    packages = ("postgresql18-server", "postgresql18", "postgresql18-plperl")
+    assert [*map(insist_on_pgdg, packages)] == ["/usr/pgsql-18/bin/postgres", "/usr/pgsql-18/bin/psql", packages[2]]

@@ -200,3 +200,10 @@ def test_replaced_files_are_kept(tmp_path: Path) -> None:
     assert (link.is_symlink(), real.read_text(), real.stat().st_mode & 0o777) == (True, "new", 0o600)
     assert (gone.exists(), new.read_text()) == (False, "new")
     assert [Path(f"{tmp_path}/kept{path}").read_text() for path in (link, gone)] == ["old", "old"]
+
+
+def test_the_new_names_of_the_fencing_options_override_the_old_names() -> None:
+    told = {"fencing-reaction": "panic", "fencing-timeout": "9", "stonith-timeout": "5"}
+    options = "".join(f'<nvpair name="{name}" value="{value}"/>' for name, value in told.items())
+    text = f"<c><crm_config><cluster_property_set>{options}</cluster_property_set></crm_config></c>"
+    assert read_cib(fromstring(text)).properties == {"fence-reaction": "panic", "stonith-timeout": "9"}  # noqa: S314

@@ -15,8 +15,9 @@ from tests.conftest import ROOT
 from tests.patience import HANGS_S
 from tuchanka.cluster.deployment.watchdogs import Device
 from tuchanka.machines.providers.nspawn.watchdog import FUSE
-from tuchanka.manage.apply.planning.watchdog_rules import find_holders
+from tuchanka.manage.apply.planning.watchdog_rules import find_conflicts, find_holders, rate_nodes
 from tuchanka.manage.operations.watchdog import SURVIVED, bound_reset_time_s, parse_device, read_script
+from tuchanka.topology.load import load
 
 SERVER = {
     "dev/watchdog": "",
@@ -43,6 +44,14 @@ def device_of(root: Path, changed: Mapping[str, str]) -> Device:
     device = identify(root, {**SERVER, **changed})
     assert device
     return device
+
+
+@pytest.mark.parametrize(("published", "shortest_s", "conflicts"), [("0", 3, 0), ("30", 30, 1)])
+def test_a_watchdog_must_accept_the_timeout(tmp_path: Path, published: str, shortest_s: int, conflicts: int):
+    device = device_of(tmp_path, {"sys/class/watchdog/watchdog0/min_timeout": published})
+    topology = load(ROOT / "examples/servers.toml")
+    (rated,) = rate_nodes(topology, {"pg1": device}, {})
+    assert (device.shortest_s, len([*find_conflicts(topology, rated, is_bare=True)])) == (shortest_s, conflicts)
 
 
 def test_the_identity_is_the_drivers(tmp_path: Path):

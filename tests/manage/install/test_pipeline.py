@@ -18,8 +18,10 @@ from tuchanka.cluster.deployment import model as lab_module
 from tuchanka.cluster.deployment.folder import StateFolder, read_stages, write_stages
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.machines.systems.system import PAF, PAF_PACKAGE
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.install.needs import needs_of
+from tuchanka.manage.install.supplies import find_unmet
 from tuchanka.stacks.pacemaker.render.helpers import AGENT
 from tuchanka.topology.failover import ALL, STOCK, Helpers
 from tuchanka.topology.load import default_text, load
@@ -106,6 +108,14 @@ def test_the_nodes_are_off_at_the_end_and_nothing_of_the_cluster_was_started(fol
     assert not any(provider.machine(name).on for name in NODES)
     started = [command for node in NODES for command in provider.commands(node) if "systemctl start" in command]
     assert started == []
+
+
+@pytest.mark.parametrize(("helpers", "status", "lacks"), [(STOCK, 1, True), (STOCK, 0, False), (ALL, 1, False)])
+def test_a_change_to_stock_requires_paf_where_it_is_missing(helpers: Helpers, status: int, lacks: bool):
+    answers = [(f"test -e {PAF}", Completed(status, "", "")), (PAF_PACKAGE, Completed(0, PAF_PACKAGE, ""))]
+    machine = FakeProvider(answers).machine(NODES[0])
+    machine.on = True
+    assert asyncio.run(find_unmet(replace(TOPOLOGY, helpers=helpers), machine)).packages == (PAF_PACKAGE,) * lacks
 
 
 @pytest.mark.parametrize("helpers", [ALL, STOCK], ids=["helpers", "stock"])

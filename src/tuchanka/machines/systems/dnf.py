@@ -11,7 +11,7 @@ from tuchanka.machines.systems.system import Change
 from tuchanka.machines.unattended import run_to_its_end
 
 DNF = ("dnf", "--quiet", "--assumeyes", "--setopt=allow_vendor_change=False")
-OF_PGDG = {"": "createdb", "-server": "postgres", "-contrib": "oid2name"}
+OF_PGDG = {"": "psql", "-server": "postgres", "-contrib": "oid2name"}
 VERSIONS = read_script("dnf_versions.sh")
 # RPMs start no service, and restart only a service that runs: ``update`` has stopped a node's stack.
 UPGRADE = f'{" ".join(DNF)} upgrade "$@"\n{FLUSH}'

@@ -12,7 +12,10 @@ from tuchanka.node.postgres.psql import AS_POSTGRES
 
 AS_OWNER = f'as_owner() {{ if [ "$(id -u)" = 0 ]; then {AS_POSTGRES} "$@"; else "$@"; fi; }}'
 """A shell function for reading the server's files: root would follow a link of postgres to any file."""
-AS_SERVER = f'[ ! -x {RUN_SERVER} ] || exec {RUN_SERVER} postgres "$@"; HOME=~postgres exec {AS_POSTGRES} "$@"'
+AS_SERVER = (
+    f'[ ! -x {RUN_SERVER} ] || exec {RUN_SERVER} postgres "$@"; '
+    f'HOME=~postgres; export HOME USER=postgres LOGNAME=postgres; exec {AS_POSTGRES} "$@"'
+)
 """The script by which root starts a server that will serve clients: as the resource agent does, if installed."""
 RESTART = f"{AS_OWNER}\n" + Path(__file__).with_name("restart_server.sh").read_text(encoding="utf-8")
 WAIT = ("-w", "-s", "-t", f"{UNLIMITED_S:.0f}")
