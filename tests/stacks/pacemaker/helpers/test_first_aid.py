@@ -86,6 +86,7 @@ class Server:
         return {
             "PATH": f"{self.home}:{os.environ['PATH']}",
             "OCF_RESOURCE_INSTANCE": "krogan",
+            "TUCHANKA_IDENTITIES": str(self.home / "identities"),
             "OCF_RESKEY_system_user": USER,
             "OCF_RESKEY_bindir": str(self.home),
             "OCF_RESKEY_pgdata": "/etc/krogan",

@@ -56,6 +56,7 @@ class Nodes:
             "PATH": f"{self.home}:{os.environ['PATH']}",
             "HOME": str(self.home),
             "OCF_RESOURCE_INSTANCE": "db",
+            "TUCHANKA_IDENTITIES": str(self.home / "identities"),
             "TUCHANKA_HELPERS_CONF": str(self.home / "helpers.conf"),
             "TUCHANKA_RUN": str(self.home / f"run-{node}"),
             "TUCHANKA_LAST_RECORDS": str(self.home / "records" / node),
