@@ -22,19 +22,11 @@ class Opening(NamedTuple):
 
 def list_openings(topology: Topology, machine: str) -> list[Opening]:
     """Return each port that is not local, for the sites' subnets, its clients, and its callers elsewhere. Pure."""
-    openings = list[Opening]()
+    openings, subnets = list[Opening](), list_trusted_subnets(topology)
     for port in (port for port in list_ports(topology, machine) if port.bind != "loopback"):
         addresses = (topology.machine(caller).address for caller in port.callers if caller != machine)
-        routed = (
-            address
-            for address in addresses
-            if not any(address in subnet for subnet in list_trusted_subnets(topology))
-        )
-        networks = (
-            *map(str, list_trusted_subnets(topology)),
-            *port.networks,
-            *(f"{address}/32" for address in routed),
-        )
+        routed = (address for address in addresses if not any(address in subnet for subnet in subnets))
+        networks = (*map(str, subnets), *port.networks, *(f"{address}/32" for address in routed))
         openings += (Opening(network, port.protocol, port.number) for network in networks)
     return [*dict.fromkeys(openings)]
 
