@@ -7,6 +7,7 @@ is safe to kill.
 
 import asyncio
 import json
+import os
 import sys
 import time
 from collections.abc import Iterable, Sequence
@@ -24,8 +25,10 @@ from tuchanka.node.archive.outcomes import DAY_S, find_faulty_backup, read_outco
 from tuchanka.node.archive.owner import create_stanza, find_write_obstacle, read_option
 from tuchanka.node.archive.paths import KEPT, KeptInstance
 from tuchanka.node.archive.pgbackrest import Backup, Info, Kind, Unavailable
+from tuchanka.node.postgres.link_share import ADJUST_EVERY_S, LinkShare
 from tuchanka.node.postgres.long_work import psql_long, run_long
 from tuchanka.node.postgres.psql import NOT_CONNECTED, psql
+from tuchanka.node.postgres.supervisor import add_descendants, list_processes
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.wal import Segment, parse_segment, segment_name
 from tuchanka.node.timers import MISUSED, read_entry, report_exit
@@ -202,11 +205,24 @@ async def complete_histories(
 
 async def _back_up(machine: Runner, instance: str, kind: Kind) -> None:
     """Make a backup, for as long as it makes progress."""
+    sharing = asyncio.create_task(_share_link())
     try:
         await run_long(machine, pgbackrest.backup_command(instance, kind), what="the backup")
     except CommandFailed as error:
         what = f"'pgbackrest backup' failed: {pgbackrest.reason(error.output)}"
         raise DeploymentError(what, code="backup-failed") from error
+    finally:
+        sharing.cancel()
+
+
+async def _share_link() -> None:
+    share = LinkShare()
+    while True:
+        processes = list_processes()
+        family = add_descendants(processes, {pid for pid in processes if processes[pid].parent == os.getpid()})
+        for _ in range(10):  # a listing is slow beside thousands of sessions
+            await asyncio.sleep(ADJUST_EVERY_S)
+            share.adjust(family)
 
 
 async def _push(machine: Runner, instance: str, file: Path) -> None:

@@ -16,6 +16,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -71,14 +72,15 @@ def list_processes() -> "dict[int, Process]":
     return processes
 
 
-def _add_descendants(processes: "dict[int, Process]", pids: "set[int]") -> "set[int]":
+def add_descendants(processes: "dict[int, Process]", pids: "set[int]") -> "set[int]":
+    """Return those of the processes that exist, with their descendants."""
     children = {pid for pid, process in processes.items() if process.parent in pids} - pids
-    return _add_descendants(processes, pids | children) if children else pids & set(processes)
+    return add_descendants(processes, pids | children) if children else pids & set(processes)
 
 
 def _find_marked(processes: "dict[int, Process]", mark: str) -> "set[int]":
     marked = {pid for pid in processes if f"{MARK}={mark}" in read_file(f"/proc/{pid}/environ").split("\0")}
-    return _add_descendants(processes, marked)
+    return add_descendants(processes, marked)
 
 
 def _read_title(pid: int) -> str:
@@ -125,7 +127,7 @@ def measure_work(processes: "dict[int, Process]", selection: "list[str]") -> "di
             pids |= _find_marked(processes, value)
         elif key == "command":
             matching = {pid for pid in processes if re.match(rf"\S*{value}", _read_title(pid))}
-            pids |= _add_descendants(processes, matching)
+            pids |= add_descendants(processes, matching)
         elif key == "server":
             _measure_server(processes, value, steps)
     for pid in pids:
@@ -202,9 +204,13 @@ class Progress:
 
 
 class Supervisor:
-    """Runs a job's steps until one fails, makes no progress, or is stopped by a signal; a cleanup always runs."""
+    """Runs a job's steps until one fails, makes no progress, or is stopped by a signal; a cleanup always runs.
 
-    def __init__(self, directory: str, job: Job) -> None:
+    ``share_link`` is ``LinkShare.adjust``, for a job that transfers data.
+    """
+
+    def __init__(self, directory: str, job: Job, share_link: "Callable[[set[int]], None] | None" = None) -> None:
+        self.share_link = share_link
         self.directory, self.job, self.progress = Path(directory), job, Progress(job)
         stop = f"systemctl stop {job.unit}" if job.unit else f"kill {os.getpid()}"
         self.state: dict[str, object] = {**job.labels, "total": job.total_bytes, "pid": os.getpid(), "stop": stop}
@@ -252,13 +258,12 @@ class Supervisor:
         workers: list[int] = []
         listed, counted = 0.0, time.monotonic()
         while child.poll() is None:
-            self._read_pipes(pipes, partial, 0.01 if rate or not pipes else 0.2)
+            self._read_pipes(pipes, partial, 0.01 if rate or not pipes else 0.1 if self.share_link else 0.2)
             now = time.monotonic()
             is_due = now - self.progress.sampled >= 1
-            if is_due or (rate and now - listed >= 0.1):
+            if (is_due or rate or self.share_link) and now - listed >= 0.1:
                 processes, listed = list_processes(), now
-                family = _add_descendants(processes, {child.pid})
-                workers = [pid for pid in family if processes[pid].name == self.job.program]
+                workers = self._tend_processes(processes, child.pid)
             self.debt = max(-rate, self.debt + self.progress.count_moved(workers) - (now - counted) * rate)
             counted = now
             if is_due:
@@ -274,6 +279,13 @@ class Supervisor:
         for stream, line in partial.items():
             self.progress.take_line(stream, line)
         return child.returncode if child.returncode >= 0 else 128 - child.returncode
+
+    def _tend_processes(self, processes: "dict[int, Process]", step: int) -> "list[int]":
+        """Limit the connections of a step's processes, and return those that run the job's program."""
+        family = add_descendants(processes, {step})
+        if self.share_link:
+            self.share_link(family)
+        return [pid for pid in family if processes[pid].name == self.job.program]
 
     def _read_pipes(self, pipes: "dict[int, str]", partial: "dict[str, bytes]", timeout_s: float) -> bool:
         ready = select.select(list(pipes), [], [], timeout_s)[0]
@@ -306,12 +318,12 @@ class Supervisor:
 
 
 def launch(directory: str, job: Job, source: str, timeout_s: float) -> None:
-    """Start a supervisor from this module's ``source``, and wait for its first state."""
+    """Start a supervisor from this module's ``source``, which also defines SHARE_LINK, and wait for its state."""
     program, state = Path(directory, "program.py"), Path(directory, "state")
     if os.geteuid() != 0 or not Path("/run/systemd/system").is_dir():
         job = job._replace(unit="")
     # The job may contain secrets, so it has a line that no traceback shows.
-    program.write_bytes(f"{source}\nJOB = {job!a}\nSupervisor({directory!a}, JOB).run()\n".encode())
+    program.write_bytes(f"{source}\nJOB = {job!a}\nSupervisor({directory!a}, JOB, SHARE_LINK).run()\n".encode())
     command = [sys.executable, "-IS", str(program)]
     environment = {"PATH": os.environ["PATH"], "LANG": "C.UTF-8"}  # without the mark by which the caller is killed
     if job.unit:

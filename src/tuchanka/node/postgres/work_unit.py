@@ -20,7 +20,7 @@ from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentErro
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Completed, Runner
 from tuchanka.base.waiting import paced, wait_until
-from tuchanka.node.postgres import long_work
+from tuchanka.node.postgres import link_share, long_work
 from tuchanka.node.postgres.supervisor import Job
 from tuchanka.node.postgres.work_state import (
     DIRECTORY,
@@ -33,6 +33,7 @@ from tuchanka.node.postgres.work_state import (
 )
 
 CLIENT = Path(__file__).with_name("work_unit.sh").read_text(encoding="utf-8")
+LINK_SHARE = Path(link_share.__file__).read_text(encoding="utf-8")
 REPORT_EVERY_S = 1.0
 START_S = 30.0
 RECONNECT_S = 30.0
@@ -81,6 +82,11 @@ class Work:
     still_s: float = long_work.STILL_S
 
     @property
+    def is_transfer(self) -> bool:
+        """Whether the work copies data between machines."""
+        return self.throttled or self.limited
+
+    @property
     def key(self) -> str:
         """What tells this work from other work on the same data."""
         return make_key(self.purpose or (self.kind,))
@@ -127,7 +133,9 @@ async def run_work(machine: Runner, work: Work, note: Note = ignore_note, *, che
         MachineError: the node can't be reached, or was restarted.
     """
     directory, source = _directory(work.paths, work.lane), long_work.SUPERVISOR
-    program = f"{source}\nREQUEST = {(directory, _make_job(work), source, paced(START_S))!a}\nlaunch(*REQUEST)\n"
+    sharing = f"{LINK_SHARE}\nSHARE_LINK = LinkShare().adjust" if work.is_transfer else "SHARE_LINK = None"
+    request = directory, _make_job(work), f"{source}\n{sharing}", paced(START_S)
+    program = f"{source}\nREQUEST = {request!a}\nlaunch(*REQUEST)\n"
     fields = await _ask(machine, "start", directory, REPORT_EVERY_S, program)
     if fields.get("key") != work.key:
         state = make_state(fields)
@@ -233,7 +241,7 @@ def _directory(paths: InstancePaths, lane: str) -> str:
 
 def _make_job(work: Work) -> Job:
     identity, instance = secrets.token_hex(3), work.paths.instance
-    limit = (MAX_RATE.get() or 0) if work.throttled or work.limited else 0
+    limit = (MAX_RATE.get() or 0) if work.is_transfer else 0
     labels = {"id": identity, "key": work.key, "kind": work.kind, "instance": instance, "limit": str(limit)}
     unit = re.sub(r"[^A-Za-z0-9_]", "-", f"tuchanka-{work.kind}-{instance}-{identity}")
     steps = [([*map(str, step.argv)], step.stdin, step.user, step.cleanup) for step in work.commands]
