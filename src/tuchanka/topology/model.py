@@ -88,7 +88,8 @@ ONLY_IN_THE_FILE: Mapping[type, Mapping[str, tuple[type, Key]]] = {
         "maximum_lag_on_failover": (
             int,
             Key(
-                "how many bytes of WAL a standby may lack and still be promoted; by default 1048576",
+                "how many bytes of WAL a standby may lack and still be promoted; by default 1048576, and unlimited "
+                "for a synchronous instance",
                 default=None,
                 least=0,
             ),

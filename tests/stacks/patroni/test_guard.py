@@ -23,6 +23,11 @@ SYNCHRONOUS, QUORUM = {"synchronous_mode": True}, {"synchronous_mode": "quorum"}
         ({"maximum_lag_on_failover": "1kB"}, {}, [replace(GOOD, lag_bytes=1 << 20)]),
         ({"synchronous_mode": False}, {}, [replace(GOOD, name="c", is_fit=False), GOOD]),
         (SYNCHRONOUS, {"sync_standby": "b"}, [GOOD]),
+        (
+            SYNCHRONOUS | {"maximum_lag_on_failover": 1 << 50},
+            {"sync_standby": "b"},
+            [replace(GOOD, lag_bytes=1 << 30)],
+        ),
         (QUORUM, {"sync_standby": "b,c", "quorum": 1}, [GOOD, replace(GOOD, name="c", is_fit=False)]),
     ],
 )

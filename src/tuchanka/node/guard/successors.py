@@ -54,4 +54,5 @@ def _judge(standby: Standby, config: Mapping[str, Any], sync: Mapping[str, Any])
         return "has no watchdog"
     if is_synchronous(config) and standby.name not in str(sync.get("sync_standby") or "").split(","):
         return "is not synchronous"
-    return "lags" if standby.lag_bytes > min(read_most_lag(config), MOST_LAG) else ""
+    most = read_most_lag(config) if is_synchronous(config) else min(read_most_lag(config), MOST_LAG)
+    return "lags" if standby.lag_bytes > most else ""

@@ -1,7 +1,7 @@
 """The stack before it runs: see ``contract.blueprint``."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 
 from tuchanka.base.files import File
 from tuchanka.cluster.contract.blueprint import Blueprint
@@ -11,6 +11,7 @@ from tuchanka.stacks.patroni.settings import (
     KEYS,
     WATCHDOG_S,
     Settings,
+    find_max_lag,
     margin_s,
     predict,
     predict_lost_standby_s,
@@ -36,7 +37,8 @@ class PatroniBlueprint:
         pairs = {cluster.name for cluster in clusters if any(instance.is_pair for instance in cluster.instances)}
         alike: dict[Settings, list[str]] = {}
         for cluster in clusters:
-            alike.setdefault(settings_of(cluster), []).append(cluster.name)
+            lag = min(find_max_lag(cluster, instance) for instance in cluster.instances)
+            alike.setdefault(replace(settings_of(cluster), maximum_lag_on_failover=lag), []).append(cluster.name)
         for settings, names in alike.items():
             margin = margin_s(settings)
             reset = f"is reset {WATCHDOG_S} s before its lease ends, if it has a watchdog"

@@ -34,7 +34,7 @@ from tuchanka.stacks.patroni.names import (
     patroni_clusters,
     peers,
 )
-from tuchanka.stacks.patroni.settings import sender_timeout_s, settings_of
+from tuchanka.stacks.patroni.settings import find_max_lag, sender_timeout_s, settings_of
 from tuchanka.topology.endpoint import find_local_address
 from tuchanka.topology.traits import PATRONI
 from tuchanka.topology.types import Cluster, Instance, Node, Topology
@@ -151,6 +151,7 @@ def patroni_config(
         **_locate_own_files(instance),
         **_facts(topology, cluster, instance, here),
         settings=settings_of(cluster),
+        max_lag=find_max_lag(cluster, instance),
         namespace=NAMESPACE,
         secrets=SECRETS,
         parameters=dcs_parameters(instance),

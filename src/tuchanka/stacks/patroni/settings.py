@@ -5,7 +5,7 @@ from dataclasses import dataclass, fields, replace
 from typing import Annotated, Any
 
 from tuchanka.topology.prediction import Phase, Prediction, Reaction, RuleResult
-from tuchanka.topology.types import Cluster
+from tuchanka.topology.types import Cluster, Instance
 
 DYNAMIC = 'Patroni, "Dynamic Configuration Settings"'
 ELECTION_MS = 1000
@@ -22,6 +22,8 @@ PROMOTION = (
     Phase("VIP up", VIP_S, "measured time until vip-manager moves the virtual IP address to the new primary"),
     Phase("first write", WRITE_S, "calibrated: clients reconnect"),
 )
+ANY_LAG = 1 << 50
+"""Patroni has no value that switches ``maximum_lag_on_failover`` off."""
 LEAST_TTL_S, LEAST_LOOP_WAIT_S, LEAST_RETRY_TIMEOUT_S = 20, 1, 3
 
 
@@ -85,6 +87,14 @@ def settings_of(cluster: Cluster) -> Settings:
         return settings
     late_s = math.ceil(round((cluster.reset_factor - 1) * settings.watchdog_s, 6))
     return replace(settings, ttl=settings.ttl + late_s, safety_margin=WATCHDOG_S + late_s)
+
+
+def find_max_lag(cluster: Cluster, instance: Instance) -> int:
+    """Return ``maximum_lag_on_failover``. What a synchronous standby lacks was never acknowledged."""
+    is_unlimited = (
+        instance.synchronous and not instance.found and "maximum_lag_on_failover" not in cluster.patroni.keys
+    )
+    return instance.max_lag_bytes or (ANY_LAG if is_unlimited else settings_of(cluster).maximum_lag_on_failover)
 
 
 def rules(settings: Settings) -> tuple[RuleResult, ...]:
