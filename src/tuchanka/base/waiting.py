@@ -17,7 +17,7 @@ from tuchanka.base.errors import DeadlineExceeded, TuchankaError
 T = TypeVar("T")
 U = TypeVar("U")
 MOST_PATIENT = 5
-"""How many times its interval a wait lets pass at most, where asking takes long."""
+"""How many times its interval a wait lets pass at most, where asking takes long; more at a slower pace."""
 AT_MOST = 10
 """How many times its deadline a wait may take whose goal comes nearer."""
 UNLIMITED_S = 30 * 86400.0
@@ -116,7 +116,7 @@ async def wait_until(
             reason = f": {why_not()}" if why_not else ""
             within_s = f"within {deadline_s:g} s" + (" of the last progress" if len(seen) > 1 or least else "")
             raise DeadlineExceeded(f"{what} did not happen {within_s}{reason}", hint=hint)
-        pause = min(max(interval_s, answered - asked), MOST_PATIENT * interval_s, end - answered)
+        pause = min(max(interval_s, answered - asked), paced(MOST_PATIENT * interval_s), end - answered)
         await asyncio.sleep(pause)
 
 

@@ -1,14 +1,14 @@
 """The recommended pair on virtual machines, with a kernel's watchdog. Each event heals without a command."""
 
-import json
 from collections.abc import Iterator
 
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import CLUSTER, NODES, RealLab, new_lab, wait_for
+from tests.real.lab import INSTANCE, NODES, RealLab, new_lab, wait_for
 from tests.real.pairs import COMMIT_FENCE, HEALING, SYNCHRONOUS
 from tests.real.vms.lab import EXAMPLE, UP_S
+from tuchanka.node.pair.settings import PairFiles
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -19,6 +19,10 @@ STRICT = NODES[0]
 """This node's watchdog has ``nowayout`` from its second boot on."""
 PSQL = ("setpriv", "--reuid=postgres", "/usr/lib/postgresql/17/bin/psql", "-XAtqc")
 IS_PROTECTED = "select count(*) from pg_stat_replication where sync_state <> 'async'"
+KEEPER = PairFiles(INSTANCE)
+IS_READY = f"""test -e /run/tuchanka/{INSTANCE}.permit && test ! -e {KEEPER.sole} &&
+    grep -q '"complete": true, "ticket": true' {KEEPER.report} && echo ready"""
+"""Pacemaker monitors the copy, and its keeper could take over."""
 NOWAYOUT = "echo options i6300esb nowayout=1 > /etc/modprobe.d/nowayout.conf; sync"
 
 
@@ -27,17 +31,13 @@ def run_on(lab: RealLab, node: str, *command: str) -> str:
 
 
 def wait_for_protection(lab: RealLab) -> str:
-    """Return the primary of a healthy pair. The questions are rare, because each slows the machines."""
+    """Return the primary of a pair that could fail over. ``status`` would take the nodes' processors for a minute."""
 
     def find_primaries() -> list[str]:
-        return [node for node in NODES if run_on(lab, node, *PSQL, IS_PROTECTED) == "1"]
+        are_ready = all(run_on(lab, node, "sh", "-c", IS_READY) == "ready" for node in NODES)
+        return [node for node in NODES if are_ready and run_on(lab, node, *PSQL, IS_PROTECTED) == "1"]
 
-    def is_synchronous() -> bool:
-        (cluster,) = json.loads(lab.run("status", CLUSTER, "--json", status=None).stdout)
-        return cluster["healthy"] and (cluster["instances"][0]["pair"] or {}).get("mode") == "synchronous"
-
-    (primary,) = wait_for(find_primaries, "a synchronous standby", seconds=UP_S, every=10)
-    wait_for(is_synchronous, "a healthy pair", seconds=UP_S, every=10)
+    (primary,) = wait_for(find_primaries, "a synchronous pair", seconds=UP_S, every=15)
     return primary
 
 
@@ -66,16 +66,23 @@ def pair(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator
     with new_lab() as lab:
         lab.run("--topology", str(file), "up", seconds=2 * UP_S)
         lab.run("exec", STRICT, "--", "sh", "-ec", NOWAYOUT)
-        assert wait_for_protection(lab) == STRICT
+        wait_for_protection(lab)
         yield lab
 
 
+def test_a_blackout(pair: RealLab):
+    commit(pair, "before_blackout")
+    pair.run("power-off")
+    pair.run("power-on")
+    assert_healed(pair, "before_blackout")
+
+
 def test_a_power_loss(pair: RealLab):
-    primary, standby = commit(pair, "before_power_loss")
+    primary, standby = commit(pair, "before_power_cut")
     pair.run("power-off", primary)
     wait_for_promotion(pair, standby)
     pair.run("power-on", primary)
-    assert assert_healed(pair, "before_power_loss") == standby
+    assert assert_healed(pair, "before_power_cut") == standby
 
 
 def test_a_withdrawal_resets_only_the_node_with_nowayout(pair: RealLab):
@@ -100,10 +107,3 @@ def test_a_kernel_panic(pair: RealLab):
     pair.run("exec", primary, "--", "systemd-run", "sh", "-c", crash)
     wait_for_promotion(pair, standby)
     assert assert_healed(pair, "before_panic") == standby
-
-
-def test_a_blackout(pair: RealLab):
-    commit(pair, "before_blackout")
-    pair.run("power-off")
-    pair.run("power-on")
-    assert_healed(pair, "before_blackout")

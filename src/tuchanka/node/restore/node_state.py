@@ -116,7 +116,8 @@ def load_settings(path: str) -> NodeSettings:
         ) from error
 
 
-LOOK_S = 15.0
+PROBE_S, LOOK_S = 30, 45.0
+"""Short limits would make a starved node repeat its probes without end, and starve it further."""
 ASK_S = 8.0
 SQL = "select pg_is_in_recovery(), (select status from pg_stat_wal_receiver), pg_last_wal_replay_lsn()"
 TITLE = 'pgrep --full --parent "$(head -n 1 {data}/postmaster.pid)" "walreceiver +streaming"'
@@ -126,14 +127,16 @@ TITLE = 'pgrep --full --parent "$(head -n 1 {data}/postmaster.pid)" "walreceiver
 async def observe_node(machine: Runner, settings: NodeSettings) -> NodeSeen:
     """Ask the node's own cluster stack and servers."""
     sections = {
-        "stack": limited(3, "systemctl is-active corosync pacemaker"),
-        "quorum": limited(3, "corosync-quorumtool -s"),
-        "crm": limited(5, "crm_mon --output-as=xml --one-shot --failcounts --show-node-attributes"),
+        "stack": limited(PROBE_S, "systemctl is-active corosync pacemaker"),
+        "quorum": limited(PROBE_S, "corosync-quorumtool -s"),
+        "crm": limited(PROBE_S, "crm_mon --output-as=xml --one-shot --failcounts --show-node-attributes"),
     } | {
-        f"sql {kept.name}": limited(5, f"{AS_POSTGRES} {shlex.join(command(kept.port))} <<'END'\n{SQL}\nEND")
+        f"sql {kept.name}": limited(PROBE_S, f"{AS_POSTGRES} {shlex.join(command(kept.port))} <<'END'\n{SQL}\nEND")
         for kept in settings.instances
     }
-    sections |= {f"title {kept.name}": limited(3, TITLE.format(data=kept.paths.data)) for kept in settings.instances}
+    sections |= {
+        f"title {kept.name}": limited(PROBE_S, TITLE.format(data=kept.paths.data)) for kept in settings.instances
+    }
     script = side_by_side({name: f"{probe}\n{MARK_TIMEOUT}" for name, probe in sections.items()})
     done = await machine.run(["sh"], stdin=script.encode(), timeout=LOOK_S, check=False)
     return read_node(settings, read_sections(done.stdout))
