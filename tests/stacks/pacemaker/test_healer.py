@@ -11,7 +11,16 @@ from tuchanka.base.errors import CommandFailed
 from tuchanka.base.runner import Completed
 from tuchanka.node.pair.marks import Marks
 from tuchanka.node.rejoin import files, state
-from tuchanka.node.rejoin.decision import GRACE_S, LONGEST_START_PAUSE_S, UNKNOWN_S
+from tuchanka.node.rejoin.decision import (
+    GIVEN_UP_S,
+    GRACE_S,
+    LONGEST_START_PAUSE_S,
+    UNKNOWN_S,
+    NodeFacts,
+    PeerFacts,
+    State,
+    decide,
+)
 from tuchanka.node.rejoin.healer import RUN_S
 from tuchanka.node.rejoin.limits import MAX_STARTS, Record
 
@@ -361,3 +370,15 @@ def test_a_pause_does_not_interrupt_an_attempt(node: FakeNode):
     node.copy = DIVERGED
     node.when("prune", Path(files.PAUSED).touch)
     assert (node.heal(), node.effects[-1]) == (0, "drop-old")
+
+
+@pytest.mark.parametrize(
+    ("has_failed", "has_server", "expected"),
+    [(True, False, State.RESTORING), (True, True, State.REPAIRING), (False, False, State.REPAIRING)],
+)
+def test_a_copy_that_pacemaker_has_given_up_is_restored_soon(has_failed: bool, has_server: bool, expected: State):
+    units = frozenset({"corosync", "pacemaker"})
+    own = NodeFacts(
+        "pg1", "prod", {"shop": "pg1"}, idle_s=GIVEN_UP_S, units=units, has_failed=has_failed, has_server=has_server
+    )
+    assert decide(own, {"pg2": PeerFacts({"shop": "primary"})}, Record()).state is expected

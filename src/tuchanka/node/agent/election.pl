@@ -76,22 +76,21 @@ sub find_position {
     my ($timeline) = sort { $b <=> $a } $control->{timeline}, find_newest_timeline();
     my ($row) = Server::fetch_rows(q{SELECT pg_last_wal_receive_lsn() - '0/0', pg_last_wal_replay_lsn() - '0/0'});
     my ( $received, $replayed ) = @{ $row // [] };
-    my ($lsn) = sort { $b <=> $a } grep { $_ } $replayed, $received || find_end_of_wal( $timeline, $control->{redo} );
+    my $end = $received || ( find_end_of_wal($timeline) // return );
+    my ($lsn) = sort { $b <=> $a } grep { $_ } $replayed, $end;
     return $lsn ? ( $timeline, $lsn ) : ();
 }
 
-# Returns the LSN at which pg_waldump(1) finds no more records. The last checkpoint may be older than the timeline's first file.
-# The search begins near the file in the title of the startup process, because gigabytes of WAL may follow the checkpoint.
+# Returns the LSN at which pg_waldump(1) finds no more records. Gigabytes of WAL may follow the checkpoint, so the search covers
+# only the last files. Without an end, pg_waldump would wait for the file after a full file.
 sub find_end_of_wal {
-    my ( $timeline, $redo ) = @_;
-    my ($first) = sort glob sprintf "$WAL/%08X%s", $timeline, '[0-9A-F]' x 16;
-    my $size = -s ( $first // '' ) or return;
-    my $locate = sub { my ( $high, $segment ) = map { hex } $_[0] =~ /(.{8})(.{8})$/; $high << 32 | $segment * $size };
-    my @replayed = map { read_title($_) =~ /: startup .*\b([0-9A-F]{24})\b/ } list_server_processes();
-    my ($start) = sort { $b <=> $a } $redo, $locate->($first), map { $locate->($_) - 2 * $size } @replayed;
-    my @range = ( '--path', $WAL, '--timeline', $timeline, '--start', format_lsn($start), '--quiet' );
-    my ($end) = Server::run_program( 5, 'pg_waldump', @range ) =~ m{.* (?:at|after) ([0-9A-F]+/[0-9A-F]+)}s or return;
-    return parse_lsn($end);
+    my ($timeline) = @_;
+    my ( $start, $limit ) = Server::locate_last_segments($timeline) or return 0;    # the timeline has just begun
+    my @range = ( '--path', $WAL, '--timeline', $timeline, '--start', format_lsn($start), '--end', format_lsn($limit), '--quiet' );
+    my $output = Server::run_program( 5, 'pg_waldump', @range ) =~ s/^.*first record is after.*\n//mr;
+    return $limit if $output eq '';
+    return        if $output =~ /was killed|could not (?:open|read)/;
+    return $output =~ m{.* (?:at|after) ([0-9A-F]+/[0-9A-F]+)}s ? parse_lsn($1) : ();
 }
 
 1;

@@ -16,8 +16,8 @@
 # postgres-watch also gives first aid between monitors, but only while the monitor's permit file exists. Every other action
 # removes the permit, and waits for the instance's lock.
 #
-# If a standby can take over, a primary is restarted only once in FIRST_AID_AGAIN_S, and gives way if its crash recovery takes
-# longer than FIRST_AID_HANG_S. What first aid cannot repair is left to Pacemaker.
+# If a standby can take over, a primary is restarted only once in FIRST_AID_AGAIN_S, and gives way if the rest of its crash recovery
+# takes longer than FIRST_AID_HANG_S. What first aid cannot repair is left to Pacemaker.
 package FirstAid;
 use strict;
 use warnings;
@@ -193,14 +193,26 @@ sub describe_silent_walreceiver {
 # Whether this is a primary that a standby can replace. The standby of a synchronous pair's sole copy is never promoted.
 sub has_successor { return -e $SUCCESSORS && !-e $STANDBY_SIGNAL && !-e $SOLE_MARK }
 
-# Returns whether the server accepts connections within FIRST_AID_HANG_S.
+# Returns whether the server accepts connections within FIRST_AID_HANG_S, or replays fast enough to end within that time.
 sub wait_for_recovery {
-    my $deadline = measure_elapsed() + $HANG_S;
+    my ( $deadline, $first, $first_at ) = measure_elapsed() + $HANG_S;
     while ( measure_elapsed() < $deadline ) {
         return 1 if ping_server(1) == $ACCEPTS;
+        my ( $replayed, $now ) = ( find_replayed(), measure_elapsed() );
+        ( $first, $first_at ) = ( $replayed, $now ) if !$first;
+        if ( $replayed > $first && $now > $first_at + 1 ) {
+            my ($near_end) = Server::locate_last_segments( find_newest_timeline() ) or return 0;
+            return ( $near_end - $replayed ) * ( $now - $first_at ) < ( $replayed - $first ) * $HANG_S;
+        }
         pause(0.25);
     }
     return 0;
+}
+
+# Returns the LSN of the WAL file in the title of the startup process, or 0.
+sub find_replayed {
+    my ($name) = map { read_title($_) =~ /: startup .*\b([0-9A-F]{24})\b/ } list_children( find_postmaster() ) or return 0;
+    return Server::locate_segment("$WAL/$name");
 }
 
 # Kills a primary in a long crash recovery if a standby has all its commits, so that Pacemaker promotes a standby.

@@ -204,6 +204,26 @@ sub open_as_owner {
     return run_as_owner( sub { open my $file, $mode, $path or return; return $file } );
 }
 
+# Returns the LSN at which a WAL file begins, from its name and its size.
+sub locate_segment {
+    my ( $high, $number ) = map { hex } $_[0] =~ /(.{8})(.{8})$/;
+    return $high << 32 | $number * ( -s $_[0] || 0 );
+}
+
+# Returns the LSNs at which the last two written files of a timeline begin and end. The first page of a recycled file has
+# another address than the file's name (xlog_internal.h).
+sub locate_last_segments {
+    my @range;
+    for my $path ( reverse sort glob sprintf "$WAL/%08X%s", $_[0], '[0-9A-F]' x 16 ) {
+        my ( $file, $start ) = ( scalar open_as_owner( '<', $path ), locate_segment($path) );
+        next if !$file || ( sysread( $file, my $header, 16 ) // 0 ) != 16;
+        next if unpack( 'x8 Q', $header ) != $start;
+        return ( $start + -s $file == $range[0] ? $start : $range[0], $range[1] ) if @range;
+        @range = ( $start, $start + -s $file );
+    }
+    return @range;
+}
+
 # A job that cleans /run may remove the socket directory, which the server needs, and the directory of the VIPs' agent.
 sub make_run_directories {
     mkdir $ENV{HA_RSCTMP} // '/run/resource-agents', 0755;

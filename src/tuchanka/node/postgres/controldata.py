@@ -1,7 +1,7 @@
 """What a stopped (or running) data directory says of itself: pg_controldata(1) and timeline history files. Pure."""
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import accumulate
 
@@ -28,6 +28,7 @@ class ControlData:
 
     ``system`` identifies what it is a copy of. ``traceable``: every change of a page is in the log (checksums or
     ``wal_log_hints``, and ``full_page_writes``), as pg_rewind demands. ``segment_bytes``: of one file of the log.
+    Its crash recovery would begin at ``redo``.
     """
 
     state: str
@@ -36,6 +37,7 @@ class ControlData:
     system: str = ""
     traceable: bool = False
     segment_bytes: int = 16 << 20
+    redo: str = field(default="0/0", compare=False)
 
     @property
     def crashed(self) -> bool:
@@ -62,6 +64,7 @@ def parse_controldata(text: str, *, where: str = "") -> ControlData:
             traceable=fields.get("Latest checkpoint's full_page_writes") == "on"
             and (fields.get("Data page checksum version", "0") != "0" or fields.get("wal_log_hints setting") == "on"),
             segment_bytes=int(fields.get("Bytes per WAL segment", 16 << 20)),
+            redo=fields.get("Latest checkpoint's REDO location", "0/0"),
         )
     except (KeyError, ValueError) as error:
         raise DeploymentError(

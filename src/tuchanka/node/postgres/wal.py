@@ -102,6 +102,7 @@ NO_LOG = Log()
 WALDUMP_FAILED = "could not (read from|open) file|pg_waldump was killed"
 # An option of pg_waldump, and the filter that leaves the input of ``parse_waldump``.
 CHECKPOINTS = "--rmgr=XLOG", f"grep -E 'CHECKPOINT_|error in WAL|{WALDUMP_FAILED}'"
+FIRST_RECORD = "--limit=1", "grep CHECKPOINT_"
 LAST_RECORD = "", f"sed -nE '/{WALDUMP_FAILED}/p; /^rmgr/h; ${{x; s/, prev .*//; s/.* lsn: /last record at /p}}'"
 
 

@@ -59,7 +59,7 @@ class Actor(LocalRestorer):
                 await self._start(decision, own, copies)
 
     async def _start(self, decision: Decision, own: NodeFacts, copies: Mapping[str, CopySeen]) -> None:
-        """Start Pacemaker. With the commit fence, its agent recovers a crashed primary, which saves a replay."""
+        """Start Pacemaker. With the commit fence, the servers replay their WAL meanwhile, and only this once."""
         if "shown" in own.units:
             await older_peers.wait_until_seen(self.machine, self.instances)
             await self.stop_services([files.SHOWN])
@@ -78,9 +78,15 @@ class Actor(LocalRestorer):
         elif followers := {peer for peer in peers if best and is_started_first(peer, [*decision.rankings])}:
             with suppress(DeadlineExceeded):  # Pacemaker fences a follower that is later than this
                 await self.wait_for_members(followers, 2 * older_peers.SEEN_S)
+        if "shown" not in own.units:
+            await self._give_head_start()
         await self.start_units()
         if best:
             await self.machine.run(["install", "-D", "/dev/null", START_AGREED])
+
+    async def _give_head_start(self) -> None:
+        for kept in self.instances if self.settings.has_commit_fence else ():
+            await head_start.start_standby(self.machine, kept, self.say)
 
     async def _record_runs_by_hand(self, copies: Mapping[str, CopySeen]) -> None:
         for name, copy in copies.items():
@@ -102,7 +108,7 @@ class Actor(LocalRestorer):
         return seen
 
     async def plan(self) -> Steps:
-        """Also refuse a second full copy."""
+        """Also refuse a second full copy. A head start includes the crash recovery."""
         steps, record = await super().plan(), state.read_record()
         if any(step.action in {"delta", "base-backup"} for step in steps):
             if not record.may_copy:
@@ -110,7 +116,7 @@ class Actor(LocalRestorer):
                 raise NeedsAdministrator("it needs another full copy soon after the last one", hint=hint)
             self.begin_attempt()
             state.write_record(state.read_record()._replace(begun_copies=record.begun_copies + 1))
-        return steps
+        return tuple(step for step in steps if not (step.action == "recover" and self.settings.has_commit_fence))
 
     async def do_step(self, step: RestoreStep, note: Note) -> None:
         """Keep the record, and give the standbys of pairs a head start."""
@@ -119,8 +125,7 @@ class Actor(LocalRestorer):
             await wait_until(
                 self._is_fenced, deadline_s=self.settings.fenced_s + START_S, what="the end of the fencing"
             )
-            for kept in self.instances if self.settings.has_commit_fence else ():
-                await head_start.start_standby(self.machine, kept, self.say)
+            await self._give_head_start()
         await super().do_step(step, note)
         if step.action == "base-backup":
             state.write_record(state.read_record()._replace(has_copied=True))

@@ -11,6 +11,8 @@ from tuchanka.node.restore.ranking import Found, Ranking, is_started_first, rank
 
 GRACE_S = 30.0
 """Pacemaker and PostgreSQL get this long after their last progress to repair a copy."""
+GIVEN_UP_S = 4.0
+"""The same for a node whose copies have all failed, and have no server: Pacemaker would have started them again."""
 SILENT_S, BOOTING_S = 8.0, 60.0
 """A sole copy waits this long for facts from a peer whose machine does not answer, and from a peer that is up."""
 FAILOVER_S, COLD_START_S = 30.0, 600.0
@@ -122,6 +124,7 @@ class NodeFacts:
     is_working: bool = False
     primaries: frozenset[str] = frozenset()
     has_server: bool = False
+    has_failed: bool = False
     is_copying: bool = False
     damage: str = ""
     full_disk: str = ""
@@ -158,6 +161,7 @@ def decide(own: NodeFacts, peers: Mapping[str, PeerFacts], record: Record) -> De
 
 def _find_other_owner(own: NodeFacts, record: Record) -> Decision | None:
     is_managed = "pacemaker" in own.units or ("corosync" in own.units and own.has_server and "shown" not in own.units)
+    grace_s = GIVEN_UP_S if own.has_failed and not own.has_server else GRACE_S
     owners = (
         (own.is_working, Decision(State.WORKING)),
         (own.is_paused, Decision(State.PAUSED)),
@@ -168,7 +172,7 @@ def _find_other_owner(own: NodeFacts, record: Record) -> Decision | None:
         (own.failure and own.last is State.FAILING, Decision(State.FAILING, own.failure)),
         (own.failure and own.has_waited(State.UNKNOWN, UNKNOWN_S), Decision(State.FAILING, own.failure)),
         (own.failure, Decision(State.UNKNOWN, own.failure)),
-        (is_managed and own.idle_s < GRACE_S, Decision(State.REPAIRING)),
+        (is_managed and own.idle_s < grace_s, Decision(State.REPAIRING)),
     )
     return next((decision for applies, decision in owners if applies), None)
 

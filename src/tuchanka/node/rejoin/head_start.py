@@ -1,6 +1,7 @@
 """Starts a pair's standby before Pacemaker, which needs seconds to join, and then takes the running server over.
 
 Commits are on both nodes that much sooner, and a long recovery does not count against the timeout of ``start``.
+After a blackout, the promotion waits only for the recovery of the copy that is promoted.
 """
 
 from tuchanka.base.errors import CommandFailed
@@ -15,7 +16,7 @@ IS_PLAIN_STANDBY = 'test -e "$0/standby.signal" && ! grep -qsi "^ *primary_conni
 
 
 async def start_standby(machine: Runner, kept: KeptInstance, say: Note) -> None:
-    """Start a restored standby, its keeper and Corosync. After a failure, Pacemaker's own start decides."""
+    """Start a standby, its keeper and Corosync. After a failure, Pacemaker's own start decides."""
     if (await machine.run(["sh", "-c", IS_PLAIN_STANDBY, kept.paths.data], user="postgres", check=False)).status:
         return
     await machine.run(["systemctl", "start", "--no-block", f"pair-keeper@{kept.name}.service"])

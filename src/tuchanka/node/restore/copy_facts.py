@@ -18,10 +18,12 @@ from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.pg_ctl import runs
 from tuchanka.node.postgres.wal import (
     CHECKPOINTS,
+    FIRST_RECORD,
     LAST_RECORD,
     NO_LOG,
     Log,
     Segment,
+    common_redo,
     end_of_run,
     newest_run,
     parse_waldump,
@@ -132,7 +134,7 @@ async def inspect_copy(machine: Runner, paths: InstancePaths) -> CopySeen:
 
 
 async def scan_wal(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log:
-    """Read the records of the newest timeline; an empty WAL where that isn't possible.
+    """Read the newest timeline's records from the last checkpoint on; an empty WAL where that isn't possible.
 
     The first checkpoint after a promotion takes minutes. Until then, pg_rewind begins on an earlier timeline.
     """
@@ -142,7 +144,8 @@ async def scan_wal(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log
         return NO_LOG
     size = data.segment_bytes
     run = newest_run(seen.segments, data.timeline, lsn(data.position), size)
-    first = run.number if run else ours[0]
+    oldest = run.number if run else ours[0]
+    first = max(oldest, lsn(data.redo) // size) if run else oldest
     # Without an end pg_waldump waits for the next file, for 5 s, where the last one is full.
     begin, end = first * size, end_of_run(ours, first) * size
     log, span = await _dump_wal(machine, paths, data.timeline, begin, end), size
@@ -150,6 +153,9 @@ async def scan_wal(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log
     while not (log.last or log.is_unread) and span < 2 * (end - begin):
         tail = await _dump_wal(machine, paths, data.timeline, max(end - span, begin), end, LAST_RECORD)
         log, span = replace(log, last=tail.last, is_unread=tail.is_unread), 2 * span
+    if oldest < first:
+        head = await _dump_wal(machine, paths, data.timeline, oldest * size, first * size, FIRST_RECORD)
+        return replace(log, first=head.first)
     for timeline, left in sorted(seen.history.items(), reverse=True):
         if len(log.checkpoints) > 1 or lsn(left) // size < first:  # the last checkpoint may have diverged
             break
@@ -157,6 +163,20 @@ async def scan_wal(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log
             earlier = await _dump_wal(machine, paths, timeline, run.number * size, first * size)
             log, first = replace(log, checkpoints=earlier.checkpoints + log.checkpoints), run.number
     return log
+
+
+async def scan_back_to_fork(machine: Runner, paths: InstancePaths, copy: CopySeen, primary: PrimarySeen) -> CopySeen:
+    """Return the copy with all its checkpoints, if its last checkpoint is not shared with the primary."""
+    fork = _find_fork(copy, primary)
+    if copy.data is None or fork is None or common_redo(copy.log, lsn(fork), 0):
+        return copy
+    whole = await scan_wal(machine, paths, replace(copy, data=replace(copy.data, redo="0/0")))
+    return replace(copy, log=replace(copy.log, checkpoints=whole.checkpoints))
+
+
+def _find_fork(copy: CopySeen, primary: PrimarySeen) -> str | None:
+    """Return where the primary has left the copy's timeline, or the copy the primary's."""
+    return primary.history.get(copy.data.timeline, copy.history.get(primary.timeline)) if copy.data else None
 
 
 async def _dump_wal(
@@ -216,7 +236,7 @@ async def count_own_commits(machine: Runner, paths: InstancePaths, copy: CopySee
     data = copy.data
     if copy.log.is_unread:
         return Tail(cut=True)
-    left = primary.history.get(data.timeline, copy.history.get(primary.timeline)) if data else None
+    left = _find_fork(copy, primary)
     reached = max(lsn(data.position) if data else 0, lsn(copy.log.last or "0/0"))
     if data is None or left is None or reached < lsn(left):
         return NO_TAIL

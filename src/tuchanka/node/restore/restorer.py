@@ -118,6 +118,7 @@ class Restorer(ABC):
         if server.streams or primary is None or primary == self.node:
             return seen
         source, address = await self.inspect_primary(kept, primary, copy), kept.others[primary]
+        copy = await copy_facts.scan_back_to_fork(machine, paths, copy, source)
         seen = replace(
             seen,
             copy=replace(copy, room=await copy_facts.measure_free_space(machine, paths, copy, source)),

@@ -21,7 +21,7 @@ def node(tmp_path: Path) -> Iterator[Node]:
     node.write("helpers_conf", PATIENT)
     node.write("Clock.pm", CLOCK)
     node.environment["PERL5OPT"] = f"-I{tmp_path} -MClock"
-    node.write("data/pg_wal/000000010000000000000000", "x" * 256)
+    node.write("data/pg_wal/000000010000000000000000", "\0" * 256)
     lists = {"promote": "a", "unpromoted": "a b"}
     node.environment |= {f"OCF_RESKEY_CRM_meta_notify_{kind}_uname": nodes for kind, nodes in lists.items()}
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=tmp_path / "data") as postmaster:

@@ -146,13 +146,12 @@ def test_an_address_is_known_to_be_of_another_host():
 def test_the_end_of_the_log_can_be_read_without_a_login(primary: Server, standby: Server):
     primary.sql("create table written as select generate_series(1, 1000)", database="postgres")
     until(standby, "select to_regclass('written') is not null")
-    question = (
-        "select pg_wal_lsn_diff(pg_last_wal_receive_lsn(), '0/0')::text, redo_lsn::text from pg_control_checkpoint()"
-    )
-    has, redo = standby.sql(question, database="postgres")[0]
-    for since in (redo, "0/10"):  # the log of that is gone, or another timeline's
-        look = f"print Election::find_end_of_wal(1, Common::parse_lsn('{since}'))"
-        assert perl(standby, look).stdout == has
+    received = "select pg_wal_lsn_diff(pg_last_wal_receive_lsn(), '0/0')::text"
+    for _ in ("in the middle of a file", "after a full file"):
+        ((has,),) = standby.sql(received, database="postgres")
+        assert perl(standby, "print Election::find_end_of_wal(1)").stdout == has
+        ((end,),) = primary.sql("select pg_switch_wal()", "select pg_current_wal_lsn()::text", database="postgres")
+        until(standby, f"select pg_last_wal_receive_lsn() >= '{end}'")
 
 
 # A checkpoint while it is open makes a standby that starts again wait for its end.

@@ -121,7 +121,9 @@ def test_the_nodes_start_together_with_the_newest_copy(node: FakeNode, ahead: in
     assert node.closed == [exchange.GROUP]
 
 
-@pytest.mark.parametrize(("has_commit_fence", "recovery"), [(False, RECOVER), (True, [])])
+@pytest.mark.parametrize(
+    ("has_commit_fence", "recovery"), [(False, RECOVER), (True, ["start pair-keeper", "start standby"])]
+)
 def test_only_the_extended_agent_gets_a_crashed_primary(node: FakeNode, has_commit_fence: bool, recovery: list[str]):
     node.configure(rejoins=True, has_commit_fence=has_commit_fence)
     node.copy, node.peer, node.peer_copy = CRASHED, "waiting", replace(make_copy(), marks=STANDBY)

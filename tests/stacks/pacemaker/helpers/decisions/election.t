@@ -33,12 +33,18 @@ table clear_position => { acts => 'system()' },
     [ 'no position needs no process',       '=',                      read_attribute => '' ];
 
 sub has { return ( 'Server::fetch_rows' => list( @_ ? [@_] : () ) ) }
-my %files = ( control( 5, 40 ), 'data/pg_wal/000000020000000000000002' => 'x' x 16, 'Server::run_program' => 'invalid record at 0/40' );
+sub segment { return ( "data/pg_wal/00000002000000000000000$_[0]" => pack 'x8 Q', 16 * ( $_[1] // $_[0] ) ) }
+my %files = ( control( 5, 40 ), ( map { segment($_) } 2 .. 4 ), 'Server::run_program' => 'invalid record at 0/40' );
+$files{'Server::run_as_owner'} = sub { $_[0]->() };
 table find_position => { %files, acts => 'Server::run_program()' },
     [ 'received WAL counts',                  '= 2 60', has( 60, 50 ) ],
     [ 'and so does WAL from the archive',     '= 2 50', has( 48, 50 ) ],
     [ 'and WAL that is still to be replayed', '*, = 2 64', has( '', 50 ) ],
-    [ 'the WAL is read from the checkpoint',  '*--start 0/28*, = 2 64', has() ],
-    [ 'or from the first file of a timeline', '*--start 0/20*, = 2 64', has(), control( 5, 8 ) ],
+    [ 'only the last two files are read',     '*--start 0/30 --end 0/50*, = 2 64', has() ],
+    [ 'a recycled file is not among them',    '*--start 0/30 --end 0/50*, = 2 64', has(), segment( 5, 1 ) ],
+    [ 'nor is a file before a gap',           '*--start 0/60 --end 0/70*, = 2 64', has(), segment(6) ],
+    [ 'the last file may be full',            '*, = 2 80', has(), 'Server::run_program' => "first record is after 0/30, at 0/38\n" ],
+    [ 'a new timeline may have no WAL yet',   '= 3 50', has( '', 50 ), 'data/pg_wal/000000030000000000000004' => "\0" x 16 ],
     [ 'unread WAL is unknown',                '*, =', has(), 'Server::run_program' => 'was killed' ],
+    [ 'even if some of it has been replayed', '*, =', has( '', 50 ), 'Server::run_program' => 'was killed' ],
     [ 'a rival needs the shutdown checkpoint', '= 1 41', control( 1, 40 ) ];

@@ -73,7 +73,13 @@ table has_successor => { before => \&begin, 'run/db.successors' => '' },
     [ 'a streaming standby can succeed',  '= 1' ],
     [ 'the sole copy has no successor',   '=', 'pair_kept/db.sole' => '' ];
 
-table wait_for_recovery => {}, [ 'the recovery ends', '= 1', ping_server => [ 1, 0 ] ], [ 'the recovery goes on', '= 0', ping_server => 1 ];
+my $replayed = 0;
+table wait_for_recovery => { ping_server => 1, find_replayed => sub { $replayed += 10 }, 'Server::locate_last_segments' => list( 200, 220 ) },
+    [ 'the recovery ends',                '= 1', ping_server => [ 1, 0 ] ],
+    [ 'the replay will end soon',         '= 1' ],
+    [ 'the replay will take long',        '=',   'Server::locate_last_segments' => list( 400, 420 ) ],
+    [ 'the replay has stalled',           '= 0', find_replayed => 190 ],
+    [ 'the replay is not shown',          '= 0', find_replayed => 0 ];
 
 table give_way => { find_caught_up_standby => 'b', ping_server => 1, kill_server => 1, acts => 'kill_server' },
     [ 'the primary gives way',            'kill_server, = 4, says *every commit' ],
