@@ -38,14 +38,15 @@ def test_a_server_for_one_instance() -> None:
         "shared_buffers": "16GB",
         "effective_cache_size": "48GB",
         "maintenance_work_mem": "2GB",
-        "max_wal_size": "32GB",
+        "max_wal_size": "4GB",
+        "wal_compression": "lz4",
         SLOT_BOUND: "256GB",
     }
 
 
 def test_the_smallest_memory_and_the_smallest_disk_decide() -> None:
     settings = derive(replace(LARGE, memory=8 * GB), replace(LARGE, disks={"shop": (DATA, WAL)})).settings
-    assert (settings["shared_buffers"], settings["max_wal_size"], settings[SLOT_BOUND]) == ("2GB", "16GB", "32GB")
+    assert (settings["shared_buffers"], settings["max_wal_size"], settings[SLOT_BOUND]) == ("2GB", "4GB", "32GB")
 
 
 def test_instances_share_the_memory_and_the_disks_that_they_have_in_common() -> None:

@@ -16,6 +16,8 @@ SLOT_BOUND = "max_slot_wal_keep_size"
 UNSIZED = {"shared_buffers": "64MB", "effective_cache_size": "4GB", "maintenance_work_mem": "64MB"}
 UNSIZED |= {"max_wal_size": "1GB"}
 """What a lab's instances have by default, and those that were deployed before these settings were derived."""
+MOST_WAL = 4 * GB
+"""``max_wal_size`` bounds the WAL that a crash replays, and what pg_rewind copies."""
 WORTH_SUGGESTING = 2
 """The factor by which a value has to differ."""
 
@@ -61,7 +63,7 @@ def size_instance(topology: Topology, instance: Instance, nodes: Sequence[Hardwa
         "effective_cache_size": memory * 3 // 4,
         # Each of the three autovacuum workers may use as much.
         "maintenance_work_mem": min(max(memory // 16, 16 * MB), 2 * GB),
-        "max_wal_size": min(max(min(room // (10 if shared else 4) for room, shared in shares), 128 * MB), 32 * GB),
+        "max_wal_size": min(max(min(room // (10 if shared else 4) for room, shared in shares), 128 * MB), MOST_WAL),
         SLOT_BOUND: max(min(room // (4 if shared else 2) for room, shared in shares), 256 * MB),
     }
     if not (topology.measures_disks or topology.limits.derive_settings):
@@ -72,6 +74,8 @@ def size_instance(topology: Topology, instance: Instance, nodes: Sequence[Hardwa
     if is_new:
         if not is_english(topology.locale) and "lc_messages" not in instance.settings:
             settings["lc_messages"] = "C"
+        if instance.postgresql >= 15 and not instance.inherited and "wal_compression" not in instance.settings:
+            settings["wal_compression"] = "lz4"
         return Sizing(instance.name, basis, settings, is_applied=True, current={})
     current = UNSIZED | sized_settings(topology, instance)
     settings = {name: value for name, value in settings.items() if _differs_much(value, current[name])}

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, fields
 from typing import Any
 
 from tuchanka.measure.client.identity import Identity
+from tuchanka.postgres import crash_recovery
 from tuchanka.postgres.readiness import OF_FILES, OF_SERVER, Facts
 
 MONITOR = "pg_monitor"
@@ -60,7 +61,7 @@ OTHERS = {
     # The keeper of a synchronous pair has a session on the primary, and every role may see a session's name.
     "pair_keeper": "exists (select from pg_stat_activity where application_name = 'pair-keeper')",
 }
-EVERYTHING = RIGHTS | POSITIONS | OF_SERVER | OTHERS
+EVERYTHING = RIGHTS | POSITIONS | OF_SERVER | OTHERS | crash_recovery.QUESTIONS
 FILES = OF_FILES
 # Those without pg_monitor are answered, and told nothing.
 NEEDS_MONITOR = ("sync_standbys", "streams", "holders")

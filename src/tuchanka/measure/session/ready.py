@@ -15,6 +15,7 @@ from psycopg import OperationalError, pq
 from tuchanka.base.sizes import size
 from tuchanka.measure.client.identity import rivals, servers
 from tuchanka.measure.session.facts import MONITOR, ONE_STORAGE, Seen
+from tuchanka.postgres.crash_recovery import CrashRecovery, predict_recoveries
 from tuchanka.postgres.dependencies import Dependency, Inventory, compare_inventories, report_lack
 from tuchanka.postgres.durability import find_unsafe_settings
 from tuchanka.postgres.readiness import Reason, awaited, named, of_any, of_primary, of_standby, refuses_writes
@@ -68,6 +69,7 @@ class Readiness:
     primary_unknown: tuple[Reason, ...] = field(default=())
     also: Mapping[str, Sequence[str]] = field(default_factory=dict)
     warnings: tuple[Reason, ...] = ()
+    crash_recovery: tuple[CrashRecovery, ...] = ()
 
     @property
     def holds(self) -> bool:
@@ -126,6 +128,9 @@ def judge(seen: Sequence[Seen], instance: Instance | None = None) -> Readiness:
         tuple(_against(primary)) if primary else (),
         tuple(_unknown(primary, standbys)) if primary else (),
         also,
+        crash_recovery=predict_recoveries(
+            {one.name: one.facts for one in known if one.facts.get("service") not in ONE_STORAGE}
+        ),
     )
     # Only a topology says which settings are intended.
     return replace(found, problems=(*found.problems, *risks)) if instance else replace(found, warnings=risks)

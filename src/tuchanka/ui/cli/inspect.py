@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Mapping
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from itertools import groupby
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -13,7 +13,7 @@ from rich.text import Text
 
 from tuchanka import __version__
 from tuchanka.api.checking import check_topology
-from tuchanka.api.opening import borrow_files, load_applied, load_topology, locate_lab
+from tuchanka.api.opening import borrow_files, load_applied, load_topology, locate_lab, open_as_deployed
 from tuchanka.api.running import run
 from tuchanka.base.errors import Finding, InputError, TopologyError
 from tuchanka.cluster.contract.blueprint import blueprint_of, group_clusters_by_stack
@@ -24,8 +24,10 @@ from tuchanka.machines.doctor import examine
 from tuchanka.manage.adopt import survey
 from tuchanka.manage.adopt.verdicts import restrict_sheet
 from tuchanka.manage.client_timeout import describe_client_timeout, find_client_timeout
+from tuchanka.manage.crash_recovery import read_recoveries
 from tuchanka.manage.install.machines import tree
 from tuchanka.manage.lint.formats import as_github, as_sarif
+from tuchanka.postgres.crash_recovery import HEADING, CrashRecovery
 from tuchanka.topology.differ import differences
 from tuchanka.topology.load import parse
 from tuchanka.topology.prediction import Prediction, RuleResult, TimingSheet
@@ -38,7 +40,12 @@ from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import show, show_json, write_files
 
 
-def timing(context: typer.Context) -> None:
+def timing(
+    context: typer.Context,
+    live: Annotated[
+        bool, typer.Option("--live", help="Ask the running servers, and predict their crash recovery.")
+    ] = False,
+) -> None:
     """Show the timeouts, the rules that they must satisfy, and the predicted outage for each fault."""
     from tuchanka.services.proxy.timing import count_endpoints  # noqa: PLC0415 - check starts sooner without
     from tuchanka.trials.faults.catalogue import reactions  # noqa: PLC0415 - check starts sooner without the faults
@@ -56,11 +63,13 @@ def timing(context: typer.Context) -> None:
         for sheet in blueprint_of(name).make_timing_sheets(read, clusters, reactions(name))
     ]
     of_clients = {cluster.name: find_client_timeout(read, cluster) for cluster in read.clusters}
+    recoveries = _read_recoveries(context) if live else {}
     if settings(context).json:
         data = {name: as_data(sheet) for sheet in sheets for name in sheet.clusters}
         for name, timeout in of_clients.items():
             data[name]["safe_client_timeout_s"] = timeout.seconds
-        show_json(next(iter(data.values())) | {"clusters": data})
+        predicted = {name: {node: r and asdict(r) for node, r in of.items()} for name, of in recoveries.items()}
+        show_json(next(iter(data.values())) | {"clusters": data} | ({"crash_recovery": predicted} if live else {}))
     else:
         for sheet in sheets:
             for table in tables(sheet):
@@ -74,8 +83,25 @@ def timing(context: typer.Context) -> None:
                 show(Text(f"no failover after the loss of {node}: {why}", "bold red"))
             for entry in sheet.unknown:
                 show(Text(f"no prediction: {entry}", "yellow"))
-    if any(sheet.no_failover or sheet.unknown or not all(result.holds for result in sheet.rules) for sheet in sheets):
+        _show_recoveries(recoveries)
+    is_silent = any(None in copies.values() for copies in recoveries.values())
+    if is_silent or any(
+        sheet.no_failover or sheet.unknown or not all(result.holds for result in sheet.rules) for sheet in sheets
+    ):
         raise typer.Exit(1)
+
+
+def _read_recoveries(context: typer.Context) -> dict[str, dict[str, CrashRecovery | None]]:
+    deployment = open_as_deployed(replace(call_of(context), command="status"))  # it needs the same access
+    instances = (instance for cluster in deployment.topology.clusters for instance in cluster.instances)
+    return {instance.name: run(read_recoveries(deployment, instance)) for instance in instances}
+
+
+def _show_recoveries(recoveries: Mapping[str, Mapping[str, CrashRecovery | None]]) -> None:
+    for instance, copies in recoveries.items():
+        show(f"{instance}: {HEADING}")
+        for node, recovery in copies.items():
+            show(f"- {recovery or f'{node}: unknown, because its server does not answer'}")
 
 
 def as_data(sheet: TimingSheet) -> dict[str, Any]:

@@ -10,6 +10,7 @@ import typer
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.session.look import look
 from tuchanka.measure.session.ready import Readiness, Standby
+from tuchanka.postgres.crash_recovery import HEADING
 from tuchanka.postgres.readiness import Reason
 from tuchanka.ui.cli.adopted import load_server_topology
 from tuchanka.ui.cli.measure import CONNINFO, as_node
@@ -74,6 +75,8 @@ def lines(found: Readiness) -> list[str]:
         told += [problem.says, f"  {problem.todo}"]
     for warning in found.warnings:
         told += [f"WARNING: {warning.says}", f"  {warning.todo}"]
+    if found.crash_recovery:
+        told += [HEADING, *(f"- {recovery}" for recovery in found.crash_recovery)]
     return [*told, "Not seen from here:", *(f"- {one}" for one in found.unseen)]
 
 
