@@ -69,6 +69,7 @@ HELP = {
     "tuchanka_pair_synchronous": "1 if the pair's commits wait for its standby, and either node could go on alone.",
     "tuchanka_pair_alone": "1 while the pair's primary acknowledges commits without its standby.",
     "tuchanka_pair_alone_since_seconds": "When the pair's primary began to run alone, in seconds since 1970, or 0.",
+    "tuchanka_pair_time_alone_seconds": "For how long this copy has been the pair's only complete copy, in total.",
     "tuchanka_pair_waiting": "1 if the pair takes no commits until this copy's node is back.",
     "tuchanka_vip_nodes": "Nodes that hold the VIP; should be 1.",
     "tuchanka_machine_problems": "Number of problems with the services of a running machine.",
@@ -235,6 +236,8 @@ def _of_pair(instance: InstanceState, pair: PairState, cluster: str) -> Iterator
         is_awaited = pair.mode == "waiting" and bool(pair.todo) and pair.node == copy.node
         where = {"cluster": cluster, "copy": f"{instance.name} on {copy.node}"}
         yield Figure("tuchanka_pair_waiting", where, float(is_awaited))
+        if copy.node in pair.time_alone:
+            yield Figure("tuchanka_pair_time_alone_seconds", where, pair.time_alone[copy.node].total_s)
 
 
 HOLDS: dict[str, Callable[[float, float], bool]] = {"==": operator.eq, "!=": operator.ne, ">": operator.gt}

@@ -242,10 +242,16 @@ def restarts(state: ClusterState) -> Iterator[str]:
 
 
 def describe_pairs(state: ClusterState) -> Iterator[str]:
-    """Yield the state of each synchronous pair that ``problems`` does not describe."""
+    """Yield the state of each synchronous pair that ``problems`` does not describe, and its time alone."""
     for instance in state.instances:
         if instance.pair and not (instance.pair.is_unhealthy and state.running and state.known):
             yield f"{instance.name} {instance.pair.says}"
+        times = instance.pair.time_alone.values() if instance.pair else ()
+        if total_s := sum(time.total_s for time in times):
+            last = max(times, key=lambda time: time.ended)
+            until = f"; last for {last.last_s} s, until {datetime.fromtimestamp(last.ended, UTC):%Y-%m-%d %H:%M} UTC"
+            least = "at least " * (len(times) < len(instance.copies))
+            yield f"{instance.name} ran alone for {least}{total_s} s in all{until if last.ended else ''}"
 
 
 def _find_plain_reason(state: ClusterState, instance: str, copy: Copy) -> Reason | None:

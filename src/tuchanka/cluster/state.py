@@ -138,6 +138,18 @@ class Copy:
 
 
 @dataclass(frozen=True, slots=True)
+class TimeAlone:
+    """The seconds for which a node has had a pair's only complete copy; ``total_s`` includes a present period.
+
+    The last period before that took ``last_s``, and ``ended`` in seconds since 1970; both are 0 without one.
+    """
+
+    total_s: int
+    last_s: int = 0
+    ended: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class PairState:
     """A synchronous pair with fallback.
 
@@ -145,7 +157,8 @@ class PairState:
     ``waiting`` for; ``since`` is when that node began to run alone, in seconds since 1970. ``says`` completes a
     sentence about the instance, and ``todo`` is empty unless something is wrong. ``held_back`` would not be promoted.
     ``sole`` are the nodes that may have acknowledged commits which the other node lacks. ``blocked``: sessions
-    have waited for a standby for longer than the fallback should take, whatever the mode is.
+    have waited for a standby for longer than the fallback should take, whatever the mode is. ``time_alone`` has the
+    nodes that have answered, if their stack records that time.
     """
 
     mode: Literal["synchronous", "alone", "waiting"]
@@ -156,6 +169,7 @@ class PairState:
     held_back: str = ""
     sole: tuple[str, ...] = ()
     blocked: bool = False
+    time_alone: Mapping[str, TimeAlone] = field(default_factory=dict, hash=False)
 
     @property
     def is_unhealthy(self) -> bool:

@@ -20,7 +20,7 @@ from tuchanka.cluster.health import ADVISORY, problems
 from tuchanka.cluster.monitoring.dashboard import dashboard
 from tuchanka.cluster.monitoring.exposition import as_figures
 from tuchanka.cluster.monitoring.prometheus import registry, rules
-from tuchanka.cluster.state import ClusterState, Copy, DeviceState, PairState
+from tuchanka.cluster.state import ClusterState, Copy, DeviceState, PairState, TimeAlone
 from tuchanka.postgres.readiness import Kind, Reason
 from tuchanka.services.zabbix.service import template
 from tuchanka.stacks.common import on_duty
@@ -99,7 +99,8 @@ def test_blocked_commits_of_a_pair_are_critical_in_any_mode(mode: Any, todo: str
 
 def test_every_figure_is_told_and_explained() -> None:
     device = DeviceState(A, "fence-a", nodes=(B,), failed=False, askable=True)
-    pairs = tuple(replace(one, pair=PairState("synchronous", B, "is synchronous")) for one in HEALTHY.instances)
+    pair = PairState("synchronous", B, "is synchronous", time_alone={A: TimeAlone(5)})
+    pairs = tuple(replace(one, pair=pair) for one in HEALTHY.instances)
     seen = [
         (CLUSTER, replace(HEALTHY, devices=(device,), instances=pairs)),
         (test_reports.CLUSTER, test_reports.seen()),

@@ -1,6 +1,6 @@
 import pytest
 
-from tuchanka.measure.analysis.roles import Redundancy, handovers, promoted, redundancy
+from tuchanka.measure.analysis.roles import Redundancy, handovers, measure_time_alone, promoted, redundancy
 from tuchanka.measure.analysis.trial_record import Watched
 from tuchanka.measure.events.kinds import RoleProbe, Streaming
 
@@ -68,3 +68,21 @@ def test_who_had_more(of_c: list[tuple[float, int | None]], behind: dict[str, in
     assert promoted(watched, over, ()).known
     # One that the fault hit may be cut off with what it has.
     assert promoted(watched, over, ("c",)).behind == {}
+
+
+@pytest.mark.parametrize(
+    ("first", "commits", "alone_s"),
+    [
+        ("sync", [(0, 9)], 2),
+        ("sync", [(0.5, 0.5), (2.5, 2.5)], 1),
+        ("quorum", [(3.5, 9)], 0),
+        ("async", [(0, 9)], None),
+    ],
+    ids=["a fallback", "commits wait at first", "commits wait throughout", "asynchronous"],
+)
+def test_a_primary_is_alone_while_it_acknowledges_commits_without_its_standby(
+    first: str, commits: list[tuple[float, float]], alone_s: float | None
+):
+    states = ({"b": f"streaming/{first}"}, {}, {"b": "catchup/async"}, {"b": f"streaming/{first}"})
+    seen = streaming(*((t, "a", state) for t, state in enumerate(states)))
+    assert measure_time_alone(seen.streaming, commits) == alone_s

@@ -1,7 +1,8 @@
 """Which node was primary when, which standbys followed it, and who held the VIPs. Pure."""
 
+from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import groupby, pairwise
 
@@ -161,6 +162,20 @@ def redundancy(watched: Watched, injected: float) -> Redundancy | None:
     short = [index + 1 for index, one in enumerate(seen) if _missing(watched, one)]
     after = seen[max(short + silent) :] if short or silent else []
     return Redundancy(bool(short or silent), after[0].t if after else None, _missing(watched, seen[-1]))
+
+
+def measure_time_alone(states: Sequence[Streaming], acknowledged: Iterable[Span]) -> float | None:
+    """Return for how long a primary acknowledged commits without a synchronous standby; None if it never had one."""
+    if not any(state.is_synchronous for state in states):
+        return None
+    spans = _joined(tuple(acknowledged))
+
+    def has_commit(begin: float, end: float) -> bool:
+        index = bisect_left(spans, begin, key=lambda span: span[1])
+        return index < len(spans) and spans[index][0] <= end
+
+    periods = ((a.t, min(b.t, a.t + SILENT_S)) for a, b in pairwise(states) if not a.is_synchronous)
+    return sum((end - begin for begin, end in periods if begin < end and has_commit(begin, end)), 0.0)
 
 
 def _missing(watched: Watched, seen: Streaming) -> tuple[str, ...]:

@@ -18,7 +18,14 @@ from tuchanka.measure.analysis.commits import LoadFigures, commits, load_figures
 from tuchanka.measure.analysis.objectives import Recovery, measure_recovery
 from tuchanka.measure.analysis.outages import LATE_S, Outage, Reads, away, caused, later_reads, outages, reads, waits
 from tuchanka.measure.analysis.phases import PHASES, POINTS, Anatomy, anatomy
-from tuchanka.measure.analysis.roles import Redundancy, dual_primary_s, handovers, redundancy, shared_s
+from tuchanka.measure.analysis.roles import (
+    Redundancy,
+    dual_primary_s,
+    handovers,
+    measure_time_alone,
+    redundancy,
+    shared_s,
+)
 from tuchanka.measure.analysis.trial_record import TrialRecord, Watched, trial_records
 from tuchanka.measure.events.journal import Fencing, JournalRule, fencings
 from tuchanka.measure.events.kinds import Event
@@ -104,12 +111,16 @@ class Safety:
 
 @dataclass(frozen=True, slots=True)
 class Restoration:
-    """How long until all was as before; ``began``: there was a restore; ``unattended``: it took no command."""
+    """How long until all was as before; ``began``: there was a restore; ``unattended``: it took no command.
+
+    ``alone_s``: for how long a synchronous instance acknowledged commits on one node only, also before the fault.
+    """
 
     began: bool
     restored_s: float | None
     redundancy_s: float | None
     unattended: bool = False
+    alone_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -284,11 +295,14 @@ def _safety(trial: TrialRecord) -> Safety:
 def _restoration(trial: TrialRecord, again: Redundancy | None) -> Restoration:
     restore = trial.restore
     healthy = next((t for t in trial.healthy if restore and t >= restore.t), None)
+    commits = [(write.t, write.t) for write in trial.own.writes if write.outcome in {"acknowledged", "warned"}]
+    commits += ((served.due, served.t) for served in trial.own.served)
     return Restoration(
         began=restore is not None,
         restored_s=_since(restore.t if restore else None, healthy),
         redundancy_s=_since(trial.injected, again.back if again else None),
         unattended=trial.rejoin is not None and not trial.rejoin.problem,
+        alone_s=measure_time_alone(trial.own.streaming, commits),
     )
 
 

@@ -215,6 +215,11 @@ class Streaming(Event):
     due: float
     standbys: dict[str, str]
 
+    @property
+    def is_synchronous(self) -> bool:
+        """Whether commits wait for one of the standbys."""
+        return any(state.endswith(("/sync", "/quorum")) for state in self.standbys.values())
+
 
 @dataclass(frozen=True, slots=True)
 class VipHolders(Event):

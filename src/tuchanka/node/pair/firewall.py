@@ -10,7 +10,7 @@ from tuchanka.node.pair.host import Host
 from tuchanka.node.pair.settings import Settings
 
 LOG = logging.getLogger(__name__)
-FIRST_LINK_PORT = 5405
+COROSYNC_PORT = 5405
 NFT_S = 2.0
 REJOIN_S = 0.4
 """How long Corosync needs after a pause until the link to the peer is up."""
@@ -45,9 +45,9 @@ def list_link_ports(configuration: str) -> list[int]:
 
     A pair has only one peer, so the port identifies its packets, whichever address a link uses.
     """
-    defaults = (FIRST_LINK_PORT + int(link) for link in re.findall(r"(?m)^\s*ring([0-7])_addr\s*:", configuration))
+    defaults = (COROSYNC_PORT + int(link) for link in re.findall(r"(?m)^\s*ring([0-7])_addr\s*:", configuration))
     chosen = map(int, re.findall(r"(?m)^\s*mcastport\s*:\s*(\d+)", configuration))
-    return sorted(port for port in {FIRST_LINK_PORT, *defaults, *chosen} if port < 1 << 16)
+    return sorted(port for port in {COROSYNC_PORT, *defaults, *chosen} if port < 1 << 16)
 
 
 class Firewall:

@@ -60,6 +60,12 @@ class Host:
         except FileNotFoundError:
             return None
 
+    def measure_age(self, path: str) -> int:
+        """Return the whole seconds since one of the keeper's own files was written; 0 if the file does not exist."""
+        with suppress(FileNotFoundError):
+            return max(int(time.time()) - int(os.stat(path).st_mtime), 0)
+        return 0
+
     def read_corosync_conf(self) -> str:
         """Return Corosync's configuration, or nothing if it cannot be read: the first link has a known port."""
         try:

@@ -53,8 +53,12 @@ class LocalCopy:
         if not sole:
             self.name_standbys(None)
         self.record_epoch(0)
+        alone_s = 0 if sole else self.host.measure_age(self.files.sole)
         self.host.replace_file(self.files.sole, "" if sole else None, durable=True)
         self._was_sole = sole
+        if alone_s:
+            total_s = sum(self._read_numbers(self.files.time_alone)[:1]) + alone_s
+            self._write_evidence(self.files.time_alone, f"{total_s} {alone_s}\n")
 
     def repair_marks(self) -> None:
         """Write the marks again if their files were deleted."""
@@ -187,6 +191,8 @@ class LocalCopy:
         text = None if names is None else f"synchronous_standby_names = '{names}'\n"
         if text and not names and self._has_failover_slots:  # consumers wait for the standby exactly when commits do
             text += "synchronized_standby_slots = ''\n"
+        if text and not names:  # pg_rewind would copy recycled segments, and the peer's slot soon leaves none anyway
+            text += "wal_recycle = off\n"
         changes = text != self.host.read_file(self.files.names)
         if changes:
             self.host.replace_file(self.files.names, text)

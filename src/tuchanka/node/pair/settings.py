@@ -38,6 +38,11 @@ class PairFiles:
         return f"{self.kept}/{self.instance}.watched"
 
     @property
+    def time_alone(self) -> str:
+        """Has the seconds for which this copy has been sole, in total and the last time; written when that ends."""
+        return f"{self.kept}/{self.instance}.time-alone"
+
+    @property
     def names(self) -> str:
         """Overrides ``synchronous_standby_names``; postgresql.conf includes the file if it exists."""
         return f"{self.run}/{self.instance}.conf"

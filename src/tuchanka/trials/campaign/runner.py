@@ -272,6 +272,7 @@ def outcome(verdict: Verdict) -> str:
     )
     redundancy_s = verdict.restoration.redundancy_s if verdict.restoration.unattended else None
     rejoin = f"; redundant after {redundancy_s:.0f} s without a command" if redundancy_s else ""
+    rejoin += f"; {alone_s:.1f} s alone" if (alone_s := verdict.restoration.alone_s) else ""
     if service.reaction_s is None:
         return f"recovered, no write outage{application}{rejoin}"
     late = f" ({service.noticed_late})" if service.noticed_late else ""

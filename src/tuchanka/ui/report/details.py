@@ -83,6 +83,11 @@ def details(verdict: Verdict) -> list[Figure]:
             seconds(verdict.restoration.redundancy_s),
             "from the fault until every standby was streaming again",
         ),
+        *(
+            [Figure("Running alone", never(alone_s), "commits were acknowledged without a synchronous standby")]
+            if (alone_s := verdict.restoration.alone_s) is not None
+            else []
+        ),
         Figure(
             "Healthy again",
             seconds(verdict.restoration.restored_s),

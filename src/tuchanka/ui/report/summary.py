@@ -40,6 +40,7 @@ def _trial(verdict: Verdict) -> dict[str, Any]:
         **asdict(verdict.safety),
         "restored_s": verdict.restoration.restored_s,
         "redundancy_s": verdict.restoration.redundancy_s,
+        "alone_s": verdict.restoration.alone_s,
         "unattended": verdict.restoration.unattended,
         **asdict(verdict.recording),
         "load": None if verdict.load is None else asdict(verdict.load),

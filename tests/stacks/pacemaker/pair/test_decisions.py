@@ -1,17 +1,25 @@
 """What tuchanka makes of a pair: its state in words, the cold start, the lint and the timeouts."""
 
+import os
+import subprocess
+import time
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from tests.refusals import raises_code
 from tuchanka.api.checking import check_topology
 from tuchanka.base.errors import RestoreRefused
-from tuchanka.cluster.state import Copy, InstanceState
+from tuchanka.cluster.health import describe_pairs
+from tuchanka.cluster.state import Copy, InstanceState, TimeAlone
+from tuchanka.node.pair.local_copy import LocalCopy
+from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.postgres.controldata import ControlData
 from tuchanka.node.restore.pair_marks import Marks
 from tuchanka.node.restore.ranking import Found
+from tuchanka.stacks.pacemaker.observe import pairs
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport, judge_pair, read_keepers
 from tuchanka.stacks.pacemaker.restore.cold_start import make_cold_plan
 from tuchanka.stacks.pacemaker.timing import qdevice
@@ -59,6 +67,34 @@ def test_the_state_is_told_in_words(
 def test_a_keeper_that_does_not_run_leaves_only_its_mark():
     shown = {"pair a": "17", "pair b": '-\n{"complete": true, "ticket": true, "why": ""}', "pair c": ""}
     assert read_keepers(shown) == {"a": KeeperReport(17), "b": READY}
+
+
+def test_the_time_alone_adds_up_from_the_keepers_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    files = PairFiles("krogan2", str(tmp_path), str(tmp_path))
+    monkeypatch.setattr(pairs, "PairFiles", lambda _: files)
+    copy = LocalCopy(str(tmp_path), files)
+
+    def read_time_alone() -> TimeAlone:
+        ((heading, script),) = pairs.list_sections(CLUSTER, A).items()
+        shown = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False).stdout
+        return read_keepers({heading: shown.strip()})["krogan2"].time_alone
+
+    assert read_time_alone() == TimeAlone(0)
+    for hours in (1, 2, 4):
+        copy.set_sole(sole=False)
+        copy.set_sole(sole=True)
+        os.utime(files.sole, (0, time.time() - 3600 * hours))
+    alone = read_time_alone()
+    assert (alone.total_s // 3600, alone.last_s // 3600, alone.ended > 0) == (7, 2, True)
+
+
+@pytest.mark.parametrize(("nodes", "total"), [((A, B), "150"), ((A,), "at least 75")])
+def test_status_tells_the_time_alone(nodes: tuple[str, ...], total: str):
+    pair = judge_pair(instance("primary"), dict.fromkeys(nodes, replace(READY, time_alone=TimeAlone(75, 12, 60))))
+    state = SimpleNamespace(instances=[replace(instance("primary"), pair=pair)], running=True, known=True)
+    assert [*describe_pairs(state)][
+        -1
+    ] == f"shop ran alone for {total} s in all; last for 12 s, until 1970-01-01 00:01 UTC"
 
 
 def plan(a: Found, b: Found):

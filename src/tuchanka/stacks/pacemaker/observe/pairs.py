@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
-from tuchanka.cluster.state import InstanceState, PairState
+from tuchanka.cluster.state import InstanceState, PairState, TimeAlone
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.topology.types import Cluster
 
@@ -21,13 +21,16 @@ class KeeperReport:
     why: str = ""
     blocked: str = ""
     outdated: bool = False
+    time_alone: TimeAlone | None = None
 
 
 def list_sections(cluster: Cluster, node: str) -> dict[str, str]:
     """Return section → the shell command that shows the files of one keeper."""
     pairs = (PairFiles(pair.name) for pair in cluster.instances if pair.is_pair and node in pair.nodes)
     return {
-        f"pair {files.instance}": f"stat --format=%Y {files.sole} || echo -; cat {files.report}" for files in pairs
+        f"pair {files.instance}": f"echo $(stat --format=%Y {files.sole} || echo -; date +%s; "
+        f"cat {files.time_alone} && stat --format=%Y {files.time_alone}); cat {files.report}"
+        for files in pairs
     }
 
 
@@ -41,7 +44,8 @@ def read_keepers(sections: Mapping[str, str]) -> dict[str, KeeperReport]:
 
 
 def _read_keeper(text: str) -> KeeperReport:
-    since, _, report = text.partition("\n")
+    times, _, report = text.partition("\n")
+    since, *numbers = times.split(" ")
     told = json.loads(report) if report.endswith("}") else {}
     return KeeperReport(
         int(since) if since.isdecimal() else None,
@@ -51,7 +55,16 @@ def _read_keeper(text: str) -> KeeperReport:
         why=told.get("why", ""),
         blocked=told.get("blocked", ""),
         outdated=told.get("outdated", False),
+        time_alone=_read_time_alone(since, numbers),
     )
+
+
+def _read_time_alone(since: str, numbers: list[str]) -> TimeAlone | None:
+    """The numbers are the node's time, and then those of ``PairFiles.time_alone`` with that file's time."""
+    if len(numbers) not in {1, 4} or not all(map(str.isdecimal, numbers)):
+        return None
+    now, total_s, last_s, ended, *_ = *map(int, numbers), 0, 0, 0
+    return TimeAlone(total_s + (max(now - int(since), 0) if since.isdecimal() else 0), last_s, ended)
 
 
 def judge_pair(instance: InstanceState, keepers: Mapping[str, KeeperReport]) -> PairState | None:
@@ -67,7 +80,8 @@ def judge_pair(instance: InstanceState, keepers: Mapping[str, KeeperReport]) -> 
             says = f"is running alone on {found.node}, but each commit waits until pair-keeper cancels the wait"
         todo = f"correct the cause; 'journalctl -t pair-keeper' on {instance.primary} has the details"
         found = replace(found, says=f"{says} ({cause})", todo=todo, blocked=True)
-    return found and replace(found, sole=sole)
+    time_alone = {node: keeper.time_alone for node, keeper in keepers.items() if keeper.time_alone}
+    return found and replace(found, sole=sole, time_alone=time_alone)
 
 
 def _judge_with_primary(

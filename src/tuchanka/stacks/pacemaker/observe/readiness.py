@@ -16,6 +16,7 @@ from tuchanka.base.waiting import paced
 from tuchanka.cluster.state import Copy, InstanceState
 from tuchanka.machines.systems.port_claims import find_starting_units
 from tuchanka.node.crm import CIB, COMMIT_AGENT
+from tuchanka.node.pair.firewall import COROSYNC_PORT
 from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.node.postgres.replicator import trust_file, verifying, why_not_in
 from tuchanka.postgres.readiness import Kind, Reason
@@ -26,7 +27,6 @@ from tuchanka.topology.found import FoundInstance
 from tuchanka.topology.types import Cluster, Instance
 
 COROSYNC = "/etc/corosync/corosync.conf"
-COROSYNC_PORT = 5405
 LAST_RECORDS = "/var/lib/tuchanka/last-record"
 """Has a file for each instance whose promotion the agent has refused (``last_record.pl``)."""
 ANYWAY = 100_000

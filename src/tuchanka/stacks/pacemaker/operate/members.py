@@ -15,11 +15,12 @@ from tuchanka.machines.systems import system_of
 from tuchanka.machines.systems.system import PAF, PAF_PACKAGE
 from tuchanka.node.corosync import QNETD_PORT
 from tuchanka.node.crm import CIB
+from tuchanka.node.pair.firewall import COROSYNC_PORT
 from tuchanka.node.postgres.identity import forget_identifier
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.pacemaker.observe.nodes import observe
-from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC, COROSYNC_PORT
+from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.operate.control import START_S, start_node, stop_node
 from tuchanka.stacks.pacemaker.operate.setup import (
     CLIENT,

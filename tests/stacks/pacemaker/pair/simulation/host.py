@@ -57,6 +57,9 @@ class SimulatedHost:
     def exists(self, path: str) -> bool:
         return self.node.data.is_standby if path == "/data/standby.signal" else path in self.files
 
+    def measure_age(self, path: str) -> int:
+        return int(path in self.files)
+
     def replace_file(self, path: str, text: str | None, *, durable: bool = False) -> None:
         if not path.endswith("/report"):
             self.node.begin_effect(self.process, f"removes {path}" if text is None else f"writes {text!r} to {path}")
