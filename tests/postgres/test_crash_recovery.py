@@ -33,6 +33,7 @@ def test_a_server_that_hides_its_lsn_gets_no_prediction():
 @pytest.mark.skipif(not binaries(), reason="needs PostgreSQL")
 def test_the_prediction_grows_with_the_wal_until_a_checkpoint():
     with created(binaries()) as server:
+        server.sql("checkpoint")
         flood = "select pg_logical_emit_message(true, '', repeat('x', 20 << 20))"
         answers = {work: json.loads(server.sql(work, together(QUESTIONS))[0][0]) for work in (flood, "checkpoint")}
     before, after = predict_recoveries(answers)

@@ -15,6 +15,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 # Emulation needs the example's timeouts, and leaves no CPU time for an archive or for notifications.
 TOPOLOGY = EXAMPLE.read_text().replace("witness = true\n", f"witness = true\n{COMMIT_FENCE}{HEALING}")
 TOPOLOGY = TOPOLOGY.partition("standby_vips")[0] + SYNCHRONOUS
+# A withdrawal starts dozens of processes before it disarms the watchdog.
+TOPOLOGY = TOPOLOGY.replace("[timing]\n", "[timing]\nwatchdog_s = 60\nstonith_watchdog_timeout_ms = 130000\n")
 STRICT = NODES[0]
 """This node's watchdog has ``nowayout`` from its second boot on."""
 PSQL = ("setpriv", "--reuid=postgres", "/usr/lib/postgresql/17/bin/psql", "-XAtqc")

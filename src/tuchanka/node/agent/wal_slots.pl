@@ -61,7 +61,35 @@ SQL
     Server::fetch_rows("SELECT pg_create_physical_replication_slot( name, true ) FROM ( $missing ) AS missing ( name )");
     my @needed = -e $STANDBY_SIGNAL ? list_standby_targets( keys %addresses ) : list_primary_targets(%addresses);
     Server::fetch_rows( sprintf $ADVANCE, join ', ', @needed ) if @needed;
+    follow_checkpoints( keys %addresses ) if @needed && -e $STANDBY_SIGNAL;
     return;
+}
+
+# A standby's restartpoint may lag by minutes. After a failover, pg_rewind would copy that WAL for nothing, so the primary's slot
+# moves on to the checkpoint that both copies have. And like the primary, the standby hastens the checkpoint of a new timeline.
+sub follow_checkpoints {
+    my $slot = name_slot( $_[0] );
+    my ($row) = Server::fetch_rows( <<"SQL" ) or return;
+SELECT current_setting( 'primary_conninfo' ), timeline_id < received_tli, current_setting( 'server_version_num' )::int >= 150000
+  AND flushed_lsn - restart_lsn > pg_size_bytes( current_setting( 'wal_keep_size' ) )
+FROM pg_control_checkpoint(), pg_stat_wal_receiver LEFT JOIN pg_replication_slots AS slot ON slot.slot_name = '$slot'
+SQL
+    my ( $conninfo, $has_new_timeline, $retains_wal ) = @{$row};
+    my ($shared) = @_ == 1 && $retains_wal eq 't' ? read_primarys_slots( $conninfo, $NODE ) : ();
+    Server::fetch_rows( <<"SQL" ) if $shared;
+SELECT pg_replication_slot_advance( slot_name, '$shared' ) FROM pg_replication_slots
+WHERE slot_name = '$slot' AND restart_lsn < least( '$shared', pg_last_wal_replay_lsn() )
+SQL
+    Server::fetch_rows( 'CHECKPOINT', 3600 ) if $has_new_timeline eq 't';
+    return;
+}
+
+# Returns the LSN of the primary's slot for each node, which is empty if there is no such slot.
+sub read_primarys_slots {
+    my ( $conninfo, @nodes ) = @_;
+    my @commands = map { 'READ_REPLICATION_SLOT ' . name_slot($_) } @nodes;
+    my $answer   = Server::query_other_node( "$conninfo connect_timeout=2 application_name=resource-agent", 4, @commands );
+    return $answer =~ m{^\w*\|([0-9A-F/]*)\|\d*$}mg;
 }
 
 # Returns rows of a slot's name and the position from which its copy needs WAL; NULL for a copy that is away.
@@ -81,9 +109,7 @@ sub list_standby_targets {
     my ($row) = Server::fetch_rows(q{SELECT current_setting( 'primary_conninfo' ) FROM pg_stat_wal_receiver WHERE status = 'streaming'}) or return;
     my @positions = ('');
     if ( @nodes > 1 ) {
-        my $conninfo = "$row->[0] connect_timeout=2 application_name=resource-agent";
-        my @commands = map { 'READ_REPLICATION_SLOT ' . name_slot($_) } @nodes;
-        @positions = Server::query_other_node( $conninfo, 4, @commands ) =~ m{^\w*\|([0-9A-F/]*)\|\d*$}mg;
+        @positions = read_primarys_slots( $row->[0], @nodes );
         return if @positions != @nodes || 1 != grep { $_ eq '' } @positions;
     }
     return map { sprintf "( '%s'::name, %s )", name_slot($_), shift(@positions) =~ s/^(.+)$/'$1'::pg_lsn/r || 'pg_last_wal_replay_lsn()' } @nodes;

@@ -7,6 +7,7 @@ set -eu
 root=${TUCHANKA_ROOT-}
 cib=$root/var/lib/pacemaker/cib/cib.xml
 keeper=$root/run/tuchanka-pair
+step_s=$(((${SBD_WATCHDOG_TIMEOUT:-5} + 4) / 5)) # a slow machine has a long watchdog
 
 refuse() {
     echo "the node is reset, because $1" >&2
@@ -58,8 +59,8 @@ case ${MONITOR_SERVICE_RESULT-} in
     *) exit 0 ;; # sbd could not start, or has left the reset to the watchdog
 esac
 grep -q ':/system.slice/pair-withdraw.service$' "$root/proc/self/cgroup" || refuse "its control groups are unknown"
-timeout 1 corosync-quorumtool -s | grep -q '^Quorate: *No' || refuse "sbd was not killed for a loss of quorum"
-timeout 1 sh -c 'while systemctl is-active --quiet pacemaker; do sleep 0.02; done' || refuse "Pacemaker is running"
+timeout "$step_s" corosync-quorumtool -s | grep -q '^Quorate: *No' || refuse "sbd was not killed for a loss of quorum"
+timeout "$step_s" sh -c 'while systemctl is-active --quiet pacemaker; do sleep 0.02; done' || refuse "Pacemaker is running"
 
 systemctl stop --no-block tuchanka-rejoin.service corosync.service
 directories=$(read_parameter pgsqlms datadir)

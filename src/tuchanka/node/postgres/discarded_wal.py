@@ -18,11 +18,14 @@ KEPT = 10
 FILE_S = 120.0
 HISTORY = "pg_read_file('pg_wal/' || left(pg_walfile_name(pg_current_wal_lsn()), 8) || '.history', 0, 1 << 20, true)"
 """SQL for the history of a primary's timeline."""
-# Arguments: pg_wal, the size of a segment. The first page of a recycled segment has another position than its name.
+# Arguments: pg_wal, the size of a segment, the first LSN that matters.
+# The first page of a recycled segment has another position than its name.
 WRITTEN = """\
 cd "$1" || exit 0
 for file in ????????????????????????; do
-    position=$((0x$(echo "$file" | cut -c 9-16) << 32 | 0x$(echo "$file" | cut -c 17-24) * $2))
+    number=${file#????????}
+    position=$((0x${number%????????} << 32 | 0x${number#????????} * $2))
+    [ $((position + $2)) -gt "$3" ] || continue
     [ "$(od -An -j8 -N8 -tu8 "$file" | tr -d ' ')" != "$position" ] || echo "$file"
 done
 """
@@ -100,7 +103,7 @@ async def save_wal(machine: Runner, paths: InstancePaths, wal: DiscardedWal) -> 
         DeploymentError: a segment can't be copied.
     """
     source = f"{paths.data}/pg_wal"
-    listing = ["sh", "-c", WRITTEN, "wal", source, str(wal.segment_bytes)]
+    listing = ["sh", "-c", WRITTEN, "wal", source, str(wal.segment_bytes), str(lsn(wal.begin))]
     listed = await run_long(machine, listing, user="postgres", what="the listing of the WAL", check=False)
     for file in filter(wal.includes, listed.stdout.split()):
         argv = ["sh", "-ec", COPY, "save-wal", f"{source}/{file}", wal.directory]

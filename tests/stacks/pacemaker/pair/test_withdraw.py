@@ -48,7 +48,7 @@ def run_script(root: Path, changes: dict[str, str], *words: str, **variables: st
     (root / "proc/13/cwd").symlink_to("/shop")
     environment = {"PATH": os.defpath, "TUCHANKA_ROOT": str(root), "SBD_WATCHDOG_DEV": str(root / "watchdog")}
     environment |= {"MONITOR_SERVICE_RESULT": "signal", **variables}
-    script = f"{COMMANDS}{render_withdrawal_files(CLUSTER, 'debian')[PROGRAM].content}"
+    script = f"{COMMANDS}{render_withdrawal_files(CLUSTER, 'debian', 5)[PROGRAM].content}"
     return subprocess.run(
         ["sh", "-c", script, "withdraw", *words], env=environment, timeout=HANGS_S, check=False
     ).returncode
@@ -109,9 +109,9 @@ def test_an_sbd_that_cannot_start_causes_no_reboot_loop(tmp_path: Path):
 
 
 def test_other_clusters_keep_their_reset():
-    assert not render_withdrawal_files(replace(CLUSTER, rejoin="manual"), "debian")
+    assert not render_withdrawal_files(replace(CLUSTER, rejoin="manual"), "debian", 5)
     assert not render_withdrawal_files(
-        replace(CLUSTER, fencing=replace(CLUSTER.fencing, commit_fence=False)), "debian"
+        replace(CLUSTER, fencing=replace(CLUSTER.fencing, commit_fence=False)), "debian", 5
     )
 
 

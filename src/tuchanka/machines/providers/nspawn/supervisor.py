@@ -468,6 +468,7 @@ def nspawn_command(spec: SupervisorSpec, watchdog: Path | None) -> list[str]:
         f"--network-bridge={spec.bridge}",
         *([f"--bind={watchdog}:/dev/watchdog"] if watchdog else []),
         "--capability=CAP_IPC_LOCK",  # corosync and sbd lock their memory
+        "--system-call-filter=pidfd_getfd",  # as on a server, a copy leaves room on the link
         "--resolv-conf=off",
         "--timezone=off",
         "--link-journal=no",

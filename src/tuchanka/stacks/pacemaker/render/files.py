@@ -236,7 +236,7 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     files |= (
         command_files(cluster, machine)
         | fencing_files(cluster, machine)
-        | render_withdrawal_files(cluster, topology.family)
+        | render_withdrawal_files(cluster, topology.family, timing.watchdog_s)
     )
     files |= archive_files(topology, cluster, machine, timing) | render_pair_files(cluster, machine, timing)
     files |= render_role_check_files(cluster, machine) | render_rejoin_files(cluster, machine)

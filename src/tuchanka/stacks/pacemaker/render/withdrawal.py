@@ -24,7 +24,7 @@ Type=oneshot
 EnvironmentFile={{sbd}}
 ExecStart={PROGRAM}
 ExecStopPost={PROGRAM} conclude
-TimeoutStartSec=15
+TimeoutStartSec={{timeout_s}}
 TimeoutStopSec=2
 NotifyAccess=all
 TimeoutStartFailureMode=kill
@@ -45,10 +45,12 @@ TEXTS = {f"{UNITS}/{UNIT}": SERVICE, f"{UNITS}/sbd.service.d/withdraw.conf": AFT
 WITHDRAWAL_PATHS = (PROGRAM, *TEXTS)
 
 
-def render_withdrawal_files(cluster: Cluster, family: Family) -> dict[str, File]:
+def render_withdrawal_files(cluster: Cluster, family: Family, watchdog_s: int) -> dict[str, File]:
     """Return path → file. With the commit fence, no commit depends on the reset; the rejoin brings the node back."""
     if not (cluster.heals_itself and cluster.fencing.commit_fence and cluster.fencing.watchdog):
         return {}
     program = File(read_node_file("pair/withdraw.sh"), mode=0o755)
     sbd = locate_environment(family, "sbd")
-    return {PROGRAM: program} | {path: File(text.format(sbd=sbd)) for path, text in TEXTS.items()}
+    return {PROGRAM: program} | {
+        path: File(text.format(sbd=sbd, timeout_s=max(watchdog_s + 10, 15))) for path, text in TEXTS.items()
+    }

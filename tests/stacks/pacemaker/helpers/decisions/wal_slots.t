@@ -18,3 +18,11 @@ table list_standby_targets => { 'Server::fetch_rows' => list( ['host=x'] ), args
     [ 'one slot follows the replay',        '= *copy_on_b*replay_lsn*', args => ['b'] ],
     [ 'other slots follow the primary',     '= *copy_on_b*replay_lsn*copy_on_c*0/A*', output => "||\nphysical|0/A|1\n" ],
     [ 'without an answer no slot moves',    '=' ];
+
+sub shows { return ( 'Server::fetch_rows' => list( [ 'host=b', @_ ] ) ) }
+table follow_checkpoints => { args => ['b'], read_primarys_slots => list('0/50'), acts => 'read_primarys_slots Server::fetch_rows' },
+    [ 'little WAL needs no login at the primary', '*fetch_rows, =', shows( 'f', 'f' ) ],
+    [ "much WAL follows the primary's slot",      '*fetch_rows, read_primarys_slots, *fetch_rows, =', shows( 'f', 't' ) ],
+    [ 'but not without an answer',                '*fetch_rows, read_primarys_slots, =', shows( 'f', 't' ), read_primarys_slots => list() ],
+    [ 'nor if the primary is one of several',     '*fetch_rows, =', shows( 'f', 't' ), args => [qw(b c)] ],
+    [ 'a new timeline gets a restartpoint',       '*fetch_rows, *fetch_rows, =', shows( 't', 'f' ) ];
