@@ -5,7 +5,7 @@ An event's write outage is the sum of all gaps between acknowledged commits, wit
 power or a network. Redundancy counts from the return of the power or the network to a lasting synchronous standby.
 Takes about half an hour, and removes its labs. With ``--only`` or ``--event``, nothing is recorded.
 
-``--headline`` measures the README's table instead, in about a quarter of an hour: the medians of three rounds of a
+``--medians`` measures another table instead, in about a quarter of an hour: the medians of three rounds of a
 crash, a switchover and both power losses, on the first two labs.
 """
 
@@ -51,14 +51,14 @@ EVENTS = {
     "cable of the primary": ("unlink", "primary", 30),
 }
 """The fault, its target, and its seconds."""
-HEADLINE = {
+REPEATED = {
     "crash of PostgreSQL": ("kill-postgres", "primary", 0),
     "switchover": ("switchover", "cluster", 0),
     **{event: EVENTS[event] for event in ("power loss of the standby", POWER_LOSS)},
 }
 """In this order, both nodes boot in each round, so that no crash counts as a repeated crash."""
-HEADLINE_LABS, HEADLINE_ROUNDS = {"Pacemaker": "recommended pair", "Patroni": "Patroni"}, 3
-GAP_S, SILENT_S, LASTING_S, GIVE_UP_S = 0.5, 2.0, 5.0, 180.0
+REPEATED_LABS, REPEATED_ROUNDS = {"Pacemaker": "recommended pair", "Patroni": "Patroni"}, 3
+GAP_S, SILENT_S, LASTING_S, GIVE_UP_S = 0.5, 2.0, 5.0, 300.0
 GOAL_SHARE, GOAL_FAST_S = 1 / 2, 3.0
 
 
@@ -72,12 +72,14 @@ class Client:
 
     def __init__(self, writer: Writer) -> None:
         self.writer, self.synchronous_since, self.synchronous_at = writer, 0.0, 0.0
+        self.states: list[Streaming] = []
 
     def note(self, event: Event) -> None:
         self.writer.note(event)
         if not isinstance(event, Streaming):
             return
-        if {"streaming/sync", "streaming/quorum"}.isdisjoint(event.standbys.values()):
+        self.states.append(event)
+        if not event.is_synchronous:
             self.synchronous_at = 0.0
             return
         if event.t > self.synchronous_at + SILENT_S:
@@ -137,7 +139,7 @@ async def find_roles(lab: Lab) -> tuple[str, str]:
 
 
 async def measure_event(lab: Lab, client: Client, event: str) -> Figures:
-    (cluster,), (name, role, seconds) = lab.topology.clusters, (EVENTS | HEADLINE)[event]
+    (cluster,), (name, role, seconds) = lab.topology.clusters, (EVENTS | REPEATED)[event]
     (standby, primary), fault = await find_roles(lab), CATALOGUE[name]
     hit = {"primary": primary, "standby": standby}.get(role, cluster.name)
     if fault.family == "operations":  # as the operation's own command does
@@ -183,27 +185,27 @@ def describe(figures: Figures) -> str:
     return f"{figures.outage_s:.1f} s, redundant after {figures.redundancy_s:.0f} s"
 
 
-def measure_headline(out: Path) -> None:
-    rows: dict[str, dict[str, str]] = {event: {} for event in reversed(HEADLINE)}
-    for name, column in HEADLINE_LABS.items():
+def measure_medians(out: Path) -> None:
+    rows: dict[str, dict[str, str]] = {event: {} for event in reversed(REPEATED)}
+    for name, column in REPEATED_LABS.items():
         with create_lab(out / name, TOPOLOGIES[name]) as lab:
-            medians = asyncio.run(measure_events(lab, [*HEADLINE], out / name, HEADLINE_ROUNDS))
+            medians = asyncio.run(measure_events(lab, [*REPEATED], out / name, REPEATED_ROUNDS))
         for event, row in rows.items():
             row[column] = describe(medians[event])
-    record("headline", "benchmarks/unattended.py --headline", rows)
+    record("idle events", "benchmarks/unattended.py --medians", rows)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--out", type=lambda text: Path(text).resolve(), required=True)
     parser.add_argument("--only", action="append", choices=TOPOLOGIES)
-    parser.add_argument("--event", action="append", choices=EVENTS | HEADLINE)
-    parser.add_argument("--headline", action="store_true")
+    parser.add_argument("--event", action="append", choices=EVENTS | REPEATED)
+    parser.add_argument("--medians", action="store_true")
     wanted, found = parser.parse_args(), {}
-    if wanted.headline:
+    if wanted.medians:
         if wanted.only or wanted.event:
-            parser.error("--headline excludes --only and --event")
-        measure_headline(wanted.out)
+            parser.error("--medians excludes --only and --event")
+        measure_medians(wanted.out)
         return 0
     for name in wanted.only or TOPOLOGIES:
         folder = wanted.out / name.replace(", ", "-")
@@ -213,7 +215,7 @@ def main() -> int:
     if wanted.only or wanted.event:
         return 0
     rows = {
-        event: {name: describe(found[name][event]) for name in ([FAST] if event in HEADLINE else found)}
+        event: {name: describe(found[name][event]) for name in ([FAST] if event in REPEATED else found)}
         for event in EVENTS
     }
     record("unattended events", "benchmarks/unattended.py", rows)

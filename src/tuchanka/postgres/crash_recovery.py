@@ -15,7 +15,7 @@ QUESTIONS = {
 }
 """Fact → SQL. PostgreSQL has ``pg_stat_wal`` from version 14 on."""
 # Calibrated with the crashes of benchmarks/busy.py. A full-page image also stands for the write of its page.
-START_S, RECORD_S, IMAGE_S = 1.0, 2e-6, 3e-5
+START_S, RECORD_S, IMAGE_S = 1.0, 4e-6, 6e-5
 USUAL_MIX = {"bytes": 16 << 20, "records": 50_000, "images": 2_000}
 """For a primary whose statistics cover less WAL than this."""
 HEADING = "Predicted crash recovery, with storage as fast as a local SSD:"

@@ -1,0 +1,211 @@
+"""Ordinary events under load, beside Patroni: ``sudo .venv/bin/python benchmarks/busy.py --out DIR``.
+
+``docs/reference/figures.md`` describes the method. The labs run in turn, for about an hour in all, and are removed.
+A run goes on with the series that ``DIR`` has, and records its tables when all series are there. The exit status is 1
+if a goal is missed. A lost commit, or a pair that needs a command, ends the program.
+"""
+
+import argparse
+import asyncio
+import json
+import statistics
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from random import Random
+from typing import NamedTuple
+
+import shop
+from results import LOAD, record, watch_host
+from unattended import FAST, POWER_LOSS, TOPOLOGIES, Client, create_lab, find_roles, run_client
+
+from tuchanka.base.waiting import truth, wait_until
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.rejoin import pause_rejoin, reset_rejoin, resume_rejoin
+from tuchanka.manage.crash_recovery import read_recoveries
+from tuchanka.measure.analysis.roles import measure_time_alone
+from tuchanka.trials.campaign.evidence import keep_evidence
+from tuchanka.trials.campaign.unattended import wait_for_rejoin
+from tuchanka.trials.faults.catalogue import CATALOGUE
+from tuchanka.trials.faults.targets import make_target
+
+ROUND_TRIP_MS, BANDWIDTH_MBIT, FAILOVER_S = 10, 400, 90
+SWITCHOVER, CRASH, SWITCH, BLACKOUT = "switchover", "crash of a backend", "reboot of the switch", "blackout"
+INDEX, INDEX_LOSS = "`CREATE INDEX`", "power loss during `CREATE INDEX`"
+FAULTS = (POWER_LOSS, INDEX_LOSS, CRASH, SWITCH, BLACKOUT)
+EVENTS, DARK_S = (SWITCHOVER, *FAULTS, INDEX), {SWITCH: 20, BLACKOUT: 3}
+IN_CATALOGUE = {POWER_LOSS: "power-off", INDEX_LOSS: "power-off", SWITCH: "network-outage", BLACKOUT: "full-blackout"}
+BULK_ROWS = (50_000, 100_000, 200_000)
+"""The update before each event, by round."""
+WRITTEN, INDEX_PART = "select pg_current_wal_lsn() - '0/0';", 100 << 20
+"""The power fails when the index has written this much WAL, about a quarter."""
+
+
+class Series(NamedTuple):
+    lab: str
+    databases: int
+    events: Sequence[str]
+
+
+OURS, THEIRS, SMALL, QUICK = "recommended pair", "Patroni", "0.5 GB", "fast"
+SERIES = {
+    SMALL: Series("Pacemaker", 1, (POWER_LOSS, CRASH)),
+    OURS: Series("Pacemaker", 10, EVENTS),
+    THEIRS: Series("Patroni", 10, EVENTS),
+    QUICK: Series(FAST, 10, (POWER_LOSS,)),
+}
+
+
+class Trial(NamedTuple):
+    """The last three figures are from before the event; ``bulk_alone_s`` is the time alone during batch jobs."""
+
+    outage_s: float
+    redundancy_s: float
+    bulk_alone_s: float
+    transactions_per_s: float
+    wal_mb: float
+    predicted_recovery_s: float
+
+
+Trials = Mapping[str, Sequence[Trial]]
+
+
+async def strike(lab: Lab, client: Client, event: str, primary: str) -> float:
+    """Play an event, and return when the power or the network was back, or else when the event took effect."""
+    if event == CRASH:
+        await lab.machine(primary).run(["pkill", "-KILL", "--newest", "--full", "^postgres: .* shop shop0 "])
+        return time.monotonic()
+    (cluster,), fault = lab.topology.clusters, CATALOGUE[IN_CATALOGUE.get(event, event)]
+    hit = cluster.name if event in {SWITCHOVER, *DARK_S} else primary
+    target = make_target(lab, cluster, cluster.instances[0], fault, hit, primary)
+    if event == SWITCHOVER:  # as the operation's own command does
+        await pause_rejoin(lab, cluster)
+    back = struck = await fault.apply(target)
+    if fault.name == "power-off":
+        serves = truth(lambda: max(client.writer.acknowledged.values()) > struck + 1)
+        await wait_until(serves, deadline_s=FAILOVER_S, what="the failover")
+    if event != SWITCHOVER:
+        await asyncio.sleep(DARK_S.get(event, 3))
+        back = time.monotonic()
+    await fault.heal(target)
+    if event == SWITCHOVER:
+        await resume_rejoin(lab, cluster)
+    return back
+
+
+async def play(lab: Lab, client: Client, event: str, databases: int, rows: int, random: Random) -> Trial:
+    if event == SWITCHOVER and (problem := await wait_for_rejoin(lab, lab.topology.clusters[0])):
+        sys.exit(problem)
+    (_, primary), bulk_began = await find_roles(lab), time.monotonic()
+    rate = await shop.measure_rate(lab, primary, databases)
+    update = shop.UPDATE.format(random.randrange(shop.ROWS - rows), rows)
+    await shop.query(lab, primary, shop.DROP_INDEX if event in {INDEX, INDEX_LOSS} else update, "shop0")
+    await shop.wait_for_replay(lab, primary)
+    recovery = (await read_recoveries(lab, lab.topology.clusters[0].instances[0]))[primary]
+    if recovery is None:
+        sys.exit(f"{primary} does not answer before the {event}")
+    written = int(await shop.query(lab, primary, WRITTEN))
+    job = asyncio.create_task(shop.query(lab, primary, shop.INDEX if event in {INDEX, INDEX_LOSS} else "", "shop0"))
+
+    async def is_building() -> bool:
+        return int(await shop.query(lab, primary, WRITTEN)) > written + INDEX_PART
+
+    if event == INDEX_LOSS:
+        await wait_until(is_building, deadline_s=FAILOVER_S, interval_s=0.2, what="the index's WAL")
+    began = time.monotonic()
+    if event != INDEX_LOSS:
+        await job
+    back = bulk_ended = time.monotonic()
+    if event != INDEX:
+        back = await strike(lab, client, event, primary)
+    await asyncio.gather(job, return_exceptions=True)  # the power loss has ended the job
+    redundancy_s = await client.wait_for_redundancy(back)
+    states = [state for state in client.states if bulk_began - 2 < state.t < bulk_ended]
+    alone_s = measure_time_alone(states, [(t, t) for t in client.writer.acknowledged.values()])
+    outage_s = client.sum_outages(began, back if event in DARK_S else 0.0)
+    alone_s = bulk_ended - bulk_began if alone_s is None else alone_s
+    return Trial(outage_s, redundancy_s, alone_s, rate, recovery.wal_bytes / 2**20, recovery.seconds)
+
+
+async def play_series(lab: Lab, series: Series, folder: Path) -> Trials:
+    """Each round has another amount of WAL and another order of events, which are the same for both stacks."""
+    (cluster,), trials = lab.topology.clusters, {event: list[Trial]() for event in series.events}
+    await shop.create_databases(lab, series.databases)
+    try:
+        async with shop.run_clients(lab, series.databases), run_client(lab) as client:
+            for rows in BULK_ROWS:
+                random = Random(rows)  # noqa: S311 - repeatable
+                await reset_rejoin(lab, cluster)
+                for event in random.sample(series.events, len(series.events)):
+                    trials[event].append(await play(lab, client, event, series.databases, rows, random))
+                    figures = (f"{name} {value:.1f}" for name, value in trials[event][-1]._asdict().items())
+                    print(time.strftime("%T"), f"{event}: {', '.join(figures)}", flush=True)
+    finally:
+        await keep_evidence(lab, cluster, folder, series.databases)
+    if lost := await client.writer.count_lost():
+        sys.exit(f"{lost} acknowledged commits are lost; see {folder}")
+    return trials
+
+
+def describe(event: str, median: Trial) -> str:
+    redundancy = f"redundant after {median.redundancy_s:.0f} s" if event != INDEX else "synchronous throughout"
+    return f"{median.outage_s:.1f} s, {'alone' if event == INDEX and median.bulk_alone_s else redundancy}"
+
+
+def report(found: Mapping[str, Trials]) -> int:
+    """Record the medians, print each goal, and return the exit status."""
+    medians = {
+        name: {event: Trial(*map(statistics.median, zip(*trials[event], strict=True))) for event in trials}
+        for name, trials in found.items()
+    }
+    for table, names in (("headline", (OURS, THEIRS)), ("other busy pairs", (SMALL, QUICK))):
+        rows = {
+            event: {name: describe(event, medians[name][event]) for name in names if event in medians[name]}
+            for event in medians[names[0]]
+        }
+        record(table, "benchmarks/busy.py", rows)
+
+    def compare(other: str, figure: str, events: Sequence[str]) -> float:
+        ours, others = (sum(getattr(medians[name][event], figure) for event in events) for name in (OURS, other))
+        return float(ours / others)
+
+    goals = {
+        "summed outage of the faults, by Patroni's": (compare(THEIRS, "outage_s", FAULTS), 0.4),
+        **{f"outage of {event}, by Patroni's": (compare(THEIRS, "outage_s", [event]), 1) for event in EVENTS},
+        "summed time to redundancy, by Patroni's": (compare(THEIRS, "redundancy_s", FAULTS), 0.7),
+        "seconds alone in batch jobs": (sum(t.bulk_alone_s for trials in found[OURS].values() for t in trials), 0),
+        "seconds of a power loss under fast": (medians[QUICK][POWER_LOSS].outage_s, 3),
+        "outage at 5 GB, by 0.5 GB": (compare(SMALL, "outage_s", SERIES[SMALL].events), 1.5),
+        "time to redundancy at 5 GB, by 0.5 GB": (compare(SMALL, "redundancy_s", SERIES[SMALL].events), 1.5),
+    }
+    for goal, (value, most) in goals.items():
+        print(f"{'met' if value <= most else 'MISSED'}: {goal}: {value:.2f}, at most {most}")
+    return int(any(value > most for value, most in goals.values()))
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--out", type=lambda text: Path(text).resolve(), required=True)
+    parser.add_argument("--only", action="append", choices=SERIES, help="play only this series now")
+    wanted = parser.parse_args()
+    files = {name: wanted.out / f"{name}.json" for name in SERIES}
+    missing = [name for name in SERIES if name in (wanted.only or SERIES) and not files[name].exists()]
+    for kind in dict.fromkeys(SERIES[name].lab for name in missing):
+        folder = wanted.out / f"{kind.replace(', ', '-')}-{time.strftime('%H%M%S')}"
+        with create_lab(folder, shop.enlarge(TOPOLOGIES[kind], ROUND_TRIP_MS, BANDWIDTH_MBIT)) as lab:
+            for name in (name for name in missing if SERIES[name].lab == kind):
+                print(name, flush=True)
+                trials = asyncio.run(play_series(lab, SERIES[name], folder))
+                if objection := LOAD.find_objection():
+                    sys.exit(f"{name}: not recorded, because {objection}")
+                files[name].write_text(json.dumps(trials), encoding="utf-8")
+    if not all(file.exists() for file in files.values()):
+        return 0
+    stored = {name: json.loads(file.read_bytes()) for name, file in files.items()}
+    return report({name: {e: [Trial(*t) for t in of[e]] for e in of} for name, of in stored.items()})
+
+
+if __name__ == "__main__":
+    watch_host()
+    sys.exit(main())
