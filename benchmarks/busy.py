@@ -80,7 +80,7 @@ async def strike(lab: Lab, client: Client, event: str, primary: str) -> float:
     hit = cluster.name if event in {SWITCHOVER, *DARK_S} else primary
     target = make_target(lab, cluster, cluster.instances[0], fault, hit, primary)
     if event == SWITCHOVER:  # as the operation's own command does
-        await pause_rejoin(lab, cluster)
+        await pause_rejoin(lab, cluster, command="switchover")
     back = struck = await fault.apply(target)
     if fault.name == "power-off":
         serves = truth(lambda: max(client.writer.acknowledged.values()) > struck + 1)

@@ -143,7 +143,7 @@ async def measure_event(lab: Lab, client: Client, event: str) -> Figures:
     (standby, primary), fault = await find_roles(lab), CATALOGUE[name]
     hit = {"primary": primary, "standby": standby}.get(role, cluster.name)
     if fault.family == "operations":  # as the operation's own command does
-        await pause_rejoin(lab, cluster)
+        await pause_rejoin(lab, cluster, command="switchover")
     target, began = make_target(lab, cluster, cluster.instances[0], fault, hit, primary), time.monotonic()
     took_effect = await fault.apply(target)
     await asyncio.sleep(seconds)

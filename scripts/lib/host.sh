@@ -160,7 +160,8 @@ update_packages() {
 }
 
 # Debian's packages start what they bring, and at each boot again; only the tests want these, and start their own.
-own_services="patroni.service etcd.service haproxy.service pgbouncer.service pacemaker.service logd.service ssh.service ssh.socket"
+own_services="patroni.service etcd.service haproxy.service pgbouncer.service pacemaker.service logd.service ssh.service ssh.socket
+    prometheus-alertmanager.service"
 
 without_services() {
     command -v systemctl >/dev/null || { "$@"; return; }

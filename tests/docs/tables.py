@@ -18,6 +18,7 @@ from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
 from tuchanka.measure.analysis.transactions.judge import ANOMALIES, MODELS, STRONG
 from tuchanka.measure.events.kinds import KINDS
 from tuchanka.measure.load.habits import HABITS
+from tuchanka.node.events import log
 from tuchanka.postgres.effective import GUARDED
 from tuchanka.stacks.pacemaker.timing.derive import KEYS, timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import PROFILES, Timing
@@ -119,6 +120,9 @@ TABLES: Mapping[str, Callable[[], str]] = {
     ),
     "checks": lambda: table(["check", "guarantee"], ([one.name, one.promise] for one in EXAMINERS)),
     "events": lambda: table(["kind", "meaning"], events()),
+    "node events": lambda: table(
+        ["kind", "role", "meaning"], ([f"`{kind}`", *meaning] for kind, meaning in log.KINDS.items())
+    ),
     "alarms": lambda: table(
         ["alarm", "severity", "after", "condition"],
         ([f"`{one.name}`", one.severity, f"{one.seconds} s", one.says] for one in ALARMS),

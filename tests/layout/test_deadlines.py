@@ -27,6 +27,7 @@ GROWS = re.compile(
     re.IGNORECASE | re.MULTILINE,
 )
 INDEPENDENT = {
+    "cluster/monitoring/events.py UNREAD_S": "is the delay of an alarm",
     "cluster/deployment/late_address.py WAIT_S": "waits for an IP address at boot",
     "manage/apply/adopted.py EARLIER_S": "waits for a change of files or of the CIB",
     "stacks/common/replacing.py REPLACE_S": "replaces configuration files",

@@ -107,6 +107,6 @@ def test_a_deployed_pair_keeps_every_commit_and_heals_after_a_power_loss(bed: Be
     wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
     count = "runuser -u postgres -- psql -p 5432 -Atc 'select pg_is_in_recovery(), count(*) from orders'"
     wait_for(lambda: bed.on("pg1", count) == f"t|{ORDERS + 1}\n", "the rows on the old primary", every=1)
-    events = {"promoted pg2", "running-alone pg2", "rejoined pg1"}
+    events = {"incident pg2"}
     wait_for(lambda: events <= read_events(chat), "the notifications", every=1)
     wait_for(lambda: not bed.tuchanka("archive", "status", check=False).returncode, "a complete archive", every=3)

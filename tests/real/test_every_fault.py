@@ -5,13 +5,15 @@ With ``LOAD=habits``, or another value of ``--load``, the cluster has large mach
 
 import json
 import os
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import CLUSTER, RealLab
+from tests.real.lab import CLUSTER, NODES, RealLab
+from tests.real.messages import CAUSES, ON_CALL, read_time, wait_until_settled
 from tests.real.pairs import LARGE_AND_DISTANT, RECOMMENDED, run_trial, start_pair
 from tuchanka.api.injecting import explain_unavailable
 from tuchanka.machines.providers.registry import kind
@@ -23,7 +25,7 @@ LOAD = os.environ.get("LOAD")
 # Only long tests are recorded, and the durations under a load must not determine the shards.
 pytestmark = [pytest.mark.lab, pytest.mark.apart, *([] if LOAD else [pytest.mark.long])]
 
-TEXT = LARGE_AND_DISTANT if LOAD else RECOMMENDED
+TEXT = ON_CALL + (LARGE_AND_DISTANT if LOAD else RECOMMENDED)
 TOPOLOGY = parse(TEXT, "pair.toml")
 # The faults of other services and of devices need their own labs: services/test_faults, test_routed, test_fencing.
 FITTING = [fault for fault in CATALOGUE.values() if not unfit(fault, TOPOLOGY, TOPOLOGY.cluster(CLUSTER))]
@@ -52,9 +54,31 @@ def test_a_campaign_takes_every_possible_fault_by_default(started: RealLab) -> N
 
 @pytest.mark.parametrize("fault", POSSIBLE)
 def test_the_pair_recovers(pair: RealLab, tmp_path: Path, fault: str) -> None:
+    wait_until_settled(pair)
+    primary = pair.primary
     trial = run_trial(pair, fault, tmp_path, *(("--load", LOAD) if LOAD else ()))
     assert not trial["uncounted"]
     assert not trial["lost"] or "commits" in CATALOGUE[fault].exempt, trial["failures"]
     assert trial["recovered"], trial["failures"]
     assert trial["unattended"] or CATALOGUE[fault].needs_command
     assert pair.state()["problems"] == []
+    check_messages(pair, fault, primary, tmp_path)
+
+
+def check_messages(lab: RealLab, fault: str, primary: str, out: Path) -> None:
+    history = map(json.loads, (out / "history.jsonl").read_text().splitlines())
+    moments = {event["kind"]: event["t"] + time.time() - time.monotonic() for event in history if "t" in event}
+    messages = wait_until_settled(lab, moments["trial-started"])
+    assert [message["state"] for message in messages[-1:]] in ([], ["closed"])
+    if CATALOGUE[fault].family == "operations":
+        assert messages == []
+    if fault in CAUSES:
+        role, kinds = CAUSES[fault]
+        machines = {"primary": {primary}, "standby": {*NODES} - {primary}, "both": {*NODES}, "either": set()}[role]
+        right = [
+            read_time(message) - moments["fault-injected"]
+            for message in messages
+            if machines <= {*message["machines"].split()} and not kinds.isdisjoint(message["causes"].split())
+        ]
+        assert right, f"no message names {machines} and one of {kinds}"
+        print(f"\n{fault} was named after {right[0]:.0f} s, and took {len(messages)} messages")  # noqa: T201

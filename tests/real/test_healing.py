@@ -310,6 +310,21 @@ def test_a_node_without_its_data_directory_waits(pair: RealLab) -> None:
     wait_for_redundancy(pair)
 
 
+def test_a_primary_without_room_for_a_wal_segment_is_not_promoted_again(pair: RealLab) -> None:
+    primary, standby, ballast = pair.primary, pair.standby, "/var/lib/postgresql/ballast"
+    fill = f"fallocate -l $(($(df -B1 --output=avail {DATA} | tail -n 1) - (8 << 20))) {ballast}"
+    write = "create table if not exists full_disk (n int); insert into full_disk values (1); select pg_switch_wal()"
+    pair.execute(primary, "sh", "-ec", f"{fill}; while runuser -u postgres -- psql -qc '{write}'; do :; done")
+    wait_for(
+        lambda: pair.state()["instances"][0]["copies"][NODES.index(standby)]["in_recovery"] is False,
+        "a failover",
+        every=1,
+    )
+    assert "disk-full" in pair.run("events", "--since", "5m", "--json").stdout
+    pair.execute(primary, "rm", ballast)
+    wait_for(pair.is_healthy, "the rejoin", seconds=UP_S, every=2)
+
+
 def test_a_primary_whose_disk_was_full_rejoins_when_there_is_space(pair: RealLab) -> None:
     old = pair.primary
     pair.run("fault", "inject", "data-disk-full", old)

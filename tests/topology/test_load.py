@@ -6,7 +6,7 @@ import pytest
 
 from tuchanka.base.errors import TopologyError
 from tuchanka.cluster.contract.blueprint import require_usable
-from tuchanka.topology import failover, services, types
+from tuchanka.topology import failover, monitoring, services, types
 from tuchanka.topology.failover import ALL, STOCK, Helpers
 from tuchanka.topology.key import key_of
 from tuchanka.topology.load import default_text, load, parse
@@ -249,7 +249,10 @@ def test_each_helper_has_a_key_and_stock_switches_all_of_them_off():
 
 def test_every_class_with_keys_is_a_table_and_no_key_is_declared_twice():
     classes = {
-        kind for module in (types, services, failover) for kind in vars(module).values() if isinstance(kind, type)
+        kind
+        for module in (types, services, failover, monitoring)
+        for kind in vars(module).values()
+        if isinstance(kind, type)
     }
     assert {kind for kind in classes if is_dataclass(kind) and any(map(key_of, fields(kind)))} == set(TABLES)
     for kind, keys in ONLY_IN_THE_FILE.items():

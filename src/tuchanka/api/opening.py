@@ -54,7 +54,7 @@ MANAGED = ADOPTED | {"apply", "switchover", "standby", "unstandby", "maintenance
 """The commands that accept an adopted cluster with ``managed = true``."""
 DEPLOYED = MANAGED | {
     *("forget", "up", "cluster", "fence", "update", "upgrade", "move", "jobs", "notify", "heartbeat", "psql", "uri"),
-    *("render", "archive", "roles", "watchdog", "reboot", "hand-back", "acceptance"),
+    *("render", "archive", "roles", "watchdog", "reboot", "hand-back", "acceptance", "events"),
 }
 """The commands that accept servers that ``apply`` has deployed. Other commands fail when they load the topology."""
 BESIDE_REJOIN = frozenset({"test", "fault", "patience", "power-on", "power-off", "reset", "fence", "move"})
@@ -374,7 +374,7 @@ def lock_lab(call: Call, *, create: bool = False) -> Iterator[Lab]:
 def _pause_rejoin(call: Call, deployment: Lab | Servers) -> Iterator[None]:
     """Keep the nodes from repairing what the block stops on purpose."""
     if call.command not in BESIDE_REJOIN:
-        run(pause_rejoin(deployment))
+        run(pause_rejoin(deployment, command=call.command))
     try:
         yield
     finally:

@@ -6,12 +6,12 @@ alarm. What it leaves, a node that has to be restored, is one alarm, and not one
 
 import operator
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
-from tuchanka.cluster.health import NO_HINDRANCE, list_endangered_slots, list_reported_problems
+from tuchanka.cluster.findings import COMMAND, Finding
+from tuchanka.cluster.health import ADVISORY, NO_HINDRANCE, list_findings
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, PairState
-from tuchanka.postgres.readiness import Kind
 from tuchanka.topology.types import Cluster
 
 
@@ -19,13 +19,18 @@ from tuchanka.topology.types import Cluster
 class Figure:
     """One gauge with its labels, of which ``cluster`` is always one.
 
-    ``causes`` are the beginnings of those lines of ``health.problems`` that explain the value.
+    ``causes`` are the texts of the findings that explain the value.
     """
 
     name: str
     labels: dict[str, str]
     value: float
     causes: tuple[str, ...] = ()
+
+    @property
+    def about(self) -> str:
+        """The node, instance, copy or VIP that is measured, or else the cluster."""
+        return next((name for label, name in self.labels.items() if label != "cluster"), self.labels["cluster"])
 
 
 HELP = {
@@ -53,6 +58,8 @@ HELP = {
     "tuchanka_instance_certificates_expiring": "Certificates that have expired, or soon will, on all copies.",
     "tuchanka_instance_slots_holding_vacuum": "Replication slots that hold back VACUUM, on all copies.",
     "tuchanka_instance_slots_at_risk": "Failover slots that would not survive a failover.",
+    "tuchanka_instance_archive_behind": "1 if WAL has waited for the archive for more than five minutes.",
+    "tuchanka_archive_waiting_seconds": "The age of the oldest WAL segment that waits for the archive, or 0.",
     "tuchanka_archive_verify_passed_seconds": "When the archive last passed its verification, in seconds since 1970.",
     "tuchanka_archive_verify_duration_seconds": "The duration of the last successful verification.",
     "tuchanka_archive_restore_passed_seconds": "When a test restore last succeeded, in seconds since 1970.",
@@ -75,16 +82,10 @@ HELP = {
     "tuchanka_machine_problems": "Number of problems with the services of a running machine.",
     "tuchanka_alarm": "1 while the condition holds; the label 'after' has the seconds until the alert fires.",
 }
-COUNTED: Mapping[Kind, str] = {
-    "durability": "tuchanka_instance_unsafe_settings",
-    "drift": "tuchanka_instance_settings_differing",
-    "checksum": "tuchanka_instance_damaged_databases",
-    "backup": "tuchanka_instance_backup_problems",
-    "expiry": "tuchanka_instance_certificates_expiring",
-    "vacuum": "tuchanka_instance_slots_holding_vacuum",
-}
-"""The kind of a finding → the metric that counts such findings."""
-SLOTS_AT_RISK = "tuchanka_instance_slots_at_risk"
+COUNTED = (*ADVISORY.values(), "SlotAtRisk")
+"""The alarms whose metric is the number of an instance's advisory findings."""
+OF_ONE_NODE = ("NeedsAdministrator", "ServiceFailing", *COUNTED)
+"""The alarms that one node's answer can prove, whatever the other nodes would say."""
 
 
 def figures_of(
@@ -103,19 +104,21 @@ def figures_of(
     elsewhere = {name: lines for name, lines in services.items() if name not in nodes}
     found = [Figure("tuchanka_cluster_unread", {"cluster": name}, 1.0) for name in unread]
     for number, (cluster, state) in enumerate(clusters):
-        # A server that takes part and doesn't let us in: without the primary's word every figure would be wrong.
+        # A server that takes part and doesn't let us in: without the primary's word most figures would be wrong.
         shut = {node.name: (node.silence,) for node in state.nodes if node.why_silent and node.online}
         unseen = state.is_undetermined or any(instance.primary in shut for instance in state.instances)
         is_partial = any(instance.is_primary_unknown for instance in state.instances) and state.quorum.quorate
-        found.append(Figure("tuchanka_cluster_unread", {"cluster": state.name}, float(unseen or is_partial)))
+        unread_figure = Figure("tuchanka_cluster_unread", {"cluster": state.name}, float(unseen or is_partial))
+        found.append(_explain(unread_figure, list_findings(state, cluster)))
+        ours = {node.name: services[node.name] for node in cluster.nodes if node.name in services}
+        shown = ours | ({} if unseen else shut) | ({} if number else elsewhere)
+        measured = figures(cluster, state, shown, has_other_problems=any(elsewhere.values()))
         if unseen:
+            silent = {node.name for node in state.nodes if node.silent}
+            proven = (figure for figure in measured if figure.value and ALARM_OF.get(figure.name) in OF_ONE_NODE)
+            found += (figure for figure in proven if figure.about not in silent)
             continue
-        ours = {node.name: services[node.name] for node in cluster.nodes if node.name in services} | shut
-        wrong = (
-            *list_reported_problems(state, cluster),
-            *(line for lines in (ours | elsewhere).values() for line in lines),
-        )
-        found += figures(cluster, state, wrong, ours | ({} if number else elsewhere))
+        found += measured
         found += [
             Figure("tuchanka_instance_jobs_stuck", {"cluster": state.name, "instance": one.name}, jobs[one.name])
             for one in cluster.instances
@@ -125,14 +128,24 @@ def figures_of(
 
 
 def figures(
-    cluster: Cluster, state: ClusterState, problems: Sequence[str], services: Mapping[str, Sequence[str]]
+    cluster: Cluster, state: ClusterState, services: Mapping[str, Sequence[str]], *, has_other_problems: bool = False
 ) -> Iterator[Figure]:
-    """Yield every figure of a cluster as it was seen.
+    """Yield every figure of a cluster as it was seen; ``services`` has the problems of each machine."""
+    findings = [*list_findings(state, cluster)]
+    findings += (Finding(line, ("ServiceFailing",), machine) for machine in services for line in services[machine])
+    yield Figure("tuchanka_cluster_healthy", {"cluster": state.name}, float(not findings and not has_other_problems))
+    yield from (_explain(figure, findings) for figure in _measure_cluster(cluster, state, services))
 
-    ``problems`` are why it isn't healthy, ``services`` maps machines to what their services say is wrong.
-    """
+
+def _explain(figure: Figure, findings: Iterable[Finding]) -> Figure:
+    """Give a figure the findings of its alarm. The value of a figure that one node can prove is their number."""
+    alarm = ALARM_OF.get(figure.name, "")
+    causes = tuple(finding.text for finding in findings if finding.explains(alarm, figure.about))
+    return replace(figure, causes=causes, value=len(causes) if alarm in OF_ONE_NODE else figure.value)
+
+
+def _measure_cluster(cluster: Cluster, state: ClusterState, machines: Iterable[str]) -> Iterator[Figure]:
     yield from (Figure(f"tuchanka_cluster_{name}", {"cluster": state.name}, value) for name, value in _whole(state))
-    yield Figure("tuchanka_cluster_healthy", {"cluster": state.name}, float(not problems))
     for node in state.nodes:
         labels = {"cluster": state.name, "node": node.name}
         yield Figure("tuchanka_node_online", labels, float(node.online))
@@ -140,22 +153,19 @@ def figures(
             yield Figure("tuchanka_node_watchdog", labels, float(node.watchdog == "armed"))
         yield Figure("tuchanka_node_failures", labels, len(node.lasting))
         if cluster.heals_itself and not node.silent:
-            waits = tuple(line for line in problems if line.startswith(f"{node.name} waits for an administrator"))
-            yield Figure("tuchanka_node_needs_administrator", labels, len(waits), waits)
+            yield Figure("tuchanka_node_needs_administrator", labels, 0)
     for device in state.devices:
         labels = {"cluster": state.name, "node": device.node}
         yield Figure("tuchanka_node_fencing_device", labels, float(not device.silent))
     away = {node.name for node in state.nodes if not node.online}
-    for machine, found in services.items():
-        if machine not in away:
-            labels = {"cluster": state.name, "machine": machine}
-            yield Figure("tuchanka_machine_problems", labels, len(found), (f"{machine}: ",))
+    for machine in (machine for machine in machines if machine not in away):
+        yield Figure("tuchanka_machine_problems", {"cluster": state.name, "machine": machine}, 0)
     for instance in state.instances:
         labels = {"cluster": state.name, "instance": instance.name}
         yield from (Figure(f"tuchanka_instance_{name}", labels, value) for name, value in _of(instance))
-        blocks = _find_blocks(instance)
-        yield Figure("tuchanka_instance_commits_blocked", labels, float(bool(blocks)), blocks)
-        yield from _count_findings(instance, labels)
+        yield from (Figure(name, labels, 0) for name, alarm in ALARM_OF.items() if alarm in COUNTED)
+        gauges = {name: value for copy in instance.copies for name, value in copy.gauges.items()}
+        yield from (Figure(f"tuchanka_{name}", labels, value) for name, value in gauges.items())
         if instance.pair:
             yield from _of_pair(instance, instance.pair, state.name)
         for copy in instance.copies:
@@ -164,16 +174,6 @@ def figures(
         yield Figure(f"tuchanka_cluster_{name}", {"cluster": state.name}, count)
     for vip in (vip for vip in state.vips if not state.is_vip_unknown(vip)):
         yield Figure("tuchanka_vip_nodes", {"cluster": state.name, "vip": vip.name}, len(vip.nodes))
-
-
-def _count_findings(instance: InstanceState, labels: dict[str, str]) -> Iterator[Figure]:
-    for kind, name in COUNTED.items():
-        findings = _list_findings(instance, kind)
-        yield Figure(name, labels, len(findings), findings)
-    slots = list_endangered_slots(instance)
-    yield Figure(SLOTS_AT_RISK, labels, len(slots), slots)
-    gauges = {name: value for copy in instance.copies for name, value in copy.gauges.items()}
-    yield from (Figure(f"tuchanka_{name}", labels, value) for name, value in gauges.items())
 
 
 def _measure_copy(state: ClusterState, instance: str, copy: Copy) -> Iterator[Figure]:
@@ -209,22 +209,8 @@ def _of(instance: InstanceState) -> Iterator[tuple[str, float]]:
     yield "standbys_missing", max(0, len(instance.copies) - 1 - len(streaming) - unknown)
     yield "lag_bytes", max((copy.lag_bytes or 0 for copy in streaming), default=0)
     yield "waiting_bytes", max((copy.waiting_bytes or 0 for copy in instance.copies), default=0)
-
-
-def _list_findings(instance: InstanceState, kind: Kind) -> tuple[str, ...]:
-    return tuple(
-        f"{instance.name} on {copy.node} {reason.says}"
-        for copy in instance.copies
-        for reason in copy.found
-        if reason.kind == kind
-    )
-
-
-def _find_blocks(instance: InstanceState) -> tuple[str, ...]:
-    """Return why the instance's commits are blocked, according to its pair's keeper or its primary."""
-    if instance.pair and instance.pair.blocked:
-        return (f"{instance.name} {instance.pair.says}",)
-    return _list_findings(instance, "commits")
+    has_waiters = any(reason.kind == "commits" for copy in instance.copies for reason in copy.found)
+    yield "commits_blocked", float(has_waiters or bool(instance.pair and instance.pair.blocked))
 
 
 def _of_pair(instance: InstanceState, pair: PairState, cluster: str) -> Iterator[Figure]:
@@ -259,6 +245,10 @@ class Alarm:
     says: str
     todo: str
     unless: tuple[str, ...] = ()
+
+    def fill_names(self, cluster: str, about: str) -> "Alarm":
+        """Return the alarm with a remedy that can be pasted."""
+        return replace(self, todo=self.todo.replace("CLUSTER", cluster).replace("ABOUT", about))
 
 
 ALARMS = (
@@ -298,19 +288,19 @@ ALARMS = (
         *("StandbyAhead", "critical", "tuchanka_instance_standbys_ahead", ">", 0, 30),
         says="has a standby with WAL that the primary lacks: commits may be missing on the primary",
         todo=(
-            "run 'tuchanka status' for the amount; 'tuchanka restore NODE' saves that WAL and then discards it "
+            "run 'tuchanka status' for the amount; 'tuchanka restore CLUSTER' saves that WAL and then discards it "
             "from the standby"
         ),
     ),
     Alarm(
         *("CommitsLost", "critical", "tuchanka_copy_lost_commits", "==", 1, 30),
         says="has lost commits in a failover",
-        todo="run 'tuchanka status' for their number, and 'tuchanka restore NODE' to save their WAL",
+        todo="run 'tuchanka status' for their number, and 'tuchanka restore CLUSTER' to save their WAL",
     ),
     Alarm(
         *("OtherServer", "critical", "tuchanka_instance_other_servers", ">", 0, 30),
         says="has another PostgreSQL server on its port",
-        todo="run 'tuchanka status' to identify that server, stop it, then run 'tuchanka restore NODE'",
+        todo="run 'tuchanka status' to identify that server, stop it, then run 'tuchanka restore CLUSTER'",
     ),
     Alarm(
         *("NeedsAdministrator", "warning", "tuchanka_node_needs_administrator", "==", 1, 60),
@@ -320,9 +310,7 @@ ALARMS = (
     Alarm(
         *("StandbyMissing", "warning", "tuchanka_instance_standbys_missing", ">", 0, 300),
         says="is missing a standby: the next fault may cause an outage",
-        todo=(
-            "Pacemaker retries a failed server after a minute; run 'tuchanka restore NODE' to bring back a lost node"
-        ),
+        todo=("Pacemaker retries a failed server after a minute; run 'tuchanka restore CLUSTER' for a lost node"),
         unless=("NoQuorum", "NoPrimary"),
     ),
     Alarm(
@@ -333,7 +321,7 @@ ALARMS = (
     Alarm(
         *("RunningAlone", "warning", "tuchanka_pair_alone", "==", 1, 60),
         says="is running alone: new commits are on one node only, and its standby would not be promoted",
-        todo="run 'tuchanka status' for the cause and its start, and 'tuchanka restore NODE' for a lost standby",
+        todo="run 'tuchanka status' for the cause and its start, and 'tuchanka restore CLUSTER' for a lost standby",
     ),
     Alarm(
         *("NotReady", "warning", "tuchanka_copy_ready", "==", 0, 30),
@@ -347,7 +335,7 @@ ALARMS = (
         todo="run 'tuchanka status' to identify the slot, then reconnect its client or drop the slot",
     ),
     Alarm(
-        *("SlotAtRisk", "warning", SLOTS_AT_RISK, ">", 0, 300),
+        *("SlotAtRisk", "warning", "tuchanka_instance_slots_at_risk", ">", 0, 300),
         says="has a failover slot that would not survive a failover: its consumer would have to be reinitialised",
         todo="run 'tuchanka status' to identify the slot and the cause",
         unless=("NoQuorum", "NoPrimary"),
@@ -361,6 +349,11 @@ ALARMS = (
         *("BackupFaulty", "critical", "tuchanka_instance_backup_problems", ">", 0, 60),
         says="may not be recoverable: a backup, the archive's verification or a test restore has failed",
         todo="run 'tuchanka status' for the cause and the remedy",
+    ),
+    Alarm(
+        *("ArchiveBehind", "warning", "tuchanka_instance_archive_behind", ">", 0, 30),
+        says="has WAL that does not reach the archive: a recovery would lack the latest commits",
+        todo="run 'tuchanka archive status', and check the repository's disk and the network connection to it",
     ),
     Alarm(
         *("CertificateExpiring", "warning", "tuchanka_instance_certificates_expiring", ">", 0, 60),
@@ -380,17 +373,17 @@ ALARMS = (
     Alarm(
         *("ConstraintLeft", "warning", "tuchanka_cluster_constraints", ">", 0, 30),
         says="has a constraint left by 'pcs resource ban' or 'move': the next failover may find no eligible node",
-        todo="run 'tuchanka status' to identify the resource, then 'pcs resource clear RESOURCE' on a node",
+        todo="run 'tuchanka status' for the command that removes the constraint",
     ),
     Alarm(
         *("Unmanaged", "warning", "tuchanka_cluster_unmanaged", ">", 0, 300),
         says="has unmanaged resources: Pacemaker would not recover them after a fault",
-        todo="run 'tuchanka status' to identify them, then 'pcs resource manage RESOURCE' on a node",
+        todo="run 'tuchanka status' for the commands that let Pacemaker manage them again",
     ),
     Alarm(
         *("QuorumDeviceSilent", "warning", "tuchanka_cluster_quorum_device", "==", 0, 300),
         says="gets no vote from the quorum device",
-        todo="check the witness and the network connection to it",
+        todo="check the witness and the network connection to it, then run 'tuchanka status'",
         unless=("NoQuorum",),
     ),
     Alarm(
@@ -413,7 +406,7 @@ ALARMS = (
     Alarm(
         *("WatchdogOff", "warning", "tuchanka_node_watchdog", "==", 0, 300),
         says="has no armed watchdog: watchdog fencing would not work",
-        todo="check sbd on the node",
+        todo="run 'systemctl status sbd' on ABOUT",
     ),
     Alarm(
         *("FencingOff", "critical", "tuchanka_cluster_fencing", "==", 0, 300),
@@ -424,7 +417,7 @@ ALARMS = (
     Alarm(
         *("FencingDeviceSilent", "warning", "tuchanka_node_fencing_device", "==", 0, 300),
         says="has a fencing device that does not respond",
-        todo="check the BMC and the network connection to it; run 'tuchanka fence NODE --dry-run' to test the device",
+        todo="check the BMC and the network connection to it; run 'tuchanka fence ABOUT --dry-run' as a test",
     ),
     Alarm(
         *("FailuresCounted", "warning", "tuchanka_node_failures", ">", 0, 300),
@@ -448,6 +441,7 @@ ALARMS = (
         todo="run 'tuchanka status' for the service and the cause",
     ),
 )
+ALARM_OF = {alarm.figure: alarm.name for alarm in ALARMS}
 
 
 @dataclass(frozen=True, slots=True)
@@ -460,10 +454,20 @@ class Judged:
     on: bool
     causes: tuple[str, ...] = ()
 
-    def is_explained_by(self, problem: str) -> bool:
-        """Say whether a line of ``health.problems`` is about this alarm; a copy's lines begin with its name."""
-        is_about_copy = " on " in self.about
-        return problem.startswith(f"{self.about} " if is_about_copy else self.causes)
+    @property
+    def key(self) -> str:
+        """Identifies the alarm within its cluster."""
+        return f"{self.alarm.name} {self.about}"
+
+    @property
+    def headline(self) -> str:
+        """The condition, as a sentence."""
+        return f"{self.about} {self.alarm.says}"
+
+    @property
+    def remedy(self) -> str:
+        """The alarm's general remedy, unless a cause has its own command."""
+        return "" if any(map(COMMAND.search, self.causes)) else self.alarm.todo
 
 
 def judged(figures: Iterable[Figure], alarms: Sequence[Alarm] = ALARMS) -> tuple[Judged, ...]:
@@ -475,8 +479,8 @@ def judged(figures: Iterable[Figure], alarms: Sequence[Alarm] = ALARMS) -> tuple
         for one in every:
             if one.name == alarm.figure:
                 cluster = one.labels["cluster"]
-                about = next((name for label, name in one.labels.items() if label != "cluster"), cluster)
+                named = alarm.fill_names(cluster, one.about)
                 holds = HOLDS[alarm.compares](one.value, alarm.with_)
                 is_superseded = any((name, cluster) in on for name in alarm.unless)
-                found.append(Judged(alarm, cluster, about, holds and not is_superseded, one.causes))
+                found.append(Judged(named, cluster, one.about, holds and not is_superseded, one.causes))
     return tuple(found)

@@ -1,12 +1,13 @@
-"""Whether a cluster is healthy, and if not, why; and whether each standby would take over. Pure."""
+"""The findings of a cluster, from which its health and its alarms follow; whether standbys would take over. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from tuchanka.cluster.state import ClusterState, Copy, InstanceState
+from tuchanka.cluster.findings import Finding
+from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState, PairState
 from tuchanka.node.postgres.identity import STOP_IT, describe_other_server
-from tuchanka.postgres.readiness import Reason
+from tuchanka.postgres.readiness import Kind, Reason
 from tuchanka.topology.types import Cluster
 
 # A standby this far behind is still catching up: more than one WAL segment (16 MB by default).
@@ -15,53 +16,79 @@ CAUGHT_UP_BYTES = 16 << 20
 BUSY_LAG_S, BUSY_LAG_BYTES = 2.0, 256 << 20
 # What a switchover waits for, or what doesn't concern it.
 NOT_PLANNED = frozenset({"query", "behind", "file", "certificate", "slot", "boot"})
-# What is reported, but stops no operation.
-ADVISORY = frozenset({"durability", "drift", "checksum", "backup", "expiry", "vacuum"})
+# What is reported, but stops no operation → its alarm.
+ADVISORY: Mapping[Kind, str] = {
+    "durability": "CommitsAtRisk",
+    "drift": "SettingsDiffer",
+    "checksum": "ChecksumFailure",
+    "backup": "BackupFaulty",
+    "archive": "ArchiveBehind",
+    "expiry": "CertificateExpiring",
+    "vacuum": "VacuumHeldBack",
+}
+OWN_ALARMS: Mapping[Kind, str] = {"slot": "SlotFailing", "lost": "CommitsLost", "commits": "CommitsBlocked"}
+# The alarms that a missing node or copy may cause.
+OF_ABSENCE = ("Unread", "NoQuorum", "NoPrimary", "StandbyMissing")
 # What keeps no copy from taking over, nor from starting again.
 NO_HINDRANCE = frozenset({"closed", *ADVISORY})
 CATCHING_UP = "is catching up"
 KEEP_IT = "it may have the only copy of commits, which 'tuchanka restore {}' saves before it discards them"
 
 
+def list_findings(state: ClusterState, cluster: Cluster) -> tuple[Finding, ...]:
+    """Return all that is wrong: for ``status``, ``ready``, the alarms, the notifications and planned work."""
+    found = [*_find_problems(state, cluster)]
+    for node in [node for node in state.nodes if found and node.rejoin]:
+        if node.needs_administrator:
+            text = f"{node.name} waits for an administrator: {node.rejoin}"
+            found.append(Finding(text, ("NeedsAdministrator",), node.name, is_advisory=True))
+        else:
+            found.append(Finding(f"{node.name} is rejoining: {node.rejoin}", OF_ABSENCE, is_advisory=True))
+    for instance in state.instances:
+        for copy in instance.copies:
+            found += (_describe_reason(instance, copy, reason) for reason in copy.found if reason.kind in ADVISORY)
+        slots = _list_endangered_slots(instance)
+        found += (Finding(text, ("SlotAtRisk",), instance.name, is_advisory=True) for text in slots)
+    return tuple(found)
+
+
 def problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
-    """Return everything that keeps the cluster from being healthy; empty if it is."""
-    if state.unseen:
-        return tuple(_of_nodes(state, cluster))
-    if not state.running:
-        return tuple(_serving_alone(state, cluster)) or (_runs_nowhere(state, cluster),)
-    if not state.known:
-        unreached = (node.silence for node in state.nodes if node.why_silent)
-        return (*unreached, f"{state.SOFTWARE} does not answer on any node")
-    return (
-        *_of_nodes(state, cluster),
-        *_of_quorum(state),
-        *_of_devices(state, cluster),
-        *state.complaints(),
-        *_of_instances(state),
-        *_of_vips(state, cluster),
-    )
+    """Return the findings that keep the cluster from being healthy; empty if it is."""
+    return tuple(finding.text for finding in list_findings(state, cluster) if not finding.is_advisory)
 
 
 def list_reported_problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
-    """Return ``problems``, the state of each rejoin, the ``ADVISORY`` findings, and endangered failover slots."""
-    risks = (
-        f"{instance.name} on {copy.node} {reason.says}: {reason.todo}"
-        for instance in state.instances
-        for copy in instance.copies
-        for reason in copy.found
-        if reason.kind in ADVISORY
-    )
-    found = problems(state, cluster)
-    rejoins = (
-        f"{node.name} {'waits for an administrator' if node.needs_administrator else 'is rejoining'}: {node.rejoin}"
-        for node in state.nodes
-        if found and node.rejoin
-    )
-    slots = (line for instance in state.instances for line in list_endangered_slots(instance))
-    return (*found, *rejoins, *risks, *slots)
+    """Return the text of every finding."""
+    return tuple(finding.text for finding in list_findings(state, cluster))
 
 
-def list_endangered_slots(instance: InstanceState) -> tuple[str, ...]:
+def _find_problems(state: ClusterState, cluster: Cluster) -> Iterator[Finding]:
+    if state.unseen:
+        yield from _of_nodes(state, cluster)
+    elif not state.running:
+        texts = tuple(_serving_alone(state, cluster)) or (_runs_nowhere(state, cluster),)
+        yield from (Finding(text, OF_ABSENCE) for text in texts)
+    elif not state.known:
+        yield from (Finding(node.silence, OF_ABSENCE) for node in state.nodes if node.why_silent)
+        yield Finding(f"{state.SOFTWARE} does not answer on any node", OF_ABSENCE)
+    else:
+        yield from _of_nodes(state, cluster)
+        yield from _of_quorum(state)
+        yield from _of_devices(state, cluster)
+        yield from state.complaints()
+        yield from _of_instances(state)
+        yield from (Finding(text, ("VipAway",)) for text in _of_vips(state, cluster))
+
+
+def _describe_reason(instance: InstanceState, copy: Copy, reason: Reason) -> Finding:
+    about = f"{instance.name} on {copy.node}"
+    text = f"{about} {reason.says}: {reason.todo}"
+    if reason.kind in ADVISORY:
+        return Finding(text, (ADVISORY[reason.kind],), about, is_advisory=True)
+    return Finding(text, ("NotReady", OWN_ALARMS.get(reason.kind, "NotReady")), about)
+
+
+def _list_endangered_slots(instance: InstanceState) -> tuple[str, ...]:
     """Return a line for each failover slot that would not survive, unless there is no standby to fail over to."""
     if not any(copy.role == "standby" for copy in instance.copies):
         return ()
@@ -96,81 +123,95 @@ def _runs_nowhere(state: ClusterState, cluster: Cluster) -> str:
     return f"the cluster is not running on any node{since}: {back}"
 
 
-def _of_nodes(state: ClusterState, cluster: Cluster) -> Iterator[str]:
+def _describe_absence(node: NodeState) -> str:
+    remedy = "" if node.rejoin else f": run 'tuchanka restore {node.name}' to bring it back"
+    reasons = (
+        (node.power == "off", f"{node.name} is off"),
+        (node.silent, node.silence),
+        (not node.stack_running, f"{node.name} does not run the cluster{remedy}"),
+        (not node.online, f"{node.name} is not online"),
+        (node.unclean, f"{node.name} waits to be fenced"),
+        (node.standby, f"{node.name} is in standby"),
+        (node.maintenance, f"{node.name} is in maintenance"),
+    )
+    return next((text for holds, text in reasons if holds), "")
+
+
+def _of_nodes(state: ClusterState, cluster: Cluster) -> Iterator[Finding]:
     ours = [seen for seen in state.instances if not cluster.instance(seen.name).found]  # others may never try again
     stopped = {(one.name, copy.node) for one in ours for copy in one.copies if copy.role == "stopped"}
     for node in state.nodes:
-        if node.power == "off":
-            yield f"{node.name} is off"
-        elif node.silent:
-            yield node.silence
-        elif not node.stack_running:
-            remedy = "" if node.rejoin else f": run 'tuchanka restore {node.name}' to bring it back"
-            yield f"{node.name} does not run the cluster{remedy}"
-        elif not node.online:
-            yield f"{node.name} is not online"
-        elif node.unclean:
-            yield f"{node.name} waits to be fenced"
-        elif node.standby or node.maintenance:
-            yield f"{node.name} is in {'standby' if node.standby else 'maintenance'}"
+        if absence := _describe_absence(node):
+            yield Finding(absence, OF_ABSENCE)
         elif cluster.fencing.watchdog and node.watchdog not in {"armed", "unknown"}:
-            yield f"the watchdog of {node.name} is {node.watchdog}"
+            yield Finding(f"the watchdog of {node.name} is {node.watchdog}", ("WatchdogOff",), node.name)
         for resource, count in node.lasting.items():
             why = node.reasons.get(resource, "")
             again = "; Pacemaker retries after a minute" if node.online and (resource, node.name) in stopped else ""
-            yield f"{resource} failed on {node.name} ({count}){why and f': {why}'}{again}"
+            text = f"{resource} failed on {node.name} ({count}){why and f': {why}'}{again}"
+            yield Finding(text, ("FailuresCounted",), node.name)
 
 
-def _of_quorum(state: ClusterState) -> Iterator[str]:
+def _of_quorum(state: ClusterState) -> Iterator[Finding]:
+    """A finding that only repeats the description of its alarm does not name that alarm."""
     if not state.quorum.quorate:
-        yield "no quorum"
+        yield Finding("no quorum")
     if state.quorum.device is False:
-        yield "the quorum device gives no vote"
+        yield Finding("the quorum device gives no vote", ("NoQuorum",))
     for name in state.quorum.without:
-        yield (
+        text = (
             f"{name} gets no vote from the quorum device, and would lose quorum without the other nodes: run "
             "'journalctl -t corosync-qdevice' on that node"
         )
+        yield Finding(text, ("QuorumDeviceSilent",))
     if state.coordinator is None:
-        yield f"no {state.COORDINATOR} is elected"
+        yield Finding(f"no {state.COORDINATOR} is elected", ("NoPrimary",))
     if state.fencing is False:
-        yield "fencing is disabled"
+        yield Finding("fencing is disabled")
     if state.maintenance:
-        yield "the cluster is in maintenance"
+        yield Finding("the cluster is in maintenance", ("NoPrimary",))
 
 
-def _of_devices(state: ClusterState, cluster: Cluster) -> Iterator[str]:
+def _of_devices(state: ClusterState, cluster: Cluster) -> Iterator[Finding]:
     for device in state.devices:
         if device.silent:
-            yield f"the fencing device of {device.node} doesn't answer ('{device.resource}')"
+            text = f"the fencing device of {device.node} doesn't answer ('{device.resource}')"
+            yield Finding(text, ("FencingDeviceSilent",), device.node)
             if state.node(device.node).unclean and not cluster.fencing.watchdog:
-                yield (
+                text = (
                     f"only that device can fence {device.node}, so the failover waits: make sure that the node "
                     f"is off, then run 'stonith_admin --confirm {device.node}' on another node"
                 )
+                yield Finding(text, OF_ABSENCE)
 
 
-def _of_instances(state: ClusterState) -> Iterator[str]:
+def _of_instances(state: ClusterState) -> Iterator[Finding]:
     for instance in state.instances:
         promoted = [copy.node for copy in instance.copies if copy.role == "primary"]
         if len(promoted) > 1:
-            yield f"{instance.name} has {len(promoted)} primaries"
+            yield Finding(f"{instance.name} has {len(promoted)} primaries", ("NoPrimary",), instance.name)
         elif not promoted:
-            yield f"{instance.name} has no {'known ' if instance.is_primary_unknown else ''}primary"
-        yield from (f"{instance.name} {own.says}: {own.todo}" for own in instance.doubts if own.kind != "unknown")
+            yield Finding(f"{instance.name} has no {'known ' if instance.is_primary_unknown else ''}primary")
+        for doubt in (doubt for doubt in instance.doubts if doubt.kind != "unknown"):
+            yield Finding(f"{instance.name} {doubt.says}: {doubt.todo}", ("NoPrimary",), instance.name)
         for copy in instance.copies:
             # Of a server that we can't log in to the stack alone tells, and its standbys are unknown.
             unseen = any(state.node(name).why_silent for name in (copy.node, instance.primary) if name)
             reason = "" if unseen and copy.role != "stopped" else _of_copy(copy, instance)
             if reason:
-                yield f"{instance.name} on {copy.node} {reason}"
-            # A constraint is named above, for all that it concerns. For the others, see ``list_reported_problems``.
+                about = f"{instance.name} on {copy.node}"
+                yield Finding(f"{about} {reason}", (*OF_ABSENCE, "NotReady", "OtherServer", "StandbyAhead"), about)
             for found in copy.found:
-                if found.kind not in {"constraint", *ADVISORY}:
-                    yield f"{instance.name} on {copy.node} {found.says}: {found.todo}"
+                if found.kind not in {"constraint", *ADVISORY}:  # the stack names a constraint once for all copies
+                    yield _describe_reason(instance, copy, found)
         if instance.pair and instance.pair.is_unhealthy:
-            todo = instance.pair.todo.replace("CLUSTER", state.name)
-            yield f"{instance.name} {instance.pair.says}{todo and f': {todo}'}"
+            yield _describe_pair(state.name, instance.name, instance.pair)
+
+
+def _describe_pair(cluster: str, instance: str, pair: PairState) -> Finding:
+    todo = pair.todo.replace("CLUSTER", cluster)
+    alarms = ("PairWaiting", "RunningAlone", "PairNotReady", *(["CommitsBlocked"] if pair.blocked else []))
+    return Finding(f"{instance} {pair.says}{todo and f': {todo}'}", alarms, f"{instance} on {pair.node}")
 
 
 def is_catching_up(copy: Copy) -> bool:

@@ -1,19 +1,25 @@
 """Keeps nodes from beginning an automatic rejoin while a command works on their cluster."""
 
 import asyncio
+import shlex
 from contextlib import suppress
 
 from tuchanka.base.waiting import apart, paced
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.node.rejoin.files import CLEAR, PAUSE, RESUME
+from tuchanka.services.monitor import has_monitor
 from tuchanka.topology.types import Cluster
 
 ANSWER_S = 5.0
 
 
-async def pause_rejoin(deployment: Deployment, only: Cluster | None = None) -> None:
-    """Pause until ``resume_rejoin``, a reboot, or on servers the end of the lock. A running attempt continues."""
-    await _tell_nodes(deployment, PAUSE, only)
+async def pause_rejoin(deployment: Deployment, only: Cluster | None = None, *, command: str) -> None:
+    """Pause until ``resume_rejoin``, a reboot, or on servers the end of the lock. A running attempt continues.
+
+    The nodes record the command as an event, by which their monitors know planned work.
+    """
+    line = f"the command 'tuchanka {command}' begins [event: command]"
+    await _tell_nodes(deployment, f"{PAUSE} && logger --tag=tuchanka {shlex.quote(line)}", only)
 
 
 async def resume_rejoin(deployment: Deployment, only: Cluster | None = None) -> None:
@@ -28,8 +34,13 @@ async def reset_rejoin(deployment: Deployment, cluster: Cluster) -> None:
 
 async def _tell_nodes(deployment: Deployment, script: str, only: Cluster | None) -> None:
     """A node that does not answer is left out: a command that restores that node pauses it then."""
-    healing = [cluster for cluster in ((only,) if only else deployment.topology.clusters) if cluster.heals_itself]
-    nodes = [node.name for cluster in healing if not cluster.traits.always_starts_on_boot for node in cluster.nodes]
+    nodes = [
+        node.name
+        for cluster in ((only,) if only else deployment.topology.clusters)
+        for node in cluster.nodes
+        if (cluster.heals_itself and not cluster.traits.always_starts_on_boot)
+        or has_monitor(deployment.topology, node.name)
+    ]
     machines = [deployment.machine(name) for name in nodes if deployment.made(name)]
     with suppress(TimeoutError):
         async with asyncio.timeout(paced(ANSWER_S)):

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import ClassVar, Literal
 
 from tuchanka.base.quorum import QuorumState
+from tuchanka.cluster.findings import Finding
 from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.node.postgres.controldata import lsn
@@ -346,7 +347,7 @@ class ClusterState:
             reason.kind == "network" for copy in copies for reason in copy.found
         )
 
-    def complaints(self) -> Iterator[str]:
+    def complaints(self) -> Iterator[Finding]:
         """Yield what keeps the cluster from being healthy and only the stack knows of, with the remedy."""
         yield from ()
 

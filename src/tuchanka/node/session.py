@@ -66,16 +66,19 @@ class Session:
         self._state, self._began = FAILED, 0.0
         self._prepared = ""
 
-    def ask(self, query: str, *, prepare: bool = False) -> list[str] | None:
+    def ask(self, query: str, *, prepare: bool = False, seconds: float = ASK_S) -> list[str] | None:
         """Return the first row of the result, an empty list for no row, or ``None`` if the server gave no answer.
 
         ``prepare`` is for the one query that a program repeats: planning that query costs more than running it.
         """
         if prepare:
-            if self._prepared != query and self.ask(f"deallocate all; prepare repeated as {query}") is None:
+            if (
+                self._prepared != query
+                and self.ask(f"deallocate all; prepare repeated as {query}", seconds=seconds) is None
+            ):
                 return None
             self._prepared, query = query, "execute repeated"
-        return self.receive(ASK_S, abandon=True) if self.send(query) else None
+        return self.receive(seconds, abandon=True) if self.send(query) else None
 
     def ask_table(self, query: str) -> list[dict[str, str]]:
         """Return column → value for each row of the result; no row if the server gave no answer."""

@@ -49,7 +49,9 @@ def drop_oldest_slot(sockets: str, port: str, slots: str) -> None:
 
         oldest = execute(RELEASE_OLDEST % slots)
         if oldest and execute(f"SELECT pg_drop_replication_slot('{oldest[0]}')"):
-            sys.stderr.write(f"dropped the slot {oldest[0]} on port {port}: the WAL disk is nearly full\n")
+            sys.stderr.write(
+                f"dropped the slot {oldest[0]} on port {port}: the WAL disk is nearly full [event: discarded]\n"
+            )
             execute("CHECKPOINT")
 
 

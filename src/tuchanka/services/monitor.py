@@ -2,29 +2,37 @@
 
 import json
 from collections.abc import Iterator, Mapping
+from dataclasses import asdict
 from pathlib import PurePath
-from typing import Literal
+from typing import Any, Literal
 
 from tuchanka.base.files import File
+from tuchanka.node.events import log
 from tuchanka.node.pair.settings import KEPT
 from tuchanka.services.base import Service, expand_networks
 from tuchanka.services.claims import OwnedPath, Port
+from tuchanka.topology.monitoring import Receiver
 from tuchanka.topology.types import Topology
 
 PROGRAM, REPORT = "/usr/lib/tuchanka/monitor", "/usr/lib/tuchanka/report"
-SETTINGS, RECEIVER, URL = "/etc/tuchanka/monitor.json", "/etc/tuchanka/notify.json", "/etc/tuchanka/notify.url"
+SETTINGS, RECEIVERS = "/etc/tuchanka/monitor.json", "/etc/tuchanka/notify.json"
+RECORDER, RECORDER_UNIT = "/usr/lib/tuchanka/events", "tuchanka-events.service"
 STATE, UNDELIVERED = "/var/lib/tuchanka-monitor/state.json", "/run/tuchanka-monitor/undelivered"
 SOCKET = "/run/tuchanka-report.socket"
 PEER_PORT = 9751
 UNIT, SOCKET_UNIT = "tuchanka-monitor.service", "tuchanka-report.socket"
+ORDER = f"/etc/systemd/system/{UNIT}.d/order.conf"
 COMMAND = ("/usr/bin/python3", "-ISB", PROGRAM)
-RESTART = f"if [ -e /etc/systemd/system/{UNIT} ]; then systemctl try-restart {UNIT}; else rm -f {STATE}; fi"
+RESTART = (
+    f"if [ -e /etc/systemd/system/{UNIT} ]; then systemctl daemon-reload; "
+    f"systemctl try-restart {UNIT} '{RECORDER_UNIT}*'; else rm -f {STATE}; fi"
+)
 UNITS = {
     UNIT: f"""\
 [Unit]
 Description=Sends the cluster's notifications, and serves its metrics
-Wants={SOCKET_UNIT}
-After={SOCKET_UNIT} network.target
+Wants={SOCKET_UNIT} {RECORDER_UNIT}
+After={SOCKET_UNIT} {RECORDER_UNIT} network.target
 StartLimitIntervalSec=0
 
 [Service]
@@ -42,6 +50,22 @@ Nice=10
 
 [Install]
 WantedBy=multi-user.target
+""",
+    RECORDER_UNIT: f"""\
+[Unit]
+Description=Records the node's events
+StopWhenUnneeded=yes
+StartLimitIntervalSec=0
+
+[Service]
+ExecStart={RECORDER}
+SyslogIdentifier=tuchanka-events
+Group=postgres
+StateDirectory={PurePath(log.DIRECTORY).name}
+StateDirectoryMode=0750
+Restart=always
+RestartSec=5s
+TimeoutStopSec=5s
 """,
     SOCKET_UNIT: f"""\
 [Unit]
@@ -73,6 +97,8 @@ LogLevelMax=notice
 }
 CHECK = f"""\
 systemctl is-active --quiet {UNIT} || echo "the monitor is not running: see 'journalctl -u {UNIT}'"
+[ "$(systemctl is-active {RECORDER_UNIT})" != activating ] ||
+    echo "no events are recorded: see 'journalctl -u {RECORDER_UNIT}'"
 [ ! -e {UNDELIVERED} ] || runuser -u postgres -- cat {UNDELIVERED}
 """
 
@@ -84,7 +110,24 @@ def has_monitor(topology: Topology, machine: str) -> bool:
 
 def is_monitor_file(path: str) -> bool:
     """Say whether the path is a file that follows the cluster, and that ``RESTART`` puts in force."""
-    return path in {SETTINGS, REPORT} or path.startswith(f"{PROGRAM}/")
+    return path in {SETTINGS, REPORT, RECORDER, log.SETTINGS, ORDER} or path.startswith(f"{PROGRAM}/")
+
+
+def locate_secret(receiver: Receiver, key: str) -> str:
+    """Return where a node has the content of a receiver's ``url_file`` or ``secret_file``."""
+    return f"/etc/tuchanka/notify{receiver.name and '-'}{receiver.name}.{key.removesuffix('_file')}"
+
+
+def list_secret_files(topology: Topology) -> Iterator[tuple[str, str, str]]:
+    """Yield the key, the user's path and the nodes' path of each secret of a receiver."""
+    for receiver in topology.notify.list_receivers() if topology.notify else ():
+        for key, path in (("url_file", receiver.url_file), ("secret_file", receiver.secret_file)):
+            if path:
+                yield f"{receiver.key}.{key}", path, locate_secret(receiver, key)
+
+
+def _omit_directories(members: list[tuple[str, Any]]) -> dict[str, Any]:
+    return {key: PurePath(value).name if value and key.endswith("_file") else value for key, value in members}
 
 
 class MonitorService(Service):
@@ -104,8 +147,8 @@ class MonitorService(Service):
             return {}
         files = {f"/etc/systemd/system/{name}": File(text) for name, text in UNITS.items()}
         if notify := topology.notify:
-            receiver = {"command": notify.command, "url_file": notify.url_file and PurePath(notify.url_file).name}
-            files[RECEIVER] = File(json.dumps(receiver) + "\n", mode=0o640, group="postgres")
+            text = json.dumps(asdict(notify, dict_factory=_omit_directories))
+            files[RECEIVERS] = File(f"{text}\n", mode=0o640, group="postgres")
         return files
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
@@ -119,12 +162,13 @@ class MonitorService(Service):
             yield Port(metrics.port, "the metrics", networks=networks, key="metrics.port", bind=bind)
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
-        """Yield the monitor's state, and the file with the webhook's URL."""
+        """Yield the monitor's state, the event log, and the receivers' secrets."""
         if not has_monitor(topology, machine):
             return
         yield OwnedPath(str(PurePath(STATE).parent), "the monitor's state")
-        if topology.notify and topology.notify.url_file:
-            yield OwnedPath(URL, "the file with the webhook's URL", "installed")
+        yield OwnedPath(log.DIRECTORY, "the event log")
+        for key, _, path in list_secret_files(topology):
+            yield OwnedPath(path, f"the copy of {key}", "installed")
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return the units of a node."""

@@ -29,7 +29,9 @@ from tuchanka.topology.found import SERVERS
 from tuchanka.topology.key import key_of
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.model import Table, TopologyInput
+from tuchanka.topology.monitoring import Notify
 from tuchanka.topology.network import ANYWHERE, PROXY, TLS_FILE_KEYS
+from tuchanka.topology.receivers import check_receivers
 from tuchanka.topology.service_hosts import check_proxy_hosts, check_repository_host, list_running
 from tuchanka.topology.services import Accounts, Archive, Directory, Realm
 from tuchanka.topology.storage import find_conflicts
@@ -203,10 +205,7 @@ def _contradictions(model: Table) -> Iterator[Problem]:
                 )
     for machine, its_own in model.services.items():
         yield from _site(model, its_own.site, dotted(("services", machine, "site")))
-    if model.notify and len(model.notify.model_fields_set) != 1:
-        yield Problem("notify", "needs exactly one receiver", "set either command or url_file")
-    elif model.notify and (model.notify.url_file or model.notify.command).startswith(("http://", "https://")):
-        yield Problem("notify", "has a URL, which is a secret", "put the URL in a file, and set url_file to its path")
+    yield from check_receivers(model.notify) if model.notify else ()
     yield from _archive_contradictions(model)
     yield from _accounts_contradictions(model)
     for name, cluster in model.clusters.items():
@@ -329,6 +328,11 @@ def _archive_contradictions(model: Table) -> Iterator[Problem]:
         yield Problem("archive.keep", "is not a whole number of days", 'use a value such as "14d"')
     if asked.differential_s > asked.full_s:
         yield Problem("archive.differential", "is longer than archive.full", "set it to at most archive.full")
+    for key, interval in (("backup_at", "full"), ("verify_at", "verify"), ("test_restore_at", "test_restore")):
+        if getattr(asked, key) and (getattr(asked, f"{interval}_s") or 1) % DAY_S:
+            yield Problem(
+                f"archive.{key}", "needs an interval of whole days", f'set {interval} to a value such as "7d"'
+            )
 
 
 def _of_directory(model: Table, asked: Table) -> Iterator[Problem]:
@@ -448,7 +452,7 @@ def _topology(model: Table, source: str, folder: Path) -> Topology:
         clusters=tuple(_cluster(name, cluster, model, folder) for name, cluster in model.clusters.items()),
         helpers=STOCK if model.helpers.stock else Helpers(**model.helpers.model_dump(exclude={"stock"})),
         archive=_archive(model, folder),
-        notify=model.notify and _build(model.notify, url_file=_file(folder, model.notify.url_file)),
+        notify=model.notify and _build_notify(model.notify, folder),
         accounts=Accounts(
             people={name: tuple(groups) for name, groups in model.accounts.people.items()},
             groups={name: tuple(roles) for name, roles in model.accounts.groups.items()},
@@ -457,6 +461,14 @@ def _topology(model: Table, source: str, folder: Path) -> Topology:
         ),
     )
     return made
+
+
+def _build_notify(notify: Table, folder: Path) -> Notify:
+    receivers = tuple(
+        _build(table, name=name, **_files(folder, {"url_file": table.url_file, "secret_file": table.secret_file}))
+        for name, table in sorted(notify.receivers.items())
+    )
+    return Notify(notify.command, _file(folder, notify.url_file), receivers)
 
 
 def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:

@@ -40,6 +40,7 @@ TABLES: Mapping[type, str] = {
     services.Realm: "``[accounts.kerberos]``.",
     services.Accounts: "``[accounts]``.",
     monitoring.Notify: "``[notify]``.",
+    monitoring.Receiver: "``[notify.receivers.NAME]``.",
     monitoring.Metrics: "``[metrics]``.",
     types.Topology: "The whole file.",
 }

@@ -1,22 +1,64 @@
 """The tables of the topology by which the nodes monitor their own cluster."""
 
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Literal, get_args
 
 from tuchanka.topology.key import Key
+
+Severity = Literal["info", "warning", "critical"]
+SEVERITIES: tuple[str, ...] = get_args(Severity)
+EventName = Literal[
+    "incident", "heartbeat", "promoted", "running-alone", "synchronous", "rejoined", "needs-administrator",
+    "alarm", "alarm-cleared", "alive", "test",
+]  # fmt: skip
+SINGLE_EVENTS: tuple[EventName, ...] = get_args(EventName)[2:]
+
+COMMAND = Key("a shell command that runs on the node as postgres, with the message as its input", "ShellCommand")
+URL_FILE = Key("a file with the URL of a webhook, as an alternative to `command`", "FilePath")
+
+
+@dataclass(frozen=True, slots=True)
+class Receiver:
+    """A command or a webhook, and the messages that it gets. The receiver of ``[notify]`` itself has no name."""
+
+    name: str
+    command: Annotated[str | None, COMMAND] = None
+    url_file: Annotated[str | None, URL_FILE] = None
+    events: Annotated[tuple[EventName, ...], Key("the kinds of messages that the receiver gets", least=1)] = (
+        "incident",
+    )
+    severity: Annotated[Severity, Key("the lowest severity that the receiver gets")] = "info"
+    body: Annotated[
+        str | None, Key("a template of JSON or text with `${member}`; by default the whole message", "BodyTemplate")
+    ] = None
+    secret_file: Annotated[str | None, Key("a file with the value of `${secret}` in `body`", "FilePath")] = None
+
+    @property
+    def key(self) -> str:
+        """The receiver's table in the topology."""
+        return f"notify.receivers.{self.name}" if self.name else "notify"
+
+    def wants(self, event: str, severity: str) -> bool:
+        """Say whether the receiver gets a message."""
+        is_severe = event == "heartbeat" or SEVERITIES.index(severity) >= SEVERITIES.index(self.severity)
+        return event in self.events and is_severe
 
 
 @dataclass(frozen=True, slots=True)
 class Notify:
-    """The receiver of the nodes' messages. Exactly one field is set."""
+    """The receivers of the nodes' messages. ``command`` or ``url_file`` gets each single event, and no incident."""
 
-    command: Annotated[
-        str | None,
-        Key("a shell command that runs on the node as postgres, with a JSON object as its input", "ShellCommand"),
-    ] = None
-    url_file: Annotated[
-        str | None, Key("a file with the URL of a webhook, as an alternative to `command`", "FilePath")
-    ] = None
+    command: Annotated[str | None, COMMAND] = None
+    url_file: Annotated[str | None, URL_FILE] = None
+    receivers: Annotated[
+        tuple[Receiver, ...],
+        Key("receivers with their own filter and body", names="ReceiverName", default={}, most=16),
+    ] = ()
+
+    def list_receivers(self) -> tuple[Receiver, ...]:
+        """Return all receivers."""
+        own = Receiver("", self.command, self.url_file, SINGLE_EVENTS)
+        return (own, *self.receivers) if self.command or self.url_file else self.receivers
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,5 +72,5 @@ class Metrics:
     ] = ()
 
 
-NOTIFY = Key("where the nodes send their events and alarms", all_keys="services")
+NOTIFY = Key("where the nodes send their incidents, events and alarms", all_keys="services")
 METRICS = Key("with this table, each node serves its cluster's metrics to Prometheus", all_keys="services")

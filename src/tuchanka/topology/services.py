@@ -170,6 +170,22 @@ class Archive:
             change="services",
         ),
     ] = None
+    backup_at: Annotated[
+        str | None,
+        Key(
+            "the time of day of backups with an interval of a day or more, in the topology's `timezone`",
+            "TimeOfDay",
+            change="services",
+        ),
+    ] = None
+    verify_at: Annotated[
+        str | None,
+        Key("the time of day of verifications, in the topology's `timezone`", "TimeOfDay", change="services"),
+    ] = None
+    test_restore_at: Annotated[
+        str | None,
+        Key("the time of day of test restores, in the topology's `timezone`", "TimeOfDay", change="services"),
+    ] = None
     path: str = ""
 
 

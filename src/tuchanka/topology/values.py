@@ -9,21 +9,19 @@ import math
 import re
 import unicodedata
 from contextlib import suppress
-from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network, IPv6Network
-from typing import Annotated, Any
+from typing import Annotated
 
 from pydantic import (
     AfterValidator,
     BeforeValidator,
     Field,
-    GetCoreSchemaHandler,
-    GetJsonSchemaHandler,
     ValidationInfo,
     WithJsonSchema,
 )
-from pydantic_core.core_schema import CoreSchema, no_info_before_validator_function
 
+from tuchanka.topology.body_template import check_template
+from tuchanka.topology.matching import Matching, require_text
 from tuchanka.topology.storage import read_archive_directory, read_directory
 
 UNITS = {"MiB": 2**20, "GiB": 2**30, "TiB": 2**40}
@@ -167,40 +165,8 @@ _URL = re.compile(rf"https?://(\{{\}}|[A-Za-z0-9_.-]{{1,253}}):{_TCP_PORT}")
 _NAME = "use 1 to 32 lower-case letters, digits and hyphens, starting with a letter"
 
 
-def _text(value: object) -> str:
-    if not isinstance(value, str):
-        raise ValueError("must be a string", "put it in quotes")  # noqa: TRY004 - pydantic reports ValueError
-    return value
-
-
-@dataclass(frozen=True, slots=True)
-class Matching:
-    """Accepts strings that match the pattern as a whole; editors are told so, too."""
-
-    pattern: re.Pattern[str]
-    what: str
-    hint: str
-
-    def check(self, value: object) -> str:
-        """Return the value.
-
-        Raises:
-            ValueError: it is something else.
-        """
-        text = _text(value)
-        if not self.pattern.fullmatch(text):  # "$" would let a newline through
-            raise ValueError(self.what, self.hint)
-        return text
-
-    def __get_pydantic_core_schema__(self, source: type, handler: GetCoreSchemaHandler) -> CoreSchema:
-        return no_info_before_validator_function(self.check, handler(source))
-
-    def __get_pydantic_json_schema__(self, schema: CoreSchema, handler: GetJsonSchemaHandler) -> dict[str, Any]:
-        return {"type": "string", "pattern": f"^({self.pattern.pattern})$"}
-
-
 def _host_name(value: object) -> str:
-    text = _text(value)
+    text = require_text(value)
     if "." in text and _DOMAIN.fullmatch(text):
         name = text.partition(".")[0]
         raise ValueError(
@@ -218,14 +184,14 @@ def _host_name(value: object) -> str:
 
 
 def _domain(value: object) -> str:
-    text = _text(value)
+    text = require_text(value)
     if len(text) > 180 or not all(_LABEL.fullmatch(label) for label in text.split(".")):
         raise ValueError("isn't a domain name", 'use lower-case labels separated by dots, such as "lab.example"')
     return text
 
 
 def _address(value: object) -> IPv4Address:
-    text = _text(value)
+    text = require_text(value)
     try:
         return IPv4Address(text)
     except ValueError as error:
@@ -233,7 +199,7 @@ def _address(value: object) -> IPv4Address:
 
 
 def _subnet(value: object) -> IPv4Network:
-    text = _text(value)
+    text = require_text(value)
     try:
         network = IPv4Network(text, strict=False)
     except ValueError as error:
@@ -252,7 +218,7 @@ def _subnet(value: object) -> IPv4Network:
 
 
 def _size(value: object) -> int:
-    match = _SIZE.fullmatch(_text(value))
+    match = _SIZE.fullmatch(require_text(value))
     if not match:
         raise ValueError("isn't a size", 'use a whole number with its unit, such as "512MiB" or "1GiB"')
     size = int(match[1]) * UNITS[match[2]]
@@ -262,21 +228,21 @@ def _size(value: object) -> int:
 
 
 def _lag(value: object) -> int:
-    match = _SIZE.fullmatch(_text(value))
+    match = _SIZE.fullmatch(require_text(value))
     if not match:
         raise ValueError("isn't a size", 'use a whole number with its unit, like "16MiB" or "1GiB"')
     return int(match[1]) * UNITS[match[2]]
 
 
 def _duration(value: object) -> int:
-    match = _DURATION.fullmatch(_text(value))
+    match = _DURATION.fullmatch(require_text(value))
     if not match:
         raise ValueError("isn't a duration", 'use a whole number with its unit, such as "60s", "6h" or "14d"')
     return int(match[1]) * _SECONDS[match[2]]
 
 
 def _limit(value: object) -> str:
-    text = _text(value)
+    text = require_text(value)
     if _PERCENT.fullmatch(text):
         return text
     match = _SIZE.fullmatch(text)
@@ -286,7 +252,7 @@ def _limit(value: object) -> str:
 
 
 def _agent_parameter(value: object) -> str:
-    text = _text(value)
+    text = require_text(value)
     if not _AGENT_PARAMETER.fullmatch(text):
         raise ValueError(
             "isn't a parameter of a fence agent", 'use a name from its manual page, such as "power_wait"'
@@ -304,7 +270,7 @@ def _agent_value(value: object) -> str:
         return "1" if value else "0"
     if isinstance(value, int) and abs(value) < 2**31:
         return str(value)
-    text = _text(value)
+    text = require_text(value)
     if not _AGENT_VALUE.fullmatch(text):
         raise ValueError(
             "contains a character that is not allowed in a fence agent's parameter",
@@ -315,7 +281,7 @@ def _agent_value(value: object) -> str:
 
 def _parameter_name(value: object) -> str:
     """Return the name as the server takes it, in small letters; PostgreSQL's own pages write ``DateStyle``."""
-    text = _text(value).lower()
+    text = require_text(value).lower()
     if not _PARAMETER.fullmatch(text) or text in DIRECTIVES:
         raise ValueError(
             "isn't the name of a PostgreSQL parameter",
@@ -376,7 +342,7 @@ def is_agent_parameter(name: str, value: str) -> bool:
 
 def _ssh_key(value: object) -> str:
     """Return the line of a .pub file. What follows the key is for people, and means nothing to a server."""
-    text = _text(value)
+    text = require_text(value)
     if not _SSH_KEY.fullmatch(text):
         raise ValueError("isn't an SSH public key", 'use the line of the .pub file, "ssh-ed25519 AAAA… name"')
     return text.strip()
@@ -384,7 +350,7 @@ def _ssh_key(value: object) -> str:
 
 def _words(value: object) -> str:
     """Return a text for people with letters and their accents as one, and every kind of space as a plain one."""
-    return " ".join(unicodedata.normalize("NFC", _text(value)).split())
+    return " ".join(unicodedata.normalize("NFC", require_text(value)).split())
 
 
 def _description(value: object) -> str:
@@ -402,7 +368,7 @@ def _job_name(value: object) -> str:
 
 
 def _schedule(value: object) -> str:
-    text = " ".join(_text(value).split())
+    text = " ".join(require_text(value).split())
     text = text if text.count(" ") > 1 else text.lower()
     if not _SCHEDULE.fullmatch(text):
         raise ValueError(
@@ -551,6 +517,11 @@ HbaRule = Annotated[
     ),
 ]
 ShellCommand = Annotated[str, Matching(_STATEMENT, "isn't a command", "use up to 1000 characters")]
+BodyTemplate = Annotated[str, AfterValidator(check_template)]
+ReceiverName = Annotated[str, Matching(_TOPOLOGY_NAME, "isn't a valid name for a receiver", _NAME)]
+TimeOfDay = Annotated[
+    str, Matching(re.compile(r"([01][0-9]|2[0-3]):[0-5][0-9]"), "isn't a time of day", 'use a value such as "02:30"')
+]
 Statement = Annotated[str, Matching(_STATEMENT, "isn't a statement", "use up to 1000 characters")]
 Extension = Annotated[str, Matching(_EXTENSION, "isn't an extension", "use its name in CREATE EXTENSION")]
 Package = Annotated[str, Matching(_PACKAGE, "isn't a package", 'use a name such as "postgresql-{version}-pgvector"')]

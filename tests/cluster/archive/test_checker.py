@@ -22,9 +22,10 @@ from tests.postgres.recording import RecordingNode
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import File
 from tuchanka.node.archive import checker
-from tuchanka.node.archive.outcomes import DAY_S, WEEK_S, Check, Outcome, parse_outcome
+from tuchanka.node.archive.outcomes import WEEK_S, Check, Outcome, parse_outcome
 from tuchanka.node.archive.paths import KeptInstance
 from tuchanka.node.archive.pgbackrest import Unavailable
+from tuchanka.node.archive.schedule import DAY_S
 
 KEPT = KeptInstance("shop", 17, 5432, full_s=DAY_S, differential_s=DAY_S)
 NOW = FULL.ended + WEEK_S

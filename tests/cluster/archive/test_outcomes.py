@@ -14,8 +14,9 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.node.archive import checker
 from tuchanka.node.archive.expiry import Expiry, can_expire, plan_expiry
 from tuchanka.node.archive.lineage import Lineage
-from tuchanka.node.archive.outcomes import DAY_S, WEEK_S, Outcome, find_faulty_backup, parse_outcome
+from tuchanka.node.archive.outcomes import WEEK_S, Outcome, find_faulty_backup, parse_outcome
 from tuchanka.node.archive.pgbackrest import Backup
+from tuchanka.node.archive.schedule import DAY_S
 
 FAULTY = replace(FULL, label="F2", failed=True)
 LATER = replace(FULL, label="F3", ended=FULL.ended + DAY_S)

@@ -32,7 +32,7 @@ HEALTHY = join_reports(CLUSTER, healthy())
 
 
 def alarms(state: ClusterState) -> list[tuple[str, str]]:
-    found = judged(figures(CLUSTER, state, problems(state, CLUSTER), {}))
+    found = judged(figures(CLUSTER, state, {}))
     return [(one.alarm.name, one.about) for one in found if one.on]
 
 
@@ -77,7 +77,7 @@ def test_one_cause_is_one_alarm(state: ClusterState, found: list[tuple[str, str]
 def test_a_service_that_fails_is_an_alarm_but_not_that_of_a_lost_node() -> None:
     lost = nodes(copies(**{B: GONE}), B, online=False)
     services = {"depot": ["the KDC gives no tickets"], B: ["it can't be asked"], A: []}
-    found = judged(figures(CLUSTER, lost, (), services))
+    found = judged(figures(CLUSTER, lost, services))
     assert [(one.alarm.name, one.about) for one in found if one.on] == [
         ("StandbyMissing", "krogan2"),
         ("ServiceFailing", "depot"),
@@ -90,11 +90,10 @@ def test_blocked_commits_of_a_pair_are_critical_in_any_mode(mode: Any, todo: str
     pair = PairState(mode, B, "blocks 3 commits", todo, blocked=True)
     state = replace(HEALTHY, instances=(replace(HEALTHY.instances[0], pair=pair),))
     (problem,) = problems(state, CLUSTER)
-    first = next(found for found in judged(figures(CLUSTER, state, [problem], {})) if found.on)
+    first = next(found for found in judged(figures(CLUSTER, state, {})) if found.on)
     assert (first.alarm.name, first.alarm.severity) == ("CommitsBlocked", "critical")
     assert problem.endswith(todo)
-    assert first.is_explained_by(problem)
-    assert not first.is_explained_by("krogan2 has no primary")
+    assert first.causes == (problem,)
 
 
 def test_every_figure_is_told_and_explained() -> None:
@@ -106,6 +105,7 @@ def test_every_figure_is_told_and_explained() -> None:
         (test_reports.CLUSTER, test_reports.seen()),
     ]
     checks = "".join(f'{name} {{"passed": 1, "seconds": 2, "problem": ""}}\n' for name in ("verify", "restore"))
+    checks += "unarchived 0"
     seen.append(
         (replace(CLUSTER, rejoin="automatic"), copies(**{B: {"gauges": read_hazards("krogan2", checks).gauges}}))
     )
@@ -125,7 +125,7 @@ def test_prometheus_gets_the_same_alarms() -> None:
 
 def test_zabbix_finds_every_label_that_it_uses() -> None:
     (one,) = template()["zabbix_export"]["templates"]
-    (alarm, *_) = as_figures(judged(figures(CLUSTER, HEALTHY, (), {})))
+    (alarm, *_) = as_figures(judged(figures(CLUSTER, HEALTHY, {})))
     for rule in one["discovery_rules"]:
         macros = {path["lld_macro"] for path in rule["lld_macro_paths"]}
         assert macros == {f"{{#{label.upper()}}}" for label in alarm.labels}

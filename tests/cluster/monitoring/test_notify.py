@@ -1,6 +1,7 @@
 """What a node's monitor notifies, how it delivers, and how a topology asks for it."""
 
 import json
+import re
 import socket
 import ssl
 import subprocess
@@ -19,9 +20,10 @@ from tests.conftest import ROOT
 from tests.refusals import raises_code
 from tests.stacks.pacemaker.views import A, B
 from tuchanka.base.errors import InputError, TopologyError
-from tuchanka.cluster.alarms import figures_of
+from tuchanka.cluster.alarms import ALARMS, figures_of, judged
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment import secrets
+from tuchanka.cluster.incidents.service import Service
 from tuchanka.cluster.monitoring import delivery, sockets
 from tuchanka.cluster.monitoring.events import Sample, find_copy_events
 from tuchanka.cluster.monitoring.monitor import ALERT_S, QUIET_S, WATCHED_S, Monitor
@@ -35,6 +37,7 @@ from tuchanka.manage.lint.monitoring import check_monitoring
 from tuchanka.services.node_package import LINK, render_package
 from tuchanka.stacks.pacemaker.monitor import join_texts
 from tuchanka.topology.load import load, parse
+from tuchanka.topology.monitoring import Notify, Receiver
 from tuchanka.topology.traits import NAMES
 from tuchanka.topology.types import Topology
 
@@ -48,8 +51,10 @@ def make_servers(tables: str = "") -> Topology:
     return parse((ROOT / "tests/servers.toml").read_text() + tables, "servers.toml")
 
 
-def boot(folder: Path) -> Monitor:
-    return Monitor(SETTINGS, join_texts, Outbox(str(folder / "state.json")))
+def boot(folder: Path, *, has_run: bool = True) -> Monitor:
+    monitor = Monitor(SETTINGS, join_texts, Outbox(str(folder / "state.json")), Notify("true").list_receivers())
+    monitor.record("has run", has_run)
+    return monitor
 
 
 def see(state: ClusterState) -> View:
@@ -93,7 +98,7 @@ def test_a_reboot_neither_loses_nor_repeats_a_message(tmp_path: Path):
 
 
 def test_a_cluster_that_is_being_created_is_silent(tmp_path: Path):
-    monitor = boot(tmp_path)
+    monitor = boot(tmp_path, has_run=False)
     monitor.note_rejoin("waiting for the first start")
     for step in (1, 2):
         monitor.note_sample("shop", Sample("1", timeline=step, is_alone=True))
@@ -155,10 +160,9 @@ def test_only_recent_metrics_are_served(tmp_path: Path):
 
 
 def send(folder: Path, monkeypatch: pytest.MonkeyPatch, command: str = "", url: str = "") -> str:
-    for name, text in (("RECEIVER", json.dumps({"command": command})), ("URL", url)):
-        (folder / name).write_text(text)
-        monkeypatch.setattr(delivery, name, str(folder / name))
-    return delivery.send_message({"text": "it's $HOME"})
+    (folder / "url_file").write_text(url)
+    monkeypatch.setattr(delivery, "locate_secret", lambda _, key: str(folder / key))
+    return delivery.send_message(Receiver("", command), {"text": "it's $HOME"})
 
 
 def test_a_command_gets_json_and_variables_and_has_a_deadline(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
@@ -249,11 +253,36 @@ def test_only_a_client_with_a_certificate_gets_the_report(tmp_path: Path, monkey
             "TLS_KEY": key,
             "PEER_PORT": listener.getsockname()[1],
         }
-        for name, value in (values | {"CONNECT_S": 60}).items():
+        for name, value in (values | {"CONNECT_S": 60, "NEWS_S": 60}).items():
             monkeypatch.setattr(sockets, name, value)
-        pool.submit(lambda: sockets.answer_peer(lambda: report, listener.accept()[0]))
+        pool.submit(lambda: sockets.answer_peer(lambda: report, lambda: "news", listener.accept()[0]))
         assert sockets.read_peer_report("127.0.0.1", "127.0.0.1") == report
-        refusal = pool.submit(lambda: sockets.answer_peer(lambda: report, listener.accept()[0]))
+        pool.submit(lambda: sockets.answer_peer(lambda: report, lambda: "news", listener.accept()[0]))
+        assert sockets.read_peer_news("127.0.0.1", "127.0.0.1") == "news"
+        refusal = pool.submit(lambda: sockets.answer_peer(lambda: report, lambda: "news", listener.accept()[0]))
         plain = socket.create_connection(listener.getsockname())
         with ssl.create_default_context(cafile=ca).wrap_socket(plain, server_hostname="127.0.0.1"):
             assert "PEER_DID_NOT_RETURN_A_CERTIFICATE" in str(refusal.exception())
+
+
+def test_a_late_probe_is_not_critical_while_the_primary_answers(tmp_path: Path):
+    monitor, unread = boot(tmp_path), View(figures_of((), {}, {}, unread=["tuchanka2"]))
+    for has_writes, moments in ((True, (0, 60, 899, 900, 960)), (False, (1000, 1060, 1120))):
+        monitor.desk.situation = replace(monitor.desk.situation, service=Service("", has_writes))
+        for now in moments:
+            monitor.note_view(unread, now, 1)
+            sent = [message["severity"] for message in monitor.outbox.messages if message["alarm"]]
+            assert sent == ["warning"] * (now >= 900) + ["critical"] * (now >= 1060)
+
+
+def test_a_silent_peer_hides_only_its_own_facts():
+    cluster = replace(SETTINGS.cluster, rejoin="automatic")
+    report = "@@stack\ninactive\ninactive\n@@rejoin\nwaiting its disk is full\n"
+    view = make_view(replace(SETTINGS, cluster=cluster), join_texts, {A: report}, {B: "no route"})
+    alarms = {alarm.key: alarm.causes for alarm in judged(view.figures) if alarm.on}
+    assert f"{B}: no route" in alarms.pop("Unread tuchanka2")
+    assert alarms == {f"NeedsAdministrator {A}": (f"{A} waits for an administrator: its disk is full",)}
+
+
+def test_no_remedy_has_a_placeholder():
+    assert [alarm.name for alarm in ALARMS if re.search("[A-Z]{4}", alarm.fill_names("prod", "pg1").todo)] == []

@@ -125,7 +125,7 @@ def test_each_finding_is_a_problem_an_alarm_and_a_word_to_a_switchover(
     (problem,) = problems(state, CLUSTER)
     assert problem.startswith(f"krogan2 on {node} ")
     assert words in problem
-    on = [(one.alarm.name, one.about) for one in judged(figures(CLUSTER, state, (problem,), {})) if one.on]
+    on = [(one.alarm.name, one.about) for one in judged(figures(CLUSTER, state, {})) if one.on]
     assert on == [("CommitsBlocked", "krogan2") if kind == "commits" else ("NotReady", f"krogan2 on {node}")]
     if refused:
         with pytest.raises(SwitchoverRefused, match=r"krogan2"):
@@ -148,7 +148,7 @@ def test_a_slot_that_loses_wal_is_an_alarm_of_its_own():
     slot = {"name": "debezium", "type": "logical", "active": False, "status": "lost", "kept": None}
     state = seen(A, inspected(A, [], [], slots=[slot]))
     assert "the slot debezium" in problems(state, CLUSTER)[0]
-    assert [one.alarm.name for one in judged(figures(CLUSTER, state, (), {})) if one.on] == ["SlotFailing"]
+    assert [one.alarm.name for one in judged(figures(CLUSTER, state, {})) if one.on] == ["SlotFailing"]
 
 
 def test_a_resource_that_nobody_looks_after_is_a_problem_unless_all_are():
@@ -199,7 +199,7 @@ def test_a_standby_that_streams_is_not_missing_though_nobody_lets_the_administra
         for node, text in ((A, said), (B, said + ends)):
             looks[node] = replace(looks[node], sql=read_answers({"sql krogan2": text}))
         state = join_reports(CLUSTER, looks)
-        on = {one.alarm.name for one in judged(figures(CLUSTER, state, (), {})) if one.on}
+        on = {one.alarm.name for one in judged(figures(CLUSTER, state, {})) if one.on}
         assert ("StandbyMissing" in on) is missing
 
 
@@ -220,7 +220,7 @@ def test_a_standby_that_lets_nobody_in_before_a_transaction_ends_says_so_and_wou
         assert problem in problems(state, CLUSTER)[0]
     looks[B] = replace(looks[B], sql=read_answers({"sql krogan2": f"{said}\nstreams"}))
     state = join_reports(CLUSTER, looks)
-    assert [one for one in judged(figures(CLUSTER, state, (), {})) if one.on] == []
+    assert [one for one in judged(figures(CLUSTER, state, {})) if one.on] == []
     assert choose_standby(state, CLUSTER.instance("krogan2")).target == B
 
 
@@ -371,7 +371,7 @@ def test_a_role_that_commits_locally_is_reported_and_stops_no_operation():
     (line,) = list_reported_problems(state, CLUSTER)
     assert "'alter role app reset synchronous_commit'" in line
     (raised,) = (found for found in judged(figures_of([(CLUSTER, state)], {}, {})) if found.on)
-    assert (raised.alarm.name, raised.is_explained_by(line)) == ("CommitsAtRisk", True)
+    assert (raised.alarm.name, line in raised.causes) == ("CommitsAtRisk", True)
     assert problems(state, CLUSTER) == ()
     for intended in (observe(), observe(synchronous=synchronous, accept=("synchronous_commit",))):
         assert list_reported_problems(intended, CLUSTER) == ()

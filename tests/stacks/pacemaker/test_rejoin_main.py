@@ -120,7 +120,7 @@ def test_starts_and_a_failed_write_are_forgotten_after_long_health(
 def test_the_journal_gets_each_report_once(capsys: pytest.CaptureFixture[str]):
     for report in 2 * [("working", "copying")] + 2 * [("waiting", "no space")]:
         state.publish(*report)
-    assert capsys.readouterr().err == "copying\nwaiting for an administrator: no space\n"
+    assert capsys.readouterr().err == "copying\nwaiting for an administrator: no space [event: waiting]\n"
 
 
 def test_a_changed_record_is_durable_and_an_unchanged_record_is_not_written(monkeypatch: pytest.MonkeyPatch):

@@ -55,7 +55,9 @@ def test_the_steps_are_announced_and_carried_out_in_order(
     said = capsys.readouterr().out
     assert f"start the cluster on {NODE}\nwaiting for a Corosync membership with {PRIMARY}\n" in said
     assert "does not stream" not in said
-    assert (node.count_commands("^logger"), node.count_commands("pgbackrest")) == (1, 0)
+    is_harmless = not copy.in_recovery and {"rewind", "delete"}.isdisjoint(effects)
+    assert (node.count_commands("^logger") > 0, node.count_commands("pgbackrest")) == (True, 0)
+    assert (node.count_commands("event: restore") == 0) == is_harmless
 
 
 def test_a_restart_drops_unfinished_copies_and_can_only_start_a_standby(node: FakeNode):

@@ -153,7 +153,7 @@ def paused(*instances: str) -> PatroniState:
 def test_maintenance_pauses_the_instances_that_are_not(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     one, both = paused("krogan3"), paused("krogan2", "krogan3")
     assert (one.maintenance, both.maintenance) == (False, True)
-    assert any("krogan3 is paused" in line for line in one.complaints())
+    assert any("krogan3 is paused" in finding.text for finding in one.complaints())
     provider = FakeProvider()
     provider.machine(A).on = True
     lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)

@@ -96,7 +96,7 @@ def test_an_etcd_that_takes_no_writes_is_seen_before_the_primary_is_lost() -> No
     )
     assert problems(full, CLUSTER) == (told,)
     assert why_not(full) == why_not(full, planned=True) == ["can't be promoted: etcd rejects writes"]
-    assert {one.alarm.name for one in judged(figures(CLUSTER, full, [told], {})) if one.on} >= {"EtcdFull"}
+    assert {one.alarm.name for one in judged(figures(CLUSTER, full, {})) if one.on} >= {"EtcdFull"}
     filling = state(Store(7 << 28))
     assert problems(filling, CLUSTER)[0].startswith("etcd uses 1.8 GiB of its quota of 2.0 GiB")
     assert why_not(filling) == []

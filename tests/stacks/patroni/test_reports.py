@@ -87,7 +87,7 @@ def test_a_member_of_etcd_that_is_silent_is_an_alarm() -> None:
                 for one in (PRIMARY, STANDBY)
             )
         )
-        found = judged(figures(CLUSTER, state, problems(state, CLUSTER), {}))
+        found = judged(figures(CLUSTER, state, {}))
         assert [one.alarm.name for one in found if one.on] == [alarm]
 
 
@@ -142,7 +142,7 @@ def test_a_standby_that_would_not_take_over_says_why() -> None:
     (instance,) = state.instances
     assert [[reason.kind for reason in copy.found] for copy in instance.copies] == [[], ["paused", "room"]]
     assert any(line.startswith(f"krogan2 on {B} has WAL replay paused") for line in problems(state, CLUSTER))
-    found = judged(figures(CLUSTER, state, problems(state, CLUSTER), {}))
+    found = judged(figures(CLUSTER, state, {}))
     assert [(one.alarm.name, one.about) for one in found if one.on] == [("NotReady", f"krogan2 on {B}")]
 
 

@@ -17,7 +17,9 @@ from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy
 from tuchanka.base.errors import MachineError
 from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.contract.stack import journal_rules
+from tuchanka.cluster.event_log import Timeline
 from tuchanka.measure.events.kinds import Journal
+from tuchanka.node.events.log import NodeEvent
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 from tuchanka.topology.load import load
 from tuchanka.ui.serve.board import Board
@@ -63,7 +65,9 @@ def test_servers_that_nobody_reaches_are_not_drawn_as_stopped():
 
 def test_what_a_node_says_stays_text_and_its_command_can_be_copied():
     page, now = Page(None, []), found({}, "<u>it's</u> full: 'tuchanka logs <u>' doesn't say more")
-    page.clusters.watches = [SimpleNamespace(findings=now, looked=0.0, signs={})]
+    timeline = Timeline("prod", [NodeEvent(9, "pg1", "crash", "pg1", "shop", "<i>it crashed</i>")], [], {})
+    page.clusters.watches = [SimpleNamespace(findings=now, looked=0.0, signs={}, timeline=timeline)]
+    assert "&lt;i&gt;it crashed" in page.render("events")
     page.clusters.past.note(0.0, found({}), found({B: "off"}))
     page.clusters.past.note(4e9, found({}), found({A: "off"}))
     tree = html.fromstring(page.render("page", view="clusters", message=""))

@@ -6,11 +6,16 @@ from typing import Protocol
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.state import ClusterState
+from tuchanka.node.events.rules import EventRule
 from tuchanka.topology.types import Cluster, Instance
 
 
 class Observer(Protocol):
     """The members of a stack that read the state of a cluster, and change nothing."""
+
+    @property
+    def event_rules(self) -> Sequence[EventRule]:
+        """The lines of the stack's own programs that belong in a node's event log."""
 
     async def observe(self, deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> ClusterState:
         """Return the state of the cluster, read from all nodes at once.

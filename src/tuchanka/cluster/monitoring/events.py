@@ -4,16 +4,16 @@ Events follow from what they leave behind (a timeline, an epoch, a new WAL recei
 or while the monitor was stopped, is still found.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from tuchanka.cluster.alarms import COUNTED, Judged
+from tuchanka.topology.monitoring import EventName, Severity
 
-EventName = Literal[
-    "promoted", "running-alone", "synchronous", "rejoined", "needs-administrator",
-    "alarm", "alarm-cleared", "alive", "test",
-]  # fmt: skip
+OF_NO_SERVICE = frozenset({"Unread", "NoQuorum", "NoPrimary", "PairWaiting"})
+"""A probe that is late on a busy node raises these alarms, which a primary that answers disproves."""
+UNREAD_S = 900
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,7 +21,7 @@ class Event:
     """The members of a message that depend on what has happened."""
 
     event: EventName
-    severity: Literal["info", "warning", "critical"]
+    severity: Severity
     about: str
     text: str
     alarm: str = ""
@@ -73,40 +73,64 @@ def describe_day(node: str, alarms: Sequence[Judged]) -> Event:
 
 @dataclass(frozen=True, slots=True)
 class AlarmState:
-    """``since`` has the time at which each condition was first seen; ``raised`` are the alarms that were sent."""
+    """When each condition was first seen; the alarms that were ``raised``, and which of them as ``mild`` warnings."""
 
-    since: Mapping[str, float] = field(default_factory=dict)
+    since: Mapping[tuple[str, Literal["critical", "warning"]], float] = field(default_factory=dict)
     raised: frozenset[str] = frozenset()
+    mild: frozenset[str] = frozenset()
 
 
-def advance_alarms(
-    state: AlarmState, alarms: Sequence[Judged], problems: Sequence[str], now: float, *, sends: bool, complete: bool
-) -> tuple[AlarmState, list[Event]]:
-    """Return the next state, and the alarms to raise and clear.
+def temper_alarm(judged: Judged, *, has_writes: bool, is_planned: bool) -> Judged:
+    """Return the alarm as it is sent: neither a slow probe nor planned work is critical."""
+    alarm = judged.alarm
+    is_disproved = has_writes and alarm.name in OF_NO_SERVICE
+    if is_disproved or (is_planned and alarm.name in {*OF_NO_SERVICE, "VipAway", "CommitsBlocked", "FencingOff"}):
+        return replace(judged, alarm=replace(alarm, severity="warning", seconds=UNREAD_S))
+    return judged
 
-    Only the node that ``sends`` raises alarms, but each node clears its own. An alarm is not cleared while another
-    alarm supersedes it, or while its metric is missing from a view that is not ``complete``.
+
+def list_ended(keys: Iterable[str], alarms: Sequence[Judged], *, complete: bool) -> list[str]:
+    """Return those alarms that are known to be over.
+
+    That is unknown while another alarm supersedes one, or while a view that is not ``complete`` lacks its metric.
     """
-    known = {f"{judged.alarm.name} {judged.about}": judged for judged in alarms}
-    since = {key: state.since.get(key, now) for key, judged in known.items() if judged.on}
-    active = {known[key].alarm.name for key in since}
+    known = {judged.key: judged for judged in alarms}
+    active = {judged.alarm.name for judged in alarms if judged.on}
 
     def has_ended(key: str) -> bool:
         if key not in known:
             return complete and "Unread" not in active
-        if known[key].alarm.figure in COUNTED.values() and not complete:  # the finding may be on the silent node
+        if known[key].alarm.name in COUNTED and not complete:  # the finding may be on the silent node
             return False
-        return key not in since and active.isdisjoint(known[key].alarm.unless)
+        return not known[key].on and active.isdisjoint(known[key].alarm.unless)
 
-    due = [key for key in since if sends and key not in state.raised and now - since[key] >= known[key].alarm.seconds]
-    ended = sorted(filter(has_ended, state.raised))
-    events = [_describe_alarm(known[key], problems) for key in due]
+    return sorted(filter(has_ended, keys))
+
+
+def advance_alarms(
+    state: AlarmState, alarms: Sequence[Judged], now: float, *, sends: bool, complete: bool
+) -> tuple[AlarmState, list[Event]]:
+    """Return the next state, and the alarms to raise and clear.
+
+    Only the node that ``sends`` raises alarms, but each node clears its own. The delay of an alarm begins again
+    when its severity changes, and a tempered alarm is raised again when it has become critical.
+    """
+    active = {(judged.key, judged.alarm.severity): judged for judged in alarms if judged.on}
+    since = {key: state.since.get(key, now) for key in active}
+    lasting = [judged for key, judged in active.items() if sends and now - since[key] >= judged.alarm.seconds]
+    due = [
+        judged
+        for judged in lasting
+        if judged.key not in state.raised or (judged.key in state.mild and judged.alarm.severity == "critical")
+    ]
+    ended, events = list_ended(state.raised, alarms, complete=complete), [*map(_describe_alarm, due)]
     for name, _, about in (key.partition(" ") for key in ended):
         events.append(Event("alarm-cleared", "info", about, f"the alarm {name} of {about} has ended", name))
-    return AlarmState(since, state.raised.union(due).difference(ended)), events
+    sent = {judged.key for judged in due}
+    mild = (state.mild - sent) | {judged.key for judged in due if judged.alarm.severity == "warning"}
+    return AlarmState(since, state.raised.union(sent).difference(ended), mild), events
 
 
-def _describe_alarm(judged: Judged, problems: Sequence[str]) -> Event:
-    alarm = judged.alarm
-    text = "; ".join(filter(judged.is_explained_by, problems)) or f"{judged.about} {alarm.says}; {alarm.todo}"
-    return Event("alarm", alarm.severity, judged.about, text, alarm.name)
+def _describe_alarm(judged: Judged) -> Event:
+    text = "; ".join(filter(None, (judged.headline, *judged.causes, judged.remedy)))
+    return Event("alarm", judged.alarm.severity, judged.about, text, judged.alarm.name)

@@ -1,96 +1,155 @@
-"""The monitor of a node: ``monitor`` runs the daemon, and ``monitor test`` sends a test message.
-
-It only reads, as the user postgres, and the cluster never waits for it. Each duty has its own thread. A full look
-at the cluster is expensive, so a quiet cluster gets few, and a cheap sample of the local servers asks for more.
-"""
+"""The state of a node's monitor, which turns samples, news and looks into metrics and messages."""
 
 import logging
 import math
-import socket
-import sys
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 
 from tuchanka.cluster.alarms import figures_of, judged
+from tuchanka.cluster.incidents.desk import SERVICE, Clock, Desk
+from tuchanka.cluster.incidents.news import CopyNews, Incident, Message, News
+from tuchanka.cluster.incidents.service import Service
 from tuchanka.cluster.monitoring import sockets
-from tuchanka.cluster.monitoring.delivery import send_message
 from tuchanka.cluster.monitoring.events import (
+    UNREAD_S,
     AlarmState,
     Event,
     Sample,
     advance_alarms,
     describe_day,
     find_copy_events,
+    list_ended,
+    temper_alarm,
 )
 from tuchanka.cluster.monitoring.exposition import UNREADABLE, format_metrics, with_alarms
-from tuchanka.cluster.monitoring.outbox import Outbox, make_message
-from tuchanka.cluster.monitoring.settings import MonitorSettings, read_settings
-from tuchanka.cluster.monitoring.view import UNDELIVERABLE, Join, View, make_view
-from tuchanka.node.pair.settings import PairFiles
-from tuchanka.node.rejoin.files import REPORT
-from tuchanka.node.rejoin.state import read_text
-from tuchanka.node.session import Session
-from tuchanka.node.timers import MISUSED, report_exit
-from tuchanka.services.monitor import PEER_PORT, SETTINGS, STATE, UNDELIVERED
-from tuchanka.topology.types import DAY_S, Instance, Node
+from tuchanka.cluster.monitoring.outbox import TO, Outbox, make_message
+from tuchanka.cluster.monitoring.settings import MonitorSettings
+from tuchanka.cluster.monitoring.view import Join, View, make_view
+from tuchanka.node.events import log
+from tuchanka.node.pair.settings import find_settings_file
+from tuchanka.services.monitor import PEER_PORT
+from tuchanka.topology.monitoring import Receiver
+from tuchanka.topology.types import Node
 
 LOG = logging.getLogger(__name__)
-SAMPLE_S = 1.0
 ALERT_S, WATCHED_S, QUIET_S = 30, 60, 300
 """The intervals of the looks: after a change, during an alarm or while Prometheus scrapes, and otherwise."""
 SHARED_S = 10.0
 """A report serves all nodes for so long. They look at the same multiples of the interval."""
-LONGEST_PAUSE_S, FAILURES_REPORTED = 60, 5
-# A WAL receiver is "streaming" before the primary has accepted it; until the first message its two times are equal.
-SAMPLE = """select extract(epoch from pg_postmaster_start_time()),
- case when pg_is_in_recovery() then '0' else left(pg_walfile_name(pg_current_wal_lsn()), 8) end,
- (select pid from pg_stat_wal_receiver where status = 'streaming' and last_msg_send_time <> last_msg_receipt_time),
- (select count(*) from pg_stat_get_wal_senders() where state = 'streaming'),
- current_setting('synchronous_standby_names')"""
-
-
-def take_sample(session: Session, instance: Instance) -> Sample | None:
-    """Return the state of the local server, if it answers."""
-    if not (row := session.ask(SAMPLE, prepare=True)):
-        return None
-    started, timeline, receiver, standbys, standby_names = row
-    if timeline == "0":
-        return Sample(started, receiver=int(receiver or 0))
-    files = PairFiles(instance.name)
-    is_alone = instance.is_pair and (not standby_names or Path(files.sole).exists())
-    epoch = read_text(files.epoch).strip()  # after the mark, which the keeper removes last
-    return Sample(started, int(timeline, 16), 0, int(standbys), is_alone, int(epoch) if epoch.isdecimal() else 0)
+READY_S, HEARTBEAT_S = 5.0, 60.0
 
 
 class Monitor:
     """The state that the threads share. All times are monotonic."""
 
-    def __init__(self, settings: MonitorSettings, join: Join, outbox: Outbox) -> None:
-        self.settings, self.join, self.outbox = settings, join, outbox
+    def __init__(self, settings: MonitorSettings, join: Join, outbox: Outbox, receivers: Sequence[Receiver]) -> None:
+        self.settings, self.join, self.outbox, self.receivers = settings, join, outbox, receivers
         self.address = str(settings.cluster.node(settings.node).address)
         self.alarms = AlarmState(raised=frozenset(outbox.memory.get("raised", ())))
         self.changed_at, self.scraped_at = time.monotonic(), -math.inf
         self._metrics, self._looked_at = "", -math.inf
         self._report, self._reported_at, self._reporting = "", -math.inf, threading.Lock()
+        own = (instance.name for instance in settings.cluster.instances if settings.node in instance.nodes)
+        self.copies = dict.fromkeys(own, CopyNews("unknown"))
+        self.desk = Desk(settings.deployment, settings.cluster, settings.node, outbox.memory.get("desk", {}))
+        self.stirred, self._turn = threading.Event(), threading.Condition()
+        self.started_at, self._beat_at = time.monotonic(), -math.inf
+        self._findings: dict[Service, Sequence[str]] = {}
+        self._relayed: set[tuple[str, str]] = set()
 
-    def record(self, key: str, value: object, events: Iterable[Event] = ()) -> None:
+    def record(self, key: str, value: object, events: Sequence[Event] = ()) -> None:
         """Remember a state, and notify its events."""
-        messages = (make_message(self.settings, event) for event in events if self.settings.notifies)
-        self.outbox.record(key, value, messages)
+        messages = [make_message(self.settings, event) for event in events]
+        self._post(key, value, [(message, message["severity"]) for message in messages])
+
+    def _post(
+        self, key: str, value: object, messages: Sequence[tuple[Message, str]], more: Iterable[Message] = ()
+    ) -> None:
+        """Queue each message for the receivers that want it at this severity; ``more`` are addressed already."""
+        addressed = [*more]
+        for message, severity in messages:
+            wanting = [receiver.name for receiver in self.receivers if receiver.wants(message["event"], severity)]
+            addressed += ({**message, TO: name} for name in wanting)
+        self.outbox.record(key, value, addressed)
+        for message in (message for message, _ in messages if message["event"] != "heartbeat"):
+            LOG.info("%s: %s (%s)", message["event"], message["text"].replace("\n", " "), message["severity"])
 
     def note_sample(self, instance: str, sample: Sample) -> None:
         """Notify the events of a copy. A copy that has never replicated is still being created."""
         key = f"copy {instance}"
         if was := self.outbox.memory.get(key):
-            self.record(key, asdict(sample), find_copy_events(instance, self.settings.node, Sample(**was), sample))
+            events = [*find_copy_events(instance, self.settings.node, Sample(**was), sample)]
+            self.record(key, asdict(sample), events)
+            has_keeper = Path(find_settings_file(instance)).exists()  # which records its own events, with the cause
+            for event in events:
+                if event.event == "rejoined" or not (has_keeper or event.event == "promoted"):
+                    LOG.info("%s [event: %s]", event.text, event.event)
         elif sample.replicates:
             self.record(key, asdict(sample))
-            self.record("has run", value=True)
+        if sample.timeline and not self.outbox.memory.get(f"sampled {instance}"):  # a new log lacks the promotion
+            LOG.info("%s accepts writes", instance)
+        self.record(f"sampled {instance}", value=True)
+
+    def gather_news(self, events: Sequence[log.NodeEvent], rejoin: str) -> News:
+        """Return this node's news."""
+        is_ready = bool(self.outbox.memory.get("has run")) and time.monotonic() >= self.started_at + READY_S
+        incidents, settled = {**self.desk.incidents}, {**self.desk.settled}
+        return News({**self.copies}, events, rejoin, incidents, settled, self.outbox.list_undelivered(), is_ready)
+
+    def expects_vip(self, instance: str) -> bool:
+        """Say whether the instance's primary has last said that it has its VIP."""
+        copies = (news.copies.get(instance) for news in self.desk.situation.news.values())
+        return any(copy and copy.role == "primary" and copy.has_vip for copy in copies)
+
+    def note_news(self, news: Mapping[str, News], clock: Clock) -> None:
+        """Advance the incident of the service, unless the cluster is still being created."""
+        with self._turn:
+            self.desk.hear(news, clock.steady)
+            service, changed = self.desk.situation.service, []
+            if self.outbox.memory.get("has run"):
+                changed = self.desk.advance_service(self._findings.get(service, ()), clock)
+            else:
+                self.desk.settle()
+                has_ready_peer = any(told.is_ready for told in news.values())
+                self.record("has run", bool(service.is_whole) or has_ready_peer)
+            self._post_incidents(changed, [*self._list_relayed(news)])
+            self._turn.notify_all()
+        if service.has_writes and clock.steady >= self._beat_at + HEARTBEAT_S:
+            self._beat_at = clock.steady
+            self.record("heartbeat", None, [Event("heartbeat", "info", self.settings.node, service.summary)])
+
+    def wait_for_news(self) -> None:
+        """Wait until the next exchange with the other nodes has ended."""
+        with self._turn:
+            self._turn.wait(ALERT_S)
+
+    def _post_incidents(self, changed: Sequence[Incident], relayed: Sequence[Message] = ()) -> None:
+        """A receiver that has got an incident's worst message also gets the later messages."""
+        self._post("desk", self.desk.remember(), [(incident.message, incident.peak) for incident in changed], relayed)
+
+    def _list_relayed(self, news: Mapping[str, News]) -> Iterator[Message]:
+        """Yield the messages that another node could not deliver, and those that outdate a waiting message."""
+        failed = {
+            (receiver, number)
+            for node in news
+            if node != self.settings.node
+            for receiver, number in news[node].undelivered
+        }
+        for message in (incident.message for incident in self.desk.incidents.values()):
+            for name in self.outbox.arrivals:
+                waiting = (
+                    old for old in self.outbox.list_waiting(name) if old.get("incident") == message["incident"]
+                )
+                if (name, message["id"]) in failed - self._relayed or any(
+                    old["id"] != message["id"] for old in waiting
+                ):
+                    yield {**message, TO: name}
+        self._relayed |= failed
 
     def note_rejoin(self, report: str) -> None:
         """Notify that the automatic rejoin has begun to wait for an administrator, other than for the first start."""
@@ -103,13 +162,20 @@ class Monitor:
     def note_view(self, view: View, now: float, day: int) -> None:
         """Publish the metrics, and notify alarms and the sign of life unless the cluster is still being created."""
         self._metrics, self._looked_at = format_metrics(with_alarms(view.figures), self.settings.node), now
-        if not (view.is_running or self.outbox.memory.get("has run")):
+        situation, was = self.desk.situation, self.alarms
+        if view.is_running and now > self.started_at + UNREAD_S and not situation.has_command:
+            self.record("has run", value=True)  # a cluster that has never been whole must not stay silent
+        if not self.outbox.memory.get("has run"):
             return
-        self.record("has run", value=True)
-        alarms, was = judged(view.figures), self.alarms
-        sends = view.sends and self.settings.notifies
-        self.alarms, events = advance_alarms(was, alarms, view.problems, now, sends=sends, complete=view.complete)
+        temper = partial(temper_alarm, has_writes=situation.service.has_writes, is_planned=situation.is_planned)
+        alarms, sends = [*map(temper, judged(view.figures))], view.sends and self.settings.notifies
+        self.alarms, events = advance_alarms(was, alarms, now, sends=sends, complete=view.complete)
         self.record("raised", sorted(self.alarms.raised), events)
+        active = {alarm: self.alarms.since[alarm.key, alarm.alarm.severity] for alarm in alarms if alarm.on}
+        with self._turn:
+            self._findings = {situation.service: view.problems} if situation.troubled_s > SHARED_S else {}
+            ended = list_ended(self.desk.incidents.keys() - {SERVICE}, alarms, complete=view.complete)
+            self._post_incidents(self.desk.advance_alarms(active, ended, now, Clock(time.monotonic(), time.time())))
         if self.alarms.since.keys() != was.since.keys():
             self.changed_at = time.monotonic()
         if day != self.outbox.memory.get("day"):
@@ -155,94 +221,3 @@ class Monitor:
         except UNREADABLE:
             LOG.exception("the reports can't be read")
             return View(figures_of((), {}, {}, unread=[cluster.name]))
-
-
-def _watch_node(monitor: Monitor) -> None:
-    own = [instance for instance in monitor.settings.cluster.instances if monitor.settings.node in instance.nodes]
-    sessions = {instance.name: Session(instance.paths.sockets, instance.port, "tuchanka-monitor") for instance in own}
-    last: dict[str, Sample | None] = {}
-    while True:
-        for instance in own:
-            sample = take_sample(sessions[instance.name], instance)
-            if sample != last.get(instance.name):
-                last[instance.name], monitor.changed_at = sample, time.monotonic()
-                if sample:
-                    monitor.note_sample(instance.name, sample)
-        monitor.note_rejoin(read_text(REPORT))
-        time.sleep(SAMPLE_S)
-
-
-def _watch_cluster(monitor: Monitor) -> None:
-    while True:
-        began = time.time()
-        time.sleep(ALERT_S - began % ALERT_S)
-        tick, now = (int(began) // ALERT_S + 1) * ALERT_S, time.monotonic()
-        if tick % monitor.choose_interval(now) == 0:
-            monitor.note_view(monitor.look(), round(now), tick // DAY_S)
-
-
-def _deliver_messages(outbox: Outbox) -> None:
-    failures = 0
-    while True:
-        outbox.arrival.clear()
-        if not outbox.messages:
-            outbox.arrival.wait(DAY_S)
-        elif failure := outbox.deliver_next(send_message):
-            failures += 1
-            LOG.warning("a message was not delivered: %s", failure)
-            if failures >= FAILURES_REPORTED:
-                text = f"{UNDELIVERABLE}: {failure}; correct that, and run 'tuchanka notify'\n"
-                Path(UNDELIVERED).write_text(text, encoding="utf-8")
-            outbox.arrival.wait(min(2**failures, LONGEST_PAUSE_S))
-        else:
-            failures = 0
-            Path(UNDELIVERED).unlink(missing_ok=True)
-
-
-def _listen(address: str, port: int, networks: list[str], answer: Callable[[socket.socket], None]) -> None:
-    """Keep trying, since a port that another program has taken must not stop the notifications."""
-    while True:
-        try:
-            sockets.serve_clients(address, port, networks, answer)
-        except OSError as error:
-            LOG.warning("can't listen on port %d: %s", port, error)
-        time.sleep(LONGEST_PAUSE_S)
-
-
-def _list_duties(monitor: Monitor) -> list[Callable[[], None]]:
-    settings = monitor.settings
-    peers = [str(node.address) for node in settings.cluster.nodes]
-    duties: list[Callable[[], None]] = [
-        partial(_watch_node, monitor),
-        partial(_watch_cluster, monitor),
-        partial(_listen, monitor.address, PEER_PORT, peers, partial(sockets.answer_peer, monitor.read_report)),
-    ]
-    if settings.notifies:
-        duties.append(partial(_deliver_messages, monitor.outbox))
-    if metrics := settings.metrics:
-        address, clients = "" if metrics.client_networks else "127.0.0.1", ["127.0.0.1", *metrics.client_networks]
-        answer = partial(sockets.answer_scrape, monitor.read_metrics)
-        duties.append(partial(_listen, address, metrics.port, clients, answer))
-    return duties
-
-
-def run_monitor(join: Join) -> int:
-    """Run the program. The daemon ends when a thread has failed or its settings change, and systemd restarts it."""
-    logging.basicConfig(level=logging.INFO, format="%(message)s")
-    text = Path(SETTINGS).read_text(encoding="utf-8")
-    settings = read_settings(text)
-    if sys.argv[1:] == ["test"]:
-        event = Event("test", "info", settings.node, f"this is a test message from {settings.node}")
-        failure = send_message(make_message(settings, event))
-        return report_exit(failure, 1) if failure else 0
-    if sys.argv[1:]:
-        return report_exit("usage: monitor [test]", MISUSED)
-    duties = _list_duties(Monitor(settings, join, Outbox(STATE)))
-    threads = [threading.Thread(target=duty, daemon=True) for duty in duties]
-    for thread in threads:
-        thread.start()
-    while read_text(SETTINGS) == text:
-        if not all(thread.is_alive() for thread in threads):
-            return 1
-        time.sleep(SHARED_S)
-    return 0

@@ -59,7 +59,7 @@ def rules(alarms: Sequence[Alarm] = ALARMS) -> dict[str, Any]:
             "labels": {"severity": alarm.severity},
             "annotations": {
                 "summary": "{{ $labels.cluster }}: {{ $labels.about }} " + alarm.says,
-                "description": alarm.todo,
+                "description": alarm.fill_names("{{ $labels.cluster }}", "{{ $labels.about }}").todo,
             },
         }
         for alarm in alarms

@@ -14,6 +14,8 @@ from tuchanka.services.monitor import PEER_PORT, SOCKET
 LOG = logging.getLogger(__name__)
 CONNECT_S, REPORT_S = 3.0, 15.0
 MOST_BYTES, MOST_CLIENTS = 4 << 20, 32
+NEWS, NEWS_S = "tuchanka-news", 2.0
+"""A client asks for the news by this protocol of ALPN. The monitor of 0.2.0 knows only the report."""
 IP_FREEBIND = 15
 """Lets a server bind an address that the node gets only later in its boot. Source: ip(7)."""
 
@@ -54,10 +56,30 @@ def read_peer_report(own_address: str, address: str) -> str:
         return _receive(connection, REPORT_S + CONNECT_S)
 
 
-def answer_peer(read_report: Callable[[], str], plain: socket.socket) -> None:
-    """Send the report to a client that has a certificate of the deployment. No request is read."""
-    with _make_context(is_server=True).wrap_socket(plain, server_side=True) as connection:
-        connection.sendall(read_report().encode())
+class NodeUnreachable(OSError):
+    """Not even the other node's kernel has answered."""
+
+
+def read_peer_news(own_address: str, address: str) -> str:
+    """Return the news of another node, which are empty if its monitor is older; or raise ``OSError``."""
+    context = _make_context(is_server=False)
+    context.set_alpn_protocols([NEWS])
+    try:
+        plain = socket.create_connection((address, PEER_PORT), NEWS_S, (own_address, 0))
+    except ConnectionRefusedError:
+        raise
+    except OSError as error:
+        raise NodeUnreachable from error
+    with plain, context.wrap_socket(plain, server_hostname=address) as connection:
+        return _receive(connection, CONNECT_S) if connection.selected_alpn_protocol() else ""
+
+
+def answer_peer(read_report: Callable[[], str], read_news: Callable[[], str], plain: socket.socket) -> None:
+    """Send the report or the news to a client that has a certificate of the deployment. No request is read."""
+    context = _make_context(is_server=True)
+    context.set_alpn_protocols([NEWS])
+    with context.wrap_socket(plain, server_side=True) as connection:
+        connection.sendall((read_news if connection.selected_alpn_protocol() else read_report)().encode())
 
 
 def answer_scrape(read_metrics: Callable[[], str], connection: socket.socket) -> None:

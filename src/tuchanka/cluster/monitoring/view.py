@@ -5,7 +5,8 @@ from dataclasses import dataclass
 
 from tuchanka.base.sections import read_sections
 from tuchanka.cluster.alarms import Figure, figures_of
-from tuchanka.cluster.health import list_reported_problems
+from tuchanka.cluster.findings import COMMAND
+from tuchanka.cluster.health import problems
 from tuchanka.cluster.monitoring.settings import MonitorSettings
 from tuchanka.cluster.state import ClusterState
 from tuchanka.services.zabbix.names import SERVICES
@@ -18,7 +19,10 @@ Join = Callable[[MonitorSettings, Mapping[str, str], Mapping[str, str]], Cluster
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """``sends``: this node raises the cluster's alarms. ``complete``: every node has reported."""
+    """``sends``: this node raises the cluster's alarms. ``complete``: every node has reported.
+
+    ``problems`` are the findings that come with a command.
+    """
 
     figures: tuple[Figure, ...]
     problems: tuple[str, ...] = ()
@@ -31,17 +35,19 @@ def make_view(settings: MonitorSettings, join: Join, reports: Mapping[str, str],
     """Return the view. The first node that reports, and that reaches the receiver, raises the alarms."""
     cluster, state = settings.cluster, join(settings, reports, silent)
     sections = {name: read_sections(text) for name, text in reports.items()}
-    services = {name: shown.get(SERVICES, "").splitlines() for name, shown in sections.items()}
+    services = {
+        name: [f"{name}: {line}" for line in shown.get(SERVICES, "").splitlines()] for name, shown in sections.items()
+    }
     jobs = {
         instance.name: int(count)
         for instance in state.instances
         if (count := sections.get(instance.primary or "", {}).get(f"{FAILED_JOBS} {instance.name}", "")).isdecimal()
     }
     able = (node.name for node in cluster.nodes if UNDELIVERABLE not in reports.get(node.name, UNDELIVERABLE))
-    of_services = (f"{name}: {line}" for name, lines in services.items() for line in lines)
+    remedied = (text for text in problems(state, cluster) if COMMAND.search(text))
     return View(
         figures_of([(cluster, state)], services, jobs),
-        (*list_reported_problems(state, cluster), *of_services),
+        tuple(remedied),
         sends=next(able, settings.node) == settings.node,
         complete=not silent,
         is_running=state.running,

@@ -1,4 +1,4 @@
-"""The program ``webhook.py URL_FILE`` posts its input. As a process, it can be killed even during a DNS lookup."""
+"""The program ``webhook.py URL_FILE TYPE`` posts its input. As a process, it can be killed during a DNS lookup."""
 
 import base64
 import sys
@@ -8,11 +8,11 @@ from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 
-def post_json(url: str, body: bytes) -> str:
+def post_body(url: str, body: bytes, content_type: str) -> str:
     """Return why the request has failed, without the URL's secrets; empty on success. No redirect is followed."""
     parts = urlsplit(url)
     login, _, host = parts.netloc.rpartition("@")
-    headers = {"Content-Type": "application/json", "User-Agent": "tuchanka"}
+    headers = {"Content-Type": content_type, "User-Agent": "tuchanka"}
     if login:
         headers["Authorization"] = f"Basic {base64.b64encode(unquote(login).encode()).decode()}"
     try:
@@ -25,4 +25,6 @@ def post_json(url: str, body: bytes) -> str:
 
 
 if __name__ == "__main__":
-    sys.exit(post_json(Path(sys.argv[1]).read_text(encoding="utf-8").strip(), sys.stdin.buffer.read()) or 0)
+    sys.exit(
+        post_body(Path(sys.argv[1]).read_text(encoding="utf-8").strip(), sys.stdin.buffer.read(), sys.argv[2]) or 0
+    )

@@ -65,7 +65,7 @@ def sources_of(topology: Topology) -> Iterator[Source]:
         (archive and archive.key_file, SECRETS, ("repo1-s3-key", "repo1-s3-key-secret")),
         (archive and archive.passphrase_file, SECRETS, ("repo1-cipher-pass",)),
         (archive and archive.ca_file, STORE_CA, ()),
-        (topology.notify and topology.notify.url_file, monitor.URL, ()),
+        *((local, remote, ()) for _, local, remote in monitor.list_secret_files(topology)),
     )
     yield from (Source(local, remote, options) for local, remote, options in others if local)
 

@@ -25,7 +25,7 @@ from tuchanka.manage.install.own_files import (
     keys_in,
     keytab_in,
     password_in,
-    read_url,
+    read_receiver_secret,
 )
 from tuchanka.manage.install.package import stage_package
 from tuchanka.manage.install.supplies import carry_hosting_packages, meet_requirements
@@ -239,15 +239,16 @@ def given_secrets(deployment: Deployment, node: str) -> dict[str, File]:
     return (
         blueprint_of(cluster.stack).fencing_files(cluster, node, device_passwords(deployment, cluster))
         | account_files(deployment.topology.accounts)
-        | _read_webhook(deployment.topology)
+        | _read_receivers(deployment.topology)
         | (archive_secrets(deployment, archive) if archive and archived_here(cluster, node) else {})
     )
 
 
-def _read_webhook(topology: Topology) -> dict[str, File]:
-    if not (topology.notify and topology.notify.url_file):
-        return {}
-    return {monitor.URL: File(f"{read_url(Path(topology.notify.url_file))}\n", mode=0o640, group="postgres")}
+def _read_receivers(topology: Topology) -> dict[str, File]:
+    return {
+        remote: File(f"{read_receiver_secret(key, Path(local))}\n", mode=0o640, group="postgres")
+        for key, local, remote in monitor.list_secret_files(topology)
+    }
 
 
 def device_passwords(deployment: Deployment, cluster: Cluster) -> dict[str, str]:

@@ -19,6 +19,7 @@ from tuchanka.base.files import as_text, read_bytes
 from tuchanka.machines.logbook import hide
 from tuchanka.manage.install.inventory import list_required_files
 from tuchanka.manage.lint.ownership import resolve_links
+from tuchanka.services.monitor import list_secret_files
 from tuchanka.topology.types import Topology
 
 KEYTAB_BEGINS = b"\x05\x02"
@@ -68,6 +69,13 @@ def read_url(file: Path) -> str:
         raise InputError("does not contain a URL", where=str(file), hint=hint, code="invalid-url")
     hide([url])
     return url
+
+
+def read_receiver_secret(key: str, file: Path) -> str:
+    """Return the URL or the token in a receiver's file, or raise ``InputError``."""
+    secret = read_url(file) if key.endswith("url_file") else password_in(file)
+    hide([secret])
+    return secret
 
 
 def certificates_in(file: Path) -> str:
@@ -231,8 +239,7 @@ def named_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path],
         files.append(("archive.key_file", archive.key_file, keys_in))
         files.append(("archive.passphrase_file", archive.passphrase_file, password_in))
         files.append(("archive.ca_file", archive.ca_file, certificates_in))
-    if topology.notify:
-        files.append(("notify.url_file", topology.notify.url_file, read_url))
+    files += ((key, path, partial(read_receiver_secret, key)) for key, path, _ in list_secret_files(topology))
     yield from ((key, path, read) for key, path, read in files if path is not None)
 
 

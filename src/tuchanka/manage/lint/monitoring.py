@@ -10,4 +10,4 @@ def check_monitoring(topology: Topology) -> Iterator[Remark]:
     """Deployed servers notify someone."""
     if not topology.environment.is_disposable and not (topology.adopted or topology.notify):
         what = "no one is notified of a failover or an alarm"
-        yield Remark("warning", "notify", what, "add [notify] with a command or a webhook (docs/how-to/notify.md)")
+        yield Remark("warning", "notify", what, "add a receiver to [notify] (docs/how-to/notify.md)")

@@ -93,7 +93,11 @@ sub read_attribute {
     return $output =~ /value="([^"]*)"/ ? $1 : $output =~ /attribute does not exist/ ? '' : undef;
 }
 
-sub log_warning { return system 'logger', '-p', 'daemon.warning', '-t', "pgsqlms($RESOURCE)", "WARNING: $_[0]" }
+# With a kind of node/events/log.py, the line also goes to the node's event log.
+sub log_warning {
+    my ( $text, $kind ) = @_;
+    return system 'logger', '-p', 'daemon.warning', '-t', "pgsqlms($RESOURCE)", "WARNING: $text" . ( $kind ? " [event: $kind]" : '' );
+}
 
 # Gives Pacemaker the reason for a failure, and returns the status.
 sub report_failure {

@@ -91,7 +91,7 @@ sub repair_server {
     return prepare_start('has crashed')  if !$postmaster;
     return $OK                           if $postmaster != $examined;                              # it has just been restarted
     return $BUSY                         if $answer != $ACCEPTS && is_busy($postmaster);
-    log_aid("$hang: killing it");
+    log_aid( "$hang: killing it", 'hang' );
     return prepare_start('');
 }
 
@@ -109,7 +109,7 @@ sub prepare_stop {
     my ($action) = @_;
     my $error = needs_write_test() && find_write_error();
     return $OK if !$error && find_postmaster();
-    log_aid("can't write to $DATA: $error; killing it instead of stopping it") if $error;
+    log_aid( "can't write to $DATA: $error; killing it instead of stopping it", name_write_error($error) ) if $error;
     my $is_gone = kill_server( $error && has_hung_lately() ? $HUNG_AGAIN_S : $KILL_S );
     return refuse( $ERR_GENERIC, 'its processes wait for storage that hangs, and do not end' ) if !$is_gone;
     return $OK if !$error && $action eq 'demote';    # the demotion starts it as a standby
@@ -119,7 +119,15 @@ sub prepare_stop {
 # A standby can wait for free space, but its promotion would only time out. Returns the OCF status.
 sub check_promotion {
     ($lock) = @_;
-    return check_storage( 'no primary can write', $HANG_S );
+    return check_storage( 'no primary can write', $HANG_S ) || check_wal_space();
+}
+
+# A promotion copies a WAL segment. A primary that has crashed for lack of that space can still write the small probe.
+sub check_wal_space {
+    my ($segment) = glob "$WAL/" . '?' x 24 or return $OK;
+    my ( $blocks, $block_bytes ) = read_output( qw(stat -f -c), '%a %S', $WAL ) =~ /^(\d+) (\d+)$/ or return $OK;
+    return $OK if $blocks * $block_bytes >= ( -s $segment || 0 );
+    return refuse( $ERR_PERM, "no primary can write a segment to $WAL: No space left on device" );
 }
 
 # --- For postgres-watch
@@ -142,7 +150,7 @@ sub repair_for_watch {
     return $OK if !$persists;
     return $OK if needs_write_test() && find_write_error();    # the next monitor reports that
     return prepare_start( 'has crashed', $PERMIT ) if $event ne 'stopped';
-    log_aid('is stopped: killing it');
+    log_aid( 'hangs, suspended by a signal: killing it', 'hang' );
     return prepare_start( '', $PERMIT );
 }
 
@@ -221,7 +229,7 @@ sub give_way {
     wait_for_lock( measure_remaining() ) or return $OK;
     return $OK if ping_server(1) != $REJECTS;
     return $OK if !kill_server();
-    return refuse( $ERR_PERM, "the primary recovers for longer than $HANG_S s, and the standby at $standby has every commit" );
+    return refuse( $ERR_PERM, "the primary recovers for longer than $HANG_S s, and the standby at $standby has every commit", 'crash' );
 }
 
 # Returns the address of a standby after whose LSN this server's WAL has no commit. The login is that of primary_conninfo.
@@ -244,15 +252,15 @@ sub prepare_start {
     $cause &&= "$cause and ";
     if ( !kill_server() ) {
         touch_file($HUNG_STAMP);
-        return refuse( $ERR_GENERIC, 'the processes of a server that hangs do not end' );
+        return refuse( $ERR_GENERIC, 'the processes of a server that hangs do not end', 'hang' );
     }
     return $OK if !is_in_state( $STARTING, $CRASH_RECOVERY, $ARCHIVE_RECOVERY, $IN_PRODUCTION );
     if ( record_restart() < $AGAIN_S && has_successor() ) {
-        log_aid("${cause}was helped less than $AGAIN_S s ago: Pacemaker recovers it this time");
+        log_aid( "${cause}was helped less than $AGAIN_S s ago: Pacemaker recovers it this time", $cause ? 'crash' : 'hang' );
         return $LEFT_TO_PACEMAKER;
     }
     return $OK if defined $permit && !-e $permit;
-    log_aid("${cause}is started again as it was");
+    log_aid( "${cause}is started again as it was", $cause ? 'crash' : 'restarted' );
     return $MAY_START;
 }
 
@@ -386,11 +394,12 @@ sub wait_for_lock {
 
 sub measure_elapsed   { return read_clock() - $BEGAN }
 sub measure_remaining { return $TIMEOUT_MS / 1000 - $MONITOR_S - measure_elapsed() }
-sub log_aid           { return log_warning("first aid: the server $_[0]") }
+sub log_aid           { return log_warning( "first aid: the server $_[0]", $_[1] ) }
+sub name_write_error  { return $_[0] =~ /No space left|quota exceeded/ ? 'disk-full' : 'storage-failed' }
 
 sub refuse {
-    my ( $status, $reason ) = @_;
-    log_aid("can't be helped: $reason");
+    my ( $status, $reason, $kind ) = @_;
+    log_aid( "can't be helped: $reason", $kind // name_write_error($reason) );
     return report_failure( $status, $reason );
 }
 

@@ -53,7 +53,7 @@ while (1) {
         last if $now < $rests_until;
         my $daemon = watch($program);
         next if $daemon->{activity} ne 'hangs' || $now - $daemon->{since} < $PATIENCE_S;
-        print "$program hangs: killing it\n";
+        print "$program hangs: killing it [event: daemon-failed]\n";
         kill 'KILL', $daemon->{pid};
         $rests_until = $now + $REST_S;
     }

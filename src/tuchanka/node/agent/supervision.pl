@@ -77,7 +77,7 @@ sub abort_action {
         log_warning("start: $reason; the server continues its recovery");
         return $OK;
     }
-    log_warning("$action: $reason");
+    log_warning( "$action: $reason", 'hang' );
     if ( is_among( $action, qw(stop demote) ) ) {
         my $is_gone = Postmaster::kill_all();
         return $OK if $is_gone && $action eq 'stop';
@@ -173,7 +173,7 @@ sub unblock_replay {
     ( $watch->{conflict}, my $ended ) = @{ $row // [] };
     return if !$ended;
     $watch->{batch} *= 2;
-    return log_warning("promote: ended $ended of the standby's queries, which blocked the replay of WAL");
+    return log_warning( "promote: ended $ended of the standby's queries, which blocked the replay of WAL", 'sessions-ended' );
 }
 
 # Returns the walsenders of clients other than the cluster's standbys, such as pg_receivewal or a logical subscriber.
@@ -194,7 +194,7 @@ sub unblock_stop {
     my @ended   = grep { $is_late || $elapsed_s >= $CONSUMERS_S && read_title($_) =~ /START_REPLICATION/ } @senders or return;
     kill 'TERM', @ended;
     my @new = grep { !$watch->{ended}{$_}++ } @ended;
-    log_warning("ended WAL clients that delayed the shutdown: @new") if @new;
+    log_warning( "ended WAL clients that delayed the shutdown: @new", 'sessions-ended' ) if @new;
     return;
 }
 

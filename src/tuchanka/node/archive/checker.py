@@ -22,11 +22,12 @@ from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.node.archive.aside import Aside, check_aside, discard_aside, make_aside
 from tuchanka.node.archive.contents import info
-from tuchanka.node.archive.outcomes import CHECKS, DAY_S, WEEK_S, Check, Outcome, read_outcomes, store_outcome
+from tuchanka.node.archive.outcomes import CHECKS, WEEK_S, Check, Outcome, read_outcomes, store_outcome
 from tuchanka.node.archive.owner import find_write_obstacle
 from tuchanka.node.archive.paths import KEPT, KeptInstance
 from tuchanka.node.archive.pgbackrest import Info, Unavailable
 from tuchanka.node.archive.resolve import resolve_target
+from tuchanka.node.archive.schedule import DAY_S
 from tuchanka.node.archive.target import LATEST
 from tuchanka.node.archive.verify import verify_files
 from tuchanka.node.postgres.psql import psql
@@ -147,10 +148,12 @@ async def run_due_checks(
         if not interval_s:
             await machine.run(["rm", "-f", path], user="postgres")
             continue
-        outcome = outcomes.get(check) or Outcome(
-            found.backups[0].ended if check == "verify" else now - interval_s - 1
-        )
-        if check == own and (at_once or outcome.is_due(interval_s, now)):
+        schedule, first_backup = kept.find_schedule(check), found.backups[0].ended
+        # The first test restore is due at once, or else when its time of day first comes.
+        known_since = first_backup if now - first_backup < DAY_S else now
+        first_restore = known_since + DAY_S if schedule.at and interval_s >= DAY_S else now - 1
+        outcome = outcomes.get(check) or Outcome(first_backup if check == "verify" else first_restore - interval_s)
+        if check == own and (at_once or outcome.is_due(interval_s, now, schedule)):
             outcome = await run_check(machine, kept, check, found, outcome)
         elif own and check not in outcomes and now - found.backups[0].ended >= DAY_S:  # before that backup expires
             await store_outcome(machine, kept.instance, check, outcome)

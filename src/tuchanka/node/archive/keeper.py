@@ -21,10 +21,11 @@ from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import WrittenLog, find_missing_wal, info, read_written_wal
 from tuchanka.node.archive.expiry import can_expire, expire, plan_expiry
 from tuchanka.node.archive.lineage import Lineage, since_set_back
-from tuchanka.node.archive.outcomes import DAY_S, find_faulty_backup, read_outcomes
+from tuchanka.node.archive.outcomes import find_faulty_backup, read_outcomes
 from tuchanka.node.archive.owner import create_stanza, find_write_obstacle, read_option
 from tuchanka.node.archive.paths import KEPT, KeptInstance
 from tuchanka.node.archive.pgbackrest import Backup, Info, Kind, Unavailable
+from tuchanka.node.archive.schedule import ANY_TIME, DAY_S, Schedule
 from tuchanka.node.postgres.link_share import ADJUST_EVERY_S, LinkShare
 from tuchanka.node.postgres.long_work import psql_long, run_long
 from tuchanka.node.postgres.psql import NOT_CONNECTED, psql
@@ -46,7 +47,14 @@ class Due:
 
 
 def find_due_backup(
-    info: Info, now: float, *, full_s: int, differential_s: int, gap: str = "", way: Lineage | None = None
+    info: Info,
+    now: float,
+    *,
+    full_s: int,
+    differential_s: int,
+    gap: str = "",
+    way: Lineage | None = None,
+    schedule: Schedule = ANY_TIME,
 ) -> Due | None:
     """Return the backup that is due at ``now`` (seconds since 1970); refuse a clock that is behind the last backup.
 
@@ -59,13 +67,13 @@ def find_due_backup(
     if last.ended > now + CLOCKS_S:
         what = f"the clock is {last.ended - now:.0f} s behind the newest backup: correct the node's clock"
         raise DeploymentError(what)
-    if now - full.ended >= full_s:
+    if schedule.is_due(full_s, full.begun, full.ended, now):
         return Due("full", f"the last full backup, {full.label}, is {_format_age(now - full.ended)} old")
     if way is not None and not way.has(last):
         return Due("diff", f"the last backup, {last.label}, is on an abandoned timeline")
     if gap:
         return Due("diff", f"the archive lacks {gap}, and recovery can't cross that gap")
-    if now - last.ended >= differential_s:
+    if schedule.is_due(differential_s, last.begun, last.ended, now):
         return Due("diff", f"the last backup, {last.label}, is {_format_age(now - last.ended)} old")
     return None
 
@@ -142,7 +150,7 @@ async def expire_old_backups(machine: Runner, instance: str, found: Info, way: L
         return
     if await expire(machine, instance, expiry):
         _publish(instance, "expired", expiry.oldest.label)
-        _note(f"{instance}: the backups and the WAL before {expiry.oldest.label} have expired")
+        _note(f"{instance}: the backups and the WAL before {expiry.oldest.label} have expired [event: discarded]")
 
 
 async def complete_archive(machine: Runner, kept: KeptInstance, found: Info, log: WrittenLog, way: Lineage) -> None:
@@ -150,7 +158,13 @@ async def complete_archive(machine: Runner, kept: KeptInstance, found: Info, log
     await wake_archiver(machine, kept)
     gap = await push_missing_wal(machine, kept, found, log, way)
     wanted = find_due_backup(
-        found, time.time(), full_s=kept.full_s, differential_s=kept.differential_s, gap=gap, way=way
+        found,
+        time.time(),
+        full_s=kept.full_s,
+        differential_s=kept.differential_s,
+        gap=gap,
+        way=way,
+        schedule=kept.find_schedule("backup"),
     )
     window = since_set_back(found, way)
     _publish(kept.instance, "window", window and f"{kept.instance}: {window}")

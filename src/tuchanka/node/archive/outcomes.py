@@ -11,10 +11,11 @@ from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import ask, list_folder
 from tuchanka.node.archive.pgbackrest import Info
+from tuchanka.node.archive.schedule import ANY_TIME, DAY_S, Schedule
 
 Check = Literal["verify", "restore"]
 CHECKS: tuple[Check, ...] = get_args(Check)
-DAY_S, WEEK_S = 86400, 7 * 86400
+WEEK_S = 7 * DAY_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,10 +34,12 @@ class Outcome:
     problem: str = ""
     doubts_newest: bool = False
 
-    def is_due(self, interval_s: int, now: float) -> bool:
+    def is_due(self, interval_s: int, now: float, schedule: Schedule = ANY_TIME) -> bool:
         """Say whether to run the check. A check that has failed, or has not ended, is repeated after a day."""
         is_repeated = bool(self.problem) or self.began > self.ended
-        return abs(now - max(self.began, self.ended)) >= (min(interval_s, DAY_S) if is_repeated else interval_s)
+        interval_s, last = min(interval_s, DAY_S) if is_repeated else interval_s, max(self.began, self.ended)
+        has_wrong_clock = last - now >= interval_s
+        return has_wrong_clock or schedule.is_due(interval_s, self.began or self.ended, last, now)
 
 
 def find_faulty_backup(found: Info) -> str:

@@ -3,8 +3,10 @@
 import json
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, fields
+from typing import Literal
 
 from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.node.archive.schedule import Schedule
 
 CONF = "/etc/pgbackrest/pgbackrest.conf"
 # pgBackRest reads every .conf there besides (--config-include-path).
@@ -69,6 +71,15 @@ class KeptInstance:
     data_directory: str = ""
     verify_s: int = VERIFY_S
     test_restore_s: int = 0
+    backup_at: str = ""
+    verify_at: str = ""
+    test_restore_at: str = ""
+    timezone: str = "UTC"
+
+    def find_schedule(self, work: Literal["backup", "verify", "restore"]) -> Schedule:
+        """Return the time of day of the backups, or of a check."""
+        times = {"backup": self.backup_at, "verify": self.verify_at, "restore": self.test_restore_at}
+        return Schedule(times[work], self.timezone)
 
     @property
     def paths(self) -> InstancePaths:

@@ -62,7 +62,7 @@ if ( stopping() ) {
 my $limit = $settings{WHEN_STUCK} eq 'drop' && $file =~ /^[0-9A-F]{24}$/ ? limit_bytes() : 0;
 if ( $limit && ( my $waiting = waiting_bytes() ) > $limit && ( -e $breaker || free_bytes() < $limit ) ) {
     interrupt_async();    # PostgreSQL is about to reuse the file
-    Bounded::note( $stanza, "dropped $file: $waiting bytes of log wait for the archive, the limit is $limit" );
+    Bounded::note( $stanza, "dropped $file: $waiting bytes of log wait for the archive, the limit is $limit [event: discarded]" );
     exit 0;
 }
 if ( $settings{CHOSEN_ONLY} && -e 'tuchanka.standby' ) {

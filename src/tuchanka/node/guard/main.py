@@ -79,9 +79,9 @@ class Guard:
         is_lasting = time.monotonic() - self._well_at >= float(config.get("retry_timeout", 10))
         if keys.get("leader") != settings.node or not is_lasting:
             return False
-        standbys = self._find_standbys(keys)
+        standbys, event = self._find_standbys(keys), f"[event: {_name_trouble(trouble)}]"
         if objection := UNKNOWN if standbys is None else find_objection(config, sync, standbys):
-            self._say(f"the primary {trouble}, but stays: {objection}")
+            self._say(f"the primary {trouble}, but stays: {objection} {event}")
             return False
         if not node.signal_program(settings.patroni_unit, "patroni", signal.SIGTERM):
             return False
@@ -90,7 +90,9 @@ class Guard:
         self._session.close()
         self._has_stopped_patroni = True
         todo = f"remove the cause, then run 'tuchanka restore {settings.node}'"
-        self._say(f"the primary {trouble}: stopping PostgreSQL and Patroni, so that a standby takes over; {todo}")
+        self._say(
+            f"the primary {trouble}: stopping PostgreSQL and Patroni, so that a standby takes over; {todo} {event}"
+        )
         return True
 
     def _find_standbys(self, keys: dict[str, str]) -> list[Standby] | None:
@@ -129,6 +131,12 @@ class Guard:
         if text != self._said:
             sys.stderr.write(f"{text}\n")
         self._said = text
+
+
+def _name_trouble(trouble: str) -> str:
+    if "space" in trouble:
+        return "disk-full"
+    return "storage-failed" if "write" in trouble else "out-of-processes"
 
 
 def main() -> NoReturn:

@@ -233,7 +233,7 @@ class Election:
         self.begin_epoch()
         self.copy.set_sole(sole=False)
         self.reserved, self._renew_at = False, 0.0
-        LOG.info("synchronous: %s", why)
+        LOG.info("synchronous: %s [event: synchronous]", why)
 
     def announce_role(self) -> Role:
         """Tell the peer this copy's role, and return that role.
@@ -281,7 +281,7 @@ class Election:
     def _take_sole(self, why: str) -> None:
         self.ticket = None
         self.copy.set_sole(sole=True)
-        LOG.warning("running alone: %s", why)
+        LOG.warning("running alone: %s [event: running-alone]", why)
 
     def _read_voted_standing(self, *, members: int) -> Standing | None:
         """Return the standing if the vote is cast in such a membership. No question is answered meanwhile."""

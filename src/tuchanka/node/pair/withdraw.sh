@@ -10,7 +10,7 @@ keeper=$root/run/tuchanka-pair
 step_s=$(((${SBD_WATCHDOG_TIMEOUT:-5} + 4) / 5)) # a slow machine has a long watchdog
 
 refuse() {
-    echo "the node is reset, because $1" >&2
+    echo "the node is reset, because $1 [event: daemon-failed]" >&2
     exit 1
 }
 
@@ -80,7 +80,7 @@ others=$(printf 'action=unprotected\ninstances=%s\n' "$(echo "$instances" | past
 
 printf V >"${SBD_WATCHDOG_DEV:?}"
 ! is_still_armed || refuse "its watchdog cannot be disarmed (nowayout)"
-echo "the node has lost its quorum, and has stopped its servers and VIPs in place of a reset"
+echo "the node has lost its quorum, and has stopped its servers and VIPs in place of a reset [event: withdrawn]"
 
 # Remove what a reboot would have removed. The keepers end before Corosync.
 systemctl stop corosync.service

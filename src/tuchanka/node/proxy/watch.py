@@ -158,7 +158,10 @@ class Watch:
 
     def _give_up_sessions(self, worker: Worker) -> None:
         """End all sessions: this machine answers the clients' keepalives, so they would not try another proxy."""
-        sys.stderr.write(f"no primary was reached for {self._settings.silence_s:g} s, so all sessions end\n")
+        sys.stderr.write(
+            f"no primary was reached for {self._settings.silence_s:g} s, so all sessions end "
+            "[event: sessions-ended]\n"
+        )
         self._close_sessions(worker.answers)
         end_older_workers(worker.pid)
         if self._settings.budget:

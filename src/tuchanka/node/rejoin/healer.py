@@ -92,7 +92,9 @@ class Healer:
         remedy = meaning.remedy and "; " + meaning.remedy.format(node=settings.node, cluster=settings.cluster)
         text = f"{reason}{remedy} (state: {self.state.label}; owner: {meaning.owner})"
         if settings.rejoins:
-            state.publish("waiting" if meaning.alarms else "working", text)
+            state.publish(
+                "waiting" if meaning.alarms else "working", text, awaits_node=self.state is State.AWAITING_PEERS
+            )
         elif text != self.said:
             print(f"{'waiting for an administrator: ' * meaning.alarms}{text}", flush=True)  # noqa: T201 - to the journal
         self.said = text

@@ -55,10 +55,11 @@ def write_record(record: Record) -> None:
         replace_text(files.RECORD, json.dumps(record._asdict()))
 
 
-def publish(state: Literal["working", "waiting"], reason: str) -> None:
+def publish(state: Literal["working", "waiting"], reason: str, *, awaits_node: bool = False) -> None:
     """Tell ``tuchanka status`` and the journal what the node is doing, or why it waits for an administrator."""
     if (text := f"{state} {reason}\n") != read_text(files.REPORT):
-        sys.stderr.write(f"waiting for an administrator: {reason}\n" if state == "waiting" else f"{reason}\n")
+        line = f"waiting for an administrator: {reason}" if state == "waiting" else reason
+        sys.stderr.write(f"{line} [event: waiting]\n" if state == "waiting" or awaits_node else f"{line}\n")
         replace_text(files.REPORT, text)
 
 

@@ -42,6 +42,8 @@ from tuchanka.node.restore.plan import RestoreStep, make_plan
 Steps = tuple[RestoreStep, ...]
 STREAM_S = 20.0
 """A standby that answers and makes no progress streams within this time, or its data does not fit the primary's."""
+RECORDED = frozenset({"stop-server", "save-wal", "delete-data", "rewind", "delta", "base-backup"})
+"""The steps that end sessions or discard data, and the step that says where discarded WAL is."""
 AGAINST_DATA = re.compile(r"has already been removed|this server's history|minimum recovery point|identifier differs")
 """Only these errors, or the plan's own facts, let a node replace its data without an administrator."""
 
@@ -191,6 +193,8 @@ class Restorer(ABC):
             try:
                 with self.show("restore") as note:
                     note(step.summary)
+                    if step.action in RECORDED:
+                        await self._record_event(step)
                     if step.evidence:
                         await self._write_journal(step.text)
                     await self.do_step(step, note)
@@ -202,6 +206,14 @@ class Restorer(ABC):
             if step in last_start and (missing := await self.wait_for_standbys(methods)):
                 return {name: methods[name] for name in missing}
         return {}
+
+    async def _record_event(self, step: RestoreStep) -> None:
+        """Without an administrator or ``accept_loss``, a plan discards no commit that was acknowledged."""
+        text = step.text.partition("; ")[0]
+        may_lose = self.capabilities.is_attended or self.settings.instance(step.instance).accepts_loss
+        if "discards" in text and not may_lose:
+            text += "; no acknowledged synchronous commit is among that"
+        await self._write_journal(f"{text} [event: restore]")
 
     async def _write_journal(self, line: str) -> None:
         await self.machine.run(["logger", "--tag=restore", "--", line], check=False)

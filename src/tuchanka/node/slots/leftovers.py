@@ -44,7 +44,10 @@ def drop_former_slots(sockets: str, port: int, data: Path) -> None:
     if row:
         mark.unlink(missing_ok=True)
     if row and row[0]:
-        sys.stderr.write(f"dropped the logical slots {row[0]} on port {port}: this server has become a standby\n")
+        sys.stderr.write(
+            f"dropped the logical slots {row[0]} on port {port}: this server has become a standby "
+            "[event: discarded]\n"
+        )
 
 
 def drop_stream_slots(sockets: str, port: int, data: Path) -> None:

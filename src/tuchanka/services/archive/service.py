@@ -310,6 +310,7 @@ class ArchiveService(Service):
         instances = archived_here(cluster, machine)
         if not instances:
             return {}
+        times = archive.backup_at or "", archive.verify_at or "", archive.test_restore_at or ""
         kept = [
             KeptInstance(
                 one.name,
@@ -320,6 +321,8 @@ class ArchiveService(Service):
                 one.paths.found.get("data", ""),
                 archive.verify_s,
                 archive.test_restore_s or 0,
+                *times,
+                topology.timezone if any(times) else "UTC",
             )
             for one in instances
         ]

@@ -20,7 +20,7 @@ SCRIPT = Path(__file__).with_name("hazards.sh").read_text(encoding="utf-8")
 HOUR_S, EXPIRY_S = 3600, 28 * DAY_S
 INACTIVE_AGE, ACTIVE_AGE = 1_000_000, 50_000_000
 """The age in transactions from which a slot is reported."""
-UNUSED_S = 15
+UNUSED_S, UNARCHIVED_S = 15, 300
 # Only PostgreSQL 17 and later know since when a slot is inactive. The primary reports the original of a synced slot.
 # A certificate that was replaced after the last reload is not the certificate that the server presents.
 QUERIES = f"""
@@ -35,6 +35,9 @@ select 'server ' || jsonb_build_object(
      and (not pg_is_in_recovery() or current_setting('hot_standby_feedback')::bool
        and (more ->> 'synced' = 'true' and current_setting('sync_replication_slots', true) = 'on') is not true))
 )::text;
+select 'unarchived ' || coalesce(extract(epoch from now() - min(modification)), 0)
+  from pg_ls_archive_statusdir() where name like '%.ready'
+  having not pg_is_in_recovery() and current_setting('archive_mode') <> 'off';
 select unnest(array['chain ' || current_setting('ssl_cert_file'), 'authority ' || current_setting('ssl_ca_file')])
   where current_setting('ssl')::bool
   union values ('chain {TLS_CERTIFICATE}'), ('authority {STORE_CA}'), ('authority {DIRECTORY_CA}');
@@ -71,6 +74,10 @@ def read_hazards(instance: str, output: str) -> Hazards:
             reasons += _judge_server(json.loads(text))
         elif keyword in {"chain", "authority", "served"}:
             reasons += _judge_certificates(keyword, text, now)
+        elif keyword == "unarchived":
+            age_s, _, failure = text.partition(" ")
+            gauges["archive_waiting_seconds"] = float(age_s)
+            reasons += _judge_backlog(float(age_s), failure.strip())
         elif keyword == "faulty":
             todo = f"repair the data, then run 'tuchanka archive backup {instance} --full'; good backups are kept"
             reasons.append(Reason("backup", f"has pages with wrong checksums in the backup {text}", todo))
@@ -86,6 +93,15 @@ def read_hazards(instance: str, output: str) -> Hazards:
                 says = f"has an archive whose {TITLES[keyword]} has failed ({outcome['problem']})"
                 reasons.append(Reason("backup", says, todo))
     return Hazards(tuple(reasons), gauges)
+
+
+def _judge_backlog(age_s: float, failure: str) -> Iterator[Reason]:
+    """An idle server has no segment that waits, however long ago it last archived."""
+    if age_s > UNARCHIVED_S:
+        says = f"has WAL that has waited {age_s / 60:.0f} min for the archive{failure and f' ({failure})'}"
+        yield Reason(
+            "archive", says, "check the repository's free space and link, then run 'tuchanka archive status'"
+        )
 
 
 def _judge_server(server: Mapping[str, Any]) -> Iterator[Reason]:

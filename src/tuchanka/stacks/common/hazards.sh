@@ -14,6 +14,7 @@ if [ -e "$archive-failed" ] && [ ! -e "$data/standby.signal" ]; then
 fi
 
 read_served() { timeout 2 openssl s_client -starttls postgres -showcerts -connect "127.0.0.1:$port" < /dev/null; }
+read_push_failure() { sed -n 's/.*ERROR/ERROR/; /ERROR/,$ p' "${archive%archive}push-failed.said" | tr -s ' \n' ' '; }
 print_dates() {
     openssl crl2pkcs7 -nocrl -certfile /dev/stdin | openssl pkcs7 -print_certs -text -noout |
         sed -En 's/^ *Not (Before|After) *: //p' | tr '\n' ,
@@ -21,6 +22,7 @@ print_dates() {
 "$@" | while read -r keyword text; do
     case $keyword in
         server) printf 'server %s\n' "$text" ;;
+        unarchived) printf 'unarchived %s %.500s\n' "$text" "$(read_push_failure)" ;;
         served) echo "served $(read_served | print_dates)|$text" ;;
         *)
             [ "$text" != "${text#/}" ] || text=$data/$text

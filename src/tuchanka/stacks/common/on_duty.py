@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from tuchanka.cluster.alarms import COUNTED, SLOTS_AT_RISK, figures, judged
+from tuchanka.cluster.alarms import COUNTED, figures, judged
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.service_health import around
 from tuchanka.cluster.deployment.service_health import problems as of_services
@@ -21,6 +21,5 @@ async def alarms(
     away = {node.name for node in state.nodes if not node.online}
     services = await of_services(deployment, (name for name in around(deployment, cluster) if name not in away))
     wrong = (*problems(state, cluster), *(line for lines in services.values() for line in lines))
-    measured = figures(cluster, state, wrong, services)
-    found = judged(figure for figure in measured if figure.name not in {*COUNTED.values(), SLOTS_AT_RISK})
+    found = [alarm for alarm in judged(figures(cluster, state, services)) if alarm.alarm.name not in COUNTED]
     return [f"{one.alarm.name} ({one.about})" for one in found if one.on], wrong

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from tuchanka.cluster.monitoring.monitor import run_monitor
+from tuchanka.cluster.monitoring.daemon import run_monitor
 from tuchanka.cluster.monitoring.settings import MonitorSettings
 from tuchanka.cluster.state import ClusterState
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports, read_report

@@ -16,9 +16,11 @@ from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.machines.base import Node
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.node.archive.restore import Recovered
+from tuchanka.node.events.rules import EventRule
 from tuchanka.stacks.common import on_duty
 from tuchanka.stacks.common.proxy_files import render_proxy_files
 from tuchanka.stacks.pacemaker.importing import lazily
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES
 from tuchanka.stacks.pacemaker.observe.journal import EVIDENCE, RULES
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
@@ -49,6 +51,7 @@ class Pacemaker:
     """Pacemaker, Corosync, sbd and PAF, with tuchanka's helpers."""
 
     evidence: Mapping[str, str] = EVIDENCE
+    event_rules: Sequence[EventRule] = EVENT_RULES
     journal_rules: Sequence[JournalRule] = RULES
     plans_restores = True
     refills_stop_cluster = True

@@ -16,6 +16,7 @@ from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sectio
 from tuchanka.base.sizes import size
 from tuchanka.base.system_paths import PATHS
 from tuchanka.base.waiting import paced
+from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState, VipState
 from tuchanka.machines.base import PowerState
 from tuchanka.node.postgres.psql import as_owner
@@ -126,20 +127,23 @@ class PatroniState(ClusterState):
         """Whether a machine, a server or etcd, which runs, said nothing in time."""
         return super(PatroniState, self).late or (self.running and (not self.known or self.coordinator is None))
 
-    def complaints(self) -> Iterator[str]:
+    def complaints(self) -> Iterator[Finding]:
         """Yield what is wrong with etcd, who has no successor, and a second primary, which only Patroni stops."""
         for name in self.absent:
-            yield f"etcd on {name} does not answer: if it has stopped, run 'tuchanka restore {self.name}'"
+            text = f"etcd on {name} does not answer: if it has stopped, run 'tuchanka restore {self.name}'"
+            yield Finding(text, ("EtcdSilent", "NoQuorum"))
         if self.full:
-            yield f"{self.full}: run 'tuchanka restore {self.name}' to free space"
+            yield Finding(f"{self.full}: run 'tuchanka restore {self.name}' to free space", ("EtcdFull",))
         for name in self.paused if not self.maintenance else ():
-            yield f"{name} is paused, so Patroni does not fail over: run 'tuchanka maintenance off {self.name}'"
+            text = f"{name} is paused, so Patroni does not fail over: run 'tuchanka maintenance off {self.name}'"
+            yield Finding(text, ("NoPrimary",), name)
         for name in self.unsynchronised:
-            yield f"{name} has no synchronous standby: Patroni would not fail over"
+            yield Finding(f"{name} has no synchronous standby: Patroni would not fail over")
         for instance in self.instances:
             writable = [copy.node for copy in instance.copies if copy.in_recovery is False]
             if len(writable) > 1:
-                yield f"{instance.name} accepts writes on {' and '.join(writable)}: two primaries"
+                text = f"{instance.name} accepts writes on {' and '.join(writable)}: two primaries"
+                yield Finding(text, ("NoPrimary",), instance.name)
 
 
 @dataclass(frozen=True, slots=True)

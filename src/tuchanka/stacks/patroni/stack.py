@@ -16,11 +16,14 @@ from tuchanka.machines.base import Node
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.measure.events.kinds import Event
 from tuchanka.node.archive.restore import Recovered
+from tuchanka.node.events.rules import EventRule
 from tuchanka.services.monitor import has_monitor
 from tuchanka.stacks.common import audit, on_duty
 from tuchanka.stacks.common.monitor_files import render_monitor_files
 from tuchanka.stacks.common.proxy_files import render_proxy_files
 from tuchanka.stacks.patroni import audit_facts, from_archive, journal, operate, planned_work, render, settings
+from tuchanka.stacks.patroni.event_rules import EVENT_RULES
+from tuchanka.stacks.patroni.names import InstanceNames
 from tuchanka.stacks.patroni.reports import PatroniState, report_script
 from tuchanka.topology.prediction import Prediction, Reaction
 from tuchanka.topology.types import Cluster, Instance, Topology
@@ -30,6 +33,7 @@ class Patroni:
     """Patroni, etcd and vip-manager, with nothing added to them."""
 
     evidence: Mapping[str, str] = journal.EVIDENCE
+    event_rules: Sequence[EventRule] = EVENT_RULES
     journal_rules: Sequence[JournalRule] = journal.RULES
     plans_restores = False
     refills_stop_cluster = False
@@ -48,7 +52,10 @@ class Patroni:
             files = render.node_files(topology, cluster, machine)
             if has_monitor(topology, machine):
                 script = report_script(topology, cluster, machine, thorough=True)
-                files |= render_monitor_files(topology, machine, "tuchanka.stacks.patroni.monitor", script)
+                units = [InstanceNames(instance).patroni for instance in cluster.instances]
+                files |= render_monitor_files(
+                    topology, machine, "tuchanka.stacks.patroni.monitor", script, EVENT_RULES, units
+                )
             return files
         return render.etcd_files(topology, machine)
 

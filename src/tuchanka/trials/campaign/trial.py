@@ -225,7 +225,7 @@ async def _break_and_repair(
     number, cluster = trial.number, trial.cluster
     await reset_rejoin(deployment, cluster)
     if trial.fault.family == "operations":  # as the operation's own command does
-        await pause_rejoin(deployment, cluster)
+        await pause_rejoin(deployment, cluster, command=f"test --fault {trial.fault.name}")
     await _compare_clocks(deployment.nodes(cluster), state)
     audit = await stack_of(cluster).begin_audit(deployment, cluster)
     await alarms_closed(deployment, cluster, number, history.add)

@@ -1,6 +1,5 @@
 """``tuchanka explain``: the story of a trial, or of the last failover of a live cluster."""
 
-import re
 import time
 from collections.abc import Mapping
 from dataclasses import asdict
@@ -26,7 +25,7 @@ from tuchanka.manage.operations.losses import find_losses
 from tuchanka.measure.events.history import FILE
 from tuchanka.postgres.lost_commits import Loss
 from tuchanka.ui.cli.context import call_of
-from tuchanka.ui.cli.options import UNITS, settings
+from tuchanka.ui.cli.options import moment_of, settings
 from tuchanka.ui.cli.output import show, show_json
 from tuchanka.ui.report.runs import ReportedTrial, read_report
 from tuchanka.ui.report.story import SAID, Happening, Story, story
@@ -73,21 +72,6 @@ def explain(
     else:
         show(Text(f"Trial {chosen.own} of {folder}: {title(chosen.verdict)}", "bold"))
         _show(told)
-
-
-def moment_of(text: str, now: float) -> float:
-    """Read how long ago, or a date with a time of this host's zone: seconds since 1970.
-
-    Raises:
-        InputError: it is neither.
-    """
-    if ago := re.fullmatch(r"-?(\d{1,9})([smhd])", text):
-        return max(0.0, now - int(ago[1]) * (UNITS | {"d": 86400})[ago[2]])
-    try:
-        return max(0.0, datetime.fromisoformat(text).timestamp())
-    except ValueError:
-        hint = "use a form such as 20m, 2h, 7d or '2027-01-31 09:00'"
-        raise InputError(f"{text!r} is not a time", where="--since", hint=hint, code="invalid-time") from None
 
 
 async def _examine(deployment: Deployment, instance: str, since: float) -> tuple[list[Loss], PairState | None]:

@@ -102,7 +102,7 @@ def alarms(context: typer.Context, clusters: Clusters = None) -> None:
     """
     watching = _watch(context, clusters)
     found = [one for one in judged(run(_figures(watching, once=False))) if one.on]
-    why = [[line for line in watching.reasons.get(one.cluster, ()) if one.is_explained_by(line)] for one in found]
+    why = [[*map(watching.here, alarm.causes)] for alarm in found]
     if settings(context).json:
         rows = [{**asdict(one.alarm), "cluster": one.cluster, "about": one.about} for one in found]
         show_json([{**row, "why": lines} for row, lines in zip(rows, why, strict=True)])
@@ -112,9 +112,7 @@ def alarms(context: typer.Context, clusters: Clusters = None) -> None:
         table = Table(box=None, padding=(0, 1), show_header=False)
         for one, lines in zip(found, why, strict=True):
             severity = Text(one.alarm.severity, COLOURS[one.alarm.severity])
-            # What was found says more than the alarm, and has its own remedy.
-            says = "\n".join(lines) or f"{one.about} {one.alarm.says}"
-            todo = "" if lines else one.alarm.todo
+            says, todo = "\n".join((one.headline, *lines)), one.remedy
             texts = (Text(worded(settings(context), text), style) for text, style in ((says, ""), (todo, "dim")))
             table.add_row(severity, one.cluster, *texts)
         show(table)

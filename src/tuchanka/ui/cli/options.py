@@ -5,6 +5,7 @@ import shlex
 import shutil
 import sys
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 
 import typer
@@ -77,3 +78,18 @@ def seconds_of(text: str) -> float:
         hint = "use a form such as 90s, 20m or 1h30m"
         raise InputError(f"{text!r} is not a time", where="--duration", hint=hint, code="invalid-time")
     return total
+
+
+def moment_of(text: str, now: float) -> float:
+    """Read how long ago, or a date with a time of this host's zone: seconds since 1970.
+
+    Raises:
+        InputError: it is neither.
+    """
+    if ago := re.fullmatch(r"-?(\d{1,9})([smhd])", text):
+        return max(0.0, now - int(ago[1]) * (UNITS | {"d": 86400})[ago[2]])
+    try:
+        return max(0.0, datetime.fromisoformat(text).timestamp())
+    except ValueError:
+        hint = "use a form such as 20m, 2h, 7d or '2027-01-31 09:00'"
+        raise InputError(f"{text!r} is not a time", where="--since", hint=hint, code="invalid-time") from None

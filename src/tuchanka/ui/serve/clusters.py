@@ -16,6 +16,7 @@ from tuchanka.cluster.changes import Change, changes
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.event_log import Timeline, read_timeline
 from tuchanka.cluster.health import with_findings_of
 from tuchanka.cluster.monitoring.exposition import UNREADABLE
 from tuchanka.cluster.state import ClusterState
@@ -30,7 +31,7 @@ CALM_S, THOROUGH_S = 15.0, 60.0
 STIRRED_S, OFTEN_S = 15.0, 3.0
 # However much happens, the nodes have so long for themselves between two looks.
 REST_S = 1.0
-HOUR_S = 3600.0
+HOUR_S, EVENTS_S = 3600.0, 120.0
 MOST_KEPT = 1000
 
 StuckJobs = Callable[[Deployment, Sequence[tuple[Cluster, ClusterState]]], Awaitable[Mapping[str, int]]]
@@ -79,6 +80,7 @@ class Watch:
     ) -> None:
         self.findings = Findings(cluster.name, "unknown", "querying the nodes")
         self.looked: float | None = None
+        self.timeline: Timeline | None = None
         self._cluster, self._past, self._stuck_jobs, self._on_news = cluster, past, stuck_jobs, on_news
         pattern = wanted_lines(stack_of(cluster).journal_rules)
         self._pulses = {
@@ -100,7 +102,9 @@ class Watch:
     async def run(self) -> None:
         """Watch until this is cancelled."""
         try:
-            await together(self._look_on(), *(pulse.listen() for pulse in self._pulses.values()))
+            await together(
+                self._look_on(), self._follow_events(), *(pulse.listen() for pulse in self._pulses.values())
+            )
         finally:
             self._show(Findings(self._cluster.name, "unknown", "not watched"))
 
@@ -132,6 +136,17 @@ class Watch:
             with suppress(TimeoutError):
                 async with asyncio.timeout(paced((OFTEN_S if stirred else CALM_S) - REST_S)):
                     await self._due.wait()
+
+    async def _follow_events(self) -> None:
+        """Read the nodes' events of the last day: every few minutes, and a moment after a change."""
+        read_at = -math.inf
+        while not self._cluster.found:
+            await asyncio.sleep(paced(OFTEN_S))
+            now = time.monotonic()
+            if now > read_at + (STIRRED_S / 2 if self._changed + STIRRED_S > read_at else EVENTS_S):
+                self.timeline = await read_timeline(self._deployment, self._cluster, time.time() - 24 * HOUR_S)
+                read_at = time.monotonic()
+                self._on_news()
 
     async def _look(self) -> None:
         deployment, cluster, now = self._deployment, self._cluster, time.monotonic()

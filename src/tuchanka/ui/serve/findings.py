@@ -1,11 +1,11 @@
 """What the page says of a cluster: how bad it is, why, and what to type. Pure."""
 
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from tuchanka.cluster.alarms import figures_of, judged
+from tuchanka.cluster.findings import COMMAND
 from tuchanka.cluster.health import against, describe_pairs, list_reported_problems, restarts
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState
 from tuchanka.postgres.readiness import Reason
@@ -19,9 +19,6 @@ LEVELS: tuple[Level, ...] = ("critical", "warning", "unknown", "good")
 """The worst first."""
 
 WAITS = Reason("node", "waits for a primary, or to become one", "")
-_COMMAND = re.compile(
-    r"'((?:tuchanka|pcs|patronictl|etcdctl|stonith_admin|journalctl|systemctl|SELECT|ALTER) [^'\n]+)'(?!\w)"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,13 +75,9 @@ def findings(
 ) -> Findings:
     """Judge a state as ``status`` and ``alarms`` do; ``services`` and ``jobs`` are as for ``figures_of``."""
     wrong = (*list_reported_problems(state, cluster), *(line for lines in services.values() for line in lines))
-    away = [node.name for node in state.nodes if not node.stack_running]
-    nodes = {node.name for node in state.nodes}
     alarms = []
     for found in judged(figures_of([(cluster, state)], services, jobs)):
         if found.on:
-            node = found.about if found.about in nodes else next(iter(away), "NODE")
-            todo = found.alarm.todo.replace("CLUSTER", cluster.name).replace("NODE", node)
             says = found.alarm.says
             if found.alarm.name == "NoPrimary":
                 says = (
@@ -92,7 +85,7 @@ def findings(
                     if _is_served(state.instance(found.about))
                     else "has no primary that answers"
                 )
-            alarms.append(Raised(found.alarm.severity, f"{found.about} {says}", todo))
+            alarms.append(Raised(found.alarm.severity, f"{found.about} {says}", found.alarm.todo))
     alarms.sort(key=lambda alarm: LEVELS.index(alarm.level))
     unready = {
         (instance.name, copy.node): _unready(state, instance, copy)
@@ -107,14 +100,14 @@ def findings(
     if level == "critical":
         remedies = [f"{alarms[0].says}: {alarms[0].todo}"]
     says, _, todo = headline.rpartition(": ")
-    if says and _COMMAND.search(todo):
+    if says and COMMAND.search(todo):
         headline, remedies = says, [todo]
     unknown = not state.known and (state.unseen or state.running)
     return Findings(
         name=cluster.name,
         level=level,
         headline=headline,
-        todo="" if level == "good" else next(filter(_COMMAND.search, remedies), ""),
+        todo="" if level == "good" else next(filter(COMMAND.search, remedies), ""),
         state=state,
         # If the roles are unknown, every server would be drawn as stopped.
         picture=None if unknown else seen(topology, cluster, state, wrong, when=""),
@@ -143,4 +136,4 @@ def _unready(state: ClusterState, instance: InstanceState, copy: Copy) -> tuple[
 
 def split_commands(text: str) -> list[str]:
     """Return a text in pieces, of which every second one is a command that it suggests."""
-    return _COMMAND.split(text)
+    return COMMAND.split(text)

@@ -26,7 +26,7 @@ from tuchanka.ui.serve.findings import LEVELS, split_commands
 from tuchanka.ui.serve.runs import Runs
 
 VIEWS: Mapping[str, tuple[str, ...]] = {
-    "clusters": ("verdict", "beats", "clusters", "hour"),
+    "clusters": ("verdict", "beats", "clusters", "hour", "events"),
     "running": ("verdict", "beats", "trials"),
     "runs": ("verdict", "runs"),
 }
@@ -46,7 +46,7 @@ class Page:
         here: Callable[[str], str] = str,
     ) -> None:
         self.board = board = Board(self.render)
-        self.clusters = Clusters(source, lambda: board.touch("verdict", "clusters", "hour"))
+        self.clusters = Clusters(source, lambda: board.touch("verdict", "clusters", "hour", "events"))
         self.runs = Runs(folders, lambda: board.touch("beats"), lambda: board.touch("beats", "trials", "runs"))
         self.views = [view for view in VIEWS if source or view != "clusters"]
         self._worded, self._here = worded, here

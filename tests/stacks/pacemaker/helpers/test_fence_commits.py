@@ -98,7 +98,7 @@ def test_status_names_the_unprotected_resources_before_a_failover(node: Node):
     def list_complaints() -> list[str]:
         script = side_by_side({"unprotected": command})
         report = read_report(subprocess.check_output(["sh"], input=script, env=node.environment, text=True))
-        return [*join_reports(cluster, {A: report, B: report}).complaints()]
+        return [finding.text for finding in join_reports(cluster, {A: report, B: report}).complaints()]
 
     assert list_complaints() == []
     add_to_cib(node, ADDRESS.format("ip"))

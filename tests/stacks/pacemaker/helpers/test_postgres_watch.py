@@ -104,7 +104,7 @@ def test_a_server_that_is_stopped_is_killed_and_started_again(server: Watched):
         postmaster.send_signal(signal.SIGSTOP)
         assert postmaster.wait(HANGS_S) == -signal.SIGKILL
         until(server.started)
-    assert "is stopped: killing it" in server.noted()
+    assert "suspended by a signal: killing it" in server.noted()
 
 
 def test_a_server_that_is_stopped_for_a_moment_is_left_alone(server: Watched):

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import ClassVar
 
+from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.state import ClusterState, Copy, NodeState
 from tuchanka.postgres.readiness import Reason
 
@@ -98,21 +99,23 @@ class PacemakerState(ClusterState):
     unmanaged: tuple[str, ...] = ()
     unprotected: tuple[str, ...] = ()
 
-    def complaints(self) -> Iterator[str]:
+    def complaints(self) -> Iterator[Finding]:
         """Yield what commands have left behind."""
         for name in self.unmanaged:
-            yield f"{name} is not managed, so Pacemaker won't recover it: run 'pcs resource manage {name}' on a node"
+            text = f"{name} is not managed, so Pacemaker won't recover it: run 'pcs resource manage {name}' on a node"
+            yield Finding(text, ("Unmanaged",))
         if self.unprotected:
-            yield (
+            yield Finding(
                 f"the commit fence does not protect {', '.join(self.unprotected)}, so a failover waits for the next "
                 "fencing level: remove what is unprotected from the CIB, or set commit_fence = false"
             )
         for one in self.constraints:
             does = "keeps" if one.forbids else "pulls"
             way = f"off {one.node}" if one.forbids else f"to {one.node}"
-            yield (
+            yield Finding(
                 f"the leftover constraint {one.name} {does} {one.resource} {way}: run 'pcs resource clear "
-                f"{one.resource}' on a node"
+                f"{one.resource}' on a node",
+                ("ConstraintLeft", "NoPrimary"),
             )
 
     @property

@@ -28,6 +28,7 @@ from tuchanka.stacks.common.monitor_files import JOBS_S, render_monitor_files, r
 from tuchanka.stacks.common.slot_guard import guard_files
 from tuchanka.stacks.common.storage import storage_files
 from tuchanka.stacks.pacemaker.observe import readiness
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES
 from tuchanka.stacks.pacemaker.observe.nodes import report_script, report_sections
 from tuchanka.stacks.pacemaker.render import pcs
 from tuchanka.stacks.pacemaker.render.fencing import fencing_files
@@ -245,7 +246,9 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
         files[node_state.SETTINGS] = File(write_settings(settings))
     if has_monitor(topology, machine):
         script = report_script(cluster, machine, thorough=True)
-        files |= render_monitor_files(topology, machine, "tuchanka.stacks.pacemaker.monitor", script)
+        files |= render_monitor_files(
+            topology, machine, "tuchanka.stacks.pacemaker.monitor", script, EVENT_RULES, ["corosync.service"]
+        )
     if topology.helpers.first_aid or any(instance.failover_slots for instance in cluster.instances):
         sender_timeout_ms = timing.wal_sender_timeout_ms if topology.helpers.first_aid else None
         files |= guard_files(cluster, machine, "pacemaker.service", slot_name, sender_timeout_ms)

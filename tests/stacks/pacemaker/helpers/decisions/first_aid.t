@@ -8,6 +8,12 @@ my @standby = ( 'data/standby.signal' => '' );
 sub after { my ( $seconds, $answer ) = @_; return sub { Table::pause($seconds); $answer } }
 sub begin { no warnings 'once'; local *FirstAid::examine_server = sub { 0 }; return FirstAid::run( 'monitor', 'lock' ) }
 
+table check_promotion => { check_storage => 0, 'data/pg_wal/' . '0' x 24 => 'x' x 8192 },
+    [ 'a promotion needs room for a WAL segment', '= 4, says *No space left on device', read_output   => "1 4096\n" ],
+    [ 'one segment is enough',                    '= 0',                                read_output   => "2 4096\n" ],
+    [ 'unknown space stops no failover',          '= 0',                                read_output   => '' ],
+    [ 'a failed write comes first',               '= 4',                                check_storage => 4 ];
+
 table run => { examine_server => sub { FirstAid::run_as_user() }, args => [ 'monitor' ] },
     [ 'the monitor goes on',              '= 0 0',   run_as_user => 0 ],
     [ 'a failure is left to Pacemaker',   '= 0 0 1', run_as_user => 101 ],

@@ -5,7 +5,7 @@ use Rounds;
 
 my ( $FUTEX, $NANOSLEEP, $POLL, $MB ) = ( 202, 230, 7, 1 << 20 );
 my $watch  = sub { Rounds::run('pacemaker_watch.pl') };
-my $killed = 'exit 0, says */pacemaker-based hangs: killing it';
+my $killed = 'exit 0, says */pacemaker-based hangs: killing it [event: daemon-failed]';
 
 sub process {
     my ( $pid, $state, $call, $caught ) = @_;

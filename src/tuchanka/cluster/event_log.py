@@ -1,0 +1,62 @@
+"""Reads the events of a cluster's nodes, for ``tuchanka events`` and the live page."""
+
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections
+from tuchanka.base.waiting import together
+from tuchanka.cluster.contract.stack import stack_of
+from tuchanka.cluster.deployment.asking import ask
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.incidents.timeline import Outage, find_outages, merge_events
+from tuchanka.machines.base import Node
+from tuchanka.node.events.log import LOG, NodeEvent, parse_events
+from tuchanka.node.events.rules import EventRule, find_event, make_journal_command, name_instances
+from tuchanka.services.monitor import RECORDER_UNIT
+from tuchanka.topology.types import DAY_S, Cluster
+
+JOURNAL_S = 30
+
+
+@dataclass(frozen=True, slots=True)
+class Timeline:
+    """A cluster's events, oldest first. ``unread`` says why a node's events are missing or incomplete."""
+
+    cluster: str
+    events: Sequence[NodeEvent]
+    outages: Sequence[Outage]
+    unread: Mapping[str, str]
+
+    def describe_outage(self, event: NodeEvent) -> str:
+        """Describe the outages that an event has ended, or has begun without an end; empty if there are none."""
+        return "; ".join(outage.describe() for outage in self.outages if (outage.ended or outage.began) == event.time)
+
+
+async def read_timeline(deployment: Deployment, cluster: Cluster, since: float) -> Timeline:
+    """Merge the nodes' logs. A node that runs no recorder is asked for its journal, too."""
+    rules = name_instances(stack_of(cluster).event_rules, [instance.name for instance in cluster.instances])
+    nodes = deployment.nodes(cluster)
+    answers = await together(*(_read_node(node, rules, since) for node in nodes))
+    events = merge_events(event for found, _ in answers for event in found)
+    outages = [outage for outage in find_outages(events) if (outage.ended or since) >= since]
+    unread = {node.name: why for node, (_, why) in zip(nodes, answers, strict=True) if why}
+    return Timeline(cluster.name, [event for event in events if event.time >= since], outages, unread)
+
+
+async def _read_node(node: Node, rules: Sequence[EventRule], since: float) -> tuple[list[NodeEvent], str]:
+    """Earlier events are read as well, because they say which node had the primary."""
+    journal = limited(JOURNAL_S, shlex.join(make_journal_command(rules, max(since - DAY_S, 0))))
+    script = f"""echo @@log; cat {LOG}.1; echo; cat {LOG}; echo; echo @@user; id -u postgres; echo @@journal
+    systemctl is-active --quiet {RECORDER_UNIT} || {journal}; {MARK_TIMEOUT}"""
+    try:
+        shown = read_sections((await ask(node, script, timeout=2 * JOURNAL_S)).stdout)
+    except (MachineError, DeadlineExceeded) as error:
+        return [], error.what
+    if "journal" not in shown:
+        return [], "its answer was cut short"
+    lines = (line for line in shown["journal"].split("\n") if line.startswith("{") and line.endswith("}"))
+    found = filter(None, (find_event(rules, node.name, line, shown["user"]) for line in lines))
+    is_late = shown["journal"].endswith(TIMED_OUT)
+    return [*parse_events(shown["log"]), *found], "its journal is too long; use a later --since" * is_late

@@ -1,0 +1,211 @@
+"""Opens, updates and closes a cluster's incidents. Every node keeps the record, and one node sends each message.
+
+All trouble with writes or redundancy is one incident, whose subject is ``SERVICE``. Each other alarm has its own.
+"""
+
+import math
+import re
+import uuid
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import asdict, replace
+from datetime import UTC, datetime
+from typing import Any, NamedTuple
+
+from tuchanka.cluster.alarms import Judged
+from tuchanka.cluster.health import ADVISORY
+from tuchanka.cluster.incidents.news import Incident, News, build
+from tuchanka.cluster.incidents.reports import DOWN_S, NO_ACTION, Report, Situation, report_alarm, report_service
+from tuchanka.cluster.incidents.service import judge_service
+from tuchanka.cluster.incidents.timeline import find_outages, format_duration, merge_events
+from tuchanka.node.events.log import NodeEvent
+from tuchanka.topology.monitoring import SEVERITIES
+from tuchanka.topology.types import DAY_S, Cluster
+
+SERVICE = "service"
+SETTLE_S, LATEST_S, CALM_S = 15.0, 40.0, 10.0
+"""The first message waits for the outcome of a failover, but not for longer; the last waits for a quiet cluster."""
+PLANNED_S = 3600.0
+"""Planned work that leaves the cluster incomplete for so long may have been forgotten."""
+REMIND_S = {"critical": 1800.0, "warning": 4 * 3600.0}
+SILENT_S = 12.0
+"""A node that has not answered for so long no longer sends the messages."""
+RESTORING = re.compile(r"\(state: (restoring|copying);")
+EXPIRY_S, SKEW_S = 7 * DAY_S, 5
+INDEPENDENT = frozenset(
+    {*ADVISORY.values(), "CommitsLost", "StandbyAhead", "SlotFailing", "EtcdFull", "QuorumDeviceSilent"}
+)
+"""The alarms that neither a failover nor planned work explains."""
+
+
+class Clock(NamedTuple):
+    """One moment, as the monotonic time and in seconds since 1970."""
+
+    steady: float
+    wall: float
+
+
+def format_time(wall: float) -> str:
+    """Return the time of a message."""
+    return f"{datetime.fromtimestamp(wall, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def _merge(own: Incident, other: Incident) -> Incident:
+    """Return the later record. After a cut, it also has to close what only the other side has sent as critical."""
+    earlier, later = sorted((own, other), key=lambda incident: (incident.sent_at, incident.message["node"]))
+    is_parallel = earlier.is_open and later.is_open
+    return replace(later, peak=max(own.peak, other.peak, key=SEVERITIES.index)) if is_parallel else later
+
+
+class Desk:
+    """One node's record of the incidents. ``memory`` is what ``remember`` has returned before a restart."""
+
+    def __init__(self, deployment: str, cluster: Cluster, node: str, memory: Mapping[str, Any]) -> None:
+        self.deployment, self.cluster, self.node = deployment, cluster, node
+        self.incidents = {key: build(Incident, stored) for key, stored in memory.get("incidents", {}).items()}
+        self.settled: dict[str, int] = {**memory.get("settled", {})}
+        self.situation = Situation(cluster, judge_service(cluster, node, {}), {})
+        self._events: dict[str, Sequence[NodeEvent]] = {}
+        self._ready_at: dict[str, float] = {}
+        self._since: dict[str, float] = {}
+        self._disturbed_at = -math.inf
+
+    def remember(self) -> dict[str, Any]:
+        """Return what has to survive a restart."""
+        incidents = {key: asdict(incident) for key, incident in self.incidents.items()}
+        return {"incidents": incidents, "settled": {**self.settled}}
+
+    def hear(self, news: Mapping[str, News], now: float) -> None:
+        """Take in the news of the nodes that have answered, including this node."""
+        for node, told in news.items():
+            # The start of a long story may have left the node's latest events.
+            story = [event for event in self.situation.story if event.node == node][:100]
+            self._events[node] = sorted({*story, *told.events})
+            self._ready_at[node] = now if told.is_ready else -math.inf
+            self.settled |= {name: max(number, self.settled.get(name, 0)) for name, number in told.settled.items()}
+            for key, incident in told.incidents.items():
+                self.incidents[key] = _merge(self.incidents.get(key, incident), incident)
+        self.situation = self._assess(news, now)
+        if "troubled" in self._since or self.situation.has_command:
+            self._disturbed_at = now
+
+    def _assess(self, news: Mapping[str, News], now: float) -> Situation:
+        service = judge_service(self.cluster, self.node, news)
+        events = merge_events(event for known in self._events.values() for event in known)
+        story = [event for event in events if event.number > self.settled.get(event.node, 0)]
+        outages = [outage for outage in find_outages(events) if story and (outage.ended or 0) >= story[0].time]
+        fresh = {*story} - {*self.situation.story}
+        if any(event.role != "note" or event.kind.endswith("stopped") for event in fresh):
+            self._since.pop("calm", None)
+        if any(event.kind == "cluster-started" for event in fresh) and self.situation.is_planned:
+            self._since.pop("down", None)  # the time for which the cluster was stopped is not the start's fault
+        has_signs = any(event.role in {"fault", "symptom"} for event in story)
+        is_restoring = any(RESTORING.search(told.rejoin) for told in news.values())
+        holds = {
+            "troubled": has_signs or service.is_whole is False,
+            "down": not service.has_writes,
+            "up": service.has_writes,
+            "calm": service.is_whole,
+            "stuck": service.is_whole is False and len(news) == len(self.cluster.nodes) and not is_restoring,
+        }
+        self._since = {name: self._since.get(name, now) for name in holds if holds[name]}
+        durations = {f"{name}_s": now - since for name, since in self._since.items()}
+        return Situation(self.cluster, service, news, story, outages, (), **durations)
+
+    def settle(self) -> None:
+        """Declare that the known events need no further message."""
+        for node, events in self._events.items():
+            self.settled[node] = max([self.settled.get(node, 0), *(event.number for event in events)])
+
+    def advance_service(self, findings: Sequence[str], clock: Clock) -> list[Incident]:
+        """Return the incident of the service if this node has to send a message about it."""
+        now, is_open = replace(self.situation, findings=findings), self._is_open(SERVICE)
+        is_excused = "troubled" not in self._since or now.is_planned
+        if now.calm_s >= CALM_S and is_excused and not is_open:
+            self.settle()
+            return []
+        if not self._is_sender(SERVICE, clock):
+            return []
+        if is_open and now.calm_s >= CALM_S:
+            self.settle()
+            return [self._write(SERVICE, "closed", report_service(now), clock)]
+        is_undecided = not now.service.has_writes and now.down_s < DOWN_S
+        if is_open:
+            is_ending = now.service.is_whole is not False or (now.service.has_writes and now.up_s < CALM_S)
+            return [] if is_undecided or is_ending else self._continue(SERVICE, report_service(now), clock)
+        wait_s = LATEST_S if is_undecided else SETTLE_S
+        if now.troubled_s >= (PLANNED_S if is_excused else wait_s):
+            return [self._write(SERVICE, "opened", report_service(now), clock, now.troubled_s)]
+        return []
+
+    def advance_alarms(
+        self, active: Mapping[Judged, float], ended: Collection[str], looked_at: float, clock: Clock
+    ) -> list[Incident]:
+        """Return the incidents to send for the alarms that are active since these times, and for ended subjects."""
+        service, changed = self.situation.service, []
+        for judged, since in active.items():
+            counts_from = since if judged.alarm.name in INDEPENDENT else max(since, self._disturbed_at)
+            if not self._is_sender(judged.key, clock):
+                continue
+            if self._is_open(judged.key):
+                changed += self._continue(judged.key, report_alarm(service, judged), clock)
+            elif looked_at - counts_from >= judged.alarm.seconds:
+                changed.append(
+                    self._write(judged.key, "opened", report_alarm(service, judged), clock, looked_at - since)
+                )
+        for key in (key for key in ended if self._is_open(key) and self._is_sender(key, clock)):
+            name, _, about = key.partition(" ")
+            summary = f"{service.summary}; the alarm {name} of {about} has ended"
+            changed.append(self._write(key, "closed", Report("info", summary, (), NO_ACTION, about, name), clock))
+        return changed
+
+    def _is_open(self, key: str) -> bool:
+        return key in self.incidents and self.incidents[key].is_open
+
+    def _is_sender(self, key: str, clock: Clock) -> bool:
+        """The node that has sent an incident's last message sends the next; otherwise, the first node does."""
+        owner = [self.incidents[key].message["node"]] if self._is_open(key) else []
+        nodes = (*owner, *(node.name for node in self.cluster.nodes))
+        ready = (node for node in nodes if clock.steady - self._ready_at.get(node, -math.inf) < SILENT_S)
+        return next(ready, "") == self.node
+
+    def _continue(self, key: str, report: Report, clock: Clock) -> list[Incident]:
+        incident = self.incidents[key]
+        if report.severity != incident.message["severity"] or not {*report.marks} <= {*incident.marks}:
+            return [self._write(key, "updated", report, clock)]
+        if clock.wall - incident.sent_at >= REMIND_S[report.severity]:
+            return [self._write(key, "reminder", report, clock)]
+        return []
+
+    def _write(self, key: str, state: str, report: Report, clock: Clock, age_s: float = 0.0) -> Incident:
+        last = self.incidents.get(key)
+        sent_at = max(clock.wall, last.sent_at + 0.001) if last else clock.wall
+        if last is None or state == "opened":
+            last = Incident({}, clock.wall - age_s, sent_at, report.severity)
+        is_closed, age = state == "closed", format_duration(clock.wall - last.began_at)
+        prefix = {"closed": f"resolved after {age}: ", "reminder": f"open for {age}: "}.get(state, "")
+        summary = f"{self.cluster.name}: {prefix}{report.summary}"
+        message = {
+            "id": uuid.uuid4().hex,
+            "time": format_time(clock.wall),
+            "deployment": self.deployment,
+            "cluster": self.cluster.name,
+            "node": self.node,
+            "event": "incident",
+            "severity": "info" if is_closed else report.severity,
+            "about": report.about,
+            "alarm": report.alarm,
+            "text": "\n".join((summary, *report.details, report.action)),
+            "incident": f"{self.deployment}/{self.cluster.name}/{key}",
+            "state": state,
+            "summary": summary[:1000],
+            "action": report.action,
+            "causes": " ".join(report.causes),
+            "machines": " ".join(report.machines),
+            "started": format_time(last.began_at),
+            # Alertmanager keeps the later of two ends that are both in its future.
+            "expires": format_time(max(clock.wall - SKEW_S, last.began_at) if is_closed else clock.wall + EXPIRY_S),
+            "event_action": "resolve" if is_closed else "trigger",
+        }
+        peak = max(last.peak, report.severity, key=SEVERITIES.index)
+        self.incidents[key] = Incident(message, last.began_at, sent_at, peak, sorted({*last.marks, *report.marks}))
+        return self.incidents[key]

@@ -1,0 +1,162 @@
+"""What a message about an incident says: the service, the cause, what the cluster did, and what to do."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from tuchanka.cluster.alarms import Judged
+from tuchanka.cluster.findings import COMMAND
+from tuchanka.cluster.incidents.news import News
+from tuchanka.cluster.incidents.service import Service
+from tuchanka.cluster.incidents.timeline import Outage
+from tuchanka.node.events.log import NodeEvent, has_running_command
+from tuchanka.topology.types import Cluster
+
+NO_ACTION = "No action is needed."
+DOWN_S = 30.0
+"""Writes that have stopped for so long are critical."""
+PLANNED_DOWN_S = 120.0
+"""A restart or a switchover by the cluster's own tools may stop writes for so long."""
+HEALING_S = 180.0
+"""A cluster that is not whole after so long, and restores no copy, needs a person."""
+MOST_LINES = 8
+KILLS_SERVER = ("hang", "disk-full", "storage-failed", "quorum-lost", "node-down")
+
+
+@dataclass(frozen=True, slots=True)
+class Situation:
+    """A cluster as one node knows it. ``story`` has the events since the cluster was last whole and quiet.
+
+    ``news`` has the nodes that answer. The cluster has been out of order for ``troubled_s``, without writes for
+    ``down_s`` or with them for ``up_s``, and whole without an event for ``calm_s``. For ``stuck_s``, all nodes have
+    answered, and none has restored a missing copy. ``findings`` are those of a look at the present state.
+    """
+
+    cluster: Cluster
+    service: Service
+    news: Mapping[str, News]
+    story: Sequence[NodeEvent] = ()
+    outages: Sequence[Outage] = ()
+    findings: Sequence[str] = ()
+    troubled_s: float = 0.0
+    down_s: float = 0.0
+    up_s: float = 0.0
+    calm_s: float = 0.0
+    stuck_s: float = 0.0
+
+    @property
+    def has_command(self) -> bool:
+        """Whether a tuchanka command is changing the cluster."""
+        return any(has_running_command(news.events) for news in self.news.values())
+
+    @property
+    def is_planned(self) -> bool:
+        """Whether all that has happened follows from an orderly stop or from a command."""
+        kinds = {event.kind for event in self.story}
+        stacks = {event.node: event.kind for event in self.story if event.kind.startswith("cluster-")}
+        vanished = (event for event in self.story if event.kind == "node-silent" and event.machine not in stacks)
+        if any(vanished) or any(event.role == "fault" for event in self.story):
+            return False
+        is_brief = self.down_s < PLANNED_DOWN_S
+        if kinds.isdisjoint({"stopped", "cluster-stopped"}):  # a command may be adding a node or an instance
+            return (self.has_command and is_brief) or ("command-ended" in kinds and bool(self.service.is_whole))
+        is_stopped = all(stacks.get(node.name) == "cluster-stopped" for node in self.cluster.nodes)
+        return is_brief or self.has_command or is_stopped
+
+    @property
+    def absent(self) -> list[str]:
+        """The nodes that do not answer."""
+        return [node.name for node in self.cluster.nodes if node.name not in self.news]
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """The parts of a message. A report with ``marks`` that the incident lacks is worth another message."""
+
+    severity: str
+    summary: str
+    details: Sequence[str]
+    action: str
+    about: str = ""
+    alarm: str = ""
+    causes: Sequence[str] = ()
+    machines: Sequence[str] = ()
+    marks: Sequence[str] = ()
+
+
+def report_service(now: Situation) -> Report:
+    """Describe the trouble of the service."""
+    causes, absent = _find_causes(now.story), now.absent
+    lines = [*map(_format_event, causes)] or ["planned work" if now.is_planned else "no node has recorded a cause"]
+    deeds = {(event.kind, event.machine, event.text[:24]): event for event in now.story if event.role == "action"}
+    state = [f"{node} does not answer" for node in absent]
+    state += (f"{node}: {_read_rejoin(news)}" for node, news in now.news.items() if news.rejoin.startswith("working"))
+    details = [
+        *_make_section("Cause", lines),
+        *_make_section("What the cluster did", map(_format_event, sorted(deeds.values())[-MOST_LINES:])),
+        *_make_section("Outage", (outage.describe() for outage in now.outages if outage.ended)),
+        *_make_section("Now", () if now.service.is_whole else [*state, *now.findings]),
+    ]
+    need, action = _choose_action(now, causes)
+    machines = [*dict.fromkeys([*(event.machine for event in causes), *absent])]
+    kinds = [*dict.fromkeys(event.kind for event in causes)]
+    severity = "critical" if now.down_s >= DOWN_S and not now.is_planned else "warning"
+    marks = [*filter(None, [need]), *machines, *(kind for kind in kinds if not kind.startswith("node-"))]
+    return Report(severity, now.service.summary, details, action, now.cluster.name, "", kinds, machines, marks)
+
+
+def report_alarm(service: Service, judged: Judged) -> Report:
+    """Describe an alarm that the trouble of the service does not explain."""
+    commands = [found[1] for cause in judged.causes if (found := COMMAND.search(cause))]
+    action = judged.remedy or f"follow the remedy above: '{commands[0]}'"
+    summary, details = f"{service.summary}; {judged.headline}", _make_section("Cause", judged.causes)
+    return Report(judged.alarm.severity, summary, details, f"To do: {action}", judged.about, judged.alarm.name)
+
+
+def _find_causes(story: Sequence[NodeEvent]) -> list[NodeEvent]:
+    """Return the first event of each kind for each machine, without those that a more specific event explains."""
+    causes: dict[tuple[str, str], NodeEvent] = {}
+    for event in (event for event in story if event.role in {"fault", "symptom"}):
+        is_consequence = event.kind == "crash" and any((kind, event.machine) in causes for kind in KILLS_SERVER)
+        if not is_consequence:
+            causes.setdefault((event.kind, event.machine), event)
+    faults = [event for event in causes.values() if event.role == "fault"]
+    explained = {event.machine for event in faults if event.kind != "resource-failed"}
+    faults = [event for event in faults if event.kind != "resource-failed" or event.machine not in explained]
+    silent = [event for event in causes.values() if event.kind == "node-silent"]
+    return faults or silent or [*causes.values()]
+
+
+def _choose_action(now: Situation, causes: Sequence[NodeEvent]) -> tuple[str, str]:
+    """Return what kind of help the cluster needs, which is empty for none, and the message's last line."""
+    cluster, absent = now.cluster, " and ".join(now.absent)
+    status, restore = f"'tuchanka status {cluster.name}'", f"'tuchanka restore {cluster.name}'"
+    if now.service.is_whole:
+        return "", NO_ACTION
+    for node, news in now.news.items():
+        if news.rejoin.startswith("waiting"):
+            reason = _read_rejoin(news)
+            check = "" if COMMAND.search(reason) else f". Check the result with {status}"
+            return f"help for {node}", f"To do: {node} waits for you: {reason}{check}."
+    if absent:
+        then = f"The rejoin is automatic; check it with {status}." if cluster.heals_itself else f"Then run {restore}."
+        lost = f" If {absent} is lost for good, run {restore}, which says what may be lost before it acts."
+        return "a machine", f"To do: start or reconnect {absent}. {then}{'' if now.service.has_writes else lost}"
+    has_work = any(event.role == "fault" for event in causes) or any(news.rejoin for news in now.news.values())
+    is_healing = cluster.heals_itself and has_work and not any(COMMAND.search(event.text) for event in causes)
+    if is_healing and now.stuck_s < (HEALING_S if now.down_s < DOWN_S else DOWN_S):
+        return "", "No action is needed: the cluster repairs itself, and will report if it cannot."
+    return "a repair", f"To do: run {status}, and remove the cause that it names; {restore} repairs the copies."
+
+
+def _read_rejoin(news: News) -> str:
+    return news.rejoin.strip().partition(" ")[2].partition(" (state: ")[0]
+
+
+def _format_event(event: NodeEvent) -> str:
+    return f"{datetime.fromtimestamp(event.time, UTC):%H:%M:%S} UTC, on {event.node}: {event.text}"
+
+
+def _make_section(heading: str, lines: Iterable[str]) -> list[str]:
+    items = [f"- {line}" for line in lines][:MOST_LINES]
+    return [f"{heading}:", *items] if items else []

@@ -1,0 +1,66 @@
+"""Whether writes work and commits are protected, according to the nodes that answer."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from tuchanka.cluster.incidents.news import CopyNews, News
+from tuchanka.topology.types import Cluster, Instance
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """``is_whole``: writes work and every standby streams; ``None`` if only a standby vouches for the primary."""
+
+    summary: str
+    has_writes: bool = False
+    is_whole: bool | None = False
+
+
+def judge_service(cluster: Cluster, node: str, news: Mapping[str, News]) -> Service:
+    """Return the state of all instances, the worst first, as ``node`` sees it."""
+    services = [
+        _judge_instance(
+            instance,
+            node,
+            {name: told.copies[instance.name] for name, told in news.items() if instance.name in told.copies},
+        )
+        for instance in cluster.instances
+    ]
+    services.sort(key=lambda service: (service.has_writes, service.is_whole is not False, bool(service.is_whole)))
+    worst = services[0] if services else Service("", has_writes=True, is_whole=True)
+    return Service("; ".join(service.summary for service in services), worst.has_writes, worst.is_whole)
+
+
+def _judge_instance(instance: Instance, node: str, copies: Mapping[str, CopyNews]) -> Service:
+    writes = f"writes to {instance.name}"
+    primaries = [name for name, copy in copies.items() if copy.role == "primary"]
+    if len(primaries) > 1:
+        return Service(f"{writes} go to TWO primaries, {' and '.join(primaries)}, so commits are NOT protected")
+    if primaries:
+        return _judge_primary(instance, primaries[0], copies)
+    unknown = " and ".join(name for name in instance.nodes if name not in copies or copies[name].role == "unknown")
+    if not unknown:
+        return Service(f"{writes} are DOWN: no node has a primary")
+    if any(copy.streams for copy in copies.values()):
+        summary = f"{writes} seem to work and a standby streams, but {unknown} does not report"
+        return Service(summary, has_writes=True, is_whole=None)
+    return Service(f"{writes} are DOWN as far as {node} can tell: it finds no primary, and {unknown} does not answer")
+
+
+def _judge_primary(instance: Instance, node: str, copies: Mapping[str, CopyNews]) -> Service:
+    writes, primary = f"writes to {instance.name}", copies[node]
+    missing = [name for name in instance.nodes if name != node and name not in primary.standbys]
+    if primary.is_blocked:
+        return Service(f"{writes} are DOWN: commits on {node} wait for a synchronous standby")
+    reached = [copy.reaches_vip for copy in copies.values() if copy.streams]
+    if not primary.has_vip or (reached and not any(reached)):
+        return Service(f"{writes} are DOWN: the VIP {instance.primary_vip.address} does not lead to {node}")
+    lack = f" ({' and '.join(missing)} does not stream)" if missing else ""
+    if primary.is_synchronous:
+        protection = "and commits are protected"
+    elif instance.synchronous or len(missing) == len(instance.nodes) - 1:
+        protection = "but commits are NOT protected"
+    else:
+        protection = "and commits are replicated asynchronously"
+    is_whole = not missing and (primary.is_synchronous or not instance.synchronous)
+    return Service(f"{writes} work on {node}, {protection}{lack}", has_writes=True, is_whole=is_whole)

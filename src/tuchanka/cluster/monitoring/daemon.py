@@ -1,0 +1,203 @@
+"""The monitor of a node: ``monitor`` runs the daemon, and ``monitor test`` sends a test message.
+
+It only reads, as the user postgres, and the cluster never waits for it. Each duty has its own thread. A full look
+at the cluster is expensive, so a quiet cluster gets few, and a cheap sample of the local servers asks for more.
+"""
+
+import itertools
+import logging
+import socket
+import sys
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from tuchanka.cluster.incidents.desk import Clock
+from tuchanka.cluster.incidents.news import News, read_news, write_news
+from tuchanka.cluster.monitoring import sockets
+from tuchanka.cluster.monitoring.delivery import read_receivers, send_message
+from tuchanka.cluster.monitoring.events import (
+    Event,
+    Sample,
+)
+from tuchanka.cluster.monitoring.exposition import UNREADABLE
+from tuchanka.cluster.monitoring.monitor import ALERT_S, Monitor
+from tuchanka.cluster.monitoring.outbox import Outbox, make_message
+from tuchanka.cluster.monitoring.sampling import can_reach_vip, take_sample
+from tuchanka.cluster.monitoring.settings import MonitorSettings, read_settings
+from tuchanka.cluster.monitoring.view import UNDELIVERABLE, Join
+from tuchanka.node.events import log
+from tuchanka.node.rejoin.files import REPORT
+from tuchanka.node.rejoin.state import read_text
+from tuchanka.node.session import Session
+from tuchanka.node.timers import MISUSED, report_exit
+from tuchanka.services.monitor import PEER_PORT, RECEIVERS, SETTINGS, STATE, UNDELIVERED
+from tuchanka.topology.monitoring import Receiver
+from tuchanka.topology.types import DAY_S, Instance, Node
+
+LOG = logging.getLogger(__name__)
+
+SAMPLE_S, NEWS_S, STIRRED_S = 1.0, 5.0, 2.0
+"""The intervals of the samples, of the news, and of the news while something is happening."""
+OLDER_PEER_S = 60.0
+"""A monitor of 0.2.0 makes its expensive report for every client, so it is asked for news only so often."""
+NEWS_BYTES = 32 << 10
+VIP_SAMPLES, FAILURES_RECORDED = 5, 2
+LONGEST_PAUSE_S, FAILURES_REPORTED = 60, 5
+
+
+def _watch_copy(monitor: Monitor, instance: Instance) -> None:
+    session = Session(instance.paths.sockets, instance.port, "tuchanka-monitor")
+    last: Sample | None = None
+    vip_failures = 0
+    for number in itertools.count():
+        sample, news = take_sample(session, instance)
+        if not (news.streams and instance.has_vip and monitor.expects_vip(instance.name)):
+            vip_failures = 0
+        elif vip_failures or number % VIP_SAMPLES == 0:
+            vip_failures = 0 if can_reach_vip(instance) else vip_failures + 1
+            if vip_failures == VIP_SAMPLES - 1:
+                text = (
+                    "the VIP %s does not lead to the primary; another machine may use that address [event: vip-lost]"
+                )
+                LOG.warning(text, instance.primary_vip.address)
+        monitor.copies[instance.name] = replace(news, reaches_vip=vip_failures < VIP_SAMPLES - 1)
+        if sample != last:
+            last, monitor.changed_at = sample, time.monotonic()
+            monitor.stirred.set()
+            if sample:
+                monitor.note_sample(instance.name, sample)
+        time.sleep(SAMPLE_S)
+
+
+def _watch_peers(monitor: Monitor) -> None:
+    failures, next_at = Counter[str](), dict[str, float]()
+
+    def ask(peer: Node) -> News | None:
+        if time.monotonic() < next_at.get(peer.name, 0):
+            return None
+        try:
+            text = sockets.read_peer_news(monitor.address, str(peer.address))
+            failures[peer.name], next_at[peer.name] = 0, time.monotonic() + (0 if text else OLDER_PEER_S)
+            return read_news(text) if text else None
+        except sockets.NodeUnreachable:
+            failures[peer.name] += 1
+            if failures[peer.name] == FAILURES_RECORDED:
+                LOG.warning("%s does not answer on the network [event: node-silent %s]", peer.name, peer.name)
+        except UNREADABLE as error:  # the next look reports a monitor that stays silent
+            LOG.debug("%s has no news: %r", peer.name, error)
+        return None
+
+    peers = [node for node in monitor.settings.cluster.nodes if node.name != monitor.settings.node]
+    with ThreadPoolExecutor(len(peers) or 1) as pool:
+        while True:
+            monitor.stirred.clear()
+            heard = {peer.name: news for peer, news in zip(peers, pool.map(ask, peers), strict=True) if news}
+            own = _read_own_news(monitor)
+            monitor.note_rejoin(own.rejoin)
+            monitor.note_news({monitor.settings.node: own, **heard}, Clock(time.monotonic(), time.time()))
+            is_quiet = monitor.desk.situation.service.is_whole and not monitor.desk.situation.story
+            monitor.stirred.wait(NEWS_S if is_quiet else STIRRED_S)
+
+
+def _read_own_news(monitor: Monitor) -> News:
+    return monitor.gather_news(log.read_recent(log.LOG, NEWS_BYTES), read_text(REPORT))
+
+
+def _watch_cluster(monitor: Monitor) -> None:
+    while True:
+        began = time.time()
+        time.sleep(ALERT_S - began % ALERT_S)
+        tick, now = (int(began) // ALERT_S + 1) * ALERT_S, time.monotonic()
+        if tick % monitor.choose_interval(now) == 0:
+            monitor.note_view(monitor.look(), round(now), tick // DAY_S)
+
+
+def _deliver_messages(monitor: Monitor, receiver: Receiver, complaints: dict[str, str]) -> None:
+    """Each receiver has its own thread, so a receiver that hangs delays no other."""
+    outbox, arrival, failures = monitor.outbox, monitor.outbox.arrivals[receiver.name], 0
+    monitor.wait_for_news()
+    while True:
+        arrival.clear()
+        if not outbox.list_waiting(receiver.name):
+            arrival.wait(DAY_S)
+        elif failure := outbox.deliver_next(partial(send_message, receiver), receiver.name):
+            failures += 1
+            LOG.warning("a message was not delivered: %s (%s)", failure, receiver.key)
+            if failures >= FAILURES_REPORTED:
+                problem = f"{receiver.key} does not get its messages" if receiver.name else UNDELIVERABLE
+                complaints[receiver.name] = f"{problem}: {failure}; correct that, and run 'tuchanka notify'\n"
+            arrival.wait(min(2**failures, LONGEST_PAUSE_S))
+            monitor.wait_for_news()  # another node may have closed the incident meanwhile
+        else:
+            failures, complaints[receiver.name] = 0, ""
+
+
+def _listen(address: str, port: int, networks: list[str], answer: Callable[[socket.socket], None]) -> None:
+    """Keep trying, since a port that another program has taken must not stop the notifications."""
+    while True:
+        try:
+            sockets.serve_clients(address, port, networks, answer)
+        except OSError as error:
+            LOG.warning("can't listen on port %d: %s", port, error)
+        time.sleep(LONGEST_PAUSE_S)
+
+
+def _list_duties(monitor: Monitor, complaints: dict[str, str]) -> list[Callable[[], None]]:
+    settings = monitor.settings
+    peers = [str(node.address) for node in settings.cluster.nodes]
+    answer_peer = partial(sockets.answer_peer, monitor.read_report, lambda: write_news(_read_own_news(monitor)))
+    duties: list[Callable[[], None]] = [
+        *(partial(_watch_copy, monitor, settings.cluster.instance(name)) for name in monitor.copies),
+        partial(_watch_peers, monitor),
+        partial(_watch_cluster, monitor),
+        partial(_listen, monitor.address, PEER_PORT, peers, answer_peer),
+        *(partial(_deliver_messages, monitor, receiver, complaints) for receiver in monitor.receivers),
+    ]
+    if metrics := settings.metrics:
+        address, clients = "" if metrics.client_networks else "127.0.0.1", ["127.0.0.1", *metrics.client_networks]
+        answer = partial(sockets.answer_scrape, monitor.read_metrics)
+        duties.append(partial(_listen, address, metrics.port, clients, answer))
+    return duties
+
+
+def _send_tests(settings: MonitorSettings, receivers: Sequence[Receiver]) -> int:
+    message = make_message(
+        settings, Event("test", "info", settings.node, f"this is a test message from {settings.node}")
+    )
+    with ThreadPoolExecutor(len(receivers) or 1) as pool:
+        results = zip(receivers, pool.map(partial(send_message, message=message), receivers), strict=True)
+        failures = [f"{receiver.name}{receiver.name and ': '}{why}" for receiver, why in results if why]
+    if not receivers:
+        failures.append("the node has no receiver; run 'tuchanka apply'")
+    return report_exit("; ".join(failures), 1) if failures else 0
+
+
+def run_monitor(join: Join) -> int:
+    """Run the program. The daemon ends when a thread has failed or its settings change, and systemd restarts it."""
+    logging.basicConfig(level=logging.INFO, format="%(message)s")
+    texts = Path(SETTINGS).read_text(encoding="utf-8"), read_text(RECEIVERS)
+    settings, receivers = read_settings(texts[0]), read_receivers(texts[1])
+    if sys.argv[1:] == ["test"]:
+        return _send_tests(settings, receivers)
+    if sys.argv[1:]:
+        return report_exit("usage: monitor [test]", MISUSED)
+    complaints = {receiver.name: "" for receiver in receivers}
+    duties = _list_duties(Monitor(settings, join, Outbox(STATE, [*complaints]), receivers), complaints)
+    threads = [threading.Thread(target=duty, daemon=True) for duty in duties]
+    for thread in threads:
+        thread.start()
+    while (read_text(SETTINGS), read_text(RECEIVERS)) == texts:
+        if not all(thread.is_alive() for thread in threads):
+            return 1
+        if undelivered := "".join(complaints.values()):
+            Path(UNDELIVERED).write_text(undelivered, encoding="utf-8")
+        else:
+            Path(UNDELIVERED).unlink(missing_ok=True)
+        time.sleep(STIRRED_S)
+    return 0

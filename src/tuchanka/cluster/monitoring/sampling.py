@@ -1,0 +1,61 @@
+"""Asks a local server for its state, on a connection that stays open."""
+
+import re
+import socket
+from pathlib import Path
+
+from tuchanka.cluster.incidents.news import CopyNews
+from tuchanka.cluster.monitoring.events import Sample
+from tuchanka.node.data_directory import PID_FILE, is_working_in, parse_postmaster_pid, read_data_file
+from tuchanka.node.guard.node import has_address
+from tuchanka.node.pair.settings import PairFiles
+from tuchanka.node.rejoin.state import read_text
+from tuchanka.node.session import Session
+from tuchanka.topology.types import Instance
+
+ANSWER_S, CONNECT_S = 15.0, 2.0
+
+# A WAL receiver is "streaming" before the primary has accepted it; until the first message its two times are equal.
+SAMPLE = """select extract(epoch from pg_postmaster_start_time()),
+ case when pg_is_in_recovery() then '0' else left(pg_walfile_name(pg_current_wal_lsn()), 8) end,
+ (select pid from pg_stat_wal_receiver where status = 'streaming' and last_msg_send_time <> last_msg_receipt_time),
+ count(*), count(*) filter (where sync_state in ('sync', 'quorum')), string_agg(application_name, ' '),
+ current_setting('synchronous_standby_names')
+ from pg_stat_replication where state = 'streaming'"""
+
+
+def take_sample(session: Session, instance: Instance) -> tuple[Sample | None, CopyNews]:
+    """Return the state of the local server if it answers, and what the other nodes are told."""
+    if not (row := session.ask(SAMPLE, prepare=True, seconds=ANSWER_S)):
+        return None, CopyNews("unknown" if _may_be_primary(instance.paths.data) else "down")
+    started, timeline, receiver, senders, confirming, standbys, standby_names = row
+    if timeline == "0":
+        return Sample(started, receiver=int(receiver or 0)), CopyNews("standby", streams=bool(receiver))
+    files = PairFiles(instance.name)
+    is_alone = instance.is_pair and (not standby_names or Path(files.sole).exists())
+    epoch = read_text(files.epoch).strip()  # after the mark, which the keeper removes last
+    needed = re.search(r"(\d+) *\(", standby_names)
+    news = CopyNews(
+        "primary",
+        standbys=[node for node in instance.nodes if node in standbys.split()],
+        is_synchronous=bool(standby_names) and not is_alone,
+        is_blocked=bool(standby_names) and int(confirming) < (int(needed[1]) if needed else 1),
+        has_vip=not instance.has_vip or has_address(str(instance.primary_vip.address)),
+    )
+    return Sample(started, int(timeline, 16), 0, int(senders), is_alone, int(epoch) if epoch.isdecimal() else 0), news
+
+
+def _may_be_primary(data: str) -> bool:
+    try:
+        head = read_data_file(f"{data}/{PID_FILE}", 4096)
+        is_open = b"\nready" in head and is_working_in(parse_postmaster_pid(head), data)
+        return is_open and not Path(data, "standby.signal").exists()
+    except OSError:  # the storage has failed
+        return True
+
+
+def can_reach_vip(instance: Instance) -> bool:
+    """Say whether the primary's VIP accepts a connection; nothing is sent."""
+    with socket.socket() as probe:
+        probe.settimeout(CONNECT_S)
+        return probe.connect_ex((str(instance.primary_vip.address), instance.port)) == 0

@@ -1,0 +1,1 @@
+"""A node's event log: the kinds of events, the rules that find them in the journal, and their recorder."""

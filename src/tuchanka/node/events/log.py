@@ -1,0 +1,113 @@
+"""The events of a node, and the two files that keep them.
+
+A program records an event by ending a line of its own log with ``[event: KIND]``. So no program waits for this log's
+disk: the recorder is its only writer.
+"""
+
+import json
+import os
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+DIRECTORY, SETTINGS = "/var/lib/tuchanka-events", "/etc/tuchanka/events.json"
+LOG = f"{DIRECTORY}/events.jsonl"
+FILE_BYTES = 1 << 20
+"""A file of this size replaces the older file, whose name ends with ``.1``."""
+
+Role = Literal["fault", "symptom", "action", "note"]
+"""A fault is never part of planned work, but a symptom may be. An action is what the cluster did about either."""
+
+KINDS: Mapping[str, tuple[Role, str]] = {
+    "crash": ("fault", "A process of PostgreSQL has crashed or was killed, which ends all sessions."),
+    "hang": ("fault", "PostgreSQL or its machine has stopped responding."),
+    "disk-full": ("fault", "The disk of the data or of the WAL is full."),
+    "storage-failed": ("fault", "A write has failed for another reason, or has not returned."),
+    "out-of-memory": ("fault", "The kernel has killed a process of PostgreSQL for lack of memory."),
+    "out-of-processes": ("fault", "The node cannot start a process."),
+    "node-lost": ("fault", "The cluster has lost contact with a node."),
+    "node-down": ("fault", "The machine has stopped without a shutdown; it records that when it boots."),
+    "quorum-lost": ("fault", "The node has lost contact with the majority of its cluster."),
+    "daemon-failed": ("fault", "A daemon of the cluster has crashed or hung."),
+    "resource-failed": ("fault", "The cluster could not start, stop, promote or monitor a server."),
+    "vip-lost": ("fault", "A VIP has vanished from its node, or a standby cannot connect to it."),
+    "running-alone": ("symptom", "A pair's primary acknowledges commits without its standby."),
+    "node-silent": ("symptom", "Another node does not answer on the network."),
+    "fenced": ("action", "The cluster has fenced a node."),
+    "withdrawn": ("action", "A node without quorum has stopped its servers."),
+    "restarted": ("action", "The cluster has restarted PostgreSQL on the same node."),
+    "promoted": ("action", "A standby has become the primary."),
+    "sessions-ended": ("action", "Queries, WAL clients or a proxy's sessions were ended."),
+    "restore": ("action", "A copy's WAL is saved, or the copy is rewound, deleted or replaced."),
+    "discarded": ("action", "A replication slot, unarchived WAL or expired backups were discarded."),
+    "synchronous": ("action", "A pair's commits wait for its standby again."),
+    "rejoined": ("action", "A standby streams again."),
+    "token-lost": ("note", "A node has stopped answering Corosync; the time is the start of that silence."),
+    "waiting": ("note", "The automatic rejoin waits for a node or for an administrator."),
+    "stopped": ("note", "PostgreSQL was told to shut down, which ends all sessions."),
+    "writable": ("note", "PostgreSQL accepts writes."),
+    "cluster-stopped": ("note", "The cluster software was told to stop on this node."),
+    "cluster-started": ("note", "The cluster software has started on this node."),
+    "booted": ("note", "The machine has booted."),
+    "command": ("note", "A tuchanka command has begun to change the cluster."),
+    "command-ended": ("note", "That command has ended."),
+}
+
+
+class NodeEvent(NamedTuple):
+    """What ``node`` has recorded about ``machine``, and about an ``instance`` unless that is empty.
+
+    ``time`` is in seconds since 1970. ``number`` grows with each event of a node, even if its clock is set back.
+    """
+
+    time: float
+    node: str
+    kind: str
+    machine: str
+    instance: str
+    text: str
+    number: int = 0
+
+    @property
+    def role(self) -> Role:
+        """The role of its kind; the kind of a later release is a note."""
+        return KINDS[self.kind][0] if self.kind in KINDS else "note"
+
+
+def parse_events(text: str) -> list[NodeEvent]:
+    """Return the events in a log's text, without a line that a power loss has cut short."""
+    events = []
+    for line in text.split("\n"):
+        with suppress(ValueError, KeyError, TypeError):
+            members = json.loads(line)
+            events.append(NodeEvent(*(members[name] for name in NodeEvent._fields)))
+    return events
+
+
+def read_recent(path: str, most_bytes: int) -> list[NodeEvent]:
+    """Return the events in the last bytes of a log."""
+    tail = b""
+    for name in (path, f"{path}.1"):
+        with suppress(FileNotFoundError), Path(name).open("rb") as file:
+            file.seek(max(file.seek(0, os.SEEK_END) - max(most_bytes - len(tail), 0), 0))
+            tail = file.read() + b"\n" + tail
+    return parse_events(tail.decode(errors="replace"))
+
+
+def append_events(path: str, events: Sequence[NodeEvent]) -> None:
+    """Store events durably, or raise ``OSError``."""
+    log = Path(path)
+    if log.exists() and log.stat().st_size >= FILE_BYTES:
+        log.replace(f"{path}.1")
+    with log.open("a+b") as file:
+        is_torn = file.tell() > 0 and os.pread(file.fileno(), 1, file.tell() - 1) != b"\n"
+        file.write(b"\n" * is_torn + "".join(json.dumps(event._asdict()) + "\n" for event in events).encode())
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def has_running_command(events: Sequence[NodeEvent]) -> bool:
+    """Say whether a node has recorded a command in this boot, and not its end."""
+    kinds = (event.kind for event in reversed(events) if event.kind in {"command", "command-ended", "booted"})
+    return next(kinds, "") == "command"

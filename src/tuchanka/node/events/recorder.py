@@ -1,0 +1,123 @@
+"""The program ``events`` follows the journal, and flushes each event to the node's log before a reset loses it."""
+
+import json
+import os
+import pwd
+import re
+import select
+import signal
+import subprocess
+import sys
+import time
+from collections import deque
+from pathlib import Path
+
+from tuchanka.node.events.log import (
+    FILE_BYTES,
+    LOG,
+    SETTINGS,
+    NodeEvent,
+    append_events,
+    has_running_command,
+    read_recent,
+)
+from tuchanka.node.events.rules import EventRule, find_event, make_journal_command
+from tuchanka.node.rejoin.state import is_paused, read_text, replace_text
+
+ALIVE_S = 4.0
+"""The recorder leaves a sign of life so often. After a power loss, the last sign gives the time."""
+CATCH_UP_S, OVERLAP_S = 86400, 10
+"""At its start, the recorder reads the journal from shortly before its last sign of life, but at most for a day."""
+REPEAT_S, REMEMBERED = 60.0, 1000
+RECURRING = frozenset({"disk-full", "storage-failed", "discarded", "waiting", "restore", "quorum-lost"})
+"""An event of these kinds that differs only by numbers is recorded once in ``REPEAT_S``, unless service resumes."""
+
+
+class Recorder:
+    """Numbers the events, and keeps them in memory while the disk is full."""
+
+    def __init__(self, node: str, path: str, boot: str) -> None:
+        self.node, self.path, self.boot, self.alive = node, path, boot, Path(path).with_name("alive")
+        self.recent = deque(read_recent(path, FILE_BYTES), maxlen=REMEMBERED)
+        self.unsaved: deque[NodeEvent] = deque(maxlen=REMEMBERED)
+        self.has_failed = False
+
+    def note_boot(self, booted_at: float) -> None:
+        """Record a boot since the last run, and whether that run has ended without a shutdown."""
+        last_boot, _, ending = read_text(str(self.alive)).partition(" ")
+        if last_boot in {"", self.boot}:
+            return
+        if not ending:
+            text = f"{self.node} has stopped without a shutdown: a power loss, a reset or a kernel crash"
+            self.add_own(min(self.alive.stat().st_mtime + ALIVE_S / 2, booted_at - 0.001), "node-down", text)
+        self.add_own(booted_at, "booted", f"{self.node} has booted")
+
+    def add_own(self, moment: float, kind: str, text: str) -> None:
+        """Add an event that is not in the journal."""
+        self.add(NodeEvent(moment, self.node, kind, self.node, "", text))
+
+    def add(self, event: NodeEvent) -> None:
+        """Add an event unless the log has it."""
+        if self._is_repeated(event) or any(known[:-1] == event[:-1] for known in self.recent):
+            return
+        event = event._replace(number=max(int(1000 * event.time), self.recent[-1].number + 1 if self.recent else 0))
+        self.recent.append(event)
+        self.unsaved.append(event)
+
+    def _is_repeated(self, event: NodeEvent) -> bool:
+        for known in reversed(self.recent) if event.kind in RECURRING else ():
+            if known.kind in {"writable", "rejoined"} or abs(event.time - known.time) > REPEAT_S:
+                break
+            if len({re.sub(r"\b[\dA-F]+\b", "", text) for text in (known.text, event.text)}) == 1:
+                return True
+        return False
+
+    def save(self, ending: str = "") -> None:
+        """Write the new events and a sign of life, which also makes the name of a new log durable."""
+        try:
+            if self.unsaved:
+                append_events(self.path, self.unsaved)
+                self.unsaved.clear()
+            replace_text(str(self.alive), f"{self.boot} {ending}")
+        except OSError as error:
+            if not self.has_failed:
+                sys.stderr.write(f"events are kept in memory until they can be written: {error}\n")
+            self.has_failed = True
+        else:
+            self.has_failed = False
+
+
+def follow_journal(recorder: Recorder, rules: list[EventRule], descriptor: int, postgres_uid: str) -> None:
+    """Record the events that journalctl prints, until that program ends."""
+    rest = b""
+    while True:
+        recorder.save()
+        if select.select([descriptor], [], [], ALIVE_S)[0]:
+            if not (part := os.read(descriptor, 1 << 20)):
+                return
+            *lines, rest = (rest + part).split(b"\n")
+            for line in lines:
+                if event := find_event(rules, recorder.node, line.decode(errors="replace"), postgres_uid):
+                    recorder.add(event)
+        elif has_running_command(recorder.recent) and not is_paused():
+            recorder.add_own(time.time(), "command-ended", "the command has ended")
+
+
+def main() -> int:
+    """Run as root until systemd stops the unit, which also ends journalctl."""
+    settings, now = json.loads(Path(SETTINGS).read_bytes()), time.time()
+    rules = [EventRule(*rule) for rule in settings["rules"]]
+    recorder = Recorder(settings["node"], LOG, read_text("/proc/sys/kernel/random/boot_id").strip())
+    since = min(recorder.alive.stat().st_mtime, now) if recorder.alive.exists() else now
+    recorder.note_boot(now)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+    command = [*make_journal_command(rules, max(since - OVERLAP_S, now - CATCH_UP_S)), "--follow", "--no-tail"]
+    reading, writing = os.pipe()
+    with subprocess.Popen(command, stdout=writing) as journal:
+        try:
+            os.close(writing)
+            follow_journal(recorder, rules, reading, str(pwd.getpwnam("postgres").pw_uid))
+        finally:
+            journal.kill()
+            recorder.save("stopped")
+    return 1

@@ -1,0 +1,153 @@
+"""When incidents open, change and close, and who sends them."""
+
+from dataclasses import replace
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from tests.cluster.incidents.pair import ALONE, DOWN, PRIMARY, STANDBY, Pair
+from tests.stacks.pacemaker.views import A, B
+from tuchanka.cluster.alarms import ALARMS, Judged
+from tuchanka.cluster.findings import COMMAND
+from tuchanka.cluster.incidents.desk import Clock
+from tuchanka.cluster.incidents.news import CopyNews
+from tuchanka.topology.body_template import MEMBERS
+
+
+def test_a_power_loss_that_heals_itself_takes_two_messages_and_pages_no_one():
+    pair = Pair()
+    pair.record(B, "node-lost", A)
+    pair.play(5, None, CopyNews("standby"))
+    pair.record(B, "writable")
+    pair.play(600, None, ALONE)
+    pair.record(A, "node-down")
+    pair.play(60, DOWN, ALONE)
+    pair.play(60, STANDBY, PRIMARY)
+    opened, closed = pair.got["chat"]
+    assert opened["text"].startswith(f"tuchanka2: writes to krogan2 work on {B}, but commits are NOT protected")
+    assert (opened["machines"], opened["causes"], closed["causes"]) == (A, "node-lost", "node-lost node-down")
+    assert "no primary for about 5 s" in opened["text"]
+    assert (closed["state"], closed["incident"], pair.got["pager"]) == ("closed", opened["incident"], [])
+    assert tuple(opened) == MEMBERS
+
+
+def test_a_blackout_with_a_dead_node_pages_reminds_and_stops_the_heartbeat():
+    pair = Pair()
+    pair.play(60, None, None)
+    beats, pair.rejoins[A] = len(pair.got["ping"]), f"working waiting for {B} (state: awaiting-peers; owner: x)"
+    pair.play(1900, DOWN, None)
+    assert 0 < beats == len(pair.got["ping"])
+    pair.play(20, ALONE, DOWN)
+    pair.play(20, PRIMARY, STANDBY)
+    assert pair.list_states("pager") == ["opened critical", "reminder critical", "updated warning", "closed info"]
+    assert f"{A}: waiting for {B}\n" in pair.got["pager"][0]["text"]
+    assert "'tuchanka restore tuchanka2'" in pair.got["pager"][0]["action"]
+
+
+@pytest.mark.parametrize("primary", [replace(PRIMARY, is_blocked=True), replace(PRIMARY, has_vip=False), DOWN])
+def test_stopped_writes_are_critical_without_any_event(primary: CopyNews):
+    pair = Pair()
+    pair.play(35, primary, STANDBY)
+    assert pair.list_states() == ["opened critical"]
+
+
+@pytest.mark.parametrize("servers", [(CopyNews("unknown"), STANDBY), (None, STANDBY), (PRIMARY, None)])
+def test_a_slow_server_or_a_silent_monitor_is_no_outage(servers: tuple[CopyNews | None, CopyNews | None]):
+    pair = Pair()
+    pair.play(120, *servers)
+    assert pair.list_states() == []
+
+
+@pytest.mark.parametrize(
+    ("events", "servers", "seconds", "states"),
+    [
+        ([(B, "stopped"), (A, "running-alone")], (ALONE, DOWN), 3500, []),
+        ([(B, "stopped")], (ALONE, DOWN), 3700, ["opened warning"]),
+        ([(B, "cluster-stopped"), (A, "node-silent", B)], (ALONE, None), 300, []),
+        ([(A, "cluster-stopped"), (B, "cluster-stopped")], (DOWN, DOWN), 300, []),
+        ([(A, "command"), (A, "stopped")], (DOWN, DOWN), 300, []),
+        ([(A, "stopped")], (DOWN, DOWN), 130, ["opened critical"]),
+        ([(A, "command")], (replace(PRIMARY, is_blocked=True), DOWN), 130, ["opened critical"]),
+        ([(A, "command"), (B, "crash")], (ALONE, DOWN), 30, ["opened warning"]),
+        ([(B, "cluster-stopped"), (B, "node-silent", A)], (None, DOWN), 40, ["opened critical"]),
+    ],
+)
+def test_planned_work_is_silent_until_something_goes_wrong(events: list, servers: tuple, seconds: int, states: list):
+    pair = Pair()
+    for event in events:
+        pair.record(*event)
+    pair.play(5, PRIMARY, STANDBY)
+    pair.play(seconds, *servers)
+    assert pair.list_states() == states
+    pair.play(30, PRIMARY, STANDBY)
+    assert pair.list_states() == states + ["closed info"] * len(states)
+
+
+@pytest.mark.parametrize(
+    ("rejoin", "needs_person"), [("", True), ("waiting full", True), ("working x (state: restoring; y)", False)]
+)
+def test_a_cluster_that_does_not_heal_asks_for_a_person(rejoin: str, needs_person: bool):
+    pair = Pair()
+    pair.record(B, "crash")
+    pair.play(30, ALONE, DOWN)
+    pair.rejoins[B] = rejoin
+    pair.play(300, ALONE, DOWN)
+    assert [message["action"][:5] for message in pair.got["chat"]] == ["No ac"] + ["To do"] * needs_person
+
+
+def test_the_peer_delivers_for_a_node_that_cannot_and_no_outdated_message_follows():
+    pair = Pair()
+    pair.muted = {A}
+    pair.play(40, DOWN, DOWN)
+    assert pair.list_states() == ["opened critical"]
+    pair.play(40, None, PRIMARY)
+    pair.muted = set()
+    pair.play(40, STANDBY, PRIMARY)
+    assert pair.list_states() == ["opened critical", "closed info", "closed info"]
+    assert len({message["id"] for message in pair.got["chat"]}) == 2
+
+
+@pytest.mark.parametrize(("name", "has_own"), [("CertificateExpiring", True), ("RunningAlone", False)])
+def test_an_alarm_has_its_own_incident_unless_the_failure_explains_it(name: str, has_own: bool):
+    pair = Pair()
+    since, judged = pair.now, Judged(next(alarm for alarm in ALARMS if alarm.name == name), "tuchanka2", "x", True)
+    pair.play(100, ALONE, DOWN)
+    for node, monitor in pair.monitors.items():
+        looks = (({judged: since}, ()), ({judged: since}, ()), ({}, [judged.key]), ({}, [judged.key]))
+        sent = [
+            one for look in looks for one in monitor.desk.advance_alarms(*look, pair.now, Clock(pair.now, pair.now))
+        ]
+        assert [incident.message["state"] for incident in sent] == ["opened", "closed"] * (has_own and node == A)
+
+
+SERVERS = st.sampled_from([None, DOWN, STANDBY, ALONE])
+
+
+@settings(max_examples=40, deadline=None, derandomize=True)
+@given(
+    st.lists(
+        st.tuples(st.integers(5, 50), SERVERS, SERVERS, st.booleans(), st.sets(st.sampled_from([A, B]))), max_size=5
+    )
+)
+def test_whatever_happens_the_fault_is_told_and_each_receiver_hears_the_end(steps: list):
+    pair = Pair()
+    pair.record(A, "crash")
+    for seconds, first, second, pair.is_cut, pair.muted in steps:
+        pair.play(seconds, first, second)
+    pair.is_cut, pair.muted = False, set()
+    pair.play(60, PRIMARY, STANDBY)
+    assert (pair.list_states()[-1], "crash" in pair.got["chat"][-1]["causes"]) == ("closed info", True)
+    assert pair.list_states("pager")[-1:] in ([], ["closed info"])
+    assert all(COMMAND.search(told["action"]) or told["action"].startswith("No action") for told in pair.got["chat"])
+
+
+def test_the_pager_hears_the_end_although_only_one_side_of_a_cut_was_critical():
+    pair = Pair()
+    pair.is_cut = True
+    pair.play(40, DOWN, ALONE)
+    pair.record(B, "crash")
+    pair.play(10, DOWN, ALONE)
+    pair.is_cut = False
+    pair.play(30, STANDBY, PRIMARY)
+    assert pair.list_states("pager") == ["opened critical", "closed info"]

@@ -1,0 +1,142 @@
+"""From the journal's lines to a node's log, and from the logs to one time line."""
+
+import json
+import os
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import ROOT
+from tuchanka.cluster.incidents.timeline import Outage, find_outages, merge_events
+from tuchanka.node.events import log
+from tuchanka.node.events.log import NodeEvent, read_recent
+from tuchanka.node.events.recorder import Recorder, follow_journal
+from tuchanka.node.events.rules import find_event, make_journal_command, name_instances
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as PACEMAKER
+from tuchanka.stacks.patroni.event_rules import EVENT_RULES as PATRONI
+
+RULES = name_instances([*PACEMAKER, *PATRONI], ["shop"])
+SERVER = "[62-1] 2027-01-31 03:12:00.796 UTC [1743] "
+KILLED = "LOG:  server process (PID 23) was terminated by signal 9: Killed"
+
+
+def write_entry(program: str, message: object, uid: str = "0") -> str:
+    return json.dumps({"SYSLOG_IDENTIFIER": program, "MESSAGE": message, "_UID": uid, "__REALTIME_TIMESTAMP": "5000"})
+
+
+def make_event(time: float, kind: str, node: str = "pg1", machine: str = "") -> NodeEvent:
+    return NodeEvent(time, node, kind, machine or node, "shop", f"{kind} {time}")
+
+
+@pytest.mark.parametrize(
+    ("program", "message", "found"),
+    [
+        ("postgres-shop", SERVER + KILLED, "crash pg1 shop"),
+        (
+            "postgres-shop",
+            SERVER + 'PANIC:  could not write to file "x": No space left on device',
+            "disk-full pg1 shop",
+        ),
+        ("postgres-shop", f"{SERVER}STATEMENT:  select '{KILLED}'", ""),
+        ("postgres-shop", f"[62-2] \t{KILLED}", ""),
+        ("postgres-shop", f"{SERVER}ERROR:  x [event: crash]", ""),
+        ("postgres-other", SERVER + KILLED, ""),
+        ("sudo", "COMMAND=echo [event: crash]", ""),
+        ("pgsqlms(shop)", "WARNING: first aid: {x} [event: hang]", "hang pg1 shop"),
+        ("pair-keeper", "shop: running alone: pg2 is not streaming [event: running-alone]", "running-alone pg2 shop"),
+        ("tuchanka-monitor", "no answer [event: node-silent pg2]", "node-silent pg2 "),
+        ("pacemaker-controld", "notice: Result of monitor operation for shop on pg1: Promoted", ""),
+        ("pacemaker-controld", "notice: Result of probe operation for shop on pg1: Not running", ""),
+        (
+            "pacemaker-controld",
+            "Result of monitor operation for shop on pg1: not running",
+            "resource-failed pg1 shop",
+        ),
+        ("patroni@17-shop", "03:12:00,1 INFO: running pg_rewind from pg2", "restore pg1 shop"),
+    ],
+)
+def test_lines_become_events(program: str, message: str, found: str):
+    event = find_event(RULES, "pg1", write_entry(program, message, "26"), "26")
+    assert (f"{event.kind} {event.machine} {event.instance}" if event else "") == found
+    assert not found or re.search(make_journal_command(RULES, 0)[-1].removeprefix("--grep="), message)
+    assert find_event(RULES, "pg1", write_entry(program, message, "1000"), "26") is None
+
+
+def test_every_kind_that_a_program_marks_is_documented():
+    files = (file for file in (ROOT / "src").rglob("*") if file.suffix in {".py", ".pl", ".sh"})
+    marked = {kind for file in files for kind in re.findall(r"\[event: ([a-z-]+)", file.read_text())}
+    assert {"withdrawn"} < marked | {rule.kind for rule in RULES if rule.kind} <= log.KINDS.keys()
+
+
+def test_the_journal_can_be_read_twice_and_may_have_any_bytes(tmp_path: Path):
+    path, journal = str(tmp_path / "log"), tmp_path / "journal"
+    journal.write_text(write_entry("restore", [*b"\xff\x1b[2J" + b"x" * 999 + b" [event: crash]"]) + "\n")
+    for _ in range(2):
+        with journal.open() as file:
+            follow_journal(Recorder("pg1", path, "boot"), RULES, file.fileno(), "26")
+    (event,) = read_recent(path, 9999)
+    assert (event.text.isprintable(), len(event.text)) == (True, 600)
+
+
+def test_the_log_is_bounded_and_outlasts_a_torn_line_and_a_clock_that_goes_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(log, "FILE_BYTES", 1000)
+    path = tmp_path / "log"
+    for time in range(30, 0, -1):
+        recorder = Recorder("pg1", str(path), "boot")
+        recorder.add(make_event(time, "crash"))
+        recorder.save()
+        path.write_text(path.read_text() + '{"time": 1')
+    numbers = [event.number for event in read_recent(str(path), 9999)]
+    assert 5 < len(numbers) < 20
+    assert numbers == [*range(numbers[0], 30030)]
+
+
+def test_events_wait_for_a_disk_and_a_flood_is_thinned(tmp_path: Path):
+    recorder = Recorder("pg1", str(tmp_path / "later/log"), "boot")
+    for time in range(100):
+        recorder.add(make_event(time, "discarded"))
+    recorder.save()
+    (tmp_path / "later").mkdir()
+    recorder.save()
+    assert [event.time for event in read_recent(recorder.path, 9999)] == [0, 61]
+
+
+@pytest.mark.parametrize(
+    ("ending", "boot", "events"),
+    [
+        ("", "first", []),
+        ("stopped", "second", [("booted", 900)]),
+        ("", "second", [("node-down", 102), ("booted", 900)]),
+    ],
+)
+def test_a_boot_tells_a_power_loss_from_a_shutdown(tmp_path: Path, ending: str, boot: str, events: list):
+    Recorder("pg1", str(tmp_path / "log"), "first").save(ending)
+    os.utime(tmp_path / "alive", (100, 100))
+    recorder = Recorder("pg1", str(tmp_path / "log"), boot)
+    recorder.note_boot(900)
+    assert [(event.kind, event.time) for event in recorder.recent] == events
+
+
+def test_only_the_end_of_the_primary_begins_an_outage():
+    events = [
+        make_event(0, "writable"),
+        make_event(10, "crash", "pg2"),
+        make_event(20, "node-silent", "pg2", "pg1"),
+        make_event(499, "token-lost", "pg2"),
+        make_event(503, "node-lost", "pg2", "pg1"),
+        make_event(506, "writable", "pg2"),
+        make_event(500, "node-down"),
+        make_event(600, "stopped", "pg2"),
+    ]
+    assert merge_events(events * 2) == sorted(events)
+    assert find_outages(sorted(events)) == [Outage("shop", 499, 506), Outage("shop", 600, None)]
+
+
+@pytest.mark.parametrize(("between", "successor"), [("rejoined", "pg1"), ("synchronous", "pg2")])
+def test_a_cut_that_the_primary_has_outlived_is_not_part_of_its_next_outage(between: str, successor: str):
+    events = [make_event(0, "writable"), make_event(10, "node-silent", "pg2", "pg1"), make_event(20, between)]
+    events += make_event(30, "crash"), make_event(31, "writable", successor)
+    assert find_outages(events) == [Outage("shop", 30, 31)]
