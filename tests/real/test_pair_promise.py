@@ -99,6 +99,13 @@ def test_a_reverted_sole_copy_is_promoted_neither_by_up_nor_by_pacemaker(pair: R
     assert (pair.primary, pair.sql(standby, "select count(*) from alone")) == (standby, "2")
 
 
+def test_an_orderly_stop_leaves_no_block_that_would_divide_the_next_start(pair: RealLab) -> None:
+    for unit in reversed(START[2:]):
+        for node in (pair.standby, pair.primary) if unit == "pacemaker" else NODES:
+            pair.execute(node, "systemctl", "stop", unit)
+    assert ["expires" in pair.execute(node, "nft", "list", "ruleset") for node in NODES] == [False, False]
+
+
 @pytest.mark.parametrize(("role", "pause_s"), [("primary", 3.7), ("primary", 4.4), ("standby", 4.2)])
 def test_the_peer_goes_on_if_a_node_is_reset_just_after_a_pause(pair: RealLab, role: str, pause_s: float) -> None:
     victim = getattr(pair, role)

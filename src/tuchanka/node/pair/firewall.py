@@ -6,11 +6,13 @@ import signal
 from collections.abc import Sequence
 
 from tuchanka.node.corosync import QNETD_PORT, Corosync
+from tuchanka.node.data_directory import PID_FILE
 from tuchanka.node.pair.host import Host
 from tuchanka.node.pair.settings import Settings
 
 LOG = logging.getLogger(__name__)
 COROSYNC_PORT = 5405
+PACEMAKER = "/sys/fs/cgroup/system.slice/pacemaker.service"
 NFT_S = 2.0
 REJOIN_S = 0.4
 """How long Corosync needs after a pause until the link to the peer is up."""
@@ -81,12 +83,16 @@ class Firewall:
         a new connection would keep the witness waiting for the node after its reset.
         """
         corosync = self.corosync
-        if corosync.coming_members == 1 and self._is_quorate:
+        if corosync.coming_members == 1 and self._is_quorate and not self._is_stopped():
             if not corosync.quorate:
                 self._block(RULES + NO_NEW_SESSION, self.settings.reset_s)
             elif corosync.members == self._coming_members == 2:
                 self._block(RULES, VOTE_S)
         self._coming_members, self._is_quorate = corosync.coming_members, corosync.quorate
+
+    def _is_stopped(self) -> bool:
+        """No reset follows an orderly stop. A block would outlast a quick start, and get this node fenced."""
+        return not (self.host.exists(PACEMAKER) or self.host.read_data_file(f"{self.settings.data}/{PID_FILE}", 1))
 
     def _prepare_for_reset(self, *, can_rejoin: bool) -> None:
         """Leave the peer able to claim, because the watchdog can still reset a node that has resumed.
@@ -99,7 +105,9 @@ class Firewall:
             return
         if not can_rejoin:
             self._block(RULES + NO_NEW_SESSION, ABSENCE_S)
-            LOG.warning("this node was paused for too long, and stays out of the cluster for %g s", ABSENCE_S)
+            LOG.warning(
+                "this node was paused for too long, and stays out of the cluster for %g s [event: hang]", ABSENCE_S
+            )
         if self.corosync.find_session() and (qdevice := self.host.find_qdevice()):
             self.host.send_signal(qdevice, signal.SIGKILL)
             LOG.warning("this node was paused, and restarts corosync-qdevice")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from dataclasses import replace
 from functools import cache
 from itertools import count
 from pathlib import Path
@@ -36,7 +37,7 @@ class Setup:
         assert (timing.profile, timing.fencing.commit_fence) == (profile, commit_fence)
         path = find_settings_file(self.instance.name)
         self.settings = {
-            node: read_settings(render_pair_files(self.cluster, node, timing)[path].content)
+            node: replace(read_settings(render_pair_files(self.cluster, node, timing)[path].content), data="/data")
             for node in self.instance.nodes
         }
         self.token_s = timing.token_ms / 1000
