@@ -41,7 +41,10 @@ def test_only_a_slot_of_the_cluster_that_keeps_much_wal_is_dropped(
             return "".join(capfd.readouterr())
 
         assert run_guard(0) == ""
-        assert run_guard(101) == f"dropped the slot away on port {server.port}: the WAL disk is nearly full\n"
+        assert (
+            run_guard(101)
+            == f"dropped the slot away on port {server.port}: the WAL disk is nearly full [event: discarded]\n"
+        )
         assert server.sql("SELECT slot_name FROM pg_replication_slots ORDER BY 1") == [("foreign",), ("present",)]
 
 

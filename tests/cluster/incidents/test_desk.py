@@ -55,7 +55,7 @@ def test_stopped_writes_are_critical_without_any_event(primary: CopyNews):
 @pytest.mark.parametrize("servers", [(CopyNews("unknown"), STANDBY), (None, STANDBY), (PRIMARY, None)])
 def test_a_slow_server_or_a_silent_monitor_is_no_outage(servers: tuple[CopyNews | None, CopyNews | None]):
     pair = Pair()
-    pair.play(120, *servers)
+    pair.play(80, *servers)
     assert pair.list_states() == []
 
 
@@ -67,6 +67,13 @@ def test_a_slow_server_or_a_silent_monitor_is_no_outage(servers: tuple[CopyNews 
         ([(B, "cluster-stopped"), (A, "node-silent", B)], (ALONE, None), 300, []),
         ([(A, "cluster-stopped"), (B, "cluster-stopped")], (DOWN, DOWN), 300, []),
         ([(A, "command"), (A, "stopped")], (DOWN, DOWN), 300, []),
+        (
+            [(B, "cluster-stopped"), (B, "cluster-started"), (A, "node-silent", B)],
+            (ALONE, None),
+            30,
+            ["opened warning"],
+        ),
+        ([], (CopyNews("unknown"), STANDBY), 110, ["opened critical"]),
         ([(A, "stopped")], (DOWN, DOWN), 130, ["opened critical"]),
         ([(A, "command")], (replace(PRIMARY, is_blocked=True), DOWN), 130, ["opened critical"]),
         ([(A, "command"), (B, "crash")], (ALONE, DOWN), 30, ["opened warning"]),
@@ -151,3 +158,45 @@ def test_the_pager_hears_the_end_although_only_one_side_of_a_cut_was_critical():
     pair.is_cut = False
     pair.play(30, STANDBY, PRIMARY)
     assert pair.list_states("pager") == ["opened critical", "closed info"]
+
+
+def test_the_pager_hears_the_end_although_the_other_side_has_closed_its_warning():
+    pair = Pair()
+    pair.is_cut = True
+    pair.play(60, ALONE, DOWN)
+    pair.play(30, PRIMARY, DOWN)
+    pair.is_cut = False
+    pair.play(600, PRIMARY, STANDBY)
+    assert pair.list_states("pager") == ["opened critical", "closed info"]
+
+
+def test_an_outage_is_over_although_the_monitor_of_the_primary_stays_silent():
+    pair = Pair()
+    pair.play(50, None, DOWN)
+    pair.play(50, None, STANDBY)
+    assert pair.list_states() == ["opened critical", "updated warning"]
+
+
+def test_a_slow_stop_of_the_cluster_is_remembered_after_a_reboot():
+    pair = Pair()
+    for kind, servers in (("cluster-stopped", (PRIMARY, STANDBY)), ("stopped", (DOWN, DOWN))):
+        pair.record(A, kind)
+        pair.record(B, kind)
+        pair.play(200, *servers)
+    pair.play(5, None, None)
+    pair.record(A, "node-silent", B)
+    pair.play(200, DOWN, None)
+    assert pair.list_states() == []
+
+
+def test_an_instance_that_a_command_is_creating_is_not_down():
+    pair = Pair()
+    pair.record(A, "command")
+    for desk in (monitor.desk for monitor in pair.monitors.values()):
+        (old,) = desk.cluster.instances
+        desk.cluster = replace(desk.cluster, instances=(old, replace(old, name="new")))
+    pair.play(300, PRIMARY, STANDBY)
+    assert pair.list_states() == []
+    pair.record(A, "command-ended")
+    pair.play(40, PRIMARY, STANDBY)
+    assert pair.list_states() == ["opened critical"]

@@ -17,7 +17,7 @@ from tuchanka.cluster.incidents.news import Incident, News, build
 from tuchanka.cluster.incidents.reports import DOWN_S, NO_ACTION, Report, Situation, report_alarm, report_service
 from tuchanka.cluster.incidents.service import judge_service
 from tuchanka.cluster.incidents.timeline import find_outages, format_duration, merge_events
-from tuchanka.node.events.log import NodeEvent
+from tuchanka.node.events.log import NodeEvent, has_running_command
 from tuchanka.topology.monitoring import SEVERITIES
 from tuchanka.topology.types import DAY_S, Cluster
 
@@ -29,10 +29,13 @@ PLANNED_S = 3600.0
 REMIND_S = {"critical": 1800.0, "warning": 4 * 3600.0}
 SILENT_S = 12.0
 """A node that has not answered for so long no longer sends the messages."""
+BUSY_S = 60.0
+"""A primary that answers no query counts as busy for so long, if its standby still streams."""
 RESTORING = re.compile(r"\(state: (restoring|copying);")
 EXPIRY_S, SKEW_S = 7 * DAY_S, 5
 INDEPENDENT = frozenset(
     {*ADVISORY.values(), "CommitsLost", "StandbyAhead", "SlotFailing", "EtcdFull", "QuorumDeviceSilent"}
+    | {"FencingOff", "WatchdogOff", "OtherServer"}
 )
 """The alarms that neither a failover nor planned work explains."""
 
@@ -52,18 +55,24 @@ def format_time(wall: float) -> str:
 def _merge(own: Incident, other: Incident) -> Incident:
     """Return the later record. After a cut, it also has to close what only the other side has sent as critical."""
     earlier, later = sorted((own, other), key=lambda incident: (incident.sent_at, incident.message["node"]))
-    is_parallel = earlier.is_open and later.is_open
-    return replace(later, peak=max(own.peak, other.peak, key=SEVERITIES.index)) if is_parallel else later
+    if not (earlier.is_open and SEVERITIES.index(earlier.peak) > SEVERITIES.index(later.peak)):
+        return later
+    return replace(later, peak=earlier.peak) if later.is_open else replace(earlier, sent_at=later.sent_at + 0.001)
 
 
 class Desk:
-    """One node's record of the incidents. ``memory`` is what ``remember`` has returned before a restart."""
+    """One node's record of the incidents. ``memory`` is what ``remember`` has returned before a restart.
+
+    The cluster software was told to stop on the ``stopped`` nodes. The ``served`` instances have had a primary.
+    """
 
     def __init__(self, deployment: str, cluster: Cluster, node: str, memory: Mapping[str, Any]) -> None:
         self.deployment, self.cluster, self.node = deployment, cluster, node
         self.incidents = {key: build(Incident, stored) for key, stored in memory.get("incidents", {}).items()}
         self.settled: dict[str, int] = {**memory.get("settled", {})}
-        self.situation = Situation(cluster, judge_service(cluster, node, {}), {})
+        self.stopped: set[str] = {*memory.get("stopped", ())}
+        self.served: set[str] = {*memory.get("served", ())}
+        self.situation = Situation(cluster, judge_service(cluster.instances, node, {}), {})
         self._events: dict[str, Sequence[NodeEvent]] = {}
         self._ready_at: dict[str, float] = {}
         self._since: dict[str, float] = {}
@@ -72,7 +81,12 @@ class Desk:
     def remember(self) -> dict[str, Any]:
         """Return what has to survive a restart."""
         incidents = {key: asdict(incident) for key, incident in self.incidents.items()}
-        return {"incidents": incidents, "settled": {**self.settled}}
+        return {
+            "incidents": incidents,
+            "settled": {**self.settled},
+            "stopped": sorted(self.stopped),
+            "served": sorted(self.served),
+        }
 
     def hear(self, news: Mapping[str, News], now: float) -> None:
         """Take in the news of the nodes that have answered, including this node."""
@@ -80,6 +94,9 @@ class Desk:
             # The start of a long story may have left the node's latest events.
             story = [event for event in self.situation.story if event.node == node][:100]
             self._events[node] = sorted({*story, *told.events})
+            for event in (event for event in told.events if event.kind.startswith("cluster-")):
+                (self.stopped.add if event.kind == "cluster-stopped" else self.stopped.discard)(node)
+            self.served |= {name for name, copy in told.copies.items() if copy.standbys and copy.has_vip}
             self._ready_at[node] = now if told.is_ready else -math.inf
             self.settled |= {name: max(number, self.settled.get(name, 0)) for name, number in told.settled.items()}
             for key, incident in told.incidents.items():
@@ -89,7 +106,11 @@ class Desk:
             self._disturbed_at = now
 
     def _assess(self, news: Mapping[str, News], now: float) -> Situation:
-        service = judge_service(self.cluster, self.node, news)
+        is_changing = self.served and any(has_running_command(told.events) for told in news.values())
+        instances = [
+            instance for instance in self.cluster.instances if instance.name in self.served or not is_changing
+        ]
+        service = judge_service(instances, self.node, news, may_be_busy=self.situation.mute_s < BUSY_S)
         events = merge_events(event for known in self._events.values() for event in known)
         story = [event for event in events if event.number > self.settled.get(event.node, 0)]
         outages = [outage for outage in find_outages(events) if story and (outage.ended or 0) >= story[0].time]
@@ -104,12 +125,13 @@ class Desk:
             "troubled": has_signs or service.is_whole is False,
             "down": not service.has_writes,
             "up": service.has_writes,
+            "mute": any(copy.role == "unknown" for told in news.values() for copy in told.copies.values()),
             "calm": service.is_whole,
             "stuck": service.is_whole is False and len(news) == len(self.cluster.nodes) and not is_restoring,
         }
         self._since = {name: self._since.get(name, now) for name in holds if holds[name]}
         durations = {f"{name}_s": now - since for name, since in self._since.items()}
-        return Situation(self.cluster, service, news, story, outages, (), **durations)
+        return Situation(self.cluster, service, news, story, outages, (), frozenset(self.stopped), **durations)
 
     def settle(self) -> None:
         """Declare that the known events need no further message."""
@@ -130,7 +152,7 @@ class Desk:
             return [self._write(SERVICE, "closed", report_service(now), clock)]
         is_undecided = not now.service.has_writes and now.down_s < DOWN_S
         if is_open:
-            is_ending = now.service.is_whole is not False or (now.service.has_writes and now.up_s < CALM_S)
+            is_ending = now.service.is_whole or (now.service.has_writes and now.up_s < CALM_S)
             return [] if is_undecided or is_ending else self._continue(SERVICE, report_service(now), clock)
         wait_s = LATEST_S if is_undecided else SETTLE_S
         if now.troubled_s >= (PLANNED_S if is_excused else wait_s):

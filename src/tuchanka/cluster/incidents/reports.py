@@ -30,6 +30,7 @@ class Situation:
     ``news`` has the nodes that answer. The cluster has been out of order for ``troubled_s``, without writes for
     ``down_s`` or with them for ``up_s``, and whole without an event for ``calm_s``. For ``stuck_s``, all nodes have
     answered, and none has restored a missing copy. ``findings`` are those of a look at the present state.
+    A running server has not answered for ``mute_s``. The cluster software was told to stop on the ``stopped`` nodes.
     """
 
     cluster: Cluster
@@ -38,6 +39,8 @@ class Situation:
     story: Sequence[NodeEvent] = ()
     outages: Sequence[Outage] = ()
     findings: Sequence[str] = ()
+    stopped: frozenset[str] = frozenset()
+    mute_s: float = 0.0
     troubled_s: float = 0.0
     down_s: float = 0.0
     up_s: float = 0.0
@@ -53,14 +56,16 @@ class Situation:
     def is_planned(self) -> bool:
         """Whether all that has happened follows from an orderly stop or from a command."""
         kinds = {event.kind for event in self.story}
-        stacks = {event.node: event.kind for event in self.story if event.kind.startswith("cluster-")}
-        vanished = (event for event in self.story if event.kind == "node-silent" and event.machine not in stacks)
-        if any(vanished) or any(event.role == "fault" for event in self.story):
-            return False
+        orderly = self.stopped - {event.node for event in self.story if event.kind.startswith("cluster-")}
+        for event in self.story:
+            if event.role == "fault" or (event.kind == "node-silent" and event.machine not in orderly):
+                return False
+            if event.kind.startswith("cluster-"):
+                orderly = orderly | {event.node} if event.kind == "cluster-stopped" else orderly - {event.node}
         is_brief = self.down_s < PLANNED_DOWN_S
         if kinds.isdisjoint({"stopped", "cluster-stopped"}):  # a command may be adding a node or an instance
             return (self.has_command and is_brief) or ("command-ended" in kinds and bool(self.service.is_whole))
-        is_stopped = all(stacks.get(node.name) == "cluster-stopped" for node in self.cluster.nodes)
+        is_stopped = all(node.name in self.stopped for node in self.cluster.nodes)
         return is_brief or self.has_command or is_stopped
 
     @property

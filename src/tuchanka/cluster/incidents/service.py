@@ -1,10 +1,10 @@
 """Whether writes work and commits are protected, according to the nodes that answer."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from tuchanka.cluster.incidents.news import CopyNews, News
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Instance
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,22 +16,25 @@ class Service:
     is_whole: bool | None = False
 
 
-def judge_service(cluster: Cluster, node: str, news: Mapping[str, News]) -> Service:
+def judge_service(
+    instances: Iterable[Instance], node: str, news: Mapping[str, News], *, may_be_busy: bool = True
+) -> Service:
     """Return the state of all instances, the worst first, as ``node`` sees it."""
     services = [
         _judge_instance(
             instance,
             node,
             {name: told.copies[instance.name] for name, told in news.items() if instance.name in told.copies},
+            may_be_busy=may_be_busy,
         )
-        for instance in cluster.instances
+        for instance in instances
     ]
     services.sort(key=lambda service: (service.has_writes, service.is_whole is not False, bool(service.is_whole)))
     worst = services[0] if services else Service("", has_writes=True, is_whole=True)
     return Service("; ".join(service.summary for service in services), worst.has_writes, worst.is_whole)
 
 
-def _judge_instance(instance: Instance, node: str, copies: Mapping[str, CopyNews]) -> Service:
+def _judge_instance(instance: Instance, node: str, copies: Mapping[str, CopyNews], *, may_be_busy: bool) -> Service:
     writes = f"writes to {instance.name}"
     primaries = [name for name, copy in copies.items() if copy.role == "primary"]
     if len(primaries) > 1:
@@ -41,7 +44,7 @@ def _judge_instance(instance: Instance, node: str, copies: Mapping[str, CopyNews
     unknown = " and ".join(name for name in instance.nodes if name not in copies or copies[name].role == "unknown")
     if not unknown:
         return Service(f"{writes} are DOWN: no node has a primary")
-    if any(copy.streams for copy in copies.values()):
+    if may_be_busy and any(copy.streams for copy in copies.values()):
         summary = f"{writes} seem to work and a standby streams, but {unknown} does not report"
         return Service(summary, has_writes=True, is_whole=None)
     return Service(f"{writes} are DOWN as far as {node} can tell: it finds no primary, and {unknown} does not answer")

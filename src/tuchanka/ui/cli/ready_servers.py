@@ -1,6 +1,6 @@
 """What ``ready`` does with a topology of servers: it asks them through SSH, and adds what the cluster knows."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 import typer
@@ -11,18 +11,18 @@ from tuchanka.api.running import run
 from tuchanka.base.waiting import together
 from tuchanka.cluster import health
 from tuchanka.cluster.contract.stack import stack_of
+from tuchanka.cluster.state import InstanceState
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.session.facts import Seen
 from tuchanka.measure.session.look import Visit, examine, look
 from tuchanka.measure.session.ready import Readiness, add_dependencies
 from tuchanka.measure.session.remote_psql import RemotePsql
+from tuchanka.node.postgres.identity import STOP_IT, describe_other_server
 from tuchanka.postgres.dependencies import read_inventory
 from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.types import Topology
 from tuchanka.ui.cli.adopted import choose_instance
 from tuchanka.ui.cli.context import call_of
-
-DETAILS = "run 'tuchanka status' for details"
 
 
 def check_servers(
@@ -50,6 +50,20 @@ def check_servers(
     problems = list(found.problems)
     for cluster in () if topology.adopted else topology.clusters:
         state = run(stack_of(cluster).observe(servers, cluster, thorough=True))
-        if instance is None or instance in cluster.instances:
-            problems += (Reason("cluster", text, DETAILS) for text in health.problems(state, cluster))
+        neighbours = [reason for seen in state.instances for reason in _find_neighbours(seen)]
+        problems += neighbours
+        if instance and instance in cluster.instances:
+            vips = tuple(vip for vip in state.vips if vip.instance == instance.name)
+            texts = health.problems(replace(state, instances=(state.instance(instance.name),), vips=vips), cluster)
+            others = (text for text in texts if not text.startswith(tuple(reason.says for reason in neighbours)))
+            problems += (Reason("cluster", text, "run 'tuchanka status' for details") for text in others)
     return replace(found, problems=tuple(problems))
+
+
+def _find_neighbours(instance: InstanceState) -> Iterator[Reason]:
+    """Yield the programs that have a port of the instance, or would take one at a boot."""
+    for copy in instance.copies:
+        reasons = [reason for reason in copy.found if reason.kind == "boot"]
+        if copy.other_server:
+            reasons.append(Reason("node", describe_other_server(copy.other_server), STOP_IT))
+        yield from (replace(reason, says=f"{instance.name} on {copy.node} {reason.says}") for reason in reasons)
