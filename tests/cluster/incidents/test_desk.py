@@ -200,3 +200,13 @@ def test_an_instance_that_a_command_is_creating_is_not_down():
     pair.record(A, "command-ended")
     pair.play(40, PRIMARY, STANDBY)
     assert pair.list_states() == ["opened critical"]
+
+
+def test_a_full_disk_is_the_only_cause_of_what_follows_from_it():
+    pair = Pair()
+    for kind in ("disk-full", "crash", "promoted", "resource-failed"):
+        pair.record(A, kind)
+    pair.play(40, DOWN, DOWN)
+    (message,) = pair.got["chat"]
+    assert (message["causes"], "promoted" in message["text"]) == ("disk-full", False)
+    assert message["action"].startswith(f"To do: free disk space on {A}")

@@ -8,7 +8,7 @@ from tuchanka.cluster.alarms import Judged
 from tuchanka.cluster.findings import COMMAND
 from tuchanka.cluster.incidents.news import News
 from tuchanka.cluster.incidents.service import Service
-from tuchanka.cluster.incidents.timeline import Outage
+from tuchanka.cluster.incidents.timeline import Outage, format_duration
 from tuchanka.node.events.log import NodeEvent, has_running_command
 from tuchanka.topology.types import Cluster
 
@@ -20,7 +20,11 @@ PLANNED_DOWN_S = 120.0
 HEALING_S = 180.0
 """A cluster that is not whole after so long, and restores no copy, needs a person."""
 MOST_LINES = 8
-KILLS_SERVER = ("hang", "disk-full", "storage-failed", "quorum-lost", "node-down")
+FOLLOWS = {
+    "crash": ("hang", "disk-full", "storage-failed", "quorum-lost", "node-down"),
+    "node-down": ("daemon-failed", "storage-failed", "out-of-processes"),
+}
+"""A kind → the kinds after which it is the cluster's own reaction on that machine, and no further cause."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +97,9 @@ def report_service(now: Situation) -> Report:
     """Describe the trouble of the service."""
     causes, absent = _find_causes(now.story), now.absent
     lines = [*map(_format_event, causes)] or ["planned work" if now.is_planned else "no node has recorded a cause"]
-    deeds = {(event.kind, event.machine, event.text[:24]): event for event in now.story if event.role == "action"}
+    futile = () if now.service.has_writes else ("promoted", "rejoined")
+    actions = (event for event in now.story if event.role == "action" and event.kind not in futile)
+    deeds = {(event.kind, event.machine, event.text[:24]): event for event in actions}
     state = [f"{node} does not answer" for node in absent]
     state += (f"{node}: {_read_rejoin(news)}" for node, news in now.news.items() if news.rejoin.startswith("working"))
     details = [
@@ -122,8 +128,7 @@ def _find_causes(story: Sequence[NodeEvent]) -> list[NodeEvent]:
     """Return the first event of each kind for each machine, without those that a more specific event explains."""
     causes: dict[tuple[str, str], NodeEvent] = {}
     for event in (event for event in story if event.role in {"fault", "symptom"}):
-        is_consequence = event.kind == "crash" and any((kind, event.machine) in causes for kind in KILLS_SERVER)
-        if not is_consequence:
+        if not any((kind, event.machine) in causes for kind in FOLLOWS.get(event.kind, ())):
             causes.setdefault((event.kind, event.machine), event)
     faults = [event for event in causes.values() if event.role == "fault"]
     explained = {event.machine for event in faults if event.kind != "resource-failed"}
@@ -147,10 +152,17 @@ def _choose_action(now: Situation, causes: Sequence[NodeEvent]) -> tuple[str, st
         then = f"The rejoin is automatic; check it with {status}." if cluster.heals_itself else f"Then run {restore}."
         lost = f" If {absent} is lost for good, run {restore}, which says what may be lost before it acts."
         return "a machine", f"To do: start or reconnect {absent}. {then}{'' if now.service.has_writes else lost}"
+    if full := [event.machine for event in causes if event.kind == "disk-full"]:
+        return f"help for {full[0]}", f"To do: free disk space on {full[0]}, but delete no WAL. Then run {status}."
     has_work = any(event.role == "fault" for event in causes) or any(news.rejoin for news in now.news.values())
     is_healing = cluster.heals_itself and has_work and not any(COMMAND.search(event.text) for event in causes)
-    if is_healing and now.stuck_s < (HEALING_S if now.down_s < DOWN_S else DOWN_S):
-        return "", "No action is needed: the cluster repairs itself, and will report if it cannot."
+    limit_s = HEALING_S if now.down_s < DOWN_S else DOWN_S
+    if is_healing and now.stuck_s < limit_s:
+        limit = format_duration(limit_s)
+        return (
+            "",
+            f"No action is needed yet: the cluster repairs itself, and reports again if that stalls for {limit}.",
+        )
     return "a repair", f"To do: run {status}, and remove the cause that it names; {restore} repairs the copies."
 
 
