@@ -19,6 +19,7 @@ from tuchanka.machines.base import Power
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.events.kinds import RestoreStarted
+from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.topology.traits import StackName
 from tuchanka.topology.types import Cluster, Instance
@@ -207,9 +208,12 @@ def faults_of(mistakes: Sequence[Mistake]) -> tuple[Fault, ...]:
 
 # What administrators leave behind: paused replay, constraints, slots, files
 
-RAISE = """\
+# A pair runs alone for a moment after each promotion, and cannot fail over meanwhile.
+RAISE = f"""\
 sql -c "alter system set max_connections = $(($(sql -c 'show max_connections') + 10))"
 pcs resource restart "$instance-clone" --wait=100
+for _ in $(seq 30); do [ -e "{PairFiles("$instance").sole}" ] || break; sleep 1; done
+sleep 1
 """
 # A standby needs at least the primary's value, which its control file has from the WAL.
 RAISE_THERE = """\
