@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ROOT
-from tests.real.lab import CLUSTER, NODES, UP_S, RealLab, Running, new_lab, wait_for
+from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, RealLab, Running, new_lab, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -15,6 +15,7 @@ PAIR = (ROOT / "examples/pair.toml").read_text()
 PATRONI = PAIR.replace("fencing = { commit_fence = true }", 'stack = "patroni"\npatroni.profile = "tight"')
 HOST, TOKEN = "192.168.88.254", "d41d8cd98f00"
 TABLES = f'[notify]\nurl_file = "hook.url"\n[metrics]\nclient_networks = ["{HOST}/32"]\n'
+TABLES += '[notify.receivers.ping]\nurl_file = "hook.url"\nevents = ["heartbeat"]\n'
 RECEIVER = f"""
 import http.server, os, sys
 class Receiver(http.server.BaseHTTPRequestHandler):
@@ -64,6 +65,7 @@ def test_a_failover_and_an_alarm_are_notified(plain: str, at_first: str, tmp_pat
         for node in NODES:
             expect(receiver, event="test", node=node)
             expect(receiver, event="alive", node=node)
+            expect(receiver, event="heartbeat", node=node)
         healthy = f'tuchanka_cluster_healthy{{cluster="{CLUSTER}",seen_by="{first}"}} 1'
         wait_for(lambda: healthy in lab.inside(sys.executable, "-c", SCRAPE).stdout, "healthy metrics", every=3)
         assert "tuchanka_" not in lab.execute(second, "python3", "-c", SCRAPE, status=1)
@@ -76,6 +78,7 @@ def test_a_failover_and_an_alarm_are_notified(plain: str, at_first: str, tmp_pat
         journal = ("journalctl", "--identifier=tuchanka-monitor")
         wait_for(lambda: "running-alone" in lab.execute(second, *journal), "the failover", every=1)
         waiting = json.loads(lab.execute(second, "cat", "/var/lib/tuchanka-monitor/state.json"))["messages"]
+        waiting = [message for message in waiting if message["event"] != "heartbeat"]
         assert TOKEN not in lab.execute(second, "journalctl")
         lab.run("power-off", second)
         down.unlink()
@@ -89,5 +92,9 @@ def test_a_failover_and_an_alarm_are_notified(plain: str, at_first: str, tmp_pat
 
         run_with(lab, tmp_path, plain, "apply", "--yes", CLUSTER)
         assert ":975" not in lab.execute(first, "ss", "-ltn")
-        lab.execute(first, "test", "!", "-e", "/etc/tuchanka/notify.url")
+        assert "notify" not in lab.execute(first, "ls", "/etc/tuchanka")
+        assert "tuchanka/events" not in lab.execute(first, "ps", "ax")
+        lab.run("switchover", INSTANCE)
+        (timeline,) = json.loads(lab.run("events", "--json").stdout)
+        assert [event["node"] for event in timeline["events"] if event["kind"] == "promoted"][-2:] == [second, first]
         assert TOKEN not in "".join(lab.output)

@@ -150,3 +150,5 @@ def test_nodes_of_two_releases_start_after_a_blackout_and_are_updated(healing_be
             f"{HOME}/node/tuchanka",
             "active",
         ]
+        assert bed.on(node, "systemctl is-active tuchanka-events").strip() == "active"
+    assert "node-down" in bed.tuchanka("events", "--json").stdout
