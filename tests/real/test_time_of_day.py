@@ -8,7 +8,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import AS_POSTGRES, INSTANCE, NODES, wait_for
+from tests.real.lab import AS_POSTGRES, CLUSTER, INSTANCE, NODES, wait_for
 from tests.real.pairs import RECOMMENDED, run_with, start_pair
 from tuchanka.node.archive.paths import CHECKER
 
@@ -28,7 +28,8 @@ def test_the_work_begins_at_its_time(watched: Watched, tmp_path: Path) -> None:
         wait_for(list_starts, "the first backup", every=1)
         moment = (datetime.now(ZoneInfo(ZONE)) + timedelta(seconds=80)).replace(second=0, microsecond=0)
         keys = "".join(f'archive.{work}_at = "{moment:%H:%M}"\n' for work in ("backup", "verify", "test_restore"))
-        run_with(pair, f'{keys}archive.verify = "1d"\narchive.test_restore = "7d"\n{TEXT}', "apply", "--yes")
+        wanted = f'{keys}archive.verify = "1d"\narchive.test_restore = "7d"\n{TEXT}'
+        run_with(pair, wanted, "apply", "--yes", CLUSTER)
         early = [pair.execute(node, CHECKER, INSTANCE) for node in NODES]
         assert not any(early) or datetime.now(ZoneInfo(ZONE)) >= moment
         (second,) = wait_for(lambda: list_starts()[1:], "the second backup", every=3)
