@@ -80,6 +80,12 @@ def read_events(chat: Path) -> set[str]:
     return {f"{message['event']} {message['node']}" for message in map(json.loads, chat.read_text().splitlines())}
 
 
+def list_resolved_machines(chat: Path) -> list[str]:
+    """Either node may send an incident: the failed node does if it is back before the first message is due."""
+    messages = map(json.loads, chat.read_text().splitlines())
+    return [message["machines"] for message in messages if message.get("state") == "closed"]
+
+
 def run_sql(bed: Bed, *statements: str, check: bool = True) -> str:
     """Commit each statement through the VIP, as a client in the servers' network."""
     psql = ("timeout", str(HANGS_S), "psql", "-XAtq", "--set=ON_ERROR_STOP=1", THROUGH_VIP)
@@ -107,6 +113,5 @@ def test_a_deployed_pair_keeps_every_commit_and_heals_after_a_power_loss(bed: Be
     wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
     count = "runuser -u postgres -- psql -p 5432 -Atc 'select pg_is_in_recovery(), count(*) from orders'"
     wait_for(lambda: bed.on("pg1", count) == f"t|{ORDERS + 1}\n", "the rows on the old primary", every=1)
-    events = {"incident pg2"}
-    wait_for(lambda: events <= read_events(chat), "the notifications", every=1)
+    wait_for(lambda: "pg1" in list_resolved_machines(chat), "the end of the incident", every=1)
     wait_for(lambda: not bed.tuchanka("archive", "status", check=False).returncode, "a complete archive", every=3)
