@@ -29,7 +29,8 @@ from tuchanka.manage.apply.changes import (
 )
 from tuchanka.manage.apply.planning.model import Difference
 from tuchanka.manage.apply.planning.rehearsal import rehearse_work
-from tuchanka.manage.apply.planning.steps import Step, Work, decide_steps
+from tuchanka.manage.apply.planning.step import Step
+from tuchanka.manage.apply.planning.steps import Work, decide_steps
 from tuchanka.manage.apply.replication_mode import verify_replication
 from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import Survey, measure_server, plan_with_watchdogs

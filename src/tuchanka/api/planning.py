@@ -27,7 +27,8 @@ from tuchanka.manage.apply.changes import (
 )
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.rehearsal import rehearse_work
-from tuchanka.manage.apply.planning.steps import Step, decide_steps
+from tuchanka.manage.apply.planning.step import Step
+from tuchanka.manage.apply.planning.steps import decide_steps
 from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import plan_with_watchdogs
 from tuchanka.topology.differ import differences

@@ -10,7 +10,8 @@ from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.manage.apply.planning.lacks import list_lost_data
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.observe import Observed
-from tuchanka.manage.apply.planning.steps import Step, decide_steps
+from tuchanka.manage.apply.planning.step import Step
+from tuchanka.manage.apply.planning.steps import decide_steps
 from tuchanka.manage.apply.planning.wanted import parse_settings
 from tuchanka.manage.install.own_files import findings
 from tuchanka.manage.install.supplies import Supplies, list_required

@@ -20,7 +20,8 @@ from tuchanka.cluster.health import CATCHING_UP
 from tuchanka.manage.apply.acting.copies import refuse_foreign_data
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.rehearsal import rehearse_work
-from tuchanka.manage.apply.planning.steps import Step, Work
+from tuchanka.manage.apply.planning.step import Step
+from tuchanka.manage.apply.planning.steps import Work
 from tuchanka.manage.apply.transition import Transition
 from tuchanka.node.data_directory import CONTROL
 from tuchanka.postgres.dependencies import PROBE

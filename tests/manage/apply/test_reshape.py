@@ -12,7 +12,8 @@ from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, TopologyError
 from tuchanka.manage.apply.planning.membership import narrow_to_lasting
 from tuchanka.manage.apply.planning.model import Difference, Plan
-from tuchanka.manage.apply.planning.steps import Step, decide_steps
+from tuchanka.manage.apply.planning.step import Step
+from tuchanka.manage.apply.planning.steps import decide_steps
 from tuchanka.manage.apply.planning.words import describe_step
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology

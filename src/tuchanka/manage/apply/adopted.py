@@ -20,7 +20,7 @@ from tuchanka.manage.apply.planning.compare import describe_override, describe_r
 from tuchanka.manage.apply.planning.model import Difference, Kind, Obstacle, Plan
 from tuchanka.manage.apply.planning.plan import find_primaries, list_unseen_servers, observe_machines
 from tuchanka.manage.apply.planning.server import CONFIGURED, Server
-from tuchanka.manage.apply.planning.steps import Step
+from tuchanka.manage.apply.planning.step import Step
 from tuchanka.manage.apply.planning.wanted import Wanted
 from tuchanka.manage.lint.topology import lint
 from tuchanka.topology.differ import differences

@@ -26,7 +26,8 @@ from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.observe import observe_machine
 from tuchanka.manage.apply.planning.plan import compare_machine, plan_deployment
 from tuchanka.manage.apply.planning.rehearsal import is_tried_late, try_network, try_step
-from tuchanka.manage.apply.planning.steps import Step, Work, find_new_sql, is_below_primary
+from tuchanka.manage.apply.planning.step import Step
+from tuchanka.manage.apply.planning.steps import Work, find_new_sql, is_below_primary
 from tuchanka.manage.apply.planning.update_order import RELOAD_UNITS, find_outdated_paths
 from tuchanka.manage.apply.planning.wanted import render_wanted
 from tuchanka.manage.apply.single_server.credentials import copy_from_primaries

@@ -12,7 +12,7 @@ from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import copies, machines
 from tuchanka.manage.apply.acting.files import write_files
 from tuchanka.manage.apply.planning.membership import find_member_changes
-from tuchanka.manage.apply.planning.steps import Step
+from tuchanka.manage.apply.planning.step import Step
 from tuchanka.manage.apply.transition import Transition
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.manage.install.supplies import supply_joining_node

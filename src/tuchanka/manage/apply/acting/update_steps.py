@@ -17,7 +17,7 @@ from tuchanka.manage.apply.acting.directories import find_migrations
 from tuchanka.manage.apply.acting.files import activate_files, replace_in_force, reset_and_reload, write_files
 from tuchanka.manage.apply.acting.machines import add_packages
 from tuchanka.manage.apply.planning.model import Plan
-from tuchanka.manage.apply.planning.steps import Step
+from tuchanka.manage.apply.planning.step import Step
 from tuchanka.manage.apply.planning.wanted import PROGRAMS, find_impact
 from tuchanka.manage.apply.transition import Transition
 from tuchanka.manage.install import machines

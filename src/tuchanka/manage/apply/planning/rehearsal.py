@@ -14,7 +14,8 @@ from tuchanka.manage.apply.changes import is_set_up
 from tuchanka.manage.apply.planning import bare
 from tuchanka.manage.apply.planning.archive_place import refuse_other_versions
 from tuchanka.manage.apply.planning.model import Plan
-from tuchanka.manage.apply.planning.steps import Step, Work
+from tuchanka.manage.apply.planning.step import Step
+from tuchanka.manage.apply.planning.steps import Work
 from tuchanka.manage.apply.planning.trial import try_configuration
 from tuchanka.manage.apply.planning.vip_trial import list_new_vips, try_vips
 from tuchanka.manage.apply.planning.wanted import render_wanted

@@ -11,7 +11,6 @@ Source: PostgreSQL, "Hot Standby", Administrator's Overview.
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Literal
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.configuration import PARTS, ChangeImpact, Part, configuration_of
@@ -27,6 +26,7 @@ from tuchanka.manage.apply.planning.membership import (
 )
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.scope import ANEW, collect_standby_vips, find_refused_keys
+from tuchanka.manage.apply.planning.step import Step
 from tuchanka.manage.apply.planning.wanted import HOSTS, find_impact
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.manage.install.renewal import Renewable
@@ -44,54 +44,6 @@ AT_LEAST = frozenset(
 )
 UPDATE_FIRST = "run 'tuchanka apply --take-over' with the unchanged topology first"
 TAKE_OVER = "review the plan, add the changes that you want to keep to the topology, and pass --take-over"
-
-
-@dataclass(frozen=True, slots=True)
-class Step:
-    """One action of ``apply``, on a machine or for a cluster.
-
-    ``subjects`` are the paths to write, or the keys to share. ``configure`` writes an instance's files,
-    takes ``resets`` (file, parameter) out of others, and reloads; a ``switchover`` leads away from the machine.
-    For a cluster are ``share``; ``reload stack``, which all nodes do together; and ``restart stack``, for which one
-    node after the other leaves it. ``make`` has bare machines as its subjects, ``migrate`` a title. Where ``nodes``
-    are named, only these leave for ``restart stack``, or take part in the ``reload stack`` of a pair that is running
-    alone.
-    """
-
-    action: Literal[
-        "write",
-        "configure",
-        "restart standby",
-        "restart primary",
-        "switchover",
-        "share",
-        "reload stack",
-        "restart stack",
-        "make",
-        "found",
-        "replace",
-        "equip",
-        "supply",
-        "run sql",
-        "create",
-        "copy",
-        "regroup",
-        "leave",
-        "hand over",
-        "set aside",
-        "retire",
-        "renew",
-        "give secrets",
-        "migrate",
-        "update",
-        "update rules",
-        "admit proxies",
-    ]
-    where: str
-    instance: str = ""
-    subjects: tuple[str, ...] = ()
-    resets: tuple[tuple[str, str], ...] = ()
-    nodes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
