@@ -1,14 +1,18 @@
 """The table of a topology's keys, made from the model that reads it and from the schema that editors use."""
 
 import json
+import re
 from collections.abc import Iterator, Mapping
+from dataclasses import fields
 from typing import Any
 
 from pydantic import BaseModel
 from pydantic_core import PydanticUndefined
 
 from tuchanka.topology.explain import _model_in, keys
-from tuchanka.topology.model import TopologyInput
+from tuchanka.topology.fixed_keys import IN_A_LAB, find_reason
+from tuchanka.topology.key import key_of
+from tuchanka.topology.model import ONLY_IN_THE_FILE, TopologyInput
 from tuchanka.topology.schema import schema
 
 # What a table of tables is called by.
@@ -47,6 +51,31 @@ UNITS = {"GiB": 2**30, "d": 86400, "h": 3600, "m": 60, "s": 1}
 def topology_keys() -> str:
     """Return a section for each table of a topology file."""
     return "\n\n".join(_sections(TopologyInput, ""))
+
+
+def list_change_kinds(
+    model: Any = TopologyInput, path: str = "", inherited: str = "never"
+) -> Iterator[tuple[str, str]]:
+    """Yield the path of each key that has a value, and how ``apply`` changes it."""
+    declared = {key.called or field.name: key for field in fields(model.stands_for) if (key := key_of(field))}
+    declared |= {name: key for name, (_, key) in ONLY_IN_THE_FILE.get(model.stands_for, {}).items()}
+    for name, written in keys(model).items():
+        inner = declared[name].all_keys or inherited
+        if table := _model_in(written.annotation):
+            yield from list_change_kinds(table[0], f"{path}.{name}.{NAMED.get(name, '')}".strip("."), inner)
+        else:
+            yield f"{path}.{name}".strip("."), declared[name].change or inner
+
+
+def fixed_keys() -> str:
+    """Return the table of the keys that ``apply`` can't change, by their reasons."""
+    by_reason: dict[str, dict[str, None]] = {}
+    for path, kind in list_change_kinds():
+        if reason := IN_A_LAB if kind == "on servers" else find_reason(path):
+            short = re.sub(r"found\..*", "found", re.sub(r"^.*\.(?=[A-Z])", "", path))
+            by_reason.setdefault(reason, {})[f"`{short}`" + "\\*" * (kind == "on servers")] = None
+    rows = (f"| {', '.join(names)} | {why[0].upper()}{why[1:]}. |" for why, names in by_reason.items())
+    return "\n".join(("| keys | reason |", "|---|---|", *rows))
 
 
 def _sections(model: type[BaseModel], path: str, brackets: str = "[]", about: str = "") -> Iterator[str]:

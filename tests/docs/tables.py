@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import get_type_hints
 
 from tests.docs.figures import measured
-from tests.docs.keys import topology_keys
+from tests.docs.keys import fixed_keys, topology_keys
 from tests.docs.ports import PORT_COLUMNS, list_port_rows
 from tests.docs.states import list_state_rows
 from tests.docs.support import COLUMNS, list_support
@@ -104,6 +104,7 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "anomalies": anomalies,
     "support": lambda: table(COLUMNS, list_support()),
     "topology": topology_keys,
+    "fixed keys": fixed_keys,
     "ports": lambda: table(PORT_COLUMNS, list_port_rows()),
     "controlled parameters": lambda: ", ".join(f"`{name}`" for name in sorted(CONTROLLED)),
     "weakening settings": weakening,

@@ -35,11 +35,11 @@ http.server.socketserver.TCPServer(("", 8080), Chat).serve_forever()
 
 
 @contextmanager
-def new_pair_bed(name: str, folder: Path, *more: str, stock: bool = False) -> Iterator[Bed]:
+def new_pair_bed(name: str, folder: Path, *more: str, stock: bool = False, stack: str = "pacemaker") -> Iterator[Bed]:
     """Give the example's topology, with its bare servers and ``more``."""
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
-    made = Bed(name, folder / "my.toml", "" if stock else "pacemaker")
+    made = Bed(name, folder / "my.toml", "" if stock else stack)
     example = (ROOT / "examples/servers.toml").read_text()
     made.file.write_text(example.replace("[network]", f'ssh.config = "{made.config}"\n[network]'))
     try:

@@ -103,11 +103,13 @@ def test_faults_of_the_store_hit_a_repository_host():
 
 
 @pytest.mark.parametrize("tables", [ON_HOST, IN_DIRECTORY])
-def test_apply_adds_an_archive_and_changes_its_pushes_but_not_its_place(tables: str):
+def test_apply_adds_an_archive_and_changes_its_pushes_but_moves_it_only_on_a_host(tables: str):
     assert find_refused_keys(topology(""), topology(tables)) == []
     assert find_refused_keys(topology(tables), topology(f"{tables}asynchronous = true\nprocesses = 4")) == []
     moved = topology(tables.replace('directory = "/backup/"', "") + 'directory = "/elsewhere"')
-    assert [key for key, _ in find_refused_keys(topology(tables), moved)] == ["archive.directory"]
+    assert [key for key, _ in find_refused_keys(topology(tables), moved)] == ["archive.directory"] * (
+        tables == IN_DIRECTORY
+    )
 
 
 def test_each_node_needs_the_version_of_the_repository_host():

@@ -2,7 +2,7 @@
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from urllib.parse import quote, urlencode
 
 # A server that lost its power answers nothing, and its connections would hang for a quarter of an hour: after these
@@ -27,6 +27,8 @@ class Place:
     database: str
     role: str
     attributes: str = "any"
+    tls: Mapping[str, str] = field(default_factory=dict)
+    """``sslmode`` and ``sslrootcert``, which libpq, asyncpg and pgjdbc all know."""
 
     @property
     def _servers(self) -> str:
@@ -40,18 +42,19 @@ class Place:
     def uri(self) -> str:
         """For any driver: options that one of them doesn't know, it sends to the server, which refuses them."""
         role, database = quote(self.role, safe=""), quote(self.database, safe="")
-        return f"postgresql://{role}@{self._servers}/{database}{'?' if self._choice else ''}{urlencode(self._choice)}"
+        options = urlencode({**self._choice, **self.tls}, safe="/", quote_via=quote)
+        return f"postgresql://{role}@{self._servers}/{database}{options and '?'}{options}"
 
     @property
     def libpq(self) -> str:
         """For psql and everything else that is made with libpq."""
-        return f"{self.uri}{'&' if self._choice else '?'}{urlencode(PATIENCE)}"
+        return f"{self.uri}{'&' if self._choice or self.tls else '?'}{urlencode(PATIENCE)}"
 
     @property
     def jdbc(self) -> str:
         """For pgjdbc."""
         choice = {"targetServerType": JDBC_SERVER_TYPES[self.attributes]} if self._choice else {}
-        options = urlencode({"user": self.role, **choice, **JDBC_PATIENCE})
+        options = urlencode({"user": self.role, **choice, **self.tls, **JDBC_PATIENCE})
         return f"jdbc:postgresql://{self._servers}/{quote(self.database, safe='')}?{options}"
 
     @property
@@ -66,6 +69,7 @@ class Place:
         """The variables that libpq reads."""
         found = {"PGHOST": self.host, "PGPORT": str(self.port), "PGDATABASE": self.database, "PGUSER": self.role}
         found |= {"PGTARGETSESSIONATTRS": self.attributes} if self._choice else {}
+        found |= {f"PG{name.upper()}": value for name, value in self.tls.items()}
         return found | ({"PGCONNECT_TIMEOUT": str(PATIENCE["connect_timeout"])} if "," in self.host else {})
 
     @property

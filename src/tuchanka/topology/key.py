@@ -8,6 +8,8 @@ ChangeKind: TypeAlias = Literal[
     "in place",  # new files or settings, with at most a restart
     "members",  # a node, an instance, the witness or a fencing device is added or removed
     "services",  # an optional service is added or reconfigured
+    "machine",  # the witness or a machine for services is replaced, or on servers gets another address
+    "repository",  # the archive is copied to another repository host, or to another directory there
     "VIP",  # the primary's is added or removed, under the same conditions as the next kind
     "proxy",  # added, removed or reconfigured, together with its packages, secrets and units
     "standby VIPs",  # added or removed, unless a certificate or a service names the VIPs
@@ -30,7 +32,7 @@ class Key:
 
     ``change`` says how ``apply`` changes the key; for a table, how it adds or removes the table. ``all_keys`` says
     the same for a table and for every key in it that has no ``change``. A key with neither is never changed, and
-    ``instead`` may tell the user what to do then.
+    ``instead`` may tell the user what to do then; ``fixed_keys`` has the reason.
     """
 
     meaning: str

@@ -40,6 +40,7 @@ class Network:
             "the IPv4 subnet of the sites without their own, with a prefix length of 8 to 29, such as "
             "`192.168.89.0/24`",
             "Subnet",
+            change="on servers",
         ),
     ]
     host: Annotated[
@@ -150,10 +151,14 @@ class Proxy:
 class Witness:
     """The machine that runs corosync-qnetd, the quorum device of every cluster with ``witness = true``."""
 
-    name: Annotated[str, Key("the witness's host name", "HostName")]
-    address: Annotated[IPv4Address, Key("the witness's IPv4 address", "Address")]
+    name: Annotated[str, Key("the witness's host name", "HostName", change="machine")]
+    address: Annotated[IPv4Address, Key("the witness's IPv4 address", "Address", change="machine")]
     site: Annotated[str, Key("the witness's site, preferably a site without nodes", "GroupName", change="in place")]
     private_address: Annotated[
         IPv4Address | None,
-        Key("servers only: the address of the witness's interface, if NAT translates `address` to it", "Address"),
+        Key(
+            "servers only: the address of the witness's interface, if NAT translates `address` to it",
+            "Address",
+            change="machine",
+        ),
     ] = None

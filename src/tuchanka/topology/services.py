@@ -8,6 +8,8 @@ from typing import Annotated, Literal
 from tuchanka.node.archive.paths import VERIFY_S
 from tuchanka.topology.key import Key
 
+NEW_ARCHIVE = "remove [archive] with one apply, then add the new archive with a second"
+
 
 @dataclass(frozen=True, slots=True)
 class Archive:
@@ -26,14 +28,32 @@ class Archive:
         Key(
             "the address of an external S3 service, as host or host:port; an alternative to `store`",
             "Endpoint",
+            change="never",
+            instead=NEW_ARCHIVE,
             default=None,
         ),
     ]
     port: int
-    bucket: Annotated[str, Key("the name of an existing S3 bucket; only with `endpoint`", "Bucket", default=None)]
+    bucket: Annotated[
+        str,
+        Key(
+            "the name of an existing S3 bucket; only with `endpoint`",
+            "Bucket",
+            default=None,
+            change="never",
+            instead=NEW_ARCHIVE,
+        ),
+    ]
     region: Annotated[str, Key("the region of the S3 bucket", "Region", default="us-east-1")]
     store: Annotated[
-        str | None, Key("the machine of `[services]` that runs a lab's S3 store", "HostName", default=None)
+        str | None,
+        Key(
+            "the machine of `[services]` that runs a lab's S3 store",
+            "HostName",
+            default=None,
+            change="never",
+            instead=NEW_ARCHIVE,
+        ),
     ]
     key_file: Annotated[
         str | None,
@@ -135,6 +155,7 @@ class Archive:
             "the repository host, as name or name:port (8432 by default): a machine of `[services]` that runs "
             '`"repository"`; an alternative to S3',
             "RepositoryHost",
+            change="repository",
         ),
     ] = None
     directory: Annotated[
@@ -143,6 +164,7 @@ class Archive:
             "a directory that all nodes have mounted, as an alternative to S3; with `host`, the directory on the "
             "repository host, by default `/var/lib/postgresql/archive`",
             "ArchiveDirectory",
+            change="repository",
         ),
     ] = None
     processes: Annotated[
@@ -324,6 +346,8 @@ class ServiceMachine:
     """A machine beside the clusters that runs optional services (``services``), by their names."""
 
     name: str
-    address: Annotated[IPv4Address, Key("the machine's IPv4 address", "Address")]
-    site: Annotated[str, Key("the machine's site", "GroupName")]
-    runs: Annotated[tuple[str, ...], Key("the services that run on the machine", "ServiceName", default=[])]
+    address: Annotated[IPv4Address, Key("the machine's IPv4 address", "Address", change="machine")]
+    site: Annotated[str, Key("the machine's site", "GroupName", change="in place")]
+    runs: Annotated[
+        tuple[str, ...], Key("the services that run on the machine", "ServiceName", default=[], change="services")
+    ]

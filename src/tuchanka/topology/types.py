@@ -11,6 +11,7 @@ from typing import Annotated, Literal, Protocol, TypeAlias, TypeVar
 from tuchanka.base.errors import UnknownName
 from tuchanka.base.instance_paths import InstancePaths, for_version
 from tuchanka.base.system_paths import Family
+from tuchanka.topology import top_keys
 from tuchanka.topology.environment import IN_LAB, ON_SERVERS, Environment
 from tuchanka.topology.failover import Fencing, Helpers, Patroni, Synchronous
 from tuchanka.topology.found import SERVERS, Drills, FoundCluster, FoundInstance
@@ -101,7 +102,14 @@ class Instance:
     """
 
     name: str
-    port: Annotated[int, Key("PostgreSQL's TCP port; the cluster software reserves 2224, 3121 and 5403", "Port")]
+    port: Annotated[
+        int,
+        Key(
+            "PostgreSQL's TCP port; the cluster software reserves 2224, 3121 and 5403",
+            "Port",
+            instead="add an instance with that port, and copy the data with 'tuchanka move'",
+        ),
+    ]
     home: Annotated[str, Key("the preferred node of the primary", "HostName", change="in place")]
     nodes: Annotated[
         tuple[str, ...],
@@ -143,6 +151,7 @@ class Instance:
         Key(
             "how the primary returns to `home` after a failover: `wait` for `tuchanka switchover`, or `automatic`",
             default="wait",
+            change="in place",
         ),
     ]
     settings: Annotated[
@@ -166,7 +175,12 @@ class Instance:
         ),
     ]
     archive: Annotated[
-        bool, Key("whether the instance's WAL and backups are archived, if `[archive]` is configured", default=True)
+        bool,
+        Key(
+            "whether the instance's WAL and backups are archived, if `[archive]` is configured",
+            default=True,
+            change="services",
+        ),
     ]
     extensions: Annotated[
         tuple[str, ...],
@@ -349,7 +363,8 @@ class Cluster:
         bool,
         Key(
             "whether the cluster starts automatically when all its nodes have booted; the copy with all commits "
-            "becomes the primary. Otherwise the cluster waits for `tuchanka up`"
+            "becomes the primary. Otherwise the cluster waits for `tuchanka up`",
+            change="in place",
         ),
     ] = False
     rejoin: Annotated[
@@ -407,25 +422,10 @@ class Topology:
     ``measures_disks``: the limit of the replication slots is one of them, since ``machine.data_disk`` is absent.
     """
 
-    name: Annotated[
-        str,
-        Key(
-            "the deployment's name, which also names a lab's state directory and network namespace: up to 32 "
-            "letters, digits and hyphens, starting with a lower-case letter",
-            "TopologyName",
-        ),
-    ]
+    name: Annotated[str, top_keys.NAME]
     source: str
-    domain: Annotated[str, Key("the DNS domain of all machines and VIPs", "Domain", default="tuchanka")]
-    provider: Annotated[
-        str,
-        Key(
-            "the source of the machines: `nspawn` (containers), `libvirt` (virtual machines), `virtualbox` "
-            "(virtual machines, experimental), or `servers` (existing servers, reached by SSH)",
-            "ProviderName",
-            default="nspawn",
-        ),
-    ]
+    domain: Annotated[str, top_keys.DOMAIN]
+    provider: Annotated[str, top_keys.PROVIDER]
     profile: Annotated[
         str, Key("the timing profile: `fast`, `steady` or `cautious`", default="steady", most=40, change="in place")
     ]
@@ -439,10 +439,8 @@ class Topology:
             change="in place",
         ),
     ]
-    locale: Annotated[str, Key("the locale of the databases, such as `en_US.UTF-8`", "Locale", default="C.UTF-8")]
-    timezone: Annotated[
-        str, Key("the time zone of machines and databases, such as `Europe/Berlin`", "TimeZone", default="Etc/UTC")
-    ]
+    locale: Annotated[str, top_keys.LOCALE]
+    timezone: Annotated[str, top_keys.TIMEZONE]
     network: Annotated[
         Network,
         Key("the network of nodes and VIPs; servers without this table have an adopted cluster", default=None),
@@ -473,8 +471,10 @@ class Topology:
             change="members",
         ),
     ]
-    limits: Annotated[Limits, Key("the resource limits of each machine", called="machine", default={})]
-    ssh: Annotated[Ssh, Key("SSH access to the machines", default={})]
+    limits: Annotated[
+        Limits, Key("the resource limits of each machine", called="machine", default={}, all_keys="on servers")
+    ]
+    ssh: Annotated[Ssh, Key("SSH access to the machines", default={}, all_keys="on servers")]
     helpers: Annotated[
         Helpers, Key("the optional helpers that tuchanka adds to Pacemaker", default={}, all_keys="in place")
     ]
@@ -490,7 +490,9 @@ class Topology:
     archive: Annotated[
         Archive | None,
         Key(
-            "the archive of WAL and backups; without this table, nothing is archived", default=None, change="services"
+            "the archive of WAL and backups; without this table, nothing is archived",
+            default=None,
+            all_keys="services",
         ),
     ]
     accounts: Annotated[Accounts, Key("central accounts from LDAP and Kerberos", default={}, all_keys="services")]
@@ -502,7 +504,11 @@ class Topology:
     ] = field(default_factory=Drills)
     managed: Annotated[
         bool,
-        Key("servers only: whether tuchanka may change the clusters; by default only with `[network]`", default=None),
+        Key(
+            "servers only: whether tuchanka may change the clusters; by default only with `[network]`",
+            default=None,
+            change="in place",
+        ),
     ] = True
     derived_settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     measures_disks: bool = False

@@ -110,7 +110,7 @@ def test_a_change_by_hand_stays_and_is_never_put_in_force_on_the_way():
 @pytest.mark.parametrize(
     ("old", "new", "words"),
     [
-        ('domain = "tuchanka"', 'domain = "example"', "domain: apply can't change this key; create a new cluster"),
+        ('domain = "tuchanka"', 'domain = "example"', "domain: apply can't change this key; .*create a new cluster"),
         ("postgresql = 17", "postgresql = 18", "tuchanka upgrade"),
         ("192.168.89.103", "192.168.89.113", "primary_vip.address: apply can't"),
         ("192.168.89.104", "192.168.89.114", "remove the VIP with one apply"),

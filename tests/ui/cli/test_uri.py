@@ -1,11 +1,13 @@
 """``tuchanka uri``: libpq reads in each of its forms what was meant."""
 
 import json
+from pathlib import Path
 
 import pytest
 from psycopg.conninfo import conninfo_to_dict
 
 from tests.conftest import ROOT
+from tuchanka.cluster.deployment.servers import folder_of
 from tuchanka.topology.load import load
 from tuchanka.ui.cli.main import main
 
@@ -35,3 +37,41 @@ def test_the_safe_client_timeout_is_in_the_text_and_in_json(capsys: pytest.Captu
 def test_an_asynchronous_instance_gets_no_advice(capsys: pytest.CaptureFixture[str]):
     assert main(["uri", "krogan2"]) == 0
     assert "timeout" not in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("keys", "words", "host", "sslmode"),
+    [
+        ("", [], "shop.example.com", "verify-full"),
+        ("", ["--read"], "shop-read.example.com", "verify-full"),
+        ("", ["--addresses"], "10.77.0.101", "verify-full"),
+        ('settings.ssl_cert_file = "/etc/ssl/own.pem"', [], "shop.example.com", "require"),
+        ('settings.ssl = "off"', [], "shop.example.com", None),
+    ],
+)
+def test_a_domain_gives_names_that_clients_verify(
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+    *,
+    keys: str,
+    words: list[str],
+    host: str,
+    sslmode: str | None,
+):
+    monkeypatch.setattr("tuchanka.cluster.deployment.servers.USERS_ROOT", tmp_path / "my state")
+    file = tmp_path / "my.toml"
+    file.write_text(f'domain = "example.com"\n{(ROOT / "examples/servers.toml").read_text()}{keys}')
+    ca = folder_of(load(file)).secrets / "ca.pem"
+    ca.parent.mkdir(parents=True)
+    ca.touch()
+    assert main(["--topology", str(file), "uri", "shop", "--json", *words]) == 0
+    forms = json.loads(capsys.readouterr().out)
+    options = conninfo_to_dict(forms["libpq"])
+    assert (options["host"], options.get("sslmode"), forms["environment"].get("PGSSLMODE")) == (
+        host,
+        sslmode,
+        sslmode,
+    )
+    assert options.get("sslrootcert") == (str(ca) if sslmode == "verify-full" else None)
+    assert (f"sslmode={sslmode}" in forms["jdbc"]) == bool(sslmode)

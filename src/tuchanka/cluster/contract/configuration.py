@@ -119,6 +119,14 @@ class Configuration(Protocol):
     def list_paths(self, topology: Topology, cluster: Cluster, machine: str) -> Iterator[OwnedPath]:
         """Yield the stack's secrets and state on a node or the witness: its paths that are not rendered."""
 
+    async def move_vote(
+        self, deployment: Deployment, cluster: Cluster, witness: Node, write_voters: Callable[[], Awaitable[None]]
+    ) -> None:
+        """Give the vote to the topology's ``witness``; ``write_voters`` writes what all nodes reload together."""
+
+    async def dismiss_witness(self, deployment: Deployment, witness: Node) -> None:
+        """Remove the cluster's state from a former witness; ``deployment`` still has that witness."""
+
     async def admit(self, deployment: Deployment, cluster: Cluster, machine: str) -> None:
         """Readmit a reinstalled node or witness to the cluster; the node's data is restored separately."""
 

@@ -19,7 +19,7 @@ from tuchanka.cluster.health import against
 from tuchanka.cluster.proxies import pause_clients
 from tuchanka.cluster.recording import record_shared
 from tuchanka.manage.apply import changes, pending
-from tuchanka.manage.apply.acting import machines, membership_steps, update_steps
+from tuchanka.manage.apply.acting import machines, membership_steps, move_steps, update_steps
 from tuchanka.manage.apply.acting.files import activate_files, reset_and_reload, write_files
 from tuchanka.manage.apply.planning.membership import find_member_changes
 from tuchanka.manage.apply.planning.model import Difference, Plan
@@ -196,7 +196,7 @@ async def _end_change(deployment: Deployment, work: Work, change: changes.Change
         await record_shared(deployment, deployment.topology.cluster(name))
     changes.record_outcome(deployment.path, change, changes.DONE)
     changes.drop_notes(deployment.path)
-    if not any(step.action in {"renew", "replace"} for step in work.steps):
+    if work.taken or not any(step.action in {"renew", "replace"} for step in work.steps):
         pending.record_pending(deployment.path, {})
 
 
@@ -220,8 +220,8 @@ async def take_steps(
     """Take the steps of the change with this number, and wait until the clusters are healthy."""
     deployment, lasting = transition.deployment, transition.lasting
     for step in steps:
-        if step.action in membership_steps.STEPS:
-            await membership_steps.STEPS[step.action](transition, step, change, progress)
+        if take := membership_steps.STEPS.get(step.action) or move_steps.STEPS.get(step.action):
+            await take(transition, step, change, progress)
         elif step.action in update_steps.STEPS:
             await _take_update_step(transition, plan, step, progress)
         elif step.action == "renew":

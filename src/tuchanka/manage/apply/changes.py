@@ -29,7 +29,7 @@ from tuchanka.topology.types import Cluster, Topology
 DONE, UNFINISHED = "done", "not finished"
 AWAY, NOTES, RETIRED = "changes/away", "changes/notes", "changes/retired"
 BEGUN, MADE = "begun", "made"
-Noted = Literal["machine", "instance", "cluster", "directory", "copy"]
+Noted = Literal["machine", "instance", "cluster", "archive", "directory", "copy"]
 """The last two have the data directory that was begun for an instance, or for a node's copy of a single server."""
 
 

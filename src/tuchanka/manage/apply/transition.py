@@ -9,6 +9,7 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.health import problems
 from tuchanka.manage.apply import changes
+from tuchanka.manage.apply.planning.host_moves import find_vote_obstacles, is_witness_moved
 from tuchanka.manage.apply.planning.membership import list_cluster_versions, narrow_to_lasting
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.stacks.common.server_progress import ServerProgress
@@ -50,6 +51,9 @@ class Transition:
 
     async def find_problems(self, cluster: str, servers: ServerProgress | None = None) -> tuple[str, ...]:
         """Return the problems of a cluster; none if it is healthy by any topology of the transition."""
+        wanted = self.lasting.topology.cluster(cluster)
+        if wanted.witness and is_witness_moved(self.topologies, self.deployment.topology):
+            return tuple(find_vote_obstacles(await stack_of(wanted).observe(self.lasting, wanted)))
         found = []
         for deployment in {
             repr(one.topology): one for one in (self.lasting, *self.earlier.values(), self.deployment)

@@ -33,6 +33,7 @@ from tuchanka.stacks.common.server_progress import watch_servers
 from tuchanka.stacks.pacemaker import cib
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.operate import members as membership
+from tuchanka.stacks.pacemaker.operate import witness
 from tuchanka.stacks.pacemaker.operate.members import RELOAD
 from tuchanka.stacks.pacemaker.operate.setup import SCRIPT_S, WORK
 from tuchanka.stacks.pacemaker.render import helpers, pcs_scripts
@@ -133,6 +134,8 @@ class PacemakerConfiguration:
     shared_name = "CIB"
     members: Members = membership
     roles: Mapping[str, str] = MappingProxyType({})
+    move_vote = staticmethod(witness.move_vote)
+    dismiss_witness = staticmethod(witness.dismiss_witness)
     needs = staticmethod(membership.needs)
     list_ports = staticmethod(membership.list_ports)
     list_paths = staticmethod(membership.list_paths)

@@ -21,7 +21,7 @@ from tuchanka.machines.systems import system_of
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.stacks.common import replication_tls
-from tuchanka.stacks.patroni import connect_privilege, etcd_tls, lease, operate, planned_work, render
+from tuchanka.stacks.patroni import connect_privilege, etcd_tls, etcd_witness, lease, operate, planned_work, render
 from tuchanka.stacks.patroni import members as membership
 from tuchanka.stacks.patroni.guard_files import RESTART_GUARDS, is_guard_file
 from tuchanka.stacks.patroni.names import (
@@ -98,6 +98,8 @@ class PatroniConfiguration:
     shared_name = "DCS"
     members: Members = membership
     roles: Mapping[str, str] = MappingProxyType({REWINDER: render.REWIND})
+    move_vote = staticmethod(etcd_witness.move_vote)
+    dismiss_witness = staticmethod(etcd_witness.dismiss_witness)
     take_secrets = staticmethod(planned_work.start_anew)
 
     def needs(self, topology: Topology, cluster: Cluster, machine: str) -> Needs:

@@ -92,7 +92,7 @@ async def regroup(deployment: Deployment, cluster: Cluster, coming: Sequence[str
     names = [node.name for node in cluster.nodes] + ([topology.witness.name] if topology.witness else [])
     for name in (name for name in names if name not in voting and deployment.made(name)):
         with suppress(MachineError, DeadlineExceeded):  # etcd has forgotten it, and it may be off for good
-            await _end_etcd(deployment.machine(name))
+            await end_etcd(deployment.machine(name))
 
 
 async def _known(deployment: Deployment, cluster: Cluster) -> tuple[Node, dict[str, str]]:
@@ -135,7 +135,8 @@ async def _remove(by: Node, member: str) -> None:
     await operate.change_members(by, [*ETCDCTL, "member", "remove", member], "etcdctl member remove")
 
 
-async def _end_etcd(machine: Node) -> None:
+async def end_etcd(machine: Node) -> None:
+    """Stop and disable etcd on a machine, and delete its data."""
     script = f"! systemctl cat {ETCD} > /dev/null 2>&1 || systemctl disable --quiet --now {ETCD}"
     await machine.run(["sh", "-ec", f"{script}; rm -rf {ETCD_DATA}/member", "etcd"], timeout=operate.STOP_S)
 
@@ -143,5 +144,5 @@ async def _end_etcd(machine: Node) -> None:
 async def dismiss(cluster: Cluster, node: Node) -> None:
     """Stop it, and remove etcd's data and the passwords."""
     await operate.stop_copies(node, instances_on(cluster, node.name))
-    await _end_etcd(node)
+    await end_etcd(node)
     await node.run(["sh", "-c", f"rm -f {SECRETS} {PATHS.home}/*.pgpass"])

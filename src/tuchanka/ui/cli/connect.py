@@ -3,26 +3,36 @@
 import os
 import subprocess
 from dataclasses import replace
+from functools import partial
 from typing import Annotated
 
 import typer
 
-from tuchanka.api.opening import load_topology, open_as_deployed
+from tuchanka.api.call import Call
+from tuchanka.api.opening import load_topology, locate_lab, open_as_deployed
 from tuchanka.api.running import run
 from tuchanka.base.errors import InputError
 from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.base.system_paths import PATHS
 from tuchanka.cluster.contract.stack import find_primary_node
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.recorded import with_recorded_factors
+from tuchanka.cluster.deployment.servers import folder_of
 from tuchanka.manage.client_timeout import describe_client_timeout, find_client_timeout
+from tuchanka.manage.client_tls import choose_tls, list_hosts
 from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.postgres.clients import Place
-from tuchanka.topology.endpoint import find_endpoint, find_unpooled_endpoint, list_nodes
+from tuchanka.topology.endpoint import Endpoint, find_endpoint, find_unpooled_endpoint, list_nodes
+from tuchanka.topology.types import Topology
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show_json
 
 Instance = Annotated[str, typer.Argument(help="The name of an instance.")]
+TLS_ADVICE = {
+    "verify-full": "copy the file in sslrootcert to the clients; it is not secret",
+    "require": "to verify the server, use sslmode=verify-full, and its CA as sslrootcert",
+}
 
 
 def add_to(app: typer.Typer) -> None:
@@ -40,6 +50,7 @@ def uri(
     unpooled: Annotated[
         bool, typer.Option("--unpooled", help="Bypass PgBouncer, for dumps, migrations, LISTEN and CDC.")
     ] = False,
+    addresses: Annotated[bool, typer.Option("--addresses", help="Show IP addresses instead of DNS names.")] = False,
 ) -> None:
     """Show an instance's connection settings as a URI, and for JDBC, [bold]~/.pgpass[/] and the environment.
 
@@ -53,13 +64,18 @@ def uri(
         raise InputError("has no standby VIP", where=instance, hint="omit --read, or add standby_vips")
     bypass = find_unpooled_endpoint(topology, found)
     endpoint = bypass if unpooled else find_endpoint(topology, found)
-    hosts, attributes = endpoint.addresses, endpoint.attributes
+    attributes = endpoint.attributes
     if read and found.standby_vips:
-        hosts, attributes = (str(found.standby_vips[0].address),), "any"
+        endpoint, attributes = Endpoint("vip", found.standby_vips[:1], found.port), "any"
     elif read:
-        hosts, attributes = list_nodes(topology, found).addresses[::-1], "prefer-standby"
-    place = Place(",".join(hosts), found.port if read else endpoint.port, database, user, attributes)
-    unpooled_uri = place.libpq if read else replace(place, port=bypass.port).libpq
+        endpoint, attributes = (
+            Endpoint("hosts", list_nodes(topology, found).hosts[::-1], found.port),
+            "prefer-standby",
+        )
+    hosts = endpoint.addresses if addresses else list_hosts(topology, endpoint)
+    tls = partial(choose_tls, topology, found, own_ca=_find_authority(call_of(context), topology))
+    place = Place(",".join(hosts), endpoint.port, database, user, attributes, tls(endpoint))
+    unpooled_uri = place.libpq if read else replace(place, port=bypass.port, tls=tls(bypass)).libpq
     timeout = find_client_timeout(topology, cluster) if found.synchronous and not read else None
     if settings(context).json:
         show_json(
@@ -77,13 +93,22 @@ def uri(
         typer.echo(f"any driver   {place.uri}\nlibpq        {place.libpq}\nJDBC         {place.jdbc}")
         typer.echo("".join(f"~/.pgpass    {line}\n" for line in place.pgpass.splitlines()), nl=False)
         typer.echo(f"environment  {place.exports}")
-        if endpoint.is_pooled and not read:
+        if endpoint.is_pooled:
             typer.echo(f"unpooled     {unpooled_uri}")
             typer.echo("use the unpooled URI for pg_dump, migrations, SET, LISTEN and CDC", err=True)
+        if place.tls:
+            typer.echo(TLS_ADVICE[place.tls["sslmode"]], err=True)
         if timeout:
             typer.echo(describe_client_timeout(timeout), err=True)
-        if endpoint.is_pooled and not read and user == "postgres":
+        if endpoint.is_pooled and user == "postgres":
             typer.echo("PgBouncer admits no superuser: name your application's role with --user", err=True)
+
+
+def _find_authority(call: Call, topology: Topology) -> str:
+    """Return the local file of the deployment's CA, if this user has it; no machine is asked."""
+    folder = folder_of(topology) if topology.environment.shares_state else StateFolder(locate_lab(call))
+    file = folder.secrets / "ca.pem"
+    return str(file) if os.access(file, os.R_OK) else ""
 
 
 def psql(

@@ -35,7 +35,7 @@ from tuchanka.services.archive.service import SERVER
 from tuchanka.services.node_package import HOME as PROGRAMS_HOME
 from tuchanka.services.node_package import LINK, render_package
 from tuchanka.services.proxy.service import PROXY_PATHS, RELOAD
-from tuchanka.topology.endpoint import list_proxy_hosts
+from tuchanka.topology.endpoint import list_proxied, list_proxy_hosts
 from tuchanka.topology.network import PROXY
 from tuchanka.topology.types import Cluster, Instance, Topology
 
@@ -206,10 +206,17 @@ async def retire_service_machine(deployment: Deployment, name: str) -> None:
     await deployment.machine(name).run(["rm", "-rf", f"{REPLACED}/etc/tuchanka"])
 
 
-async def retire_proxies(deployment: Deployment, name: str) -> None:
-    """Remove the proxies from a machine whose other files stay."""
-    paths = [path for path in machine_files(deployment.topology, name) if path.startswith(PROXY_PATHS)]
-    await deployment.machine(name).run(["sh", "-ec", f'rm -f "$@"\n{RELOAD}', "retire", *paths])
+async def retire_witness(deployment: Deployment, name: str) -> None:
+    """Remove the proxies and the repository's server from a former witness, which may vote for other deployments."""
+    topology, machine = deployment.topology, deployment.machine(name)
+    changes.record_note(deployment.path, "machine", name, changes.BEGUN)
+    if repository.is_repository_host(topology, name):
+        await stop_services(deployment, name)
+        paths = [*repository.RepositoryService().files(topology, name), *machines.all_secrets(deployment, name)]
+        await machine.run(["sh", "-ec", 'rm -f "$@"; systemctl daemon-reload', "retire", *paths])
+    if list_proxied(topology, name):
+        paths = [path for path in machine_files(topology, name) if path.startswith(PROXY_PATHS)]
+        await machine.run(["sh", "-ec", f'rm -f "$@"\n{RELOAD}', "retire", *paths])
 
 
 async def stop_services(deployment: Deployment, name: str) -> None:
@@ -236,6 +243,7 @@ async def release_machine(deployment: Deployment, name: str, text: str, *, answe
     """Record a removed machine with the ``text`` of the last topology that had it; a lab's machine is shut down."""
     machine = deployment.machine(name)
     changes.record_retired_machine(deployment.path, name, text)
+    forget_certificates(deployment.folder, [name])  # a later machine of this name may have another address
     if isinstance(machine, Power):
         await machine.shut_down()
         return

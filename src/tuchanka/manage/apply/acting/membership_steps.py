@@ -19,7 +19,6 @@ from tuchanka.manage.install.supplies import supply_joining_node
 from tuchanka.manage.operations import up
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.node.postgres import pg_ctl
-from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.types import Instance
 
 GIVEN_UP_S = 120
@@ -148,8 +147,8 @@ async def _retire_machine(transition: Transition, step: Step, change: int, progr
             await machines.retire_node(deployment, step.where, change)
         elif deployment.topology.machine(step.where) in deployment.topology.services:
             await machines.retire_service_machine(deployment, step.where)
-        elif list_proxied(deployment.topology, step.where):  # a witness keeps its vote for other deployments
-            await machines.retire_proxies(deployment, step.where)
+        else:
+            await machines.retire_witness(deployment, step.where)
         await machines.release_machine(deployment, step.where, text, answers=answers)
 
 

@@ -8,9 +8,13 @@ from tuchanka.base.directories import OWNER
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
-from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.contract.blueprint import with_topology
+from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.record import RECORD
+from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.machines.systems import system_of
+from tuchanka.manage.apply import changes
+from tuchanka.manage.apply.planning.host_moves import BACKUPS_LOST, is_archive_moved, locate_repository
 from tuchanka.manage.apply.planning.model import Obstacle
 from tuchanka.node.archive.contents import probe_command
 from tuchanka.node.archive.paths import MARKER, REPOSITORY_CONF
@@ -22,6 +26,8 @@ from tuchanka.topology.types import Cluster, Topology
 
 SCRIPT = Path(__file__).with_name("shared_directory.sh").read_text(encoding="utf-8")
 ANSWER_S = 30.0
+HOLDER = "holder"
+"""The note with the place to which an unfinished change has moved the archive."""
 FORMER_OWNER = f"""\
 [ -e {REPOSITORY_CONF} ] || exit 0
 if systemctl is-enabled --quiet {UNIT} || systemctl is-active --quiet {UNIT}; then echo serving; exit; fi
@@ -52,7 +58,7 @@ def _is_shared_directory(archive: Archive | None) -> bool:
 
 
 async def inspect_place(
-    deployment: Deployment, earlier: Sequence[Topology], *, bare: Collection[str], seen: Collection[str]
+    deployment: Lab | Servers, earlier: Sequence[Topology], *, bare: Collection[str], seen: Collection[str]
 ) -> tuple[list[Obstacle], list[Obstacle]]:
     """Return the obstacles on nodes that are about to use the archive, and warnings about nodes that use it already.
 
@@ -73,7 +79,35 @@ async def inspect_place(
         return await _find_problem(deployment.machine(name), probe_command(instance), user=OWNER)
 
     found = await together(*map(check_mount, coming), *map(probe, using))
+    if is_archive_moved(earlier, topology):
+        return await _inspect_holder(deployment, earlier, is_in_use=not all(found))
     return [*filter(None, found[: len(coming)])], [*filter(None, found[len(coming) :])]
+
+
+def find_holder(deployment: Lab | Servers, earlier: Sequence[Topology]) -> Deployment:
+    """Return the deployment with the topology whose repository host has the newest WAL."""
+    places = {locate_repository(topology): topology for topology in (*earlier, deployment.topology)}
+    places.pop("", None)
+    noted = changes.read_note(deployment.path, "archive", HOLDER)
+    return with_topology(deployment, places.get(noted) or next(iter(places.values())))
+
+
+async def _inspect_holder(
+    deployment: Lab | Servers, earlier: Sequence[Topology], *, is_in_use: bool
+) -> tuple[list[Obstacle], list[Obstacle]]:
+    """Return an obstacle or a warning if the archive that is to move can't be read."""
+    holder = find_holder(deployment, earlier)
+    old, new = archive_of(holder.topology), locate_repository(deployment.topology)
+    if not old.host or locate_repository(holder.topology) == new:
+        return [], []
+    problem = await _find_problem(holder.machine(old.host), ["ls", f"{old.path}/{MARKER}"], user=OWNER)
+    if problem is None:
+        return [], []
+    if is_in_use:
+        hint = "restore your access to this machine, so that apply can copy the backups"
+        return [Obstacle(old.host, f"still serves the nodes, but {problem.what}", hint)], []
+    hint = f"to keep the backups, start {old.host} first, or put a copy of {old.path} in {new}"
+    return [], [Obstacle(old.host, BACKUPS_LOST, hint)]
 
 
 async def _find_problem(

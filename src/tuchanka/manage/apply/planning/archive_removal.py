@@ -12,17 +12,30 @@ LAST_ACTIONS = frozenset({"write", "equip", "retire"})
 
 def is_removed(earlier: Sequence[Topology], now: Topology) -> bool:
     """Say whether the deployment has an archive, or a part of an archive, that the topology lacks."""
-    return not now.archive and any(topology.archive for topology in earlier)
+    return any(_list_removed_keys(was, now) for was in earlier)
+
+
+def _list_removed_keys(was: Topology, now: Topology) -> list[str]:
+    """Return the keys that end the archiving of all instances, or of single instances."""
+    if not (was.archive and now.archive):
+        return ["archive", f"services.{was.archive.host}"] if was.archive else []
+    archived = {instance.name for cluster in was.clusters for instance in cluster.instances if instance.archive}
+    return [
+        f"clusters.{cluster.name}.instances.{instance.name}.archive"
+        for cluster in now.clusters
+        for instance in cluster.instances
+        if instance.name in archived and not instance.archive
+    ]
 
 
 def refuse_unsafe_removal(was: Topology, now: Topology, *, prune: bool) -> None:
     """Refuse a removal that is not confirmed, or that comes with changes whose files must be written first."""
-    if not was.archive or now.archive:
+    own = _list_removed_keys(was, now)
+    if not own:
         return
-    own = {"archive", f"services.{was.archive.host}"}
     if others := [change.key for change in find_key_changes(was, now) if change.key not in own]:
         what, hint = "apply can't change this key while it removes the archive", "change it with a separate apply"
         raise DeploymentError(what, where=f"{now.source}: {others[0]}", hint=hint, code="key-unchangeable")
     if not prune:
-        what, hint = "without [archive], backups and PITR end", "pass --prune to confirm the removal"
+        what, hint = "without archiving, backups and PITR end", "pass --prune to confirm the removal"
         raise DeploymentError(what, where=now.source, hint=hint, code="needs-prune")

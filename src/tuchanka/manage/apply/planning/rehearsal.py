@@ -149,7 +149,7 @@ async def _refuse_other_passphrase(transition: Transition, plan: Plan, work: Wor
     """Refuse a passphrase other than the one that the archive was begun with."""
     deployment = transition.deployment
     now, was = deployment.topology.archive, transition.topologies[0].archive
-    if not (now and was and (now.endpoint, now.bucket, now.path) == (was.endpoint, was.bucket, was.path)):
+    if not (now and was and (now.endpoint, now.bucket) == (was.endpoint, was.bucket)):
         return
     if not any(step.action in {"equip", "make"} or SECRETS in step.subjects for step in work.steps):
         return

@@ -5,6 +5,8 @@ from collections.abc import Collection, Iterator
 from tuchanka.machines.systems.debian_image import added_packages
 from tuchanka.services import registry
 from tuchanka.topology.differ import KeyChange, find_key_changes
+from tuchanka.topology.fixed_keys import IN_A_LAB, find_reason
+from tuchanka.topology.services import NEW_ARCHIVE
 from tuchanka.topology.types import OWN_VERSION, Instance, Topology, Vip
 
 ANEW = "create a new cluster with this setting, and copy the data with 'tuchanka move' or pg_dump"
@@ -28,7 +30,9 @@ def _find_alternative(change: KeyChange, was: Topology, now: Topology) -> str:
         case "in place" | "proxy":
             alternative = ""
         case "on servers":
-            alternative = ANEW if now.environment.owns_machines else ""
+            alternative = (
+                f"{IN_A_LAB}, so {ANEW}" if now.environment.owns_machines else _judge_on_servers(change.key, was, now)
+            )
         case "VIP":
             alternative = _judge_primary_vip(change.key.split(".")[3], was, now)
         case "standby VIPs":
@@ -48,9 +52,40 @@ def _find_alternative(change: KeyChange, was: Topology, now: Topology) -> str:
             against = _judge_members if change.kind == "members" else _judge_services
             why = next(against(change.key, was, now), "") or next(_judge_image(was, now), "")
             alternative = why and f"{why}, so {ANEW}"
+        case "machine" | "repository":
+            alternative = _judge_addresses(was, now) if change.kind == "machine" else _judge_repository(was, now)
         case "never":
-            alternative = change.instead or ANEW
+            alternative = "; ".join(filter(None, (find_reason(change.key), change.instead or ANEW)))
     return alternative
+
+
+def _judge_on_servers(key: str, was: Topology, now: Topology) -> str:
+    vips = (vip for instance in _instances(was).values() for vip in instance.vips)
+    if key == "network.subnet" and any(vip.address in was.network.subnet for vip in vips):
+        return "a running VIP has this subnet's mask, so remove the VIPs with a separate apply first"
+    if key == "domain" and now.accounts.realm:
+        return f"the servers' Kerberos principals have this domain, so {ANEW}"
+    return ""
+
+
+def _judge_addresses(was: Topology, now: Topology) -> str:
+    old, new = ({(machine.name, machine.address) for machine in topology.machines} for topology in (was, now))
+    reuses = any({*gone} & {*coming} for gone in old - new for coming in new - old)
+    if reuses and now.environment.owns_machines:
+        return "a lab's machine keeps its name and its address, so give the new machine both a new name and address"
+    if now.witness and was.is_node(now.witness.name):
+        return "remove the node with one apply, then make it the witness with a second"
+    return ""
+
+
+def _judge_repository(was: Topology, now: Topology) -> str:
+    old, new = was.archive, now.archive
+    if not (old and new and old.host and new.host):
+        return f"apply copies backups only between repository hosts; {NEW_ARCHIVE}"
+    outer, inner = sorted((old.path, new.path), key=len)
+    if old.host == new.host and inner.startswith(f"{outer}/"):
+        return "choose a directory that neither contains the archive nor is inside it"
+    return ""
 
 
 def _judge_vips(was: Topology, now: Topology) -> str:
@@ -100,10 +135,9 @@ def _judge_services(key: str, was: Topology, now: Topology) -> Iterator[str]:
         if not (service.removable or service.used(now)):
             yield f"apply can't remove the service {service.name}"
     removable = {service.name for service in registry.SERVICES if service.removable}
-    if any(not removable >= {*machine.runs} for machine in {*was.services} - {*now.services}):
+    runs = {machine.name: machine.runs for machine in now.services}
+    if any(not removable >= {*machine.runs} ^ {*runs.get(machine.name, ())} for machine in was.services):
         yield "apply can remove only the machines of proxies and of the repository"
-    if now.archive and any(machine.name == now.archive.host for machine in {*was.services} - {*now.services}):
-        yield "the repository host can't be changed while the archive is there"
     if key.startswith("accounts.") and "accounts" in _used(was) and was.environment.owns_machines:
         yield "a lab's accounts are fixed when the lab is created"
     kept = _instances(now)

@@ -16,7 +16,7 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.configuration import PARTS, ChangeImpact, Part, configuration_of
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.cluster.deployment.revision import refuse_newer
-from tuchanka.manage.apply.planning import archive_removal, proxies, update_order
+from tuchanka.manage.apply.planning import archive_removal, host_moves, move_order, proxies, update_order
 from tuchanka.manage.apply.planning.membership import (
     Reshape,
     find_member_changes,
@@ -77,6 +77,7 @@ def decide_steps(
     running = [cluster for cluster in now.clusters if cluster.name not in {*plan.new, *plan.idle}]
     _refuse_keys(plan, was, now, prune=prune)
     archive_removal.refuse_unsafe_removal(was, now, prune=prune)
+    host_moves.refuse_unsafe_move(plan, earlier, now, prune=prune)
     proxies.refuse_new_breaches(was, now, plan.new)
     for cluster in running:
         refuse_unsafe_members(now, cluster, earlier, prune=prune)
@@ -95,8 +96,9 @@ def decide_steps(
     _refuse_conflicts(taken, left)
     update_order.refuse_mixed_programs(taken, left)
     lasting = narrow_to_lasting(now, earlier)
-    equips = any(change.kind in {"members", "services", "proxy"} for change in keys)
+    equips = any(change.kind in {"members", "services", "proxy", "machine", "repository"} for change in keys)
     regroups = any(find_member_changes(cluster, earlier).regroups for cluster in running)
+    regroups |= host_moves.is_witness_moved(earlier, now)
     files = _select_asked_files(plan, now, lasting, taken, equips=equips, regroups=regroups)
     alone, joint = update_order.split_paths(now, update_order.find_outdated_paths(plan, taken))
     if plan.alone and not (keys or plan.bare):
@@ -124,8 +126,11 @@ def decide_steps(
             order = _order_parts(cluster, earlier, now, is_running=cluster in running)
             steps += (step for part in order for step in parts[part])
     steps += (Step("found", name) for name in plan.new)
+    renamed = running if any(other.domain != now.domain for other in earlier) else ()
+    steps += (Step("renew", cluster.name, subjects=(str(Renewable.CERTIFICATES),)) for cluster in renamed)
     witnesses = {other.witness.name for other in earlier if other.witness and not now.witness}
     steps += (Step("retire", name) for name in sorted(witnesses))
+    steps = [*move_order.order_steps(plan, earlier, now, steps)]
     return _assemble_work(plan, now, _postpone_removals(steps, earlier, now), taken, left)
 
 
@@ -276,7 +281,7 @@ def _plan_replacements(
     """Yield a step for each machine of a running cluster that was reinstalled."""
     for cluster in running:
         had = (needed_by(other, list_cluster_versions(cluster.name, [other])) for other in (*earlier, now))
-        for name in sorted({*plan.bare}.intersection(*had)):
+        for name in sorted({*plan.bare}.intersection(*had) - {*host_moves.list_readdressed(earlier, now)}):
             if any(find_key_changes(other, now) for other in earlier):
                 hint = "first run 'tuchanka apply' with the last applied topology to rebuild the machine"
                 raise DeploymentError("has lost its installation", where=name, hint=hint, code="installation-lost")

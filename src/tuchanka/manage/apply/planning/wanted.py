@@ -11,6 +11,7 @@ from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.system import CHRONY, NOT_KEPT
 from tuchanka.machines.systems.server_files import NOTE_DRIVER, is_server_file
 from tuchanka.manage.install.needs import instances_on
+from tuchanka.node.archive.paths import KEPT as ARCHIVE_SCHEDULE
 from tuchanka.node.archive.paths import SETTINGS as ARCHIVE_SETTINGS
 from tuchanka.services import monitor
 from tuchanka.services.node_package import LINK
@@ -91,6 +92,8 @@ def find_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:
 
 
 def _find_service_impact(path: str) -> ChangeImpact:
+    if path == "/etc/timezone":  # only in a lab
+        return ChangeImpact("nothing", activation=f'ln -sf "/usr/share/zoneinfo/$(cat {path})" /etc/localtime')
     if monitor.is_monitor_file(path):
         return ChangeImpact("nothing", activation=monitor.RESTART)
     if path == CHRONY or path.startswith(proxy.PROXY_PATHS):
@@ -98,7 +101,7 @@ def _find_service_impact(path: str) -> ChangeImpact:
     # The collector reads none of the keys that apply changes. ``activate_files`` restarts the package's programs.
     if path == MONITORED or path.startswith(LINK):
         return ChangeImpact("service", activation="")
-    is_read_by_each_run = path.startswith(NODE_COMMANDS) or path in {HOSTS, ARCHIVE_SETTINGS}
+    is_read_by_each_run = path.startswith(NODE_COMMANDS) or path in {HOSTS, ARCHIVE_SETTINGS, ARCHIVE_SCHEDULE}
     return ChangeImpact("nothing", activation="") if is_read_by_each_run else ChangeImpact("service")
 
 

@@ -1,0 +1,100 @@
+"""Decides whether the witness's vote or the archive moves to another machine, and what that requires. Pure.
+
+``earlier`` are the last applied topology and those of unfinished changes, so a move can be finished or undone.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+
+from tuchanka.base.errors import DeploymentError
+from tuchanka.cluster.state import ClusterState
+from tuchanka.manage.apply.planning.model import Plan
+from tuchanka.manage.apply.planning.wanted import find_impact
+from tuchanka.topology.differ import find_key_changes
+from tuchanka.topology.endpoint import find_local_address
+from tuchanka.topology.types import Topology
+
+OWN_KEYS = re.compile(r"(witness|services|sites|ssh|archive)\..+|accept_systems|clusters\..+\.proxy\.machines")
+"""The keys that may change together with a move."""
+BACKUPS_LOST = "its archive can't be read, so apply copies no backups to the new repository host"
+
+
+def locate_repository(topology: Topology) -> str:
+    """Return ``HOST:PATH`` of the archive; empty without a repository host."""
+    archive = topology.archive
+    return f"{archive.host}:{archive.path}" if archive and archive.host else ""
+
+
+def is_archive_moved(earlier: Sequence[Topology], now: Topology) -> bool:
+    """Say whether the archive gets another repository host, or another directory there."""
+    place = locate_repository(now)
+    return bool(place) and any(locate_repository(was) not in {"", place} for was in earlier)
+
+
+def list_readdressed(earlier: Sequence[Topology], now: Topology) -> list[str]:
+    """Return the witness and the machines for services that keep their names, but have other addresses."""
+    return [
+        machine.name
+        for machine in now.machines
+        if not now.is_node(machine.name)
+        and any(
+            (old.address, find_local_address(old)) != (machine.address, find_local_address(machine))
+            for old in (was.machine(machine.name) for was in earlier if was.has_machine(machine.name))
+        )
+    ]
+
+
+def list_former_witnesses(earlier: Sequence[Topology], now: Topology) -> list[str]:
+    """Return the machines whose vote another machine takes over."""
+    names = {was.witness.name for was in earlier if was.witness}
+    return sorted(names - {now.witness.name}) if now.witness else []
+
+
+def is_witness_moved(earlier: Sequence[Topology], now: Topology) -> bool:
+    """Say whether the witness gets another name or address."""
+    if now.witness is None:
+        return False
+    return bool(list_former_witnesses(earlier, now)) or now.witness.name in list_readdressed(earlier, now)
+
+
+def has_moves(earlier: Sequence[Topology], now: Topology) -> bool:
+    """Say whether the witness, the archive or the address of a machine for services changes."""
+    return is_witness_moved(earlier, now) or is_archive_moved(earlier, now) or bool(list_readdressed(earlier, now))
+
+
+def refuse_unsafe_move(plan: Plan, earlier: Sequence[Topology], now: Topology, *, prune: bool) -> None:
+    """Refuse a move that is not confirmed, or that comes with changes which need an order of their own."""
+    if not has_moves(earlier, now):
+        return
+    for key in (change.key for was in earlier for change in find_key_changes(was, now)):
+        if not OWN_KEYS.fullmatch(key):
+            what = "apply can't change this key while it moves the witness or the archive"
+            hint = "change it with a separate apply"
+            raise DeploymentError(what, where=f"{now.source}: {key}", hint=hint, code="no-safe-order")
+    outdated = (difference for difference in plan.differences if difference.outdated and difference.kind == "file")
+    if plan.migrations or any(find_impact(now, file.where, file.subject).fences for file in outdated):
+        what = "the update to this version of tuchanka must come before the move"
+        hint = "run apply with the unchanged topology first"
+        raise DeploymentError(what, where=now.source, hint=hint, code="no-safe-order")
+    losses = [f"{name} would lose its vote" for name in list_former_witnesses(earlier, now)]
+    if is_archive_moved(earlier, now):
+        is_lost = are_backups_lost(plan)
+        losses.append(f"the archive would move to {locate_repository(now)}{' without its backups' * is_lost}")
+    if losses and not prune:
+        hint = "pass --prune to confirm the move"
+        raise DeploymentError(", and ".join(losses), where=now.source, hint=hint, code="needs-prune")
+
+
+def are_backups_lost(plan: Plan) -> bool:
+    """Say whether the plan warns that the old repository host can't be read."""
+    return any(warning.what == BACKUPS_LOST for warning in plan.warnings)
+
+
+def find_vote_obstacles(state: ClusterState) -> Iterator[str]:
+    """Yield why a cluster could not serve without a witness for a moment; the old witness may be dead."""
+    for node in state.nodes:
+        if node.silent or not (node.online and node.stack_running):
+            yield f"{node.name} is not online, and the witness can move only while all nodes vote"
+    if not state.quorum.quorate:
+        yield "no quorum"
+    yield from (f"{instance.name} has no primary" for instance in state.instances if not instance.primary)
