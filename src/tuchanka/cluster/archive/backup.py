@@ -7,13 +7,22 @@ from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import UNLIMITED_S, wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.contents import must_answer, push_histories
+from tuchanka.node.archive.contents import (
+    cannot_ask,
+    find_missing_wal,
+    must_answer,
+    push_file,
+    push_histories,
+    read_written_wal,
+)
+from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.owner import refuse_foreign_write
 from tuchanka.node.archive.paths import keeper_unit
 from tuchanka.node.archive.pgbackrest import Backup, Kind
 from tuchanka.node.archive.recovery import REPORTING
 from tuchanka.node.postgres.long_work import STILL_S, Meter, psql_long
 from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.wal import parse_segment, segment_name
 from tuchanka.node.postgres.work_state import Note, ignore_note
 from tuchanka.node.postgres.work_unit import Command, Work, find_work, run_work, wait_for_work
 from tuchanka.topology.types import Instance
@@ -47,6 +56,7 @@ select from pg_switch_wal();
 select name from pg_ls_archive_statusdir() where name like '%.ready';
 """
 DATA = "show data_directory"
+IN_PG_WAL = "select name from pg_ls_waldir()"
 PUSHED = "select count(*) from pg_ls_archive_statusdir() where name in ({names})"
 
 
@@ -110,15 +120,39 @@ async def make_backup(
     return last
 
 
+async def list_skipped_wal(machine: Runner, instance: str, port: int) -> list[str]:
+    """Return the primary's WAL segments that the archive lacks, and that PostgreSQL will never archive.
+
+    A primary that stops or fails leaves its last segments unarchived, and a standby marks all it receives as archived.
+    """
+    present = {*(await psql(machine, port, IN_PG_WAL)).stdout.split()}
+    if not any(name.endswith(".history") for name in present):
+        return []
+    found = await must_answer(machine, machine.name, instance)
+    log = await read_written_wal(machine, port)
+    backup = Lineage(log.current.timeline, log.history).last(found)
+    first = parse_segment(backup.first, log.segment_bytes) if backup else None
+    if first is None:
+        return []
+    try:
+        missing, _ = await find_missing_wal(machine, instance, found.archive_id, log, first)
+    except pgbackrest.Unavailable as error:
+        raise cannot_ask(machine.name, instance, error) from error
+    return sorted(present.intersection(segment_name(segment, log.segment_bytes) for segment in missing))
+
+
 async def push_all(machine: Runner, node: str, instance: str, port: int) -> None:
     """Have everything that was written up to now archived.
 
     Raises:
-        DeploymentError: the archive refuses a timeline's history.
+        DeploymentError: the archive refuses a timeline's history or a segment.
         DeadlineExceeded: no WAL segment has arrived for a minute.
     """
     waiting = (await psql(machine, port, SWITCH)).stdout.split()
-    await push_histories(machine, instance, (await psql(machine, port, DATA)).stdout.strip())
+    data = (await psql(machine, port, DATA)).stdout.strip()
+    await push_histories(machine, instance, data)
+    for name in await list_skipped_wal(machine, instance, port):
+        await push_file(machine, instance, f"{data}/pg_wal/{name}", PUSH_S)
     if not waiting:
         return
     question = PUSHED.format(names=",".join(map(literal, waiting)))

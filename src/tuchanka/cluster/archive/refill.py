@@ -11,7 +11,7 @@ from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import together
-from tuchanka.cluster.archive.backup import must_be_archived, push_all
+from tuchanka.cluster.archive.backup import list_skipped_wal, must_be_archived, push_all
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.contract.stack import observe_for_decision, stack_of
 from tuchanka.cluster.deployment.model import Deployment
@@ -135,20 +135,32 @@ async def find_point(
     """
     machine = deployment.machine(node)
     with progress.step("target", instance.name) as note:
-        if target.kind != "latest":
+        if dry_run or target.kind != "latest":
             try:
                 return await resolve_target(machine, instance.paths, target, note)
-            except InputError as error:
-                if error.code != "target-after-archive" or not await _find_primary(deployment, instance):
+            except (InputError, DeploymentError) as error:
+                if not await _can_primary_supply(deployment, instance, error):
                     raise
             if dry_run:
                 return None
-        failure = "" if dry_run else await archive_current_wal(deployment, instance, note)
+        failure = await archive_current_wal(deployment, instance, note)
         try:
             return await resolve_target(machine, instance.paths, target, note)
-        except InputError as error:
+        except (InputError, DeploymentError) as error:
             error.what += f", and {failure}" if failure else ""
             raise
+
+
+async def _can_primary_supply(deployment: Deployment, instance: Instance, refusal: TuchankaError) -> bool:
+    """Say whether a primary has unarchived WAL that may make a refused target reachable."""
+    if refusal.code not in {"target-after-archive", "archive-gap"}:
+        return False
+    primary = await _find_primary(deployment, instance)
+    if primary is None:
+        return False
+    if refusal.code == "archive-gap":
+        return bool(await list_skipped_wal(deployment.machine(primary), instance.name, instance.port))
+    return True
 
 
 async def archive_current_wal(deployment: Deployment, instance: Instance, note: Note) -> str:

@@ -133,14 +133,18 @@ async def push_histories(machine: Runner, instance: str, data: str) -> None:
         raise cannot_ask(machine.name, instance, error) from error
     for name in await list_histories(machine, data):
         if name not in there:
-            command = pgbackrest.push_command(instance, f"{data}/pg_wal/{name}")
-            try:
-                await machine.run(command, user="postgres", timeout=ASK_S)
-            except (CommandFailed, DeadlineExceeded) as error:
-                why = pgbackrest.reason(error.output) if isinstance(error, CommandFailed) else "it does not answer"
-                what = f"the archive of {instance} can't be written: {why}"
-                hint = "run 'tuchanka status' to check the archive's storage"
-                raise DeploymentError(what, where=machine.name, hint=hint, code="archive-unreadable") from error
+            await push_file(machine, instance, f"{data}/pg_wal/{name}")
+
+
+async def push_file(machine: Runner, instance: str, path: str, timeout: float = ASK_S) -> None:
+    """Archive a WAL segment or a timeline history; a failure raises ``DeploymentError``."""
+    try:
+        await machine.run(pgbackrest.push_command(instance, path), user="postgres", timeout=timeout)
+    except (CommandFailed, DeadlineExceeded) as error:
+        why = pgbackrest.reason(error.output) if isinstance(error, CommandFailed) else "it does not answer"
+        what = f"the archive of {instance} can't be written: {why}"
+        hint = "run 'tuchanka status' to check the archive's storage"
+        raise DeploymentError(what, where=machine.name, hint=hint, code="archive-unreadable") from error
 
 
 async def find_last_segment(machine: Runner, instance: str, found: Info, timeline: int) -> Segment | None:
