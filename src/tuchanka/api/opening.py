@@ -25,6 +25,7 @@ from tuchanka.cluster.deployment.causes import log_causes
 from tuchanka.cluster.deployment.family import with_recorded_family
 from tuchanka.cluster.deployment.folder import StateFolder, labs_root
 from tuchanka.cluster.deployment.hold import Hold
+from tuchanka.cluster.deployment.leaving import refuse_while_leaving
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.recorded import as_applied
 from tuchanka.cluster.deployment.revision import read_stamp, refuse_newer
@@ -54,6 +55,7 @@ MANAGED = ADOPTED | {"apply", "switchover", "standby", "unstandby", "maintenance
 """The commands that accept an adopted cluster with ``managed = true``."""
 DEPLOYED = MANAGED | {
     *("forget", "up", "cluster", "fence", "update", "upgrade", "move", "jobs", "notify", "heartbeat", "psql", "uri"),
+    *("leave", "staging"),
     *("render", "archive", "roles", "watchdog", "reboot", "hand-back", "acceptance", "events"),
 }
 """The commands that accept servers that ``apply`` has deployed. Other commands fail when they load the topology."""
@@ -336,6 +338,8 @@ def lock_servers(call: Call) -> Iterator[Servers]:
         servers = open_servers(call, hold)
         hold.topology = servers.topology
         refuse_newer(read_stamp(servers.path), wanted.name)
+        if call.command != "leave":
+            refuse_while_leaving(servers.path, wanted.name)
         if hold.overridden:
             call.frontend.warn(f"{wanted.name}: {hold.overridden}; continuing as requested")
         outer = HOLD.set(hold)

@@ -123,7 +123,7 @@ async def make_backup(
 async def list_skipped_wal(machine: Runner, instance: str, port: int) -> list[str]:
     """Return the primary's WAL segments that the archive lacks, and that PostgreSQL will never archive.
 
-    A primary that stops or fails leaves its last segments unarchived, and a standby marks all it receives as archived.
+    A former primary leaves its last segments unarchived, and its standby has marked them as archived.
     """
     present = {*(await psql(machine, port, IN_PG_WAL)).stdout.split()}
     if not any(name.endswith(".history") for name in present):

@@ -15,7 +15,7 @@ from tuchanka.topology.types import Cluster, Instance
 
 
 class Handover(Protocol):
-    """A stack's part in ``data_from`` and ``hand-back``."""
+    """A stack's part in ``data_from``, ``hand-back`` and ``leave``."""
 
     def start_options(self, instance: Instance) -> str:
         """Return the options of postgres with which the stack finds no reason to restart a server."""
@@ -40,6 +40,12 @@ class Handover(Protocol):
 
     async def let_go(self, deployment: Deployment, cluster: Cluster) -> None:
         """Stop the stack, which is in maintenance mode, on all machines and for good; the servers keep running."""
+
+    async def retire_voter(self, machine: Node, *, is_witness: bool) -> None:
+        """End what is left of the stack on a dismissed node, or on a witness that no other cluster uses."""
+
+    async def list_witnessed(self, witness: Node) -> set[str]:
+        """Return the names of the clusters that use a witness, if clusters can share it."""
 
 
 def handover_of(cluster: Cluster) -> Handover:

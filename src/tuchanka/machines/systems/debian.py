@@ -116,6 +116,7 @@ DEBIAN = System(
         "grep -o 'libicu[0-9]*' | head -n 1 | tr -cd 0-9",
         list_files="dpkg --listfiles",
         find_dependents=read_script("debian_dependents.sh"),
+        add_service=read_script("debian_service.sh"),
         needs_reboot=NEEDS_REBOOT,
         install_by_hand="apt-get install",
         make_locale="dpkg-reconfigure locales",

@@ -110,6 +110,7 @@ RED_HAT = System(
         list_files="rpm --query --list",
         find_server_unit=FIND_SERVER_UNIT,
         register_server=read_script("redhat_register.sh"),
+        add_service=read_script("redhat_service.sh"),
         adapt=with_variables(
             read_script("redhat_adapt.sh"),
             directories=f"{PATHS.config} {PATHS.home} {PATHS.logs}",
@@ -124,6 +125,7 @@ RED_HAT = System(
     ),
     installer=Dnf(SOURCES),
     server_unit="{name}.service",
+    has_config_in_data=True,
     unmanaged_server="keep postgresql.conf in the data directory, and start PGDG's programs from a systemd unit",
     files={
         EXCLUDE: File(

@@ -91,6 +91,8 @@ class Commands:
     """Prints the name of the server with the data directory ``$1``, if its configuration's path has no name."""
     register_server: str = ""
     """Makes a single server's unit depend on the file that ``exchange.sh`` renames."""
+    add_service: str = ""
+    """Makes a data directory a service that starts at boot; see ``plain_server.sh``."""
     adapt: str = ""
     """Creates the common ``Layout``, and labels tuchanka's files."""
     has_firewall: str = ""
@@ -168,6 +170,8 @@ class System:
     """The unit of a single server with a ``version`` and a ``name``."""
     unmanaged_server: str
     """What to do with a single server that has no such unit."""
+    has_config_in_data: bool = False
+    """Whether a single server has its configuration in its data directory."""
     files: Mapping[str, File]
     """What keeps automatic updates away from the cluster, on every server."""
     has_old_python: bool = False

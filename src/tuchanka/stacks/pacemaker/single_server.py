@@ -3,6 +3,8 @@
 Pacemaker's first probe finds each server in its role, and gives a running primary the highest score.
 """
 
+import re
+
 from tuchanka.base.files import File
 from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
@@ -83,3 +85,17 @@ async def let_go(deployment: Deployment, cluster: Cluster) -> None:
     await control.stop_nodes(cluster, nodes)
     units = (*helpers.SERVICES, rejoin.TIMER, rejoin.UNIT)
     await together(*(node.run(["sh", "-ec", STOP_HELPERS, "systemctl", *units]) for node in nodes))
+
+
+async def retire_voter(machine: Node, *, is_witness: bool) -> None:
+    """Disable the quorum device, or a node's sbd. Pacemaker's saved inputs have the fencing devices' parameters."""
+    if is_witness:
+        await machine.run(["systemctl", "disable", "--quiet", "--now", "corosync-qnetd"])
+    else:
+        await machine.run(["sh", "-ec", f"{STOP_HELPERS}find /var/lib/pacemaker /var/lib/corosync -type f -delete"])
+
+
+async def list_witnessed(witness: Node) -> set[str]:
+    """Return the clusters that are connected to the quorum device."""
+    script = "! systemctl is-active --quiet corosync-qnetd || corosync-qnetd-tool -l"
+    return {*re.findall(r'^Cluster "(.*)":', (await witness.run(["sh", "-c", script])).stdout, re.MULTILINE)}

@@ -89,5 +89,16 @@ async def let_go(deployment: Deployment, cluster: Cluster) -> None:
 
     await together(*map(stop_patroni, deployment.nodes(cluster)))
     voters = [deployment.machine(member.name) for member in members(deployment.topology, cluster)]
-    script = f"{DISABLE}rm -rf {ETCD_DATA}/member"
-    await together(*(voter.run(["sh", "-ec", script, "etcd", ETCD], timeout=operate.START_S) for voter in voters))
+    await together(*map(retire_voter, voters))
+
+
+async def retire_voter(machine: Node, *, is_witness: bool = False) -> None:
+    """Stop etcd, and delete its data."""
+    del is_witness
+    await machine.run(["sh", "-ec", f"{DISABLE}rm -rf {ETCD_DATA}/member", "etcd", ETCD], timeout=operate.START_S)
+
+
+async def list_witnessed(witness: Node) -> set[str]:
+    """Return no names: a member of etcd belongs to one cluster."""
+    del witness
+    return set()

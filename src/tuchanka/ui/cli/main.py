@@ -31,6 +31,7 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
         "apply": "apply",
         "forget": "forget",
         "hand_back": "hand-back",
+        "leave": "leave",
         "serve": "serve",
         "clusters": "restore cluster",
         "operations": "switchover standby unstandby maintenance",

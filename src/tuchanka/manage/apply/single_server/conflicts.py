@@ -18,6 +18,7 @@ from tuchanka.postgres.hba import find_hidden_rules
 from tuchanka.postgres.known import amount
 from tuchanka.postgres.single_server import SingleServer, Slot, read_rules
 from tuchanka.postgres.sizing import SLOT_BOUND
+from tuchanka.postgres.standalone import has_former_certificate
 from tuchanka.postgres.tls import listens_everywhere
 from tuchanka.topology.inheritance import list_own_settings, split_list
 from tuchanka.topology.types import Cluster, Instance, Topology
@@ -156,7 +157,10 @@ def list_warnings(topology: Topology, instance: Instance, server: SingleServer) 
     findings = [*_check_slots(instance, server)]
     if server.running["archive_mode"] != "off":
         findings.append(("the server's own archiving runs on whichever node is primary", "test it on every node"))
-    if server.running["ssl"] == "on":
+    if has_former_certificate(server.running):
+        what = "a certificate from the new deployment's CA replaces that of the former cluster"
+        findings.append((what, "give the new CA to the clients that verify the server"))
+    elif server.running["ssl"] == "on":
         what = f"clients that verify the host name need {instance.primary_vip.name} in the certificate"
         findings.append((what, f"check {server.running['ssl_cert_file']}"))
     if server.environment:

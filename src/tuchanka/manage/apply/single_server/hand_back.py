@@ -4,7 +4,7 @@ The stack is stopped in maintenance mode, which leaves the servers running. From
 deployed, so no other command touches the server. One restart follows. Each step is safe to repeat.
 """
 
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, replace
 
 from tuchanka.base.errors import DeploymentError
@@ -14,7 +14,7 @@ from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.contract.stack import observe_for_decision, stack_of
 from tuchanka.cluster.deployment.inherited import read_inheritance, record_inheritance
-from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply import changes
@@ -191,18 +191,24 @@ async def hand_back(servers: Servers, planned: HandBack, progress: Progress) -> 
     record_inheritance(servers.path, {})
 
 
+async def stop_around_servers(
+    servers: Servers, cluster: Cluster, check_primaries: Callable[[], Awaitable[None]], note: Note
+) -> None:
+    """Stop the stack for good while the servers keep running; ``check_primaries`` raises if a role has changed."""
+    state = await observe_for_decision(servers, cluster)
+    if any(node.online for node in state.nodes):
+        if not state.maintenance or all(node.online for node in state.nodes):
+            await (await stack_of(cluster).set_maintenance(servers, cluster, "on"))(note)
+        await check_primaries()
+    await handover_of(cluster).let_go(servers, cluster)
+    await together(*(node.run(["sh", "-c", slot_guard.STOP]) for node in servers.nodes(cluster)))
+    await check_primaries()
+
+
 async def _stop_stack(servers: Servers, planned: HandBack, progress: Progress) -> None:
     cluster, instance = planned.cluster, planned.instance
-    stack = stack_of(cluster)
     with progress.step("stop", cluster.name) as note:
-        state = await observe_for_decision(servers, cluster)
-        if any(node.online for node in state.nodes):
-            if not state.maintenance or all(node.online for node in state.nodes):
-                await (await stack.set_maintenance(servers, cluster, "on"))(note)
-            await _require_primary(servers, instance)
-        await handover_of(cluster).let_go(servers, cluster)
-        await together(*(node.run(["sh", "-c", slot_guard.STOP]) for node in servers.nodes(cluster)))
-        await _require_primary(servers, instance)
+        await stop_around_servers(servers, cluster, lambda: _require_primary(servers, instance), note)
     for node in access.list_standbys(instance):
         standbys.record_copy(servers, instance, node)
     for machine in servers.topology.machines:

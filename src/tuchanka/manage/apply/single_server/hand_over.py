@@ -23,6 +23,7 @@ from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.replicator import trust_file
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.single_server import MARK, SingleServer
+from tuchanka.postgres.standalone import has_former_certificate
 from tuchanka.services import registry
 from tuchanka.services.base import Sql
 from tuchanka.stacks.common.replication_tls import trust_new_instance
@@ -99,6 +100,7 @@ async def _prepare(deployment: Deployment, instance: Instance, record: Inheritan
             raise DeploymentError(what, where=node, hint=hint, code="configuration-rejected")
     await trust_new_instance(deployment, instance)
     keeps_certificate = server.running["ssl"] == "on" and "ssl_cert_file" not in list_own_settings(instance)
+    keeps_certificate &= not has_former_certificate(server.running)
     for machine in map(deployment.machine, others):
         if not keeps_certificate:  # the standbys can verify the server only after the hand-over
             await machine.run(["rm", "-f", trust_file(instance.name)])

@@ -11,6 +11,7 @@ from tuchanka.postgres.config import SECRET_PARAMETER
 from tuchanka.postgres.known import amount
 from tuchanka.postgres.single_server import CERTIFICATE_FILES, SingleServer, list_other_sockets
 from tuchanka.postgres.sizing import SLOT_BOUND, UNSIZED
+from tuchanka.postgres.standalone import has_former_certificate
 from tuchanka.topology.inheritance import FOR_REWIND, OF_ARCHIVE, list_own_settings
 from tuchanka.topology.single_server import Inheritance
 from tuchanka.topology.types import Instance
@@ -91,6 +92,8 @@ def derive_inheritance(server: SingleServer, instance: Instance, *, needs_hints:
 
 
 def _is_kept(server: SingleServer, name: str) -> bool:
+    if name in {"ssl", "ssl_cert_file", "ssl_key_file"} and has_former_certificate(server.running):
+        return False
     if name == "ssl" or name in CERTIFICATE_FILES:
         return server.running["ssl"] == "on"
     if name == SLOT_BOUND:
