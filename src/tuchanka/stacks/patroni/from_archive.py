@@ -9,6 +9,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.machines.base import Node
 from tuchanka.node.archive.restore import Recovered
+from tuchanka.node.postgres import data_files
 from tuchanka.stacks.common.instance import set_passwords
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE, InstanceNames, endpoints
 from tuchanka.stacks.patroni.operate import HEALTHY_S, bring_up, enable, observe, start_etcd, stop_instances
@@ -59,8 +60,18 @@ async def start_from(
         with progress.step("promote", one.node) as note:
             await _promote(deployment, cluster, instance, deployment.machine(one.node), note)
             await set_passwords(deployment, instance, one.node)  # the archive has those of its time
+        for node in instance.nodes:
+            if one.alone and node != one.node:
+                await _free_tablespaces(deployment.machine(node), instance)
     await bring_up(deployment, cluster, progress)
     return recovered
+
+
+async def _free_tablespaces(node: Node, instance: Instance) -> None:
+    """Delete a replaced copy that has tablespaces, because Patroni's pg_basebackup needs their locations empty."""
+    links = await node.run(["find", f"{instance.paths.old}/pg_tblspc", "-type", "l"], user="postgres", check=False)
+    if links.stdout:
+        await data_files.handle(node, instance.paths, "drop-old")
 
 
 async def _stop(deployment: Deployment, cluster: Cluster, instance: Instance, first: str) -> None:
