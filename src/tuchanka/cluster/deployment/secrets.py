@@ -191,6 +191,19 @@ def role_certificate(folder: StateFolder, topology: Topology, role: str) -> tupl
     return certificate.read_text(), certificate.with_suffix(".key").read_text()
 
 
+def make_session_certificates(address: str, client: str) -> tuple[dict[str, str], dict[str, str]]:
+    """Return ca.pem, cert.pem and key.pem of a server at the address and of its client; the CA is not kept."""
+    with tempfile.TemporaryDirectory(prefix="tuchanka-") as folder:
+        ca = _ensure_authority(Path(folder, "ca.pem"), "one session")
+
+        def certify(name: str, *extensions: str) -> dict[str, str]:
+            certificate, key = Path(folder, f"{name}.pem"), Path(folder, f"{name}.key")
+            _make_certificate(certificate, key, name, (*OF_MACHINE, *extensions), by=ca)
+            return {"ca.pem": ca.read_text(), "cert.pem": certificate.read_text(), "key.pem": key.read_text()}
+
+        return certify(address, f"subjectAltName=IP:{address}"), certify(client)
+
+
 def list_certificate_paths(topology: Topology, machine: str) -> list[str]:
     """Return the paths that ``certificate_files`` returns, without making a certificate. Pure."""
     proxied = (topology.cluster_with_instance(instance.name) for instance in list_proxied(topology, machine))

@@ -27,6 +27,7 @@ from tuchanka.topology.types import Instance, Topology
 SUPPLY_S = 180.0
 SUPPLIED = frozenset({"locale", "dictionary", "log"})
 """The kinds that a joining node gets without a package. A program or a mounted directory can't simply be copied."""
+OF_DATA = frozenset({"extension", "module", "library", "preload", "locale", "dictionary"})
 OF_SERVICES = frozenset({"archive_command", "krb_server_keyfile", *CERTIFICATE_FILES})
 """Unless the instance sets these parameters, their files come with the installation."""
 # Arguments: the path, the mode and the size. The content is its input, and a cut connection leaves it short.
@@ -225,7 +226,25 @@ async def supply_joining_node(deployment: Deployment, instance: Instance, node: 
     await meet_requirements(deployment, machine)
     name, inventory = await _find_source(deployment, instance, others)
     wanted = [*dict.fromkeys((*certificates, *_list_wanted(instance, inventory)))]
-    lacking = await find_lacking(machine, instance, wanted)
+    await _supply_from(deployment, instance, name, machine, wanted)
+    return inventory.unknown
+
+
+async def supply_outside_server(deployment: Deployment, instance: Instance, machine: Node) -> None:
+    """Give an outside server the instance's extensions, locales and dictionaries, but no other files."""
+    required = list_required(deployment.topology, instance.home)
+    await _add_packages(deployment, machine, required.packages)
+    name, inventory = await _find_source(deployment, instance, instance.nodes)
+    wanted = [dependency for dependency in inventory.dependencies if dependency.path and dependency.kind in OF_DATA]
+    wanted += (Dependency("locale", locale, instance.name) for locale in required.locales)
+    await _supply_from(deployment, instance, name, machine, wanted)
+
+
+async def _supply_from(
+    deployment: Deployment, instance: Instance, name: str, machine: Node, wanted: Sequence[Dependency]
+) -> None:
+    """Give a machine the ``wanted`` dependencies of the node ``name``, or raise ``DeploymentError``."""
+    lacking, certificates = await find_lacking(machine, instance, wanted), _list_inherited_certificates(instance)
     if lacking and name:
         source = deployment.machine(name)
         await _add_packages(
@@ -240,5 +259,4 @@ async def supply_joining_node(deployment: Deployment, instance: Instance, node: 
                 await storage.run_as_root(machine, "give", (dependency.path,))
             elif dependency.kind == "dictionary" or dependency in certificates:
                 await _copy_file(source, machine, dependency.path)
-    refuse_lacking(node, await find_lacking(machine, instance, lacking))
-    return inventory.unknown
+    refuse_lacking(machine.name, await find_lacking(machine, instance, lacking))

@@ -16,8 +16,8 @@ from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.cluster.deployment.record import REPLACED
 from tuchanka.cluster.deployment.shared_state import HOME as STATE_HOME
-from tuchanka.machines.base import Node
 from tuchanka.cluster.deployment.system import system_files
+from tuchanka.machines.base import Node
 from tuchanka.machines.ssh import ENDED
 from tuchanka.machines.systems import system_of
 from tuchanka.machines.systems.system import UNITS
@@ -35,9 +35,7 @@ from tuchanka.topology.types import Instance, Topology
 SCRIPT = Path(__file__).with_name("removal.sh").read_text(encoding="utf-8")
 UNIT_FILE = re.compile(rf"{UNITS}/([^/]+\.(?:service|socket|timer|path))")
 # Only the state that these expressions match is deleted, so a new kind of path in the inventory stays.
-OF_ROOT = re.compile(
-    rf"/etc/(pgbackrest|patroni|default)/|/root/pcs$|/run/(proxy|archive)-|{STATE_HOME}-"
-)
+OF_ROOT = re.compile(rf"/etc/(pgbackrest|patroni|default)/|/root/pcs$|/run/(proxy|archive)-|{STATE_HOME}-")
 OF_POSTGRES = re.compile(rf"{PATHS.config}/|{PATHS.sockets}/[^.]|{PATHS.home}/(\.tuchanka[^/]*|[^/]*\.pgpass)$")
 # Arguments: patterns of units.
 STOP_UNITS = f"""\

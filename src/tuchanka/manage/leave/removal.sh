@@ -1,7 +1,7 @@
 # shellcheck shell=sh disable=SC2154
 # Deletes tuchanka's files, and gives the packages their own files back. Runs as root, and is safe to repeat.
 # Variables: files, packaged (those of the files that a package has, too), patterns (of files and directories),
-# of_postgres (patterns of files), parents (directories that go if they are empty), units, replaced, vips,
+# of_postgres (the same), parents (directories that go if they are empty), units, replaced, vips,
 # logins (the directory with this command's lock).
 cd /
 for vip in $vips; do
@@ -12,7 +12,7 @@ if command -v nft > /dev/null; then
 fi
 # shellcheck disable=SC2086 # lists of patterns
 {
-    [ -z "$of_postgres" ] || runuser -u postgres -- rm -f $of_postgres
+    [ -z "$of_postgres" ] || runuser -u postgres -- rm -rf $of_postgres
     rm -f $files
     rm -rf $patterns
 }

@@ -120,7 +120,7 @@ def unknown_tablespace(log: str) -> str:
 # --- The serving server: a unit of its own, which ends with its machine
 
 
-def unit_properties(aside: InstancePaths) -> dict[str, str]:
+def list_confinement(aside: InstancePaths) -> dict[str, str]:
     """Return what systemd holds the serving copy to."""
     return {
         "SystemCallFilter": "~connect",
@@ -128,8 +128,9 @@ def unit_properties(aside: InstancePaths) -> dict[str, str]:
         "ProtectSystem": "strict",
         "ReadWritePaths": f"{aside.data} {aside.data}.tablespaces {PG_SOCKETS}",
         "PrivateTmp": "yes",
-        # The live server goes first.
-        "OOMScoreAdjust": "500",
-        "CPUWeight": "20",
-        "IOWeight": "20",
     }
+
+
+def unit_properties(aside: InstancePaths) -> dict[str, str]:
+    """Return the confinement of a copy beside a live server, which goes first."""
+    return list_confinement(aside) | {"OOMScoreAdjust": "500", "CPUWeight": "20", "IOWeight": "20"}

@@ -22,10 +22,14 @@ LOCK_S = 60.0
 
 @dataclass(frozen=True, slots=True)
 class ArchiveReader:
-    """A ``Runner`` on which pgBackRest uses the archive at ``path``. It is only for commands that read."""
+    """A ``Runner`` on which pgBackRest uses the archive at ``path``. It is only for commands that read.
+
+    With the ``option`` CONFIG, ``path`` is that of a configuration file that names the archive.
+    """
 
     machine: Runner
     path: str
+    option: str = "REPO1_PATH"
 
     @property
     def name(self) -> str:
@@ -33,7 +37,7 @@ class ArchiveReader:
         return self.machine.name
 
     def _redirect(self, argv: Sequence[str]) -> list[str]:
-        return ["env", f"PGBACKREST_REPO1_PATH={self.path}", *argv]
+        return ["env", f"PGBACKREST_{self.option}={self.path}", *argv]
 
     async def command(self, argv: Sequence[str]) -> list[str]:
         """Return the command of this host that runs ``argv`` on the machine."""

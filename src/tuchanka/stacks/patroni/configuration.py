@@ -128,7 +128,7 @@ class PatroniConfiguration:
             yield OwnedPath(SECRETS, "the file with Patroni's passwords", "installed")
         for instance in instances_on(cluster, machine):
             yield OwnedPath(f"{PATHS.home}/{InstanceNames(instance).scope}.pgpass", "Patroni's password file")
-            for name in ("postgresql.base.conf", "*.conf.backup"):
+            for name in ("postgresql.base.conf", "*.conf.backup", ".private"):
                 yield OwnedPath(f"{instance.paths.config}/{name}", "a file that Patroni writes")
 
     async def admit(self, deployment: Deployment, cluster: Cluster, machine: str) -> None:

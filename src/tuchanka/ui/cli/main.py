@@ -44,6 +44,7 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
     },
     "Monitoring, archive and accounts": {
         "archive": "archive",
+        "staging": "staging",
         "monitoring": "alarms metrics notify",
         "events": "events",
         "jobs": "jobs",

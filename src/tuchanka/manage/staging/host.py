@@ -1,0 +1,143 @@
+"""Locks, inspects and prepares the server of a staging copy, and starts and deletes the copy's generations."""
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from tuchanka.base.errors import DeadlineExceeded, DeploymentBusy, DeploymentError
+from tuchanka.base.files import File
+from tuchanka.base.quoting import with_variables
+from tuchanka.base.sections import read_sections, side_by_side
+from tuchanka.base.waiting import UNLIMITED_S, wait_until
+from tuchanka.cluster.deployment.hold import LET_GO_S
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.record import RECORD
+from tuchanka.cluster.deployment.shared_state import STATE, STATE_SCRIPT
+from tuchanka.machines.base import Node
+from tuchanka.machines.servers import Server
+from tuchanka.machines.systems import system_of
+from tuchanka.machines.unattended import run_to_its_end
+from tuchanka.manage.install.supplies import SUPPLY_S, supply_outside_server
+from tuchanka.manage.staging.layout import GENERATIONS, StagingCopy, render_unit
+from tuchanka.node.postgres import pg_ctl, storage
+from tuchanka.node.postgres.long_work import SERVER_STILL_S, Meter, run_long, wait_for_servers
+from tuchanka.node.postgres.work_unit import stop_work
+from tuchanka.services.archive.service import SERVER
+
+SWITCH = Path(__file__).with_name("switch.sh").read_text(encoding="utf-8")
+PLATFORM = 'echo "$(uname -m) with $(getconf GNU_LIBC_VERSION)"'
+# Arguments: the directory, its marker, the marker's text, and the host's name.
+CLAIM = """\
+cd "$0"
+[ -L "$1" ] || ln -s "$2" "$1"
+sync .
+umask 077
+[ -s server.crt ] || openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 -subj "/CN=$3" \\
+    -keyout server.key -out server.crt
+sync server.key server.crt .
+"""
+# Arguments: the directory, and its generations. Prints the free bytes, and the bytes of each generation.
+SPACE = """\
+path=$0; until [ -e "$path" ]; do path=$(dirname "$path"); done
+df -B1 --output=avail "$path" | tail -n 1
+for generation; do du -scB1 "$0/$generation" 2> /dev/null | tail -n 1 | cut -f 1; done
+"""
+# Arguments: the unit, and its file.
+REMOVE_UNIT = (
+    '[ ! -e "$1" ] || systemctl disable --quiet --now "$0"; rm -f "$1"; sync "${1%/*}"; systemctl daemon-reload'
+)
+
+
+async def lock_copy(host: Server, copy: StagingCopy) -> None:
+    """Exclude other commands from the copy for as long as this login lasts, or raise ``DeploymentBusy``."""
+    await host.log_in()
+
+    async def is_ours() -> bool:
+        return not (await host.run(["sh", "-ec", STATE_SCRIPT, "lock", copy.name, host.login, "staging"])).stdout
+
+    try:
+        await wait_until(is_ours, deadline_s=LET_GO_S, interval_s=0.5, what="the lock")
+    except DeadlineExceeded as error:
+        what = f"another command is working on {copy.name}"
+        raise DeploymentBusy(what, where=copy.host, hint="wait for that command to finish") from error
+    await run_to_its_end(host, "the wait for an earlier restart", "", [], SERVER_STILL_S)
+
+
+async def read_facts(host: Node, copy: StagingCopy) -> dict[str, str]:
+    """Return what decides whether the host can have the copy."""
+    sections = {
+        "deployed": f"ls {RECORD} {STATE}",
+        "entries": f"ls -A -I lost+found {copy.directory}",
+        "marker": f"readlink {copy.marker}",
+        "unit": f"cat {copy.unit_file}",
+        "platform": PLATFORM,
+        "listeners": f"ss -Hltnp 'sport = :{copy.port}' | "
+        f'grep -vF "pid=$(systemctl show --value -p MainPID {copy.name}),"',
+    }
+    shown = await host.run(["sh"], stdin=side_by_side(sections).encode())
+    return dict.fromkeys(sections, "") | read_sections(shown.stdout)
+
+
+async def check_host(node: Node, copy: StagingCopy, facts: Mapping[str, str]) -> None:
+    """Raise ``DeploymentError`` if the port is taken, or the host could misread the data of production's ``node``."""
+    if facts["listeners"]:
+        raise DeploymentError(
+            f"the port {copy.port} is taken", where=copy.host, hint="pass --port", code="port-taken"
+        )
+    platform = (await node.run(["sh", "-c", PLATFORM])).stdout.strip()
+    if facts["platform"] != platform:
+        what = f"is {facts['platform']}, but {node.name} is {platform}, so data or indexes could be misread"
+        raise DeploymentError(what, where=copy.host, hint="install the nodes' system release", code="obstacle")
+
+
+async def measure_space(host: Node, copy: StagingCopy, serving: str) -> tuple[int, int]:
+    """Return the bytes that are free for a new copy, and those of the ``serving`` generation."""
+    shown = await run_long(
+        host, ["sh", "-c", SPACE, copy.directory, *GENERATIONS], what="the check of the disk space"
+    )
+    free, *sizes = map(int, shown.stdout.split())
+    used = sizes[GENERATIONS.index(serving)] if serving else 0
+    return free + sum(sizes) - used, used
+
+
+async def prepare_host(deployment: Deployment, host: Node, copy: StagingCopy) -> None:
+    """Install what the copy needs, and claim its directory."""
+    system = system_of(deployment.topology)
+    known = system.packages
+    names = (known.server, *known.node_tools, *known.everywhere, *known.prerequisites.values())
+    names += (known.certificate_authorities, "openssl", "pgbackrest")
+    wanted = [*dict.fromkeys(name.format(copy.instance.postgresql) for name in names)]
+    if missing := await system.installer.find_missing(host, wanted):
+        await system.installer.install(host, missing)
+    if "pgbackrest" in missing:  # the package's server fails every second without a configuration
+        await host.run(["systemctl", "disable", "--quiet", "--now", SERVER])
+    await host.run(["sh", "-ec", system.commands.adapt, "adapt"], timeout=SUPPLY_S)
+    await supply_outside_server(deployment, copy.instance, host)
+    await storage.run_as_root(host, "give", (copy.directory,))
+    name = copy.host.rpartition("@")[2][:64]
+    await host.run(["sh", "-ec", CLAIM, copy.directory, copy.marker, copy.source, name], user="postgres")
+
+
+async def switch_to(host: Node, copy: StagingCopy, generation: str) -> None:
+    """Let a recovered generation serve. The host completes this even if the caller is killed."""
+    await host.put({f"{copy.unit_file}.new": File(render_unit(copy, copy.locate(generation)))})
+    work = run_to_its_end(
+        host, "restart", with_variables(SWITCH, unit=copy.name, file=copy.unit_file), [], UNLIMITED_S
+    )
+    await Meter(host, servers=_list_data(copy)).watch(work, what=f"the start of {copy.name}", still_s=SERVER_STILL_S)
+
+
+async def remove_unit(host: Node, copy: StagingCopy) -> None:
+    """Stop the copy for good."""
+    argv = ["sh", "-ec", REMOVE_UNIT, copy.name, copy.unit_file]
+    await wait_for_servers(host, argv, _list_data(copy), what=f"the stop of {copy.name}")
+
+
+async def delete_generation(host: Node, copy: StagingCopy, generation: str) -> None:
+    """Delete a generation that does not serve, after ending what an interrupted refresh has left running."""
+    await stop_work(host, copy.locate(generation))
+    await pg_ctl.stop(host, copy.locate(generation), check=False)
+    await storage.remove(host, f"{copy.directory}/{generation}")
+
+
+def _list_data(copy: StagingCopy) -> list[str]:
+    return [copy.locate(generation).data for generation in GENERATIONS]

@@ -1,0 +1,190 @@
+"""Makes, refreshes and removes a staging copy. The deployment is not locked, because a refresh may take hours."""
+
+from dataclasses import dataclass
+
+from tuchanka.base.errors import DeploymentError, TuchankaError
+from tuchanka.base.files import File
+from tuchanka.base.waiting import apart as gather_apart
+from tuchanka.cluster.archive.refill import check_backups, find_point
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.cluster.deployment.shared_state import server_of
+from tuchanka.machines.base import Node
+from tuchanka.machines.servers import Server
+from tuchanka.manage.leave.plain_server import render_role_removal
+from tuchanka.manage.staging import host as hosts
+from tuchanka.manage.staging import layout
+from tuchanka.manage.staging.archive_access import Access, check_access, lend_archive
+from tuchanka.manage.staging.layout import GENERATIONS, StagingCopy
+from tuchanka.node.archive import apart
+from tuchanka.node.archive.contents import info
+from tuchanka.node.archive.owner import ArchiveReader
+from tuchanka.node.archive.pgbackrest import Unavailable
+from tuchanka.node.archive.recovery import restore_backup
+from tuchanka.node.archive.restore import Recovered, Recovery, list_options
+from tuchanka.node.archive.target import RecoveryPoint, Target
+from tuchanka.node.postgres import pg_ctl, storage
+from tuchanka.node.postgres.long_work import psql_long, run_long
+from tuchanka.node.postgres.work_unit import Command
+from tuchanka.postgres.single_server import read_as_postgres
+
+FORGET_PUBLISHERS = "update pg_subscription set subconninfo = '';\n"
+"""Follows ``apart.CUT_OFF``; the connection strings may have passwords."""
+# The replaying server listens on no address, so this port only names its socket.
+FIND_PORT = 'port=$1; while [ -e "$0/.s.PGSQL.$port.lock" ]; do port=$((port % 65535 + 1)); done; echo "$port"'
+
+
+@dataclass(frozen=True, slots=True)
+class Refresh:
+    """A planned refresh. ``node`` has read the archive, and ``serving`` is the existing copy's generation, if any.
+
+    The ``point`` is ``None`` in a dry run whose target has not been archived yet.
+    """
+
+    copy: StagingCopy
+    access: Access
+    node: str
+    point: RecoveryPoint | None
+    serving: str
+    has_space_for_both: bool
+
+
+async def plan_refresh(
+    deployment: Deployment, copy: StagingCopy, target: Target, access: Access, progress: Progress, *, dry_run: bool
+) -> Refresh:
+    """Lock the copy, and refuse what the host or the archive can't provide; the host is not changed."""
+    host, instance = server_of(deployment.topology, copy.host), copy.instance
+    with progress.step("check", copy.host):
+        await hosts.lock_copy(host, copy)
+        facts = await hosts.read_facts(host, copy)
+        serving = layout.find_serving_generation(copy, facts)
+        node = await _find_node(deployment, copy)
+        await hosts.check_host(node, copy, facts)
+        backup_bytes = await check_backups(deployment, instance, node.name, target)
+        await check_access(deployment, node, instance.name, access, dry_run=dry_run)
+        free, used = await hosts.measure_space(host, copy, serving)
+    point = await find_point(deployment, instance, node.name, target, progress, dry_run=dry_run)
+    needed = point.backup.size if point else backup_bytes
+    return Refresh(copy, access, node.name, point, serving, layout.has_space_for_both(copy, needed, free, used))
+
+
+async def _find_node(deployment: Deployment, copy: StagingCopy) -> Node:
+    async def reach(name: str) -> Node:
+        await deployment.machine(name).run(["true"])
+        return deployment.machine(name)
+
+    nodes, failed = await gather_apart(*map(reach, copy.instance.nodes))
+    if not nodes:
+        raise failed[0]
+    return nodes[0]
+
+
+async def refresh_copy(deployment: Deployment, planned: Refresh, progress: Progress) -> Recovered:
+    """Recover a new generation, and let it replace the existing copy.
+
+    Raises:
+        TuchankaError: a step has failed; the existing copy still serves, if there was space for both.
+    """
+    copy, host = planned.copy, server_of(deployment.topology, planned.copy.host)
+    new, old = reversed(GENERATIONS) if planned.serving == GENERATIONS[0] else GENERATIONS
+    with progress.step("install", copy.host):
+        await hosts.prepare_host(deployment, host, copy)
+        await hosts.delete_generation(host, copy, new)
+    with progress.step("recover", copy.host) as note:
+        async with lend_archive(deployment, deployment.machine(planned.node), host, copy, planned.access) as conf:
+            reader = ArchiveReader(host, conf, "CONFIG")
+            await _require_backups(reader, planned)
+            if not planned.has_space_for_both:
+                await hosts.remove_unit(host, copy)
+            if not (planned.serving and planned.has_space_for_both):
+                await hosts.delete_generation(host, copy, old)
+            try:
+                recovered = await _recover(deployment, host, reader, planned, new, note)
+            except TuchankaError:
+                await hosts.lock_copy(host, copy)
+                await hosts.delete_generation(host, copy, new)  # it may have filled the old copy's disk
+                raise
+    with progress.step("switch", copy.host):
+        await hosts.lock_copy(host, copy)
+        await hosts.switch_to(host, copy, new)
+        await hosts.delete_generation(host, copy, old)
+    return recovered
+
+
+async def _require_backups(reader: ArchiveReader, planned: Refresh) -> None:
+    try:
+        why = "" if (await info(reader, planned.copy.instance.name)).backups else "it finds no backup"
+    except Unavailable as error:
+        why = str(error)
+    if why:
+        hint = f"let it reach port {planned.access.port} of the archive's host, with the same version of pgBackRest"
+        if planned.access.key_file:
+            hint = "check the key, and the route to the S3 endpoint"
+        raise DeploymentError(
+            f"can't read the archive: {why}", where=reader.name, hint=hint, code="archive-unreadable"
+        )
+
+
+async def _recover(
+    deployment: Deployment, host: Server, reader: ArchiveReader, planned: Refresh, generation: str, note: Note
+) -> Recovered:
+    """Leave a stopped generation that is verifiably at the point, and has no ties to production."""
+    copy, point = planned.copy, planned.point
+    assert point is not None  # noqa: S101 - only a dry run leaves a target unresolved
+    instance, paths = copy.instance, copy.locate(generation)
+    await storage.run_as_root(host, "give", (paths.config,))
+    note(f"copying the backup {point.backup.label}")
+    options = (f"--config={reader.path}", *list_options(point))
+    await restore_backup(
+        reader, instance.paths, options, note, total_bytes=point.backup.size, afterwards=(), aside=paths
+    )
+    auto_conf = f"{paths.data}/postgresql.auto.conf"
+    altered = await read_as_postgres(host, auto_conf)
+    rendered = machine_files(deployment.topology, planned.node)[f"{instance.paths.config}/postgresql.conf"]
+    production = f"{rendered.content}\n{altered}"
+    port = int((await host.run(["sh", "-c", FIND_PORT, paths.sockets, str(copy.port // 2 + 32768)])).stdout)
+    texts = {
+        auto_conf: layout.select_recovery_settings(altered),
+        f"{paths.config}/postgresql.conf": layout.render_conf(copy, paths, production, port, serves=False),
+        f"{paths.config}/pg_hba.conf": layout.render_hba(copy),
+        f"{paths.config}/pg_ident.conf": "",
+    }
+    await _write(host, texts)
+    replay = ["env", f"PGBACKREST_CONFIG={reader.path}", f"PGBACKREST_PG1_PATH={paths.data}"]
+    recovery = Recovery(host, paths, instance.name, port, point, f"{paths.data}/server.log", note)
+    async with recovery.resumable():
+        later = await recovery.replay_with_tablespaces(
+            lambda known: Command([*replay, *apart.replay(paths, known)], user=None)
+        )
+        recovered = await recovery.verify()
+    statements = apart.CUT_OFF + FORGET_PUBLISHERS + render_role_removal(deployment.topology, instance)
+    await psql_long(host, port, statements, what="the removal of the cluster's roles")
+    await pg_ctl.stop(host, paths)
+    await host.run(apart.lead_home(paths, later), user="postgres")
+    conf = layout.render_conf(copy, paths, production, copy.port, serves=True)
+    await _write(host, {auto_conf: "", f"{paths.config}/postgresql.conf": conf})
+    await run_long(host, ["sync", "--file-system", paths.data], what="sync")
+    return recovered
+
+
+async def _write(host: Node, texts: dict[str, str]) -> None:
+    await host.put({path: File(text, mode=0o600, owner="postgres", group="postgres") for path, text in texts.items()})
+
+
+async def has_copy(deployment: Deployment, copy: StagingCopy) -> bool:
+    """Lock the copy, and say whether it exists; raise ``DeploymentError`` if its directory has anything else."""
+    host = server_of(deployment.topology, copy.host)
+    await hosts.lock_copy(host, copy)
+    facts = await hosts.read_facts(host, copy)
+    return bool(layout.find_serving_generation(copy, facts) or facts["marker"])
+
+
+async def remove_copy(deployment: Deployment, copy: StagingCopy, progress: Progress) -> None:
+    """Delete the unit and the data of a copy that ``has_copy`` has found; its certificate and staging.conf stay."""
+    host = server_of(deployment.topology, copy.host)
+    with progress.step("remove", copy.host):
+        await hosts.remove_unit(host, copy)
+        for generation in GENERATIONS:
+            await hosts.delete_generation(host, copy, generation)
+        await host.run(["rm", "-rf", copy.secrets])
