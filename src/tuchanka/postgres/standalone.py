@@ -72,7 +72,7 @@ def relocate_own_files(settings: Mapping[str, str], directory: str) -> dict[str,
 
 
 def has_former_certificate(settings: Mapping[str, str]) -> bool:
-    """Say whether the server's certificate is from a deployment that has ended, so that nobody can renew it."""
+    """Say whether the server's certificate is from a deployment that has ended, so that it can't be renewed."""
     return PurePosixPath(settings.get("ssl_cert_file", "")).name.startswith(FORMER)
 
 

@@ -9,7 +9,8 @@ is_running() { [ "/proc/$(head -n 1 "$data/postmaster.pid" 2> /dev/null)/cwd" -e
 
 if [ -e "$config/postgresql.conf.plain" ]; then
     ! is_running || as_postgres "$programs/pg_ctl" stop --silent --pgdata="$data" --mode=fast --timeout=604800
-    as_postgres rm -f "$data/postmaster.pid" "$data/patroni.dynamic.json" "$data"/tuchanka.* "$own"/*"$suffix"
+    as_postgres rm -f "$data/postmaster.pid" "$data/patroni.dynamic.json" "$data"/tuchanka.*
+    as_postgres rm -f "$data"/pg_replslot/tuchanka.* "$own"/*"$suffix"
     as_postgres touch "$data/postgresql.auto.conf"
     as_postgres sed -i -E "/^\s*($dropped)\s*=/Id" "$data/postgresql.auto.conf"
     for slot in $slots; do  # at its start, PostgreSQL deletes what ends in .tmp

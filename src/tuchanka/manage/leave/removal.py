@@ -40,7 +40,9 @@ OF_POSTGRES = re.compile(rf"{PATHS.config}/|{PATHS.sockets}/[^.]|{PATHS.home}/(\
 # Arguments: patterns of units.
 STOP_UNITS = f"""\
 for unit; do rm -f {UNITS}/*.wants/$unit {UNITS}/*.requires/$unit; done
-systemctl list-units --plain --no-legend "$@" | cut -d ' ' -f 1 | xargs --no-run-if-empty -d '\\n' systemctl stop
+systemctl list-units --plain --no-legend "$@" | while read -r unit _; do
+    [ "$(systemctl show --value --property=RefuseManualStop "$unit")" = yes ] || printf '%s\\n' "$unit"
+done | xargs --no-run-if-empty -d '\\n' systemctl stop
 """
 # The rename makes the machine one that tuchanka has never touched, so no outdated copy of the state is used with it.
 REMOVE_STATE = f"""\
@@ -129,6 +131,7 @@ async def remove_installation(topology: Topology, machine: Node) -> None:
         vips=" ".join(str(vip.address) for instance in copies for vip in instance.vips),
     )
     await run_long(machine, ["sh", "-e"], stdin=script.encode(), what="the removal of tuchanka's files")
+    await stop_units(topology, machine)  # without its file, no unit refuses the stop
 
 
 async def remove_state(machine: Node) -> None:

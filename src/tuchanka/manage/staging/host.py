@@ -59,7 +59,8 @@ async def lock_copy(host: Server, copy: StagingCopy) -> None:
     except DeadlineExceeded as error:
         what = f"another command is working on {copy.name}"
         raise DeploymentBusy(what, where=copy.host, hint="wait for that command to finish") from error
-    await run_to_its_end(host, "the wait for an earlier restart", "", [], SERVER_STILL_S)
+    earlier = run_to_its_end(host, "restart", "", [], UNLIMITED_S)  # it waits for the switch of a killed refresh
+    await Meter(host, servers=_list_data(copy)).watch(earlier, what="an earlier restart", still_s=SERVER_STILL_S)
 
 
 async def read_facts(host: Node, copy: StagingCopy) -> dict[str, str]:

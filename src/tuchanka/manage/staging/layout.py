@@ -37,7 +37,7 @@ RequiresMountsFor={data}
 Type=notify
 User=postgres
 # ALTER SYSTEM can't override these options.
-ExecStart={programs}/postgres -D {config} {options}
+ExecStart={programs}/postgres -D {config} {switches}
 ExecReload=/bin/kill -HUP $MAINPID
 KillMode=mixed
 KillSignal=SIGINT
@@ -193,6 +193,6 @@ def render_unit(copy: StagingCopy, paths: InstancePaths) -> str:
         data=paths.data,
         config=paths.config,
         programs=paths.programs,
-        options=" ".join(f"--{name}={value}" for name, value in apart.ALONE.items()),
+        switches=" ".join(f"--{name}={value}" for name, value in apart.ALONE.items()),
         confinement="\n".join(f"{name}={value}" for name, value in apart.list_confinement(paths).items()),
     )
