@@ -240,6 +240,7 @@ async def _describe_slot_losses(deployment: Lab | Servers, steps: Sequence[Step]
     lines = []
     for cluster in deployment.topology.clusters:
         absent = {node for step in steps if step.action == "restart stack" for node in step.nodes}
+        absent.update(node for step in steps if step.action == "move primaries" for node in step.subjects)
         for instance in cluster.instances:
             own = (step for step in steps if step.instance == instance.name)
             left = {step.where for step in own if step.action in {"switchover", "hand over"}}

@@ -22,6 +22,7 @@ LEFT_OUT = (
     "path",
     "managed",
     "family",
+    "number",
     "has_old_defaults",
 )
 NEWS = 3

@@ -51,7 +51,9 @@ class Node:
     name: str
     address: Annotated[
         IPv4Address,
-        Key("the node's IPv4 address", "Address", instead="add a node with the new address, then remove this node"),
+        Key(
+            "the node's IPv4 address", "Address", instead="give the new machine another name, and run 'apply --prune'"
+        ),
     ]
     site: Annotated[str, Key("the node's site", "GroupName", change="in place")]
     bmc: Annotated[
@@ -64,7 +66,8 @@ class Node:
     number: Annotated[
         int,
         Key(
-            "Corosync's node ID; by default the previous node's ID plus one",
+            "Corosync's node ID; by default the previous node's ID plus one, or an unused ID; "
+            "a deployed node keeps its ID",
             default=None,
             least=1,
             most=65535,

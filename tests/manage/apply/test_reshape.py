@@ -78,11 +78,7 @@ def test_a_node_that_has_begun_to_come_leaves_again():
     [
         (topology("12"), topology("123", witness=True), "would lose quorum during the change"),
         (topology("12"), topology("1234"), "one node per apply"),
-        (
-            topology("123"),
-            topology("124"),
-            "add the members with one apply, then remove the other members with a second apply",
-        ),
+        (topology("123"), topology("145"), "replace one node per apply"),
         (topology("12"), replace(topology("123"), profile="fast"), "with a separate apply"),
         (topology("12"), topology("123", more=", synchronous = { count = 2 }"), "would wait for a standby"),
     ],
@@ -102,12 +98,10 @@ def test_an_instance_whose_data_may_be_aside_is_not_made_anew():
         steps_between(topology("12", "xy"), topology("12", "xy"), topology("12"))
 
 
-def test_a_node_keeps_its_number():
+def test_two_nodes_cannot_have_the_same_number():
     nodes = 'nodes.n2 = { address = "10.0.0.2", site = "a" }\nnodes.n3 = { address = "10.0.0.3", site = "a"%s }\n'
     rest = 'witness = true\n[clusters.c.instances.x]\nport = 5520\nhome = "n2"\n'
     rest += 'primary_vip = { name = "x", address = "10.0.0.120" }'
-    with pytest.raises(DeploymentError, match="set number = 2 for that node"):
-        steps_between(topology("123"), parse(HEAD + nodes % "" + rest, "my.toml"))
     with pytest.raises(TopologyError, match="n2 also has the number 1"):
         parse(HEAD + nodes % ", number = 1" + rest, "my.toml")
 

@@ -10,7 +10,7 @@ from typing import Literal, Protocol, get_args
 
 from tuchanka.base.files import File
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.machines.base import Node
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.topology.types import Cluster, Instance, Topology
@@ -99,6 +99,31 @@ class Members(Protocol):
         """Remove from a former node everything by which it could start the cluster again."""
 
 
+class Succession(Protocol):
+    """The part of a stack that replaces a node by another machine. Every function is safe to repeat."""
+
+    async def revive(
+        self, deployment: Deployment, cluster: Cluster, away: Collection[str], progress: Progress
+    ) -> None:
+        """Bring back the nodes that are not ``away``, unless that could lose commits."""
+
+    async def start_copy(
+        self, deployment: Deployment, instance: Instance, node: str, primary: str, note: Note
+    ) -> None:
+        """Let the copy on a new node confirm commits. The topology has the old, the new, then the other nodes."""
+
+    async def withdraw_candidate(self, cluster: Cluster, node: Node) -> None:
+        """Stop the servers of a node without a primary, and keep them stopped after a boot."""
+
+    async def exchange_voter(
+        self, deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
+    ) -> None:
+        """Put the written list of voters in force, and lock the ``old`` nodes out, even if they are unreachable."""
+
+    async def admit_candidate(self, deployment: Deployment, cluster: Cluster, node: str) -> None:
+        """Let the stack manage the copies of a new voter."""
+
+
 class Configuration(Protocol):
     """A stack's configuration. The shared part is key → value, normalized so that values can be compared."""
 
@@ -109,6 +134,10 @@ class Configuration(Protocol):
     @property
     def members(self) -> Members:
         """The functions that add and remove nodes, instances and fencing devices."""
+
+    @property
+    def succession(self) -> Succession:
+        """The functions that replace a node."""
 
     def needs(self, topology: Topology, cluster: Cluster, machine: str) -> Needs:
         """Return the packages and devices that a node or the witness needs for the cluster."""

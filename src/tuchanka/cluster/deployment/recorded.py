@@ -6,6 +6,7 @@ from tuchanka.cluster.deployment.disk_sizes import with_recorded_sizes
 from tuchanka.cluster.deployment.family import with_recorded_family
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.inherited import with_recorded_inheritance
+from tuchanka.cluster.deployment.node_ids import with_recorded_ids
 from tuchanka.cluster.deployment.servers import folder_of
 from tuchanka.cluster.deployment.watchdogs import factors_of, read_record, with_factors
 from tuchanka.topology.types import Topology
@@ -16,6 +17,7 @@ def as_applied(folder: StateFolder, topology: Topology) -> Topology:
     profile_was = folder.profiles(topology.profile).get(topology.profile, {})
     topology = with_recorded_inheritance(folder.path, with_recorded_sizes(folder.path, topology))
     topology = replace(with_recorded_family(folder.path, topology), has_old_defaults=folder.has_old_defaults)
+    topology = with_recorded_ids(folder.path, topology)
     return with_factors(replace(topology, profile_was=profile_was), read_record(folder.path).applied)
 
 

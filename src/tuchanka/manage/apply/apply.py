@@ -12,6 +12,7 @@ from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import find_primary_node, stack_of
 from tuchanka.cluster.deployment.folder import STAGES, keep_image, keep_topology
 from tuchanka.cluster.deployment.model import Deployment, Lab, needed_by
+from tuchanka.cluster.deployment.node_ids import record_ids
 from tuchanka.cluster.deployment.progress import Note, Progress, Silent
 from tuchanka.cluster.deployment.revision import stamp_folder
 from tuchanka.cluster.deployment.servers import Servers
@@ -19,13 +20,14 @@ from tuchanka.cluster.health import against
 from tuchanka.cluster.proxies import pause_clients
 from tuchanka.cluster.recording import record_shared
 from tuchanka.manage.apply import changes, pending
-from tuchanka.manage.apply.acting import machines, membership_steps, move_steps, update_steps
+from tuchanka.manage.apply.acting import machines, membership_steps, move_steps, replacement_steps, update_steps
 from tuchanka.manage.apply.acting.files import activate_files, reset_and_reload, write_files
 from tuchanka.manage.apply.planning.membership import find_member_changes
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.observe import observe_machine
 from tuchanka.manage.apply.planning.plan import compare_machine, plan_deployment
 from tuchanka.manage.apply.planning.rehearsal import is_tried_late, try_network, try_step
+from tuchanka.manage.apply.planning.replacement import find_replacement
 from tuchanka.manage.apply.planning.step import Step
 from tuchanka.manage.apply.planning.steps import Work, find_new_sql, is_below_primary
 from tuchanka.manage.apply.planning.update_order import RELOAD_UNITS, find_outdated_paths
@@ -78,6 +80,8 @@ async def settle_earlier_change(deployment: Lab | Servers, progress: Progress, *
         change.outcome == changes.UNFINISHED for change in changes.read_unfinished_changes(deployment.path)[:1]
     ):
         return
+    if any(find_replacement(begun, transition.topologies) for begun in transition.topologies):
+        return  # the cluster becomes healthy only with the remaining steps
     for cluster in lasting.topology.clusters:
         if all(node.stack_running for node in (await stack_of(cluster).observe(lasting, cluster)).nodes):
             await wait_healthy(transition, cluster.name, progress)
@@ -184,6 +188,8 @@ def _begin_change(deployment: Deployment, topology: Topology, text: str, plan: P
     renewed = (f"new {step.subjects[0]}" for step in work.steps if step.action == "renew")
     migrated = (f"{step.where}: {step.subjects[0]}" for step in work.steps if step.action == "migrate")
     changes.record_profile(deployment, topology)
+    if not isinstance(deployment, Servers) or deployment.is_deployed:
+        record_ids(deployment.path, deployment.topology, topology)
     change = changes.begin_change(deployment.path, (*plan.keys, *made, *renewed, *migrated, *others), text)
     stamp_folder(deployment.path)
     if work.taken:
@@ -222,6 +228,8 @@ async def take_steps(
     for step in steps:
         if take := membership_steps.STEPS.get(step.action) or move_steps.STEPS.get(step.action):
             await take(transition, step, change, progress)
+        elif step.action in replacement_steps.STEPS:
+            await replacement_steps.take_step(transition, step, progress)
         elif step.action in update_steps.STEPS:
             await _take_update_step(transition, plan, step, progress)
         elif step.action == "renew":
@@ -238,13 +246,18 @@ async def take_steps(
             await up.bring_up(deployment, cluster, progress)
         else:
             await up.wait_healthy(deployment, cluster, progress)
-    if work.serving and _collect_vips(deployment.topology) - _collect_vips(
-        transition.topologies[0]
-    ):  # clients may verify a VIP's name
-        renewal.renew(deployment, renewal.Renewable.CERTIFICATES)
-        for cluster in map(deployment.topology.cluster, work.serving):
-            await renewal.complete(deployment, cluster, progress)
+    await _certify_new_names(transition, work, progress)
     await _wait_for_proxies(deployment, plan, steps, progress)
+
+
+async def _certify_new_names(transition: Transition, work: Work, progress: Progress) -> None:
+    deployment = transition.deployment
+    running = work.clusters if any(step.action == "exchange voters" for step in work.steps) else work.serving
+    had = set.intersection(*map(_collect_vips, transition.topologies))
+    if running and _collect_vips(deployment.topology) - had:  # clients may verify a VIP's name
+        renewal.renew(deployment, renewal.Renewable.CERTIFICATES)
+        for cluster in map(deployment.topology.cluster, running):
+            await renewal.complete(deployment, cluster, progress)
 
 
 async def _wait_for_proxies(deployment: Deployment, plan: Plan, steps: Sequence[Step], progress: Progress) -> None:
@@ -260,7 +273,9 @@ async def _take_update_step(transition: Transition, plan: Plan, step: Step, prog
     lasting = transition.lasting
     if step.action == "update" and lasting.topology.is_node(step.where):
         cluster = lasting.topology.cluster_of(step.where)
-        if cluster.name not in plan.alone:
+        if cluster.name not in plan.alone and not find_replacement(
+            transition.deployment.topology, transition.topologies
+        ):
             await up.wait_healthy(lasting, cluster, progress)
 
 

@@ -21,6 +21,7 @@ from tuchanka.cluster.deployment.disk_sizes import with_recorded_sizes
 from tuchanka.cluster.deployment.family import with_recorded_family
 from tuchanka.cluster.deployment.inherited import with_recorded_inheritance
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.node_ids import with_recorded_ids
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.manage.apply.planning.scope import find_refused_keys
 from tuchanka.topology.load import parse
@@ -29,8 +30,11 @@ from tuchanka.topology.types import Cluster, Topology
 DONE, UNFINISHED = "done", "not finished"
 AWAY, NOTES, RETIRED = "changes/away", "changes/notes", "changes/retired"
 BEGUN, MADE = "begun", "made"
-Noted = Literal["machine", "instance", "cluster", "archive", "directory", "copy"]
-"""The last two have the data directory that was begun for an instance, or for a node's copy of a single server."""
+Noted = Literal["replaced", "voter", "machine", "instance", "cluster", "archive", "directory", "copy"]
+"""The last two have the data directory that was begun for an instance, or for a node's copy of a single server.
+
+``replaced`` has the last topology with a node that is being replaced, and ``voter`` the cluster's new voter.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,10 +94,10 @@ def read_unfinished_texts(deployment: Deployment) -> dict[str, Topology]:
     """Return text → topology of the unfinished changes, except those overtaken by an upgrade or rollback."""
     if isinstance(deployment, Servers) and not deployment.is_deployed:  # then all is made anew
         return {}
-    found = {
-        change.topology: parse_topology(deployment, change.topology)
-        for change in read_unfinished_changes(deployment.path)
-    }
+    texts = [change.topology for change in read_unfinished_changes(deployment.path)]
+    if texts:
+        texts += (file.read_text(encoding="utf-8") for file in sorted((deployment.path / NOTES).glob("replaced.*")))
+    found = {text: parse_topology(deployment, text) for text in texts}
     return {
         text: topology for text, topology in found.items() if not find_refused_keys(deployment.topology, topology)
     }
@@ -120,6 +124,7 @@ def inherit_timing(deployment: Deployment, topology: Topology) -> Topology:
     kept = deployment.folder.profiles(deployment.topology.profile).get(topology.profile, {})
     topology = with_recorded_inheritance(deployment.path, with_recorded_sizes(deployment.path, topology))
     topology = with_recorded_family(deployment.path, topology)
+    topology = with_recorded_ids(deployment.path, topology, deployment.topology)
     topology = replace(topology, has_old_defaults=deployment.folder.has_old_defaults)
     ssh = deployment.topology.ssh
     ssh = (

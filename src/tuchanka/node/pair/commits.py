@@ -7,6 +7,7 @@ from tuchanka.node.pair.election import Election
 from tuchanka.node.pair.fallback import Fallback
 from tuchanka.node.pair.local_server import LocalServer, Look, Replica
 from tuchanka.node.pair.settings import Settings
+from tuchanka.node.pair.successor import Successor
 
 NO_STANDBY = '"no such standby"'
 FIRST_SAFE_RELEASE = {13: 21, 14: 18, 15: 13, 16: 9, 17: 5}
@@ -47,6 +48,7 @@ class Commits:
         self.settings, self.election, self.server = settings, election, server
         self.copy, self.host = election.copy, election.copy.host
         self.fallback, self.damping = Fallback(self.copy, server), Damping()
+        self.successor = Successor(settings, self.copy, server)
         self.why = ""
         self.backlog = Backlog()
         self._pair_at, self._retry_s = 0.0, RETRY_S
@@ -77,7 +79,10 @@ class Commits:
         if not self.copy.is_sole():
             self._watch_standby(look)
             return
-        self.fallback.enforce(look)
+        if self.successor.watch(self.fallback.longest_wait_s):
+            self.fallback.expect_waits()
+        else:
+            self.fallback.enforce(look)
         if self.election.corosync.members != 2:
             self.why, self.damping = has_left, Damping()
         elif self.host.read_clock() >= self._pair_at:
@@ -87,7 +92,7 @@ class Commits:
     def commit_alone(self) -> None:
         """Let commits return without the standby. Only the sole copy may."""
         self.backlog = Backlog()
-        self.copy.name_standbys("" if self.copy.is_sole() else None)
+        self.copy.name_standbys("" if self.copy.is_sole() else None, successor=self.successor.read_name())
 
     def pair_again(self) -> str:
         """Make commits wait, and give up the mark when the standby has every commit; return why not, if not."""
@@ -97,6 +102,8 @@ class Commits:
             self.commit_alone()
             return why
         self.election.give_up_sole(f"{self.settings.peer} has every commit")
+        if self.successor.read_name() == self.settings.peer:
+            self.successor.forget()
         self._retry_s, self._needs_replay = RETRY_S, False
         return ""
 

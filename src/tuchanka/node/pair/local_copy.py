@@ -186,9 +186,13 @@ class LocalCopy:
         """Return the process ID and the title of each session whose commit waits for the standby."""
         return frozenset(self._find_processes(WAITING_TITLE).items())
 
-    def name_standbys(self, names: str | None) -> None:
-        """Override ``synchronous_standby_names``, or with ``None`` end the override; the server reloads once."""
-        text = None if names is None else f"synchronous_standby_names = '{names}'\n"
+    def name_standbys(self, names: str | None, *, successor: str = "") -> None:
+        """Override ``synchronous_standby_names``, or with ``None`` end the override; the server reloads once.
+
+        Empty ``names`` are for a copy that is running alone; its commits can still wait for a ``successor``.
+        """
+        awaited = f'"{successor}"' if successor else names
+        text = None if names is None else f"synchronous_standby_names = '{awaited}'\n"
         if text and not names and self._has_failover_slots:  # consumers wait for the standby exactly when commits do
             text += "synchronized_standby_slots = ''\n"
         if text and not names:  # pg_rewind would copy recycled segments, and the peer's slot soon leaves none anyway

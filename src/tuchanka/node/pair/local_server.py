@@ -62,9 +62,12 @@ class LocalServer:
         self._session = Session(settings.sockets, settings.port, "pair-keeper")
         self._probe = Session(settings.sockets, settings.port, "pair-keeper")
 
-    def look(self) -> Look | None:
-        """Return the primary's state; ``None`` if the server does not answer, or is a standby."""
-        row = self._session.ask(LOOK.format(peer=self._settings.peer), prepare=True)
+    def look(self, standby: str = "") -> Look | None:
+        """Return the primary's state; ``None`` if the server does not answer, or is a standby.
+
+        The replicas are those with the name ``standby``, by default the peer's.
+        """
+        row = self._session.ask(LOOK.format(peer=standby or self._settings.peer), prepare=not standby)
         if not row:
             return None
         replicas = tuple(Replica(*fields) for fields in json.loads(row[1] or "[]"))

@@ -53,6 +53,11 @@ class PairFiles:
         return f"{self.run}/{self.instance}.preferred"
 
     @property
+    def successor(self) -> str:
+        """Names the standby that is about to replace the peer."""
+        return f"{self.run}/{self.instance}.successor"
+
+    @property
     def own_vote(self) -> str:
         """Exists while the keeper votes in place of corosync-qdevice."""
         return f"{self.run}/own-vote-{self.instance}"

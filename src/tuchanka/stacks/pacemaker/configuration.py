@@ -15,7 +15,7 @@ from tuchanka.base.quoting import with_variables
 from tuchanka.base.sections import limited
 from tuchanka.base.system_paths import list_environments
 from tuchanka.base.waiting import UNLIMITED_S
-from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Migration, Part
+from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Migration, Part, Succession
 from tuchanka.cluster.contract.stack import observe_for_decision
 from tuchanka.cluster.deployment.late_address import LATE_ADDRESS
 from tuchanka.cluster.deployment.model import Deployment
@@ -31,6 +31,7 @@ from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.stacks.common import replication_tls
 from tuchanka.stacks.common.server_progress import watch_servers
 from tuchanka.stacks.pacemaker import cib
+from tuchanka.stacks.pacemaker import succession as node_succession
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.operate import members as membership
 from tuchanka.stacks.pacemaker.operate import witness
@@ -133,6 +134,7 @@ class PacemakerConfiguration:
 
     shared_name = "CIB"
     members: Members = membership
+    succession: Succession = node_succession
     roles: Mapping[str, str] = MappingProxyType({})
     move_vote = staticmethod(witness.move_vote)
     dismiss_witness = staticmethod(witness.dismiss_witness)

@@ -14,15 +14,33 @@ from typing import Any
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import REWINDER
 from tuchanka.base.system_paths import PATHS
-from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Migration, Needs, Part
+from tuchanka.cluster.contract.configuration import (
+    ChangeImpact,
+    Configuration,
+    Members,
+    Migration,
+    Needs,
+    Part,
+    Succession,
+)
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.record import REPLACED
 from tuchanka.machines.systems import system_of
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.stacks.common import replication_tls
-from tuchanka.stacks.patroni import connect_privilege, etcd_tls, etcd_witness, lease, operate, planned_work, render
+from tuchanka.stacks.patroni import (
+    connect_privilege,
+    etcd_tls,
+    etcd_witness,
+    lease,
+    operate,
+    planned_work,
+    render,
+    revocation,
+)
 from tuchanka.stacks.patroni import members as membership
+from tuchanka.stacks.patroni import succession as node_succession
 from tuchanka.stacks.patroni.guard_files import RESTART_GUARDS, is_guard_file
 from tuchanka.stacks.patroni.names import (
     CLIENT_PORT,
@@ -97,6 +115,7 @@ class PatroniConfiguration:
 
     shared_name = "DCS"
     members: Members = membership
+    succession: Succession = node_succession
     roles: Mapping[str, str] = MappingProxyType({REWINDER: render.REWIND})
     move_vote = staticmethod(etcd_witness.move_vote)
     dismiss_witness = staticmethod(etcd_witness.dismiss_witness)
@@ -124,6 +143,8 @@ class PatroniConfiguration:
         del topology
         yield OwnedPath(ETCD_DATA, "etcd's data")
         yield OwnedPath(ETCDCTL_ENV, "the settings of etcdctl")
+        for path in (revocation.DROP_IN, revocation.LIST):
+            yield OwnedPath(path, "the revocation of replaced nodes")
         if any(node.name == machine for node in cluster.nodes):
             yield OwnedPath(SECRETS, "the file with Patroni's passwords", "installed")
         for instance in instances_on(cluster, machine):
@@ -135,6 +156,7 @@ class PatroniConfiguration:
         """Have it speak TLS only as far as the others do; a start replaces a member of etcd that has no data."""
         await replication_tls.admit(deployment, cluster, machine)
         await etcd_tls.admit(deployment, cluster, machine)
+        await revocation.give_revocations(deployment, cluster, deployment.machine(machine))
 
     def secret_files(self, deployment: Deployment) -> Mapping[str, File]:
         """Return the environment of Patroni's units."""

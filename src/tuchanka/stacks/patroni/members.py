@@ -13,7 +13,7 @@ from tuchanka.base.system_paths import PATHS
 from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node, make_ready
-from tuchanka.stacks.patroni import operate
+from tuchanka.stacks.patroni import operate, revocation
 from tuchanka.stacks.patroni.names import (
     AS_ETCD_CLIENT,
     CLIENT_PORT,
@@ -81,6 +81,7 @@ async def regroup(deployment: Deployment, cluster: Cluster, coming: Sequence[str
     lacking = [address for address in wanted if address not in known or await _is_dead(by, address)]
     for address in sorted(lacking, key=lambda address: address not in known):
         await wanted[address].put(etcd_files(deployment.topology, wanted[address].name))
+        await revocation.give_revocations(deployment, cluster, wanted[address])
         await operate.replace_member(deployment, cluster, by, wanted[address])
     by, known = await _known(deployment, cluster)
     successor = known[str(deployment.topology.machine(by.name).address)]

@@ -351,7 +351,7 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
     with progress.step("start", cluster.name) as note:
         await start(deployment, cluster, note)
     with progress.step("healthy", cluster.name) as note:
-        return await _repair(deployment, cluster, note)
+        return await repair(deployment, cluster, note)
 
 
 async def restore(deployment: Deployment, cluster: Cluster, node: str, progress: Progress) -> None:
@@ -367,7 +367,7 @@ async def restore(deployment: Deployment, cluster: Cluster, node: str, progress:
         await abandon_recoveries(deployment, cluster, node, note)
         await start_on(deployment, node)
     with progress.step("restore", node) as note:
-        await _repair(deployment, cluster, note, node)
+        await repair(deployment, cluster, note, node)
 
 
 async def _rejoin_etcd(deployment: Deployment, cluster: Cluster, node: Node, note: Note) -> None:
@@ -397,7 +397,7 @@ async def _rejoin_etcd(deployment: Deployment, cluster: Cluster, node: Node, not
         await _take_writes(deployment, cluster, others[0], note)
 
 
-async def _repair(deployment: Deployment, cluster: Cluster, note: Note, node: str | None = None) -> PatroniState:
+async def repair(deployment: Deployment, cluster: Cluster, note: Note, node: str | None = None) -> PatroniState:
     """Wait until the cluster is healthy, or only ``node`` is back, as long as any copy gets nearer to that.
 
     What nothing else repairs is copied anew, once.

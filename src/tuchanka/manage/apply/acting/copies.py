@@ -68,11 +68,16 @@ async def clear_directories(deployment: Deployment, instance: Instance, change: 
 async def copy_instance(
     deployment: Deployment, instance: Instance, node: str, primary: str, note: Note = ignore_note
 ) -> None:
+    """Let an instance's nodes trust each other, and copy the instance to one of them."""
+    await secure_replication(deployment, instance)
+    await fetch_copy(deployment, instance, node, primary, note)
+
+
+async def fetch_copy(deployment: Deployment, instance: Instance, node: str, primary: str, note: Note) -> None:
     """Copy an instance to a node, unless the node has a copy."""
     machine = deployment.machine(node)
     await wait_for_work(machine, instance.paths, note)
     await refuse_foreign_data(deployment, instance, node, (primary,))
-    await secure_replication(deployment, instance)
     if not await read_system_identifier(machine, instance.paths):
         await checkpoint(deployment.machine(primary), instance.paths, instance.port)
         address = str(deployment.topology.machine(primary).address)

@@ -19,7 +19,7 @@ from tuchanka.manage.install.supplies import supply_joining_node
 from tuchanka.manage.operations import up
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.node.postgres import pg_ctl
-from tuchanka.topology.types import Instance
+from tuchanka.topology.types import Cluster, Instance
 
 GIVEN_UP_S = 120
 """A node that has just died is a member until it is fenced."""
@@ -31,7 +31,8 @@ async def _create_cluster(transition: Transition, step: Step, change: int, progr
     )
 
 
-async def _supply_node(deployment: Deployment, instance: Instance, node: str, progress: Progress) -> None:
+async def supply_node(deployment: Deployment, instance: Instance, node: str, progress: Progress) -> None:
+    """Give a new copy's node what the databases need outside their data directory."""
     with progress.step("supply", node) as note:
         others = [name for name in instance.nodes if name != node]
         if unknown := await supply_joining_node(deployment, instance, node, others):
@@ -45,7 +46,7 @@ async def _replace_machine(transition: Transition, step: Step, _change: int, pro
         return
     cluster = deployment.topology.cluster(step.subjects[0])
     for instance in instances_on(deployment.topology, step.where):
-        await _supply_node(deployment, instance, step.where, progress)
+        await supply_node(deployment, instance, step.where, progress)
     with progress.step("admit", step.where):
         await configuration_of(cluster).admit(deployment, cluster, step.where)
     changes.record_note(deployment.path, "cluster", cluster.name, changes.MADE)
@@ -70,7 +71,7 @@ async def _copy_instance(transition: Transition, step: Step, _change: int, progr
     deployment = transition.deployment
     cluster = deployment.topology.cluster_of(step.where)
     instance = cluster.instance(step.instance)
-    await _supply_node(deployment, instance, step.where, progress)
+    await supply_node(deployment, instance, step.where, progress)
     with progress.step("copy", step.where) as note:
         await copies.copy_instance(
             deployment, instance, step.where, await find_primary_node(deployment, cluster, instance), note
@@ -86,7 +87,8 @@ async def _regroup_cluster(transition: Transition, step: Step, _change: int, pro
         await configuration_of(cluster).members.regroup(deployment, cluster, reshape.coming, reshape.going)
 
 
-async def _answers(deployment: Deployment, name: str) -> bool:
+async def is_reachable(deployment: Deployment, name: str) -> bool:
+    """Say whether a machine runs a command."""
     try:
         await deployment.machine(name).run(["true"])
     except (MachineError, DeadlineExceeded):
@@ -101,12 +103,17 @@ async def _leave_cluster(transition: Transition, step: Step, _change: int, progr
     if (await stack.observe(deployment, cluster)).node(step.where).stack_running:
         await (await stack.plan_absence(deployment, cluster, step.where)).leave(progress)
         return
-    with progress.step("given up", step.where):
+    await wait_until_lost(deployment, cluster, step.where, progress)
+
+
+async def wait_until_lost(deployment: Deployment, cluster: Cluster, node: str, progress: Progress) -> None:
+    """Wait until the cluster has given up a node that does not answer."""
+    with progress.step("given up", node):
         await wait_until(
-            lambda: stack.is_lost(deployment, cluster, step.where),
+            lambda: stack_of(cluster).is_lost(deployment, cluster, node),
             deadline_s=GIVEN_UP_S,
             interval_s=1,
-            what=f"the removal of the unreachable node {step.where} from the cluster",
+            what=f"the removal of the unreachable node {node} from the cluster",
             hint="power the node off, and run apply again when 'tuchanka status' shows it as fenced",
         )
 
@@ -140,7 +147,7 @@ async def _retire_machine(transition: Transition, step: Step, change: int, progr
     if not deployment.made(step.where):
         return
     with progress.step("retire", step.where) as note:
-        answers = await _answers(deployment, step.where)
+        answers = await is_reachable(deployment, step.where)
         if not answers:
             note("unreachable, so left unchanged")
         elif deployment.topology.is_node(step.where):

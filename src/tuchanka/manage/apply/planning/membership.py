@@ -109,7 +109,7 @@ def _list_refusals(
     if reshape.grows and reshape.shrinks:
         yield (
             "the change both adds and removes members",
-            "add the members with one apply, then remove the other members with a second apply",
+            "replace one node per apply, and add or remove other members with a separate apply",
         )
     if any((was.profile, was.overrides, was.helpers) != (now.profile, now.overrides, now.helpers) for was in earlier):
         yield (

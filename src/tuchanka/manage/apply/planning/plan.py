@@ -31,6 +31,7 @@ from tuchanka.manage.apply.planning.membership import list_cluster_versions, nar
 from tuchanka.manage.apply.planning.model import Difference, Obstacle, Origin, Plan
 from tuchanka.manage.apply.planning.observe import Observed, observe_machine
 from tuchanka.manage.apply.planning.outdated import find_reverts
+from tuchanka.manage.apply.planning.replacement import find_replacement
 from tuchanka.manage.apply.planning.wanted import Wanted, parse_settings, render_wanted, settings_file
 from tuchanka.manage.install.machines import all_secrets, given_secrets, read_proxy_files
 from tuchanka.manage.install.needs import instances_on
@@ -86,7 +87,9 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
     lacks, unasked = await find_lacks(with_topology(deployment, topology), lasting, seen, {*new, *idle})
     alone = await _find_alone(deployment, found.primaries)
     what = "is running alone, so apply only updates programs and timeouts on the machines that it can reach"
-    warnings += (Obstacle(name, what, f"run 'tuchanka restore {name}', and then apply again") for name in alone)
+    for name in () if find_replacement(topology, earlier) else alone:
+        hint = f"run 'tuchanka restore {name}', and then apply again; for a lost node, see docs/how-to/replace.md"
+        warnings.append(Obstacle(name, what, hint))
     return replace(
         found,
         keys=differences(deployment.topology, topology),

@@ -107,7 +107,7 @@ async def _refuse_data(transition: Transition, plan: Plan, step: Step) -> None:
                 await together(*(refuse_other_data(deployment, instance, node) for node in list_standbys(instance)))
             elif step.instance in {"", instance.name}:
                 await copies.refuse_occupied_directories(deployment, instance, filter(is_there, instance.nodes))
-    elif step.action in {"copy", "replace"} and is_there(step.where):
+    elif step.action in {"copy", "replace", "build copies"} and is_there(step.where):
         for instance in instances_on(topology, step.where):
             others = tuple(node for node in instance.nodes if node != step.where and node not in plan.bare)
             if step.instance in {"", instance.name}:
@@ -120,7 +120,9 @@ async def _check_dependencies(deployment: Deployment, plan: Plan, work: Work) ->
     changing = {*plan.bare, *plan.silent, *(step.where for step in work.steps if step.action == "supply")}
     for instance in (instance for cluster in topology.clusters for instance in cluster.instances):
         steps = [step for step in work.steps if step.instance in {"", instance.name}]
-        joining = {step.where for step in steps if step.action in {"copy", "replace"}} & {*instance.nodes}
+        joining = {step.where for step in steps if step.action in {"copy", "replace", "build copies"}} & {
+            *instance.nodes
+        }
         sources = [node for node in instance.nodes if node not in {*joining, *plan.bare, *plan.silent}]
         for takeover in (takeover for takeover in plan.takeovers if takeover.instance == instance.name):
             joining, sources = {*list_standbys(instance)}, [takeover.node]
@@ -134,7 +136,10 @@ async def _check_dependencies(deployment: Deployment, plan: Plan, work: Work) ->
 async def _check_certificates(deployment: Deployment, plan: Plan, work: Work) -> None:
     """Refuse the user's certificates if standbys could not verify them."""
     topology = deployment.topology
-    if not any(step.action in {"found", "create", "copy", "replace", "configure", "migrate"} for step in work.steps):
+    if not any(
+        step.action in {"found", "create", "copy", "build copies", "replace", "configure", "migrate"}
+        for step in work.steps
+    ):
         return
     skipped = {*plan.silent, *(step.where for step in work.steps if step.action == "supply")}
     if topology.environment.owns_machines:

@@ -25,6 +25,7 @@ from tuchanka.manage.apply.planning.membership import (
     refuse_unsafe_members,
 )
 from tuchanka.manage.apply.planning.model import Difference, Plan
+from tuchanka.manage.apply.planning.replacement import Replacement, find_replacement, refuse_unsafe_replacement
 from tuchanka.manage.apply.planning.scope import ANEW, collect_standby_vips, find_refused_keys
 from tuchanka.manage.apply.planning.step import Step
 from tuchanka.manage.apply.planning.wanted import HOSTS, find_impact
@@ -79,10 +80,12 @@ def decide_steps(
     archive_removal.refuse_unsafe_removal(was, now, prune=prune)
     host_moves.refuse_unsafe_move(plan, earlier, now, prune=prune)
     proxies.refuse_new_breaches(was, now, plan.new)
+    if not renew and (replacement := find_replacement(replace(now, clusters=tuple(running)), earlier)):
+        refuse_unsafe_replacement(replacement, now, earlier, prune=prune)
+        return _plan_succession(plan, replacement, now, earlier, take_over=take_over)
     for cluster in running:
         refuse_unsafe_members(now, cluster, earlier, prune=prune)
-    for obstacle in plan.obstacles:
-        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
+    _refuse_obstacles(plan)
     if renew:
         return _plan_renewal(plan, now, [cluster.name for cluster in running], renew)
     made = [Step("make", now.name, subjects=plan.bare)] if plan.bare else []
@@ -132,6 +135,66 @@ def decide_steps(
     steps += (Step("retire", name) for name in sorted(witnesses))
     steps = [*move_order.order_steps(plan, earlier, now, steps)]
     return _assemble_work(plan, now, _postpone_removals(steps, earlier, now), taken, left)
+
+
+def _refuse_obstacles(plan: Plan) -> None:
+    for obstacle in plan.obstacles:
+        raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
+
+
+def _plan_succession(
+    plan: Plan, change: Replacement, now: Topology, earlier: Sequence[Topology], *, take_over: bool
+) -> Work:
+    """Return the work that replaces a node. Only a cluster whose primary has to move must be healthy for it."""
+    cluster, is_resumed = now.cluster(change.cluster), len(earlier) > 1
+    _refuse_obstacles(plan)
+    _refuse_unready_machines(plan, change, now, is_resumed=is_resumed)
+    # An earlier attempt has left values that name both nodes, and so match no topology.
+    asked = [difference for difference in plan.differences if difference.asked or difference.kind == "programs"]
+    taken = [own for own in asked if is_taken(own, take_over=take_over or (is_resumed and own.kind == "shared"))]
+    left = [difference for difference in plan.differences if difference not in taken]
+    _refuse_conflicts(taken, left)
+    update_order.refuse_mixed_programs(taken, left)
+    programs, _ = update_order.split_paths(now, update_order.find_outdated_paths(plan, taken))
+    steps = [Step("make", now.name, subjects=plan.bare)] if plan.bare else []
+    steps += _plan_updates(plan, now, (), (), programs)
+    steps += [Step("revive", cluster.name)] if is_resumed else []
+    steps += _order_succession(change, cluster)
+    steps += _plan_sql(now, narrow_to_lasting(now, earlier).cluster(cluster.name), earlier[-1])
+    for name in sorted(plan.asked.keys() - {*needed_by(now, [cluster]), *plan.silent}):
+        steps += _plan_write(name, {path: find_impact(now, name, path) for path in plan.asked[name]})
+    steps += (Step("retire", name) for name in change.old)
+    moves = not is_resumed and any(instance.name not in plan.primaries for instance in cluster.instances)
+    return Work(tuple(steps), tuple(taken), tuple(left), (cluster.name,), (cluster.name,) if moves else ())
+
+
+def _order_succession(change: Replacement, cluster: Cluster) -> Iterator[Step]:
+    """Yield the steps of a replacement. A pair's new copy already confirms commits during the switchover."""
+    if not change.is_decided:
+        yield from (Step("admit copy", change.new), Step("build copies", change.new))
+        if any(instance.is_pair for instance in cluster.instances):
+            yield Step("stream", change.new)
+    yield Step("move primaries", cluster.name, subjects=change.old)
+    if not change.is_decided:
+        yield Step("stream", change.new)
+    yield Step("withdraw", cluster.name, subjects=change.old)
+    yield Step("exchange voters", change.new, subjects=change.old)
+    yield Step("admit candidate", change.new)
+
+
+def _refuse_unready_machines(plan: Plan, change: Replacement, now: Topology, *, is_resumed: bool) -> None:
+    first = "first run 'tuchanka apply' with the last applied topology"
+    for name in needed_by(now, [now.cluster(change.cluster)]):
+        if name in plan.silent:
+            what, hint = f"is unreachable: {plan.silent[name]}", "start that machine, then run apply again"
+            raise DeploymentError(what, where=name, hint=hint, code="node-unavailable")
+        if name in plan.bare and name != change.new:
+            raise DeploymentError("has lost its installation", where=name, hint=first, code="installation-lost")
+    for name, what in () if is_resumed else plan.unseen:
+        if name == change.cluster:
+            raise DeploymentError(
+                f"apply can't determine {what}", where=name, hint="run 'tuchanka status' for details"
+            )
 
 
 def _postpone_removals(steps: Sequence[Step], earlier: Sequence[Topology], now: Topology) -> Sequence[Step]:
@@ -427,7 +490,8 @@ def _select_asked_files(
     for machine, paths in plan.asked.items():
         if paths and machine in plan.silent:
             what = "is unreachable, so its files can't be changed"
-            raise DeploymentError(what, where=machine, hint="run 'tuchanka up' to start it", code="node-unavailable")
+            hint = "run 'tuchanka up' to start it; if it is lost, first replace it (docs/how-to/replace.md)"
+            raise DeploymentError(what, where=machine, hint=hint, code="node-unavailable")
         serves = {instance.name for instance in instances_on(lasting, machine)}
         usages = {path: find_impact(topology, machine, path) for path in paths}
         found[machine] = {

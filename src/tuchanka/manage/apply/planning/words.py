@@ -6,6 +6,7 @@ from dataclasses import replace
 from tuchanka.cluster.contract.configuration import Consequence, configuration_of
 from tuchanka.cluster.deployment.revision import REVISION, Stamp, own_stamp
 from tuchanka.manage.apply.planning.model import Difference, Origin, Plan, Takeover, find_gravest_consequence
+from tuchanka.manage.apply.planning.replacement import list_pauses
 from tuchanka.manage.apply.planning.step import Step
 from tuchanka.manage.apply.planning.steps import AT_LEAST
 from tuchanka.postgres.sizing import Sizing
@@ -59,6 +60,14 @@ PLAIN = {
     "update": "install this version's programs and files without downtime",
     "update rules": "give {step.instance} this version's roles and rules for its proxies",
     "admit proxies": "give {step.instance} the roles and rules for its proxies",
+    "revive": "start the nodes that have stopped since the last attempt",
+    "admit copy": "get access to the other nodes and to the services",
+    "build copies": "copy each instance from its primary",
+    "stream": "catch up, and confirm commits where they need a second copy",
+    "move primaries": "switch over, if a primary is on {subjects}",
+    "withdraw": "stop {subjects}, or verify that the cluster has given it up",
+    "exchange voters": "take the vote of {subjects}, which is locked out",
+    "admit candidate": "join the cluster as a candidate for failover",
     "renew": "generate new {subjects}, and activate them on all machines",
     "retire": "leave the deployment; its data is kept until 'tuchanka forget'",
 }
@@ -193,11 +202,15 @@ def _predict_outage(
         return "write downtime while the primary restarts"
     restarts = [difference for difference in differences if difference.consequence in {"restart", "stack"}]
     moves = any(difference.where in serving for difference in restarts)
-    parts = []
+    parts = [
+        pause for step in steps if step.action == "exchange voters" for pause in list_pauses(cluster, step.where)
+    ]
     kinds = {step.action for step in steps} & {"switchover", "restart stack"}
     handed = [(step.instance, step.where) for step in steps if step.action == "hand over"]
     unseen = any(instance.name not in plan.primaries for instance in cluster.instances)
-    if {*handed} & {*plan.primaries.items()} or (unseen and any(step.action == "leave" for step in steps)):
+    if {*handed} & {*plan.primaries.items()} or (
+        unseen and any(step.action in {"leave", "withdraw"} for step in steps)
+    ):
         kinds.add("switchover")
     if kinds if steps else moves:
         seconds, twice = configuration_of(cluster).switchover_s(topology, cluster), ", twice" * (len(kinds) > 1)

@@ -91,16 +91,12 @@ def list_paths(topology: Topology, cluster: Cluster, machine: str) -> Iterator[O
 
 
 def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:
-    """Corosync can't number a node anew, and the quorum device withholds its vote while it learns of a change."""
-    numbers = {node.name: node.number for node in was.nodes}
-    for node in now.nodes:
-        if numbers.get(node.name, node.number) != node.number:
-            return f"{node.name} would get another node id", f"set number = {numbers[node.name]} for that node"
-    staying = len(numbers.keys() & {node.name for node in now.nodes})
+    """The quorum device withholds its vote while it learns of a change of the voters."""
+    staying = len({node.name for node in was.nodes} & {node.name for node in now.nodes})
     regroups = was.witness != now.witness or not staying == len(was.nodes) == len(now.nodes)
     if regroups and any(2 * staying <= len(cluster.nodes) + cluster.witness for cluster in (was, now)):
         what = f"the {staying} remaining nodes would lose quorum during the change"
-        return what, "change one node per apply, and use a witness only with an even number of nodes"
+        return what, "add, remove or replace one node per apply, and use a witness only with an even number of nodes"
     return None
 
 

@@ -12,6 +12,10 @@ certutil -N -d "$base" -f "$base/pwdfile.txt"
 certutil -A -d "$base" -f "$base/pwdfile.txt" -t CT,c,c -n 'QNet CA' -i "$server/qnetd-cacert.crt"
 head -c 64 /dev/urandom > "$folder/noise"
 certutil -R -d "$base" -f "$base/pwdfile.txt" -s "CN=$1" -z "$folder/noise" -o "$folder/request" >&2
+# The witness keeps each earlier certificate, to be able to revoke it.
+last=$server/cluster-$1.crt
+[ ! -s "$last" ] || cp -p "$last" "$last.$(sha256sum < "$last" | cut -c 1-16)"
 flock "$server" corosync-qnetd-certutil -s -c "$folder/request" -n "$1" >&2
 certutil -A -d "$base" -f "$base/pwdfile.txt" -t u,u,u -n 'Cluster Cert' -i "$server/cluster-$1.crt"
+sync "$server"/* "$server"
 tar --create --mode=go= --directory="$folder" nssdb | base64

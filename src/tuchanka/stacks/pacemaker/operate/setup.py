@@ -40,9 +40,23 @@ MAKE = with_variables(Path(__file__).with_name("qdevice_certificate.sh").read_te
 AUTHORITY = "certutil -L -a -n 'QNet CA' -d \"$1\""
 HAS_CERTIFICATES = f"cd {SERVER}; test -s qnetd-cacert.crt; test -s key4.db; certutil -L -n 'QNetd Cert' -d ."
 TAKE = f"""\
-rm -rf {CLIENT}/nssdb
-mkdir -p {CLIENT}
-base64 --decode | tar --extract --directory={CLIENT}
+rm -rf {CLIENT}/new
+mkdir -p {CLIENT}/new
+cd {CLIENT}
+base64 --decode | tar --extract --directory=new
+sync new/nssdb/* new/nssdb
+[ ! -e nssdb ] || mv nssdb new/old
+mv new/nssdb nssdb
+sync .
+rm -rf new
+"""
+# The running server reads the trust of a certificate at each new connection.
+REVOKE = f"""\
+cd {SERVER}
+for file in "cluster-$1.crt".*; do
+    [ ! -e "$file" ] || certutil -A -d . -f pwdfile.txt -n "Revoked $1" -t p,p,p -i "$file"
+done
+sync ./*.db
 """
 
 
@@ -80,6 +94,11 @@ async def enroll_nodes(witness: Node, nodes: Sequence[Node], cluster: Cluster) -
     """Give the nodes of a cluster the certificate with which they may ask the server."""
     made = await witness.run(["sh", "-ec", MAKE, "make", cluster.name], timeout=CERTUTIL_S)
     await together(*(node.run(["sh", "-ec", TAKE], stdin=made.stdout.encode()) for node in nodes))
+
+
+async def revoke_earlier_certificates(witness: Node, cluster: Cluster) -> None:
+    """Have the server accept only the cluster's latest certificate; other clusters are not affected."""
+    await witness.run(["sh", "-ec", REVOKE, "revoke", cluster.name], timeout=CERTUTIL_S)
 
 
 SCRIPT_S = 120.0

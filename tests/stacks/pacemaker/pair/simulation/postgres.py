@@ -211,12 +211,12 @@ class Sessions:
         self.node, self.process = node, process
         self._probe = 0
 
-    def look(self) -> Look | None:
+    def look(self, standby: str = "") -> Look | None:
         server = self._log_in()
         if not server or server.data.is_standby:
             return None
         replicas, flushed = [], server.data.wal[-1].end
-        if stream := server.stream:
+        if not standby and (stream := server.stream):
             address = self.node.settings.peer_address
             replicas.append(Replica(address, stream.port, stream.confirmed or None, stream.replayed))
         if "namesake" in server.faults:
