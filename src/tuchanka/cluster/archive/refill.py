@@ -77,13 +77,13 @@ async def plan_total_loss(
                 hint=f"run 'tuchanka restore {cluster.name}' to start from that data, or pass --force to discard it",
                 code="newer-than-archive",
             )
-        point = await _resolve_in(deployment, instance, (sources or {}).get(instance.name), LATEST, progress)
+        point = await resolve_in(deployment, instance, (sources or {}).get(instance.name), LATEST, progress)
         discards = f"the data on {', '.join(left)}" if left else ""
         planned.append(await _plan(deployment, instance, LATEST, point, point.backup.size, discards))
     return tuple(planned)
 
 
-async def _resolve_in(
+async def resolve_in(
     deployment: Deployment, instance: Instance, source: StoredArchive | None, target: Target, progress: Progress
 ) -> RecoveryPoint:
     """Resolve the target in the instance's archive or in the ``source``, without archiving any WAL first."""
@@ -111,7 +111,7 @@ async def plan_point_in_time(
         DeploymentError: the instance isn't archived, the store doesn't answer, or the node can't hold the copy.
     """
     if source:
-        found = await _resolve_in(deployment, instance, source, target, progress)
+        found = await resolve_in(deployment, instance, source, target, progress)
         discards = "the instance's present data"
         return await _plan(deployment, instance, target, found, found.backup.size, discards, is_foreign=True)
     backup_bytes = await check_backups(deployment, instance, instance.home, target)

@@ -120,23 +120,34 @@ async def verify_archives(deployment: Deployment, name: str | None, progress: Pr
 
 
 async def plan_aside(
-    deployment: Deployment, instance: Instance, target: Target, aside: Aside, progress: Progress, *, dry_run: bool
+    deployment: Deployment,
+    instance: Instance,
+    target: Target,
+    aside: Aside,
+    progress: Progress,
+    *,
+    dry_run: bool,
+    path: str = "",
 ) -> RecoveryPoint | None:
     """Resolve the target of a temporary server, or refuse what the archive or the node can't provide."""
+    if path and (sources := await ownership.find_foreign_sources(deployment, [instance], [path])):
+        point = await refill.resolve_in(deployment, instance, sources[instance.name], target, progress)
+        await temporary.check_aside(deployment.machine(aside.node), aside, point.backup.size)
+        return point
     backup_bytes = await refill.check_backups(deployment, instance, aside.node, target)
     await temporary.check_aside(deployment.machine(aside.node), aside, backup_bytes)
     return await refill.find_point(deployment, instance, aside.node, target, progress, dry_run=dry_run)
 
 
 async def restore_aside(
-    deployment: Deployment, instance: Instance, target: Target, aside: Aside, progress: Progress
+    deployment: Deployment, instance: Instance, target: Target, aside: Aside, progress: Progress, *, path: str = ""
 ) -> Recovered:
-    """Recover to a temporary server."""
-    point = await plan_aside(deployment, instance, target, aside, progress, dry_run=False)
+    """Recover to a temporary server, from the instance's own archive or from the archive at ``path``."""
+    point = await plan_aside(deployment, instance, target, aside, progress, dry_run=False, path=path)
     assert point is not None  # noqa: S101 - only a dry run leaves a target unresolved
     with progress.step("aside", aside.node) as note:
         subnet = str(deployment.topology.subnet_of(aside.node))
-        return await temporary.make_aside(deployment.machine(aside.node), aside, point, subnet, note)
+        return await temporary.make_aside(deployment.machine(aside.node), aside, point, subnet, note, path)
 
 
 async def discard_aside(deployment: Deployment, instance: Instance, node: str, progress: Progress) -> bool:

@@ -97,8 +97,10 @@ async def check_aside(machine: Runner, aside: Aside, size: int) -> None:
         raise DeploymentError(what, where=aside.node, hint="free disk space", code="no-space")
 
 
-async def make_aside(machine: AsideHost, aside: Aside, point: RecoveryPoint, subnet: str, note: Note) -> Recovered:
-    """Recover the server to the point, and start it.
+async def make_aside(
+    machine: AsideHost, aside: Aside, point: RecoveryPoint, subnet: str, note: Note, archive_path: str = ""
+) -> Recovered:
+    """Recover the server to the point, and start it; ``archive_path`` names another deployment's archive.
 
     An interrupted call with the same point is continued; what any other call has left is deleted first.
 
@@ -107,6 +109,7 @@ async def make_aside(machine: AsideHost, aside: Aside, point: RecoveryPoint, sub
         CommandFailed, DeadlineExceeded: the restore failed; it can be repeated.
     """
     paths, original, options = aside.paths, aside.original, list_options(point)
+    fetching = ["env", f"PGBACKREST_REPO1_PATH={archive_path}"] if archive_path else []
     if not await _resume_aside(machine, aside, options, note):
         await discard_aside(machine, aside)
         await storage.make_parents(machine, paths)
@@ -115,7 +118,9 @@ async def make_aside(machine: AsideHost, aside: Aside, point: RecoveryPoint, sub
         note(f"copying the backup {point.backup.label}")
         move = Command(["mv", "-T", f"{paths.data}/postgresql.auto.conf", apart.altered(paths)])
         finish, total = (move, remember_command(paths, options)), point.backup.size
-        await restore_backup(machine, original, options, note, total_bytes=total, afterwards=finish, aside=paths)
+        await restore_backup(
+            machine, original, options, note, total_bytes=total, afterwards=finish, aside=paths, prefix=fetching
+        )
     await machine.put(
         {
             f"{paths.config}/postgresql.conf": _file(apart.conf(original, paths, aside.port)),
@@ -124,7 +129,9 @@ async def make_aside(machine: AsideHost, aside: Aside, point: RecoveryPoint, sub
     )
     recovery = Recovery(machine, paths, original.instance, aside.port, point, f"{paths.data}/server.log", note)
     async with recovery.resumable():
-        later = await recovery.replay_with_tablespaces(lambda known: Command(apart.replay(paths, known), user=None))
+        later = await recovery.replay_with_tablespaces(
+            lambda known: Command([*fetching, *apart.replay(paths, known)], user=None)
+        )
         recovered = await recovery.verify()
     await psql(machine, aside.port, apart.CUT_OFF)
     await pg_ctl.stop(machine, paths)

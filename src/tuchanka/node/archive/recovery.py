@@ -113,10 +113,12 @@ async def restore_backup(
     total_bytes: int,
     afterwards: Sequence[Command],
     aside: InstancePaths | None = None,
+    prefix: Sequence[str] = (),
 ) -> None:
     """Run pgBackRest's restore into the instance's data directory, or that of ``aside``; existing files are used.
 
     After an outage of the archive, the restore goes on with the files that it has copied.
+    ``prefix`` precedes pgBackRest's command, to give it an environment.
 
     Raises:
         DeploymentError: the archive can't be read.
@@ -138,7 +140,7 @@ async def restore_backup(
         is_begun = (await machine.run(["sh", "-c", BEGUN, "begun", target.data], check=False)).status == 0
         words = [*(["--delta"] if is_begun else []), f"--pg1-path={target.data}", *map_to, *options]
         commands = [
-            Command(pgbackrest.command(paths.instance, REPORTING, *words, "restore")),
+            Command([*prefix, *pgbackrest.command(paths.instance, REPORTING, *words, "restore")]),
             *following,
             *afterwards,
         ]

@@ -211,8 +211,7 @@ def archive_restore(
 
     Example: [bold]tuchanka archive restore krogan2 --at 2026-11-27T14:05 --aside NODE:5499[/]
     """
-    if archive_path and aside is not None:
-        raise InputError("--archive-path can't be used with --aside", hint="recover the instance on spare servers")
+    archive_path = archive_path.rstrip("/")
     # With --aside no lock is taken: the copy may take hours, and a node may have to be repaired meanwhile.
     with (
         lock_deployment(call_of(context))
@@ -225,11 +224,9 @@ def archive_restore(
         if aside is not None:
             place = _aside(cluster, kept, aside)
             with deployment.folder.part_locked(f"{place.unit}-{place.node}", f"archive restore {instance} --aside"):
-                _restore_aside(context, deployment, kept, target, place, dry_run=dry_run)
+                _restore_aside(context, deployment, kept, target, place, archive_path, dry_run=dry_run)
         else:
-            _restore_all(
-                context, deployment, cluster, kept, target, archive_path.rstrip("/"), dry_run=dry_run, yes=yes
-            )
+            _restore_all(context, deployment, cluster, kept, target, archive_path, dry_run=dry_run, yes=yes)
 
 
 def _aside(cluster: Cluster, instance: Instance, words: str) -> Aside:
@@ -247,18 +244,19 @@ def _restore_aside(
     instance: Instance,
     target: Target,
     aside: Aside,
+    path: str,
     *,
     dry_run: bool,
 ) -> None:
     began = time.monotonic()
     if dry_run:
         with TerminalProgress() as progress:
-            point = run(archive.plan_aside(deployment, instance, target, aside, progress, dry_run=True))
+            point = run(archive.plan_aside(deployment, instance, target, aside, progress, dry_run=True, path=path))
         _tell_point(instance, point)
         show(f"would restore {instance.name} up to {target} to a temporary server on {aside.node}, port {aside.port}")
         return
     with TerminalProgress() as progress:
-        result = run(archive.restore_aside(deployment, instance, target, aside, progress))
+        result = run(archive.restore_aside(deployment, instance, target, aside, progress, path=path))
     took, kept = time.monotonic() - began, result.point.kept
     if settings(context).json:
         last = f"{kept.time}+00" if kept else ""
