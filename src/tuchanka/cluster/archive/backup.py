@@ -141,12 +141,12 @@ async def list_skipped_wal(machine: Runner, instance: str, port: int) -> list[st
     return sorted(present.intersection(segment_name(segment, log.segment_bytes) for segment in missing))
 
 
-async def push_all(machine: Runner, node: str, instance: str, port: int) -> None:
+async def push_all(machine: Runner, node: str, instance: str, port: int, still_s: float = PUSH_S) -> None:
     """Have everything that was written up to now archived.
 
     Raises:
         DeploymentError: the archive refuses a timeline's history or a segment.
-        DeadlineExceeded: no WAL segment has arrived for a minute.
+        DeadlineExceeded: no WAL segment has arrived for ``still_s`` seconds.
     """
     waiting = (await psql(machine, port, SWITCH)).stdout.split()
     data = (await psql(machine, port, DATA)).stdout.strip()
@@ -165,7 +165,7 @@ async def push_all(machine: Runner, node: str, instance: str, port: int) -> None
 
     await wait_until(
         pushed,
-        deadline_s=PUSH_S,
+        deadline_s=still_s,
         interval_s=0.2,
         remaining=lambda: {"segments": left},
         what=f"the archiving of the WAL of {instance} from {node}",

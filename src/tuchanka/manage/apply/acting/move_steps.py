@@ -28,6 +28,8 @@ from tuchanka.node.postgres.psql import psql
 from tuchanka.services.archive import repository
 from tuchanka.services.archive.service import archive_of
 
+FIRST_PUSH_S = 240.0
+"""A push that has begun before the move tries the old host for a minute, and then the archiver may pause."""
 LAST_PASS_BYTES = 256 << 20
 """After a pass with less than this, the rest is copied while the WAL waits on the primaries."""
 
@@ -154,7 +156,7 @@ async def _check_archive(transition: Transition, step: Step, _change: int, progr
         if not (await must_answer(primary, primary.name, instance.name)).backups:
             note("the first backup")
             await make_backup(primary, primary.name, instance.name, "full", instance.postgresql, instance.port, note)
-        await push_all(primary, primary.name, instance.name, instance.port)
+        await push_all(primary, primary.name, instance.name, instance.port, FIRST_PUSH_S)
 
 
 STEPS: Mapping[str, Callable[[Transition, Step, int, Progress], Awaitable[None]]] = {
