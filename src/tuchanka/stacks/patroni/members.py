@@ -146,4 +146,4 @@ async def dismiss(cluster: Cluster, node: Node) -> None:
     """Stop it, and remove etcd's data and the passwords."""
     await operate.stop_copies(node, instances_on(cluster, node.name))
     await end_etcd(node)
-    await node.run(["sh", "-c", f"rm -f {SECRETS} {PATHS.home}/*.pgpass"])
+    await node.run(["sh", "-c", f"rm -f {SECRETS} {PATHS.home}/[0-9][0-9]-*.pgpass"])
