@@ -1,5 +1,6 @@
 """What is done with an archive on machines, in which order, and what a failure leaves; the machines are fake."""
 
+import json
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -12,9 +13,9 @@ from tests.refusals import raises_code
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Completed
-from tuchanka.cluster.archive.backup import make_backup, push_all
+from tuchanka.cluster.archive.backup import IN_PG_WAL, make_backup, push_all
 from tuchanka.node.archive.aside import Aside, check_aside, discard_aside, make_aside
-from tuchanka.node.archive.contents import info, look_at_archive, push_histories
+from tuchanka.node.archive.contents import WRITTEN, info, look_at_archive, push_histories
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.owner import IDENTIFIER
 from tuchanka.node.archive.pgbackrest import Unavailable, parse_info
@@ -243,6 +244,25 @@ def test_log_is_archived_when_nothing_of_it_waits_any_more(last: str):
     clock.run(push_all(made, "a", "krogan2", 5432))
     assert not left
     assert "last_archived_wal" not in "".join(step.stdin for step in made.provider.steps)
+
+
+def test_the_last_segment_of_a_former_primary_is_archived_by_the_new_primary():
+    skipped, current = "000000010000000000000005", "000000020000000000000006"
+    written = {"segment": SEGMENT_BYTES, "current": current, "history": "1\t0/60000A0\tpromoted", "waiting": []}
+    answers = {
+        IN_PG_WAL: f"000000010000000000000004 {skipped} 00000002.history {current}",
+        WRITTEN: json.dumps(written | {"archived": "", "age": None, "failing": False}),
+    }
+
+    def answer(step: Step) -> Answer:
+        if "pgbackrest" in step.what:
+            return next((reply for word, reply in STORE if word in step.what), says(""))
+        return says(answers.get(step.stdin, ""))
+
+    made = machine()
+    made.provider.script = answer
+    clock.run(push_all(made, "a", "krogan2", 5432))
+    assert [step.what[-24:] for step in made.provider.steps if "archive-push" in step.what] == [skipped]
 
 
 def test_a_history_that_the_archive_lacks_is_pushed_first():
