@@ -120,8 +120,10 @@ class Succession(Protocol):
     ) -> None:
         """Put the written list of voters in force, and lock the ``old`` nodes out, even if they are unreachable."""
 
-    async def admit_candidate(self, deployment: Deployment, cluster: Cluster, node: str) -> None:
-        """Let the stack manage the copies of a new voter."""
+    async def admit_candidate(
+        self, deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
+    ) -> None:
+        """Let the stack manage the copies of the ``new`` voter, and forget the ``old`` nodes."""
 
 
 class Configuration(Protocol):

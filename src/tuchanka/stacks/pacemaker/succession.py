@@ -17,6 +17,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
 from tuchanka.machines.base import Node
+from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.base_backup import base_backup
@@ -43,7 +44,18 @@ select pg_create_physical_replication_slot('{SLOT}', true) where current_setting
 POSITIONS = "select pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn();\n"
 STREAMS = "select 1 from pg_stat_replication where application_name = {} and state = 'streaming';\n"
 IS_LISTED = 'corosync-cmapctl nodelist.node | grep -q "[.]name (str) = $1$"'
-IS_MEMBER = 'corosync-cmapctl -g "runtime.members.$1.status" | grep -q joined'
+# Without the quorum device, a quorum proves that the node has met the others. A member without Pacemaker would block
+# every start of a resource, so the node completes this by itself.
+JOIN = f"""\
+! systemctl is-active --quiet pacemaker || exit 0
+systemctl start corosync
+if ! timeout {START_S:g} sh -c 'until corosync-quorumtool -s | grep -q "^Quorate: *Yes"; do sleep 0.2; done'; then
+    systemctl stop corosync
+    echo "Corosync does not reach the other nodes on UDP port 5405" >&2
+    exit 1
+fi
+systemctl start pacemaker
+"""
 VOTES_ITSELF = f'test -e "$1" && ! systemctl is-active --quiet {QDEVICE}'
 
 
@@ -118,7 +130,8 @@ async def withdraw_candidate(cluster: Cluster, node: Node) -> None:
 async def exchange_voter(
     deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
 ) -> None:
-    """Load the new node list, start Corosync on the new node, and revoke the old node's access to the witness."""
+    """Load the new node list, and revoke the old node's access to the witness."""
+    del old
     topology, nodes = deployment.topology, deployment.nodes(cluster)
     by = next(node for node in nodes if node.name != new)
     witness = deployment.machine(topology.witness.name) if cluster.witness and topology.witness else None
@@ -126,29 +139,17 @@ async def exchange_voter(
         if witness:
             await enroll_nodes(witness, nodes, cluster)
         if not await _holds(by, IS_LISTED, new):
-            await _load_node_list(deployment, cluster, by, new, progress)
-        # Without the quorum device, the new node cannot become quorate alone; as a member, it is not fenced.
-        await start_units(deployment.machine(new), "corosync")
-        is_member = partial(_holds, by, IS_MEMBER, str(cluster.node(new).number))
-        hint = "check UDP port 5405 between the nodes, then run apply again"
-        await wait_until(is_member, deadline_s=START_S, what=f"{new} in Corosync's membership", hint=hint)
+            await _load_node_list(deployment, cluster, by)
         if witness:
             await revoke_earlier_certificates(witness, cluster)
-            for node in nodes:
-                await node.run(["systemctl", "stop", QDEVICE], timeout=START_S, check=False)  # a keeper may start it
-                await start_units(node, QDEVICE)
-        for name in old:
-            await by.run(["crm_node", "--force", "--remove", name])
 
 
-async def _load_node_list(deployment: Deployment, cluster: Cluster, by: Node, new: str, progress: Progress) -> None:
+async def _load_node_list(deployment: Deployment, cluster: Cluster, by: Node) -> None:
     timing = timing_of(deployment.topology, cluster)
     await flush_configuration(by)
     if cluster.witness and len(cluster.nodes) == 2:
         if not timing.only_pairs:
-            await stop_node(cluster, by)
-            await start_units(deployment.machine(new), "corosync")
-            await revive(deployment, cluster, [new], progress)
+            await stop_node(cluster, by)  # ``admit_candidate`` starts it with the new list
             return
         await wait_until(
             partial(_holds, by, VOTES_ITSELF, PairFiles(cluster.instances[0].name).own_vote),
@@ -163,16 +164,25 @@ async def _holds(node: Node, script: str, argument: str) -> bool:
     return not (await node.run(["sh", "-c", script, "test", argument], check=False)).status
 
 
-async def admit_candidate(deployment: Deployment, cluster: Cluster, node: str) -> None:
-    """Start Pacemaker, which takes the running standbys over. Beside a stopped cluster, stop these instead."""
+async def admit_candidate(
+    deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
+) -> None:
+    """Start the stack on the new node, where Pacemaker takes the running standbys over, and forget the old nodes."""
+    machine, nodes = deployment.machine(new), deployment.nodes(cluster)
+    by = next(node for node in nodes if node.name != new)
     state = await observe_until_known(partial(observe, deployment, cluster), find_start_unknowns)
-    online = [deployment.machine(seen.name) for seen in state.nodes if seen.online and seen.stack_running]
-    if not online:
-        await withdraw_candidate(cluster, deployment.machine(node))
-        return
-    for pair in (instance for instance in cluster.instances if instance.is_pair):  # of an abandoned replacement
-        await together(*(_ask(machine, pair, DROP_SLOT, check=False) for machine in online))
-        for machine in online:
-            await machine.run(["sh", "-c", 'grep -qsx "$1" "$0" || rm -f "$0"', PairFiles(pair.name).successor, node])
-    await online[0].run(["crm_attribute", "--node", node, "--name", "standby", "--delete"], check=False)
-    await start_node(cluster, deployment.machine(node))
+    if not all(node.stack_running for node in state.nodes if node.name != new):
+        has_joined = await cold_start.is_stack_active(machine, cluster)
+        await revive(deployment, cluster, () if has_joined else [new], progress)
+    with progress.step("join", new):
+        for pair in (instance for instance in cluster.instances if instance.is_pair):  # of an abandoned replacement
+            await _ask(by, pair, DROP_SLOT)
+            await by.run(["sh", "-c", 'grep -qsx "$1" "$0" || rm -f "$0"', PairFiles(pair.name).successor, new])
+        await by.run(["crm_attribute", "--node", new, "--name", "standby", "--delete"], check=False)
+        await run_to_its_end(machine, "the start of the cluster", JOIN, [], 2 * START_S)
+        await start_node(cluster, machine)
+        for node in nodes if cluster.witness else ():  # it reads its certificate only at its start
+            await node.run(["systemctl", "stop", QDEVICE], timeout=START_S, check=False)  # a keeper may start it
+            await start_units(node, QDEVICE)
+        for name in old:
+            await by.run(["crm_node", "--force", "--remove", name])

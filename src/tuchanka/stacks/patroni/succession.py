@@ -49,7 +49,10 @@ async def exchange_voter(
         await revocation.enforce_revocations(deployment, cluster)
 
 
-async def admit_candidate(deployment: Deployment, cluster: Cluster, node: str) -> None:
+async def admit_candidate(
+    deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
+) -> None:
     """Start the units that do not run yet."""
-    del cluster
-    await operate.start_on(deployment, node)
+    del cluster, old
+    with progress.step("join", new):
+        await operate.start_on(deployment, new)

@@ -142,15 +142,15 @@ class Replacer:
             await together(*(self._write_files(wanted, name) for name in needed_by(wanted.topology, [self.cluster])))
             await self._write_rules(wanted, change.new)
         await self.succession.exchange_voter(wanted, self.cluster, change.new, change.old, self.progress)
-        with self.progress.step("share", change.cluster):
-            await self._write_shared(wanted)
-            await record_shared(wanted, self.cluster)
         changes.record_note(wanted.path, "voter", change.cluster, change.new)
 
     async def admit_candidate(self) -> None:
         """Start the stack on the new node, and wait until the cluster is healthy."""
-        with self.progress.step("join", self.change.new):
-            await self.succession.admit_candidate(self.wanted, self.cluster, self.change.new)
+        wanted, change = self.wanted, self.change
+        await self.succession.admit_candidate(wanted, self.cluster, change.new, change.old, self.progress)
+        with self.progress.step("share", change.cluster):
+            await self._write_shared(wanted)
+            await record_shared(wanted, self.cluster)
         await up.bring_up(self.wanted, self.cluster, self.progress)
 
     async def _list_reachable(self, names: Collection[str]) -> list[str]:
