@@ -1,0 +1,134 @@
+"""A staging copy is made from the archive on another server, and can't affect production."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.real.bed.driver import BED, Bed, roles
+from tests.real.deployed_pair import add_order, deploy_pair, run_as_postgres
+from tests.real.lab import wait_for
+
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+
+HOST, ADDRESS, UNIT = "pg3", "10.77.0.14", "staging-prod-shop"
+REFRESH = ("staging", "refresh", "shop", HOST, "--yes")
+DIRECTORY, LENT = "/var/lib/postgresql/staging/prod-shop", f"/run/staging-secrets/{UNIT}/pgbackrest.conf"
+PUBLISHER = "host=10.77.0.101 user=app password=app dbname=erp"
+SCHEMA = (
+    "create role app login replication password 'app'; create extension dblink",
+    "create table orders as select 1 as id; alter table orders owner to app",
+    "select from cron.schedule('1 seconds', 'select 1')",
+    "alter system set work_mem = '12MB'",
+    "create database erp",
+    "\\connect erp",
+    "create publication feed",
+    "select from pg_create_logical_replication_slot('feed', 'pgoutput')",
+    "\\connect postgres",
+    f"create subscription feed connection '{PUBLISHER}' publication feed with (create_slot = false)",
+)
+ORDERS = "select string_agg(id::text, ',' order by id) from orders"
+WORKERS = "select count(*) > 0 from pg_stat_activity where backend_type ~ 'cron|logical'"
+HISTORIES = "find /var/lib/postgresql/archive -name '*.history' -type f | sort"
+
+
+@pytest.fixture
+def bed(tmp_path: Path) -> Iterator[Bed]:
+    with deploy_pair("staging", tmp_path, "patroni", 'extensions = ["pg_cron"]\n', HOST) as made:
+        yield made
+
+
+def in_production(bed: Bed, *statements: str) -> str:
+    is_standby = run_as_postgres(bed, "pg1", "select pg_is_in_recovery()") == "t"
+    return run_as_postgres(bed, "pg2" if is_standby else "pg1", *statements)
+
+
+def fill_production(bed: Bed) -> None:
+    in_production(bed, *SCHEMA)
+    bed.tuchanka("archive", "backup", "shop")
+    for node in ("pg1", "pg2"):
+        bed.on(node, "install -d -o postgres /srv/space")
+    in_production(bed, "create tablespace space location '/srv/space'", "alter table orders set tablespace space")
+    in_production(bed, "create table marks as select now() as at", "insert into orders values (2)")
+
+
+def copy_an_earlier_state(bed: Bed) -> None:
+    bed.refuse("staging", "refresh", "shop", "pg2", code="other-deployment")
+    bed.refuse(*REFRESH, "--directory", "/var/log", code="directory-not-empty")
+    then = in_production(bed, "select at from marks")
+    assert json.loads(bed.tuchanka(*REFRESH, "--at", then, "--json").stdout)["refreshed"]
+    assert add_order(bed, ADDRESS) == "2"
+    assert run_as_postgres(bed, HOST, ORDERS, "show work_mem").split() == ["0,1", "12MB"]
+    bed.refuse(*REFRESH[:-1], code="not-confirmed")
+
+
+def check_isolation(bed: Bed) -> None:
+    """The copy's administrator turns on what production has, and the host loses power."""
+    run_as_postgres(bed, HOST, "alter system set archive_mode = on", "alter system set max_worker_processes = 8")
+    bed.run(*BED, "cycle", HOST)
+    assert wait_for(lambda: add_order(bed, ADDRESS), "the copy", every=1) == "3"
+    assert (in_production(bed, WORKERS), run_as_postgres(bed, HOST, WORKERS)) == ("t", "f")
+    passwords = "select rolname from pg_authid where rolpassword is not null"
+    assert run_as_postgres(bed, HOST, "show archive_mode", passwords).split() == ["off", "app"]
+    assert "not permitted" in run_as_postgres(bed, HOST, f"select dblink_connect('{PUBLISHER}')", check=False)
+    run_as_postgres(bed, HOST, "drop subscription feed")
+    assert in_production(bed, "select active from pg_replication_slots where slot_name = 'feed'") == "t"
+
+
+def push_during_a_killed_refresh(bed: Bed) -> None:
+    """A clone's timeline history in the archive would make production's recovery follow the clone."""
+    histories = bed.on("qw", HISTORIES)
+    with bed.start_tuchanka(*REFRESH, "--max-rate", "32kB") as command:
+        try:
+            wait_for(lambda: bed.on(HOST, f"ls {DIRECTORY}/b/data || true"), "the restore", every=1)
+            bed.refuse(*REFRESH, code="busy")
+        finally:
+            command.kill()
+    client = f"runuser -u postgres -- pgbackrest --config={LENT} --stanza=shop"
+    history = f"$(ls {DIRECTORY}/a/data/pg_wal/*.history | tail -n 1)"
+    assert "Read-only file system" in bed.on(HOST, f"! {client} archive-push {history} 2>&1")
+    assert bed.on("qw", HISTORIES) == histories
+    assert run_as_postgres(bed, HOST, ORDERS) == "0,0,1"
+
+
+def fail_and_refresh(bed: Bed) -> None:
+    conf = f"{DIRECTORY}/staging.conf"
+    with bed.meanwhile(HOST, f"echo 'work_mem = much' > {conf}", f"echo 'work_mem = 5MB' > {conf}"):
+        assert "work_mem" in bed.refuse(*REFRESH, code="target-not-reached")
+    assert run_as_postgres(bed, HOST, ORDERS) == "0,0,1"
+    # The refresh must not depend on the keeper, which would archive the former primary's last segment.
+    timer = "archive-keeper-shop.timer"
+    standby = next(node for node, role in roles(bed).items() if role != "primary")
+    with bed.meanwhile(standby, f"systemctl stop {timer}", f"systemctl start {timer}"):
+        bed.tuchanka("switchover", "shop", "--to", standby)
+        bed.tuchanka(*REFRESH, "--at", in_production(bed, "insert into orders values (3)", "select now()"))
+    assert run_as_postgres(bed, HOST, ORDERS, "show work_mem").split() == ["1,2,3", "5MB"]
+    assert bed.on(HOST, f"ls -d {DIRECTORY}/? {LENT} || true") == f"{DIRECTORY}/b\n"
+    assert bed.on("qw", "ss -Hltn sport = :8434") == ""
+
+
+def refresh_without_space(bed: Bed) -> None:
+    run_as_postgres(bed, HOST, "create table large as select generate_series(1, 1000000)", "checkpoint")
+    filler = "/var/lib/postgresql/filler"
+    fill = f"fallocate -l $(($(df -BM --output=avail {DIRECTORY} | tr -cd 0-9) - 270))M {filler}"
+    with bed.meanwhile(HOST, fill, f"rm {filler}"):
+        assert "deleted first" in bed.tuchanka(*REFRESH).stderr
+    assert add_order(bed, ADDRESS) == "4"
+
+
+def recover_production(bed: Bed) -> None:
+    bed.tuchanka("archive", "restore", "shop", "--latest", "--yes")
+    assert [run_as_postgres(bed, node, ORDERS) for node in ("pg1", "pg2")] == ["1,2,3", "1,2,3"]
+    bed.tuchanka("staging", "remove", "shop", HOST, "--yes")
+    assert bed.on(HOST, f"pgrep -x postgres; ls -d {DIRECTORY}/? /etc/systemd/system/{UNIT}* || true") == ""
+
+
+def test_a_staging_copy_is_refreshed_and_never_reaches_production(bed: Bed) -> None:
+    fill_production(bed)
+    copy_an_earlier_state(bed)
+    check_isolation(bed)
+    push_during_a_killed_refresh(bed)
+    fail_and_refresh(bed)
+    refresh_without_space(bed)
+    recover_production(bed)
