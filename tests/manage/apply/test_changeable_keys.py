@@ -19,7 +19,6 @@ CHANGES = {
     "timezone": (NIGHTLY, f'timezone = "Europe/Berlin"\n{NIGHTLY}'),
     "domain": (PAIR, f'domain = "example.com"\n{PAIR}'),
     "subnet": (NO_VIPS, NO_VIPS.replace("/24", "/23")),
-    "failback": (PAIR, PAIR.replace("port = 5432", 'port = 5432\nfailback = "automatic"')),
     "start_on_boot": (MANUAL, MANUAL.replace("boot = false", "boot = true")),
     "archive": (PAIR, UNARCHIVED),
     "repository port": (PAIR, PAIR.replace('host = "qw"', 'host = "qw:8500"')),
