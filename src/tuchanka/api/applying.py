@@ -10,7 +10,7 @@ from tuchanka.api.opening import load_applied, lock_lab, lock_servers
 from tuchanka.api.planning import Proposal, prepare_change
 from tuchanka.api.running import run
 from tuchanka.base.errors import DeploymentError, InputError
-from tuchanka.cluster.contract.blueprint import profile_timeouts
+from tuchanka.cluster.contract.blueprint import profile_timeouts, with_topology
 from tuchanka.cluster.deployment.disk_sizes import record_sizes
 from tuchanka.cluster.deployment.family import record_family
 from tuchanka.cluster.deployment.inherited import record_inheritance
@@ -36,6 +36,8 @@ from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import Survey, measure_server, plan_with_watchdogs
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.manage.operations.outage import Gap
+from tuchanka.manage.replicas.install import update_replicas
+from tuchanka.manage.replicas.survey import list_replica_steps
 from tuchanka.topology.types import Topology
 
 T = TypeVar("T")
@@ -104,8 +106,15 @@ def apply_changes(
             outcome = Outcome(last.plan, _pick_worst_gaps(outcome.gaps, last.gaps)) if last else outcome
         if not options.dry_run:
             run(verify_replication(deployment.at(found.topology), outcome.plan if outcome else found.plan))
+        if not options.dry_run and found.plan.replicas:
+            with call.frontend.show_progress() as progress:
+                run(update_replicas(with_topology(deployment, found.topology), found.plan.replicas, progress))
+            if list_replica_steps(found.plan):
+                outcome = outcome or Outcome(replace(found.plan, replicas={}), {})
     left = outcome.plan.differences if outcome else work.left
-    return ApplyResult(Proposal(found.topology, found.plan, work.steps), left, outcome)
+    return ApplyResult(
+        Proposal(found.topology, found.plan, (*work.steps, *list_replica_steps(found.plan))), left, outcome
+    )
 
 
 def _resume_first_deployment(deployment: Lab | Servers) -> Lab | Servers:
@@ -220,7 +229,11 @@ class _Change:
         )
         for line in run(_describe_slot_losses(self.deployment, work.steps)):
             self.call.frontend.warn(line)  # the confirmation of the plan covers that loss
-        return (found, work), Proposal(found.topology, found.plan, work.steps), work.clusters
+        last = list_replica_steps(found.plan)
+        clusters = dict.fromkeys(
+            (*work.clusters, *(found.topology.find_replica(step.where)[0].name for step in last))
+        )
+        return (found, work), Proposal(found.topology, found.plan, (*work.steps, *last)), [*clusters]
 
     def _compare(self, options: ApplyOptions) -> Survey:
         with self.call.frontend.show_progress() as progress, progress.step("compare", self.topology.name):

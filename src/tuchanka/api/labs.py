@@ -1,7 +1,6 @@
 """Brings a deployment up, and destroys a lab."""
 
 from collections.abc import Callable, Coroutine, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +17,7 @@ from tuchanka.api.opening import (
     require_root,
     select_clusters,
 )
+from tuchanka.api.operating import require_start_permit
 from tuchanka.api.running import run
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
@@ -26,6 +26,7 @@ from tuchanka.machines.doctor import require_host
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.manage.operations import up
+from tuchanka.manage.replicas.install import update_replicas
 from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.injection import heal_injected
 
@@ -35,11 +36,17 @@ Stages = Callable[[Lab, tuple[Cluster, ...], Progress], Coroutine[Any, Any, None
 def bring_up_clusters(call: Call, names: Sequence[str] | None) -> None:
     """Make the named clusters, or all clusters, healthy; in a lab, create what is missing first."""
     if not load_topology(call)[0].on_servers:
-        build_lab(call, names, partial(up.create_and_start, heal=heal_injected))
+        build_lab(call, names, _create_with_replicas)
         return
     with lock_deployment(call) as servers, call.frontend.show_progress() as progress:
         for cluster in select_clusters(servers.topology, names):
+            require_start_permit(call, servers, cluster)
             run(up.bring_up(servers, cluster, progress))
+
+
+async def _create_with_replicas(lab: Lab, clusters: tuple[Cluster, ...], progress: Progress) -> None:
+    await up.create_and_start(lab, clusters, progress, heal=heal_injected)
+    await update_replicas(lab, [replica.name for cluster in clusters for replica in cluster.replicas], progress)
 
 
 def build_lab(call: Call, names: Sequence[str] | None, stages: Stages) -> None:

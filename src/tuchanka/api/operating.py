@@ -23,6 +23,8 @@ from tuchanka.manage.operations.outage import Watched
 from tuchanka.manage.operations.restore import RestoreRequest
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.manage.operations.up import wait_healthy
+from tuchanka.manage.replicas import marks
+from tuchanka.manage.replicas.keepers import restore_replica
 from tuchanka.postgres.prewarm import PREWARM_S
 from tuchanka.topology.types import Cluster
 
@@ -96,6 +98,8 @@ def restore_target(
         RestoreRefused: the restore could destroy the only copy of some data; ``force`` overrides that.
     """
     with without_login_retries() if dry_run else nullcontext(), lock_deployment(call) as deployment:
+        if deployment.topology.is_replica(target) and not (from_archive or archive_paths or standalone):
+            return _restore_replica(call, deployment, target, instance, force=force, dry_run=dry_run)
         is_cluster = any(cluster.name == target for cluster in deployment.topology.clusters)
         cluster = deployment.topology.cluster(target) if is_cluster else deployment.topology.cluster_of(target)
         if is_cluster and instance is not None:
@@ -110,6 +114,8 @@ def restore_target(
             raise InputError("--archive-path is only for --from-archive", hint="pass --from-archive, too")
         if standalone and (is_cluster or instance or from_archive):
             raise InputError("--standalone is for one whole node", hint="run 'tuchanka restore NODE --standalone'")
+        if not dry_run:
+            require_start_permit(call, deployment, cluster)
         if standalone:
             return _run_standalone(call, deployment, cluster, target, dry_run=dry_run)
         request = RestoreRequest(cluster, None if is_cluster else target, instance, force)
@@ -121,7 +127,7 @@ def restore_target(
             if dry_run:
                 return RestoreResult(run(restore.preview_restore(deployment, request, progress)))
             plan = run(restore.plan_restore(deployment, request, progress))
-        confirm_cold_start(call, cluster, plan.cold)
+        confirm_cold_start(call, deployment, cluster, plan.cold)
         if plan.of_node and plan.of_node.steps:
             announce(plan.of_node.steps)
         with call.frontend.show_progress() as progress:
@@ -129,6 +135,23 @@ def restore_target(
         if is_cluster:
             report_absent_nodes(call, cluster, plan.cold)
         return RestoreResult(steps, stack_of(cluster).plans_restores and plan.cold is None)
+
+
+def _restore_replica(
+    call: Call, deployment: Deployment, name: str, instance: str | None, *, force: bool, dry_run: bool
+) -> RestoreResult:
+    cluster = deployment.topology.find_replica(name)[0]
+    instances = [cluster.instance(instance)] if instance else cluster.instances
+    with call.frontend.show_progress() as progress:
+        return RestoreResult(
+            run(restore_replica(deployment, name, instances, progress, force=force, dry_run=dry_run))
+        )
+
+
+def require_start_permit(call: Call, deployment: Deployment, cluster: Cluster) -> None:
+    """Raise ``DeploymentError`` if a detached replica has taken the cluster's place, and warn if that is unknown."""
+    for name in run(marks.permit_start(deployment, cluster)):
+        call.frontend.warn(f"the replica {name} does not answer; if it was promoted, there will be two primaries")
 
 
 def _run_standalone(
@@ -139,6 +162,7 @@ def _run_standalone(
     if not dry_run:
         steps = "; ".join(step.text for step in plan.steps)
         call.frontend.confirm(f"{steps}. The other nodes must be off, or there are two primaries")
+        run(marks.mark_forced_start(deployment, cluster))
         with call.frontend.show_progress() as progress:
             run(plan.carry_out(progress))
         call.frontend.inform(
@@ -169,11 +193,14 @@ def _restore_from_archive(
     return RestoreResult(tuple(plan.steps))
 
 
-def confirm_cold_start(call: Call, cluster: Cluster, cold: ColdStart | None) -> None:
+def confirm_cold_start(call: Call, deployment: Deployment, cluster: Cluster, cold: ColdStart | None) -> None:
     """Have the frontend confirm which copies become the primaries of a cluster that has none."""
     if cold is not None:
+        for line in run(marks.describe_replicas(deployment, cluster)):
+            call.frontend.warn(line)
         loss = "commits that only other nodes have are lost"
         call.frontend.confirm(f"start {cluster.name}, which has no primary, with {cold.choice}: {loss}")
+        run(marks.mark_forced_start(deployment, cluster))
 
 
 def report_absent_nodes(call: Call, cluster: Cluster, cold: ColdStart | None) -> None:

@@ -31,6 +31,7 @@ from tuchanka.manage.apply.planning.step import Step
 from tuchanka.manage.apply.planning.steps import decide_steps
 from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import plan_with_watchdogs
+from tuchanka.manage.replicas.survey import list_replica_steps
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Topology
 
@@ -76,7 +77,7 @@ def plan_changes(call: Call) -> Proposal:
                 run(rehearse_work(make_transition(deployment, found.topology), found.plan, work, progress))
         except TuchankaError as error:
             return Proposal(found.topology, found.plan, work.steps, str(error))
-    return Proposal(found.topology, found.plan, work.steps)
+    return Proposal(found.topology, found.plan, (*work.steps, *list_replica_steps(found.plan)))
 
 
 def prepare_change(call: Call, topology: Topology) -> None:

@@ -59,6 +59,7 @@ HELP = {
     "tuchanka_instance_slots_holding_vacuum": "Replication slots that hold back VACUUM, on all copies.",
     "tuchanka_instance_slots_at_risk": "Failover slots that would not survive a failover.",
     "tuchanka_instance_archive_behind": "1 if WAL has waited for the archive for more than five minutes.",
+    "tuchanka_instance_replicas_behind": "Replicas that do not answer, do not follow, or lag beyond their delay.",
     "tuchanka_archive_waiting_seconds": "The age of the oldest WAL segment that waits for the archive, or 0.",
     "tuchanka_archive_verify_passed_seconds": "When the archive last passed its verification, in seconds since 1970.",
     "tuchanka_archive_verify_duration_seconds": "The duration of the last successful verification.",
@@ -354,6 +355,11 @@ ALARMS = (
         *("ArchiveBehind", "warning", "tuchanka_instance_archive_behind", ">", 0, 30),
         says="has WAL that does not reach the archive: a recovery would lack the latest commits",
         todo="run 'tuchanka archive status', and check the repository's disk and the network connection to it",
+    ),
+    Alarm(
+        *("ReplicaBehind", "warning", "tuchanka_instance_replicas_behind", ">", 0, 300),
+        says="has a replica that does not follow the primary: its readers see old data",
+        todo="run 'tuchanka replicas' for the cause",
     ),
     Alarm(
         *("CertificateExpiring", "warning", "tuchanka_instance_certificates_expiring", ">", 0, 60),

@@ -23,6 +23,7 @@ ADVISORY: Mapping[Kind, str] = {
     "checksum": "ChecksumFailure",
     "backup": "BackupFaulty",
     "archive": "ArchiveBehind",
+    "replica": "ReplicaBehind",
     "expiry": "CertificateExpiring",
     "vacuum": "VacuumHeldBack",
 }

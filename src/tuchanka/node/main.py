@@ -14,6 +14,8 @@ PROGRAMS = {
     "patroni-monitor": "tuchanka.stacks.patroni.monitor",
     "proxy": "tuchanka.node.proxy.control",
     "rejoin": "tuchanka.node.rejoin.main",
+    "replica": "tuchanka.node.replica.main",
+    "replica-watch": "tuchanka.node.replica.watch",
     "restore": "tuchanka.node.restore.node_command",
     "rewind-check": "tuchanka.node.guard.rewind",
     "role-check": "tuchanka.node.role_check.server",

@@ -13,8 +13,8 @@ from pathlib import Path
 from threading import Thread
 
 from tuchanka.node.session import Session
-from tuchanka.node.slots.leftovers import drop_former_slots, drop_stream_slots, find_data
-from tuchanka.node.slots.rules import SyncSettings
+from tuchanka.node.slots.leftovers import drop_former_slots, drop_unwanted_slots, find_data
+from tuchanka.node.slots.rules import REPLICA_PREFIX, STREAM_SLOT, SyncSettings
 from tuchanka.node.slots.sync import SlotSync
 from tuchanka.node.slots.timeouts import TimeoutKeeper, TimeoutSettings
 
@@ -55,13 +55,14 @@ def drop_oldest_slot(sockets: str, port: str, slots: str) -> None:
             execute("CHECKPOINT")
 
 
-def drop_leftovers(sockets: str, port: int, *, has_failover_slots: bool) -> None:
+def drop_leftovers(sockets: str, port: int, slots: str = "", *, has_failover_slots: bool) -> None:
     """Drop the slots of the server's earlier role or configuration."""
     try:
         if data := find_data(sockets, port):
             drop_former_slots(sockets, port, data)
             if not has_failover_slots:
-                drop_stream_slots(sockets, port, data)
+                drop_unwanted_slots(sockets, port, data, STREAM_SLOT)
+            drop_unwanted_slots(sockets, port, data, REPLICA_PREFIX, slots.split(","))
     except FileNotFoundError:  # a crashed server has left its lock file, and its data is being replaced
         return
     except (OSError, ValueError) as error:
@@ -87,6 +88,6 @@ def main() -> int:
         for port, slots, *file in instances:
             if is_short_of_space(sockets, port, int(reserve_percent)):
                 drop_oldest_slot(sockets, port, slots)
-            drop_leftovers(sockets, int(port), has_failover_slots=bool(file))
+            drop_leftovers(sockets, int(port), slots, has_failover_slots=bool(file))
         time.sleep(EVERY_S)
     return 1

@@ -67,7 +67,7 @@ def instance_files(
     node: str,
     timing: Timeouts,
     *,
-    manager: Literal["Pacemaker", "Patroni"] = "Pacemaker",
+    manager: Literal["Pacemaker", "Patroni", "its keeper"] = "Pacemaker",
     overrides: str = "",
     following: str = "",
     spares_consumers: bool = False,

@@ -15,6 +15,7 @@ from typing import Any, Literal
 
 from tuchanka.base.sizes import size
 from tuchanka.node.postgres.written import OWN_SUBSCRIPTION
+from tuchanka.node.slots.rules import REPLICA_PREFIX
 
 Kind = Literal[
     "settings",
@@ -52,6 +53,7 @@ Kind = Literal[
     "expiry",
     "vacuum",
     "archive",
+    "replica",
     "cluster",
     "service",
     "sorting",
@@ -277,6 +279,8 @@ def read_facts(facts: str, files: str = "") -> Facts:
     """Read what ``FACTS`` and, if it was asked, ``FILES`` answered."""
     told = json.loads(facts)
     told["streams"] = bool(told["streams"])
+    # A replica's keeper looks after its slots, and nothing about a replica may stop an operation.
+    told["slots"] = [slot for slot in told.get("slots", ()) if not slot["name"].startswith(REPLICA_PREFIX)]
     return Facts(**told, files=json.loads(files) if files else None)
 
 

@@ -13,6 +13,7 @@ from tuchanka.services.extensions import Extensions, Jobs
 from tuchanka.services.heartbeat import Heartbeat
 from tuchanka.services.monitor import MonitorService
 from tuchanka.services.proxy.service import ProxyService
+from tuchanka.services.replicas import ReplicaService
 from tuchanka.services.store.service import StoreService
 from tuchanka.services.tls import TlsService
 from tuchanka.services.zabbix.service import ZabbixAgents, ZabbixService
@@ -23,7 +24,7 @@ SERVICES: tuple[Service, ...] = (
     *(StoreService(), RepositoryService(), ArchiveService()),
     *(KdcService(), DirectoryService(), AccountsService()),
     *(ZabbixService(), ZabbixAgents(), MonitorService()),
-    *(ProxyService(), Jobs()),
+    *(ProxyService(), Jobs(), ReplicaService()),
 )
 
 WEEK_S = 7 * 86400

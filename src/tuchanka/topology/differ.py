@@ -11,7 +11,7 @@ from tuchanka.topology.key import ChangeKind, Key, key_of
 from tuchanka.topology.types import Topology
 
 # Tables of the file that are keyed by a name. Every other list keeps its numbers.
-BY_NAME = ("sites", "services", "clusters", "nodes", "instances", "receivers")
+BY_NAME = ("sites", "services", "clusters", "nodes", "instances", "receivers", "replicas")
 # The name of the file says nothing about the lab, and the file nothing about the version that has made it.
 LEFT_OUT = (
     "source",

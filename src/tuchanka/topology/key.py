@@ -12,6 +12,7 @@ ChangeKind: TypeAlias = Literal[
     "repository",  # the archive is copied to another repository host, or to another directory there
     "VIP",  # the primary's is added or removed, under the same conditions as the next kind
     "proxy",  # added, removed or reconfigured, together with its packages, secrets and units
+    "replicas",  # added, removed or reconfigured; a replica that does not answer is updated later
     "standby VIPs",  # added or removed, unless a certificate or a service names the VIPs
     "directory",  # only to another spelling of the same path
     "on servers",  # in place on servers, never in a lab

@@ -87,7 +87,7 @@ NOT_ADOPTED: Words = dict.fromkeys(
     ("data_directory", "wal_directory"),
     ("is not valid for an adopted cluster", "remove the key, and set the data directory in found.data"),
 ) | dict.fromkeys(
-    ("data_from", "proxy", "role_check", "requires"),
+    ("data_from", "proxy", "role_check", "requires", "replicas"),
     ("needs the table [network]", "add it, with the subnet of the nodes and the VIP"),
 )
 LARGEST_LAB_DISK = 2**40
@@ -210,6 +210,8 @@ def _contradictions(model: Table) -> Iterator[Problem]:
     yield from _accounts_contradictions(model)
     for name, cluster in model.clusters.items():
         yield from _fencing_contradictions(dotted(("clusters", name, "fencing")), cluster, model)
+        for replica, its in cluster.replicas.items():
+            yield from _site(model, its.site, dotted(("clusters", name, "replicas", replica, "site")))
         numbers = _numbers(cluster)
         for node, its in cluster.nodes.items():
             yield from _site(model, its.site, dotted(("clusters", name, "nodes", node, "site")))
@@ -255,6 +257,7 @@ def _of_servers(model: Table) -> Iterator[Problem]:
         if own.found
     }
     others = [*model.services, *([model.witness.name] if model.witness else [])]
+    others += (replica for cluster in model.clusters.values() for replica in cluster.replicas)
     for key, node in named.items():
         if node and node not in nodes and not (key.startswith("ssh") and node in others):
             yield Problem(key, f"there is no node {shown(node)}", f"choose from: {', '.join(nodes)}")
@@ -501,6 +504,7 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
         instances=instances,
         fencing=_fencing(cluster, model, folder),
         patroni=patroni,
+        replicas=tuple(_build(table, name=replica) for replica, table in sorted(cluster.replicas.items())),
         reset_factor=UNMEASURED_FACTOR if is_deployed_to_servers else model.limits.watchdog_factor,
     )
     return made

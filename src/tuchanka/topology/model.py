@@ -10,11 +10,13 @@ from pydantic import BaseModel, ConfigDict, Field, create_model
 
 from tuchanka.topology import failover, found, machines, monitoring, network, requirements, services, types, values
 from tuchanka.topology.key import Key, default_of, key_of
+from tuchanka.topology.replicas import Replica
 
 TABLES: Mapping[type, str] = {
     network.Site: "``[sites.SITE]``.",
     network.Proxy: "``proxy``.",
     types.Node: "``[clusters.CLUSTER.nodes.NODE]``.",
+    Replica: "``[clusters.CLUSTER.replicas.NAME]``.",
     network.Witness: "``[witness]``.",
     services.ServiceMachine: "``[services.NAME]``.",
     types.Vip: "``primary_vip`` and each of ``standby_vips``.",

@@ -19,6 +19,7 @@ from tuchanka.topology.key import Key
 from tuchanka.topology.machines import ACCEPT_SYSTEMS, Libvirt, Limits, Ssh
 from tuchanka.topology.monitoring import METRICS, NOTIFY, Metrics, Notify
 from tuchanka.topology.network import ANYWHERE, Network, Proxy, Site, Witness
+from tuchanka.topology.replicas import Replica
 from tuchanka.topology.requirements import Requirements
 from tuchanka.topology.services import Accounts, Archive, Heartbeat, Job, ServiceMachine
 from tuchanka.topology.single_server import Inheritance
@@ -76,7 +77,7 @@ class Node:
     ] = 0
 
 
-AnyMachine: TypeAlias = Node | Witness | ServiceMachine
+AnyMachine: TypeAlias = Node | Witness | ServiceMachine | Replica
 
 
 @dataclass(frozen=True, slots=True)
@@ -379,6 +380,16 @@ class Cluster:
     ] = "manual"
     found: Annotated[FoundCluster | None, Key("adopted clusters only: the existing quorum or DCS settings")] = None
     reset_factor: float = 1.0
+    replicas: Annotated[
+        tuple[Replica, ...],
+        Key(
+            "a table for each replica outside the failover set; NAME is a host name",
+            names="HostName",
+            default={},
+            most=8,
+            all_keys="replicas",
+        ),
+    ] = ()
 
     @property
     def heals_itself(self) -> bool:
@@ -570,9 +581,23 @@ class Topology:
 
     @property
     def machines(self) -> tuple[AnyMachine, ...]:
-        """Every machine, cluster by cluster; those that keep no instance last: the witness, then the services'."""
+        """Every machine, cluster by cluster; then the witness, the services' machines and the replicas."""
         nodes = [node for cluster in self.clusters for node in cluster.nodes]
-        return (*nodes, *([self.witness] if self.witness else ()), *self.services)
+        return (*nodes, *([self.witness] if self.witness else ()), *self.services, *self.replicas)
+
+    @property
+    def replicas(self) -> tuple[Replica, ...]:
+        """The replicas of all clusters. No operation on a cluster waits for them."""
+        return tuple(replica for cluster in self.clusters for replica in cluster.replicas)
+
+    def is_replica(self, name: str) -> bool:
+        """Say whether the machine is a replica."""
+        return any(replica.name == name for replica in self.replicas)
+
+    def find_replica(self, name: str) -> tuple[Cluster, Replica]:
+        """Return the replica called ``name``, after its cluster."""
+        replica = _named("replica", name, self.replicas)
+        return next(cluster for cluster in self.clusters if replica in cluster.replicas), replica
 
     @property
     def bmcs(self) -> dict[str, IPv4Address]:

@@ -20,6 +20,7 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
 from tuchanka.machines.systems.server_files import render_server_files
 from tuchanka.measure.events.journal import JournalRule
+from tuchanka.postgres.replica_files import render_replica_files
 from tuchanka.services import registry
 from tuchanka.topology.traits import NAMES, StackName
 from tuchanka.topology.types import Cluster, Instance, Topology
@@ -101,6 +102,7 @@ def stacks_of(topology: Topology) -> tuple[Stack, ...]:
 def machine_files(topology: Topology, name: str) -> dict[str, File]:
     """Return path → file of one machine, without its secrets. Pure."""
     files = system_files(topology, topology.machine(name)) | registry.files(topology, name)
+    files |= render_replica_files(topology, name)
     for stack in stacks_of(topology):
         files |= stack.render_files(topology, name)
     return files | render_server_files(topology, name, files.keys())

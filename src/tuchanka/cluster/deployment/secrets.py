@@ -230,7 +230,8 @@ def certificate_files(folder: StateFolder, topology: Topology, machine: AnyMachi
         _make_certificate(certificate, key, machine.name, extensions, by=ca)
     ours = File(key.read_text(), mode=0o600)
     proxied = list_proxied(topology, machine.name)
-    if topology.is_node(machine.name) or proxied or (topology.archive and topology.archive.host == machine.name):
+    has_postgres = topology.is_node(machine.name) or topology.is_replica(machine.name)
+    if has_postgres or proxied or (topology.archive and topology.archive.host == machine.name):
         ours = replace(ours, mode=0o640, group="postgres")
     files = {TLS_CERTIFICATE: File(certificate.read_text() + ca.read_text()), TLS_KEY: ours}
     for cluster in (topology.cluster_with_instance(instance.name) for instance in proxied):

@@ -34,6 +34,7 @@ def make_settings(topology: Topology, node: str) -> MonitorSettings:
     )
     # A measured watchdog changes the factor without a change of the topology.
     cluster = replace(cluster, instances=instances, fencing=replace(cluster.fencing, devices=devices), reset_factor=1)
+    cluster = replace(cluster, replicas=tuple(replace(replica, settings={}) for replica in cluster.replicas))
     if metrics:
         named = (list_trusted_subnets(topology) if name == "subnet" else (name,) for name in metrics.client_networks)
         metrics = replace(metrics, client_networks=tuple(str(network) for networks in named for network in networks))

@@ -81,6 +81,7 @@ def _keys(topology: Topology, version: int) -> Iterator[str]:
 def _names(topology: Topology) -> Iterator[tuple[str, str, str]]:
     keys = {node.name: f"clusters.{c.name}.nodes.{node.name}" for c in topology.clusters for node in c.nodes}
     keys |= {machine.name: f"services.{machine.name}" for machine in topology.services}
+    keys |= {own.name: f"clusters.{c.name}.replicas.{own.name}" for c in topology.clusters for own in c.replicas}
     for machine in topology.machines:
         if len(machine.name) > NAME_LONGEST:
             what = "the machine's socket paths would exceed Linux's length limit"

@@ -15,6 +15,7 @@ from tuchanka.manage.apply.planning.model import Obstacle, Plan
 from tuchanka.manage.apply.planning.steps import AT_LEAST, is_taken
 from tuchanka.manage.apply.planning.wanted import parse_settings
 from tuchanka.node.postgres.psql import psql
+from tuchanka.node.slots.rules import name_replica
 from tuchanka.postgres.known import amount
 from tuchanka.topology.types import Instance, Topology
 
@@ -49,7 +50,7 @@ async def find_replicas(
     """
     query = REPLICAS.format(
         role=literal(instance.paths.replicator),
-        nodes=_format_array(instance.nodes),
+        nodes=_format_array((*instance.nodes, *(name_replica(own.name) for own in deployment.topology.replicas))),
         joining=_format_array(
             f"{name}@{deployment.topology.machine(node).address}" for node, name in (joining or {}).items()
         ),

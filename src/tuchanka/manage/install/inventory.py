@@ -54,6 +54,7 @@ def list_ports(topology: Topology, machine: str) -> tuple[Port, ...]:
         ports += configuration_of(cluster).list_ports(topology, cluster, machine)
     for instance in instances_on(topology, machine):
         callers, networks = list_callers(instance), client_networks(topology, instance)
+        callers += tuple(replica.name for replica in topology.cluster_of(machine).replicas)
         key = f"{_find_key(topology, instance)}.port"
         ports.append(Port(instance.port, "PostgreSQL", callers, networks, key, instance.name))
     ports += (port for service in registry.used(topology) for port in service.list_ports(topology, machine))

@@ -18,7 +18,7 @@ from tuchanka.cluster.deployment.system import ENABLE, system_files
 from tuchanka.machines.base import Bmc, LiveSnapshots, Machine, Node, come_to_rest, make_ready
 from tuchanka.machines.systems import system_of
 from tuchanka.machines.systems.server_files import NOTE_DRIVER
-from tuchanka.manage.install.needs import needs_authority, needs_of
+from tuchanka.manage.install.needs import instances_on, needs_authority, needs_of
 from tuchanka.manage.install.own_files import (
     PROXY_READERS,
     certificates_in,
@@ -37,6 +37,7 @@ from tuchanka.services.archive.service import PASSPHRASE, archived_here, secrets
 from tuchanka.services.base import DIRECTORY_CA
 from tuchanka.services.node_package import LINK, render_package
 from tuchanka.services.proxy.service import locate_tls_file
+from tuchanka.services.replicas import view_as_node
 from tuchanka.stacks.common.instance import replicator_files
 from tuchanka.stacks.common.replication_tls import prepare_node
 from tuchanka.topology.endpoint import list_proxied
@@ -183,6 +184,12 @@ async def prepare(topology: Topology, machine: Node) -> None:
 
 def all_secrets(deployment: Deployment, name: str) -> dict[str, File]:
     """Return path → file of a machine's secrets and certificates, but for those of its stack."""
+    if deployment.topology.is_replica(name):
+        view = deployment.at(view_as_node(deployment.topology, name))
+        of_archive = archive_secrets(view, view.topology.archive) if view.topology.archive else {}
+        return (
+            service_files(deployment, name) | replicator_files(view, name) | of_archive | render_own_confs(view, name)
+        )
     return service_files(deployment, name) | (
         secret_files(deployment, name) if deployment.topology.is_node(name) else {}
     )
@@ -196,11 +203,14 @@ def finish(topology: Topology, name: str) -> str:
         else [NOTE_DRIVER]
     )
     units = [*registry.units(topology, name)]
+    instances = (
+        topology.find_replica(name)[0].instances if topology.is_replica(name) else instances_on(topology, name)
+    )
+    if copies := [instance.paths for instance in instances]:
+        parents = [directories.parent_of(path) for paths in copies for path in (paths.config, *paths.storage)]
+        lines.append(directories.script_lines("data", [*parents, *(paths.config for paths in copies)]))
     if topology.is_node(name):
         cluster = topology.cluster_of(name)
-        if copies := [instance.paths for instance in cluster.instances if name in instance.nodes]:
-            parents = [directories.parent_of(path) for paths in copies for path in (paths.config, *paths.storage)]
-            lines.append(directories.script_lines("data", [*parents, *(paths.config for paths in copies)]))
         units += blueprint_of(cluster.stack).units_on_boot(cluster)
     if units:
         lines.append(f"{ENABLE} {' '.join(units)}")

@@ -10,6 +10,7 @@ from tuchanka.services.archive.repository import RepositoryService, is_repositor
 from tuchanka.services.archive.service import with_version
 from tuchanka.services.monitor import has_monitor
 from tuchanka.services.proxy.service import ProxyService, is_pooled
+from tuchanka.services.replicas import view_as_node
 from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.types import Instance, Topology
 
@@ -41,7 +42,9 @@ def needs_authority(topology: Topology, machine: str) -> bool:
     """Say whether a machine gets the certificate of the deployment's CA."""
     is_service = any(server.name == machine for server in topology.services)
     is_service |= bool(find_hosting_needs(topology, machine).packages)
-    is_needed = topology.is_node(machine) or is_service or topology.environment.owns_machines
+    is_needed = (
+        topology.is_node(machine) or topology.is_replica(machine) or is_service or topology.environment.owns_machines
+    )
     return is_needed and bool(registry.certified(topology))
 
 
@@ -56,6 +59,8 @@ def needs_of(topology: Topology, machine: str) -> Needs:
     clusters = [cluster for cluster in topology.clusters if machine in needed_by(topology, [cluster])]
     every = [*(configuration_of(cluster).needs(topology, cluster, machine) for cluster in clusters), hosting]
     packages = [name for needs in every for name in needs.packages]
+    if topology.is_replica(machine):  # it needs all that a node needs, except for the stack
+        topology = view_as_node(topology, machine)
     for instance in instances_on(topology, machine):
         names = (known.server, *filter(None, map(known.extensions(instance.postgresql).get, instance.extensions)))
         names += instance.inherited.packages if instance.inherited else ()

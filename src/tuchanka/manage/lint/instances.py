@@ -1,6 +1,7 @@
 """What an instance needs on its nodes, and what is lost or blocked: ports, replication, settings, archive. Pure."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from tuchanka.node.slots.rules import SLOT_PARAMETERS
 from tuchanka.postgres import log_files
@@ -55,6 +56,9 @@ CONNECTIONS = (("max_connections", "100"), ("superuser_reserved_connections", "3
 def settings_keep_guarantees(topology: Topology) -> Iterator[Remark]:
     """Settings don't weaken what trials promise, unless ``accept`` says that it is meant."""
     for cluster in topology.clusters:
+        for replica in cluster.replicas:
+            copy = replace(cluster.instances[0], settings=replica.settings)
+            yield from _values(topology, f"clusters.{cluster.name}.replicas.{replica.name}", copy)
         for instance in cluster.instances:
             key = instance_key(cluster, instance)
             yield from _weaknesses(key, instance)

@@ -18,6 +18,7 @@ def _host_names(topology: Topology) -> Iterator[tuple[str, str]]:
     for cluster in topology.clusters:
         for node in cluster.nodes:
             yield f"clusters.{cluster.name}.nodes.{node.name}", node.name
+        yield from ((f"clusters.{cluster.name}.replicas.{own.name}", own.name) for own in cluster.replicas)
         for instance in cluster.instances:
             key = instance_key(cluster, instance)
             yield f"{key}.primary_vip.name", instance.primary_vip.name
@@ -36,6 +37,7 @@ def _target_names(topology: Topology) -> Iterator[tuple[str, str]]:
         yield f"clusters.{cluster.name}", cluster.name
         for node in cluster.nodes:
             yield f"clusters.{cluster.name}.nodes.{node.name}", node.name
+        yield from ((f"clusters.{cluster.name}.replicas.{own.name}", own.name) for own in cluster.replicas)
 
 
 def _instance_names(topology: Topology) -> Iterator[tuple[str, str]]:
@@ -74,6 +76,9 @@ def _addresses(topology: Topology) -> Iterator[tuple[str, str, IPv4Address, IPv4
             yield f"{key}.address", node.name, node.address, subnet
             if node.bmc:
                 yield f"{key}.bmc", f"the BMC of {node.name}", node.bmc, subnet
+        for replica in cluster.replicas:
+            key = f"clusters.{cluster.name}.replicas.{replica.name}.address"
+            yield key, replica.name, replica.address, topology.subnet_of(replica.name)
         for instance in cluster.instances:
             key, subnet = instance_key(cluster, instance), topology.subnet_of(instance.home)
             if instance.has_vip:
@@ -95,7 +100,8 @@ def addresses_are_unique(topology: Topology) -> Iterator[Remark]:
 def addresses_are_inside(topology: Topology) -> Iterator[Remark]:
     """Every address is one of the hosts of its site's subnet: otherwise no node could hold it."""
     for key, name, address, subnet in _addresses(topology):
-        if not topology.environment.owns_network and key in {"network.host", "witness.address"}:
+        may_be_routed = key in {"network.host", "witness.address"} or topology.is_replica(name)
+        if not topology.environment.owns_network and may_be_routed:
             continue  # a third site is often routed
         if address not in subnet:
             what = f"the address {address} of {name} is outside the network {subnet}"

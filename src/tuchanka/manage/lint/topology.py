@@ -32,6 +32,7 @@ from tuchanka.manage.lint.machines import (
 )
 from tuchanka.manage.lint.monitoring import check_monitoring
 from tuchanka.manage.lint.ownership import check_ports
+from tuchanka.manage.lint.replicas import check_replicas
 from tuchanka.topology.remarks import Remark
 from tuchanka.topology.types import Topology
 
@@ -58,6 +59,7 @@ CHECKS: tuple[Callable[[Topology], Iterator[Remark]], ...] = (
     archive_is_of_use,
     zabbix_can_read_clusters,
     check_monitoring,
+    check_replicas,
     timing_rules_hold,
 )
 OF_LABS = (time_zone_is_there, locale_is_there, addresses_are_inside, subnets_fit, settings_of_services_are_theirs)

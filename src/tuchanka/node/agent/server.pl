@@ -153,7 +153,8 @@ sub take_password {
 
 # Records the addresses of the streaming standbys for first aid, which needs them when the primary is down.
 sub note_successors {
-    my $streams  = q{SELECT coalesce( host( client_addr ), '-' ) FROM pg_stat_replication WHERE state = 'streaming'};
+    my $streams  = q{SELECT coalesce( host( client_addr ), '-' ) FROM pg_stat_replication
+        WHERE state = 'streaming' AND NOT starts_with( application_name, 'replica_on_' )};
     my @rows     = fetch_rows("$streams UNION SELECT 'asked'") or return;
     my @standbys = grep { $_ ne 'asked' } map { $_->[0] } @rows;
     return unlink $SUCCESSORS if !@standbys;

@@ -13,6 +13,7 @@ from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import cannot_ask, find_newest_timeline, info, list_timelines, read_way
 from tuchanka.node.archive.outage import outlast_outage
+from tuchanka.node.archive.pgbackrest import Backup
 from tuchanka.node.postgres import data_files, pg_ctl, storage
 from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.work_state import Note, ignore_note
@@ -173,7 +174,12 @@ async def delta_restore(machine: Runner, paths: InstancePaths, note: Note = igno
     if backup is None:
         what = f"{paths.instance} has no backup from which timeline {way.timeline} can be reached"
         raise DeploymentError(what, where=machine.name, hint="run the command again", code="timeline-unreachable")
-    options = [f"--set={backup.label}", f"--target-timeline={way.timeline}", "--type=standby"]
+    await restore_standby(machine, paths, backup, way.timeline, note)
+
+
+async def restore_standby(machine: Runner, paths: InstancePaths, backup: Backup, timeline: int, note: Note) -> None:
+    """Make the data a standby's copy of this backup."""
+    options = [f"--set={backup.label}", f"--target-timeline={timeline}", "--type=standby"]
     await pg_ctl.stop(machine, paths, check=False)  # pgBackRest refuses the postmaster.pid that a power cut has left
     await mark_half_changed(machine, paths)
     finish = strip_command(paths), unmark_command(paths)

@@ -16,6 +16,7 @@ from tuchanka.node.postgres.work_state import Note
 from tuchanka.node.postgres.work_unit import wait_for_work
 from tuchanka.node.rejoin import files, head_start, older_peers, state
 from tuchanka.node.rejoin.decision import Decision, NodeFacts, State
+from tuchanka.node.replica.gate import check_start
 from tuchanka.node.restore.facts import CopySeen, Seen, ServerSeen
 from tuchanka.node.restore.local import START_S, LocalRestorer
 from tuchanka.node.restore.node_state import KeptInstance, NodeSettings, ask
@@ -56,6 +57,7 @@ class Actor(LocalRestorer):
                 await self.stop_services([files.SHOWN] if "shown" in own.units else [])
                 await self.carry_out(await self.plan())
             case _:
+                await check_start(self.machine)
                 await self._start(decision, own, copies)
 
     async def _start(self, decision: Decision, own: NodeFacts, copies: Mapping[str, CopySeen]) -> None:

@@ -3,11 +3,11 @@
 import json
 import os
 import sys
+from collections.abc import Collection
 from contextlib import closing, suppress
 from pathlib import Path
 
 from tuchanka.node.session import Session
-from tuchanka.node.slots.rules import STREAM_SLOT
 
 WAS_PRIMARY = "tuchanka.was-primary"
 """A file in pg_replslot: PostgreSQL ignores it, and a base backup or pg_rewind removes it together with the slots."""
@@ -18,7 +18,7 @@ select (select string_agg(slot_name || pg_drop_replication_slot(slot_name)::text
   where slot_type = 'logical' and not active and not to_jsonb(slot) @> '{"synced": true}'
     and slot_name <> all ('{%s}'))
  from pg_stat_wal_receiver where status = 'streaming'"""
-DROP_STREAM_SLOTS = """
+DROP_PHYSICAL = """
 select pg_drop_replication_slot(slot_name) from pg_replication_slots
  where slot_type = 'physical' and not active and slot_name = any ('{%s}')"""
 
@@ -50,11 +50,12 @@ def drop_former_slots(sockets: str, port: int, data: Path) -> None:
         )
 
 
-def drop_stream_slots(sockets: str, port: int, data: Path) -> None:
-    """Drop the standbys' slots of an instance that no longer has ``failover_slots``."""
-    if names := [slot.name for slot in (data / "pg_replslot").iterdir() if slot.name.startswith(STREAM_SLOT)]:
+def drop_unwanted_slots(sockets: str, port: int, data: Path, prefix: str, wanted: Collection[str] = ()) -> None:
+    """Drop the physical slots with this prefix that the configuration no longer has."""
+    found = (slot.name for slot in (data / "pg_replslot").iterdir())
+    if names := [name for name in found if name.startswith(prefix) and name not in wanted]:
         with closing(Session(sockets, port, "slot-guard")) as session:
-            session.ask(DROP_STREAM_SLOTS % ",".join(names))
+            session.ask(DROP_PHYSICAL % ",".join(names))
 
 
 def _list_patroni_slots(data: Path) -> list[str]:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 STREAM_SLOT = "slot_sync_on_"
 """The prefix of the slots through which Pacemaker's standbys stream; Patroni has its own."""
+REPLICA_PREFIX = "replica_on_"
 SLOT_PARAMETERS = ("sync_replication_slots", "synchronized_standby_slots", "primary_slot_name")
 
 
@@ -55,3 +56,8 @@ def render_overrides(settings: SyncSettings, awaited: Collection[str], *, has_sl
     if has_slot and settings.own_slot:
         text += f"primary_slot_name = '{settings.own_slot}'\n"
     return text
+
+
+def name_replica(machine: str) -> str:
+    """Return the application name of a replica's stream, which is also the name of its slots."""
+    return f"{REPLICA_PREFIX}{machine.replace('-', '_')}"[:63]

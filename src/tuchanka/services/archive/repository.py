@@ -55,6 +55,9 @@ def repository_confs(topology: Topology) -> dict[str, str]:
         for node in cluster.nodes
         if (instances := archived_here(cluster, node.name))
     }
+    for cluster in topology.clusters:
+        if archived := [instance.name for instance in cluster.instances if instance.archive]:
+            stanzas |= {replica.name: archived for replica in cluster.replicas}
     archive = archive_of(topology)
     common = ["[global]", f"repo1-path={archive.path}", "log-level-console=warn", "log-level-file=off"]
     server = [f"lock-path={LOCKS}", f"tls-server-port={archive.port}", *server_options(stanzas), *KEEP_ALIVE]
@@ -91,6 +94,7 @@ class RepositoryService(Service):
         """Yield the server's port, which the nodes of all clusters use."""
         if is_repository_host(topology, machine):
             nodes = tuple(node.name for cluster in topology.clusters for node in cluster.nodes)
+            nodes += tuple(replica.name for replica in topology.replicas)
             yield Port(archive_of(topology).port, "the repository", nodes, key="archive.host")
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:

@@ -78,6 +78,8 @@ def read_hazards(instance: str, output: str) -> Hazards:
             age_s, _, failure = text.partition(" ")
             gauges["archive_waiting_seconds"] = float(age_s)
             reasons += _judge_backlog(float(age_s), failure.strip())
+        elif keyword in {"replica", "unwatched"}:
+            reasons.append(_describe_replica(text))
         elif keyword == "faulty":
             todo = f"repair the data, then run 'tuchanka archive backup {instance} --full'; good backups are kept"
             reasons.append(Reason("backup", f"has pages with wrong checksums in the backup {text}", todo))
@@ -93,6 +95,14 @@ def read_hazards(instance: str, output: str) -> Hazards:
                 says = f"has an archive whose {TITLES[keyword]} has failed ({outcome['problem']})"
                 reasons.append(Reason("backup", says, todo))
     return Hazards(tuple(reasons), gauges)
+
+
+def _describe_replica(finding: str) -> Reason:
+    """Word a line of the node's watch; there is no line if the watch has stopped."""
+    if not finding:
+        return Reason("replica", "has replicas that are not watched", "run 'systemctl status replica-watch' there")
+    name, _, problem = finding.partition(" ")
+    return Reason("replica", f"has the replica {name}, which {problem}", "run 'tuchanka replicas' for the cause")
 
 
 def _judge_backlog(age_s: float, failure: str) -> Iterator[Reason]:

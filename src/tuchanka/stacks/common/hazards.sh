@@ -12,6 +12,10 @@ done
 if [ -e "$archive-failed" ] && [ ! -e "$data/standby.signal" ]; then
     find "$archive-failed" -mmin +5 -exec sed 's/^/failed /' {} +
 fi
+replicas=${archive%archive}replicas
+if [ -e /etc/tuchanka/replica-watch.json ] && [ ! -e "$data/standby.signal" ] && [ -e "$replicas" ]; then
+    find "$replicas" -mmin +2 -printf 'unwatched\n' -o -exec sed 's/^/replica /' {} +
+fi
 
 read_served() { timeout 2 openssl s_client -starttls postgres -showcerts -connect "127.0.0.1:$port" < /dev/null; }
 read_push_failure() { sed -n 's/.*ERROR/ERROR/; /ERROR/,$ p' "${archive%archive}push-failed.said" | tr -s ' \n' ' '; }

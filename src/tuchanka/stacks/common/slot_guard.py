@@ -7,6 +7,7 @@ from dataclasses import asdict
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.node.postgres.replicator import verifying
+from tuchanka.node.slots.rules import name_replica
 from tuchanka.node.slots.timeouts import TimeoutSettings
 from tuchanka.postgres.logical_slots import TIMEOUT_OVERRIDES, derive_sync_settings
 from tuchanka.postgres.tls import offers_tls
@@ -51,6 +52,7 @@ def guard_files(
     instances, files = [], {}
     for instance in (instance for instance in cluster.instances if node in instance.nodes):
         slots, suffix = [slot_of(other) for other in instance.nodes if other != node], ""
+        slots += (name_replica(replica.name) for replica in cluster.replicas if not replica.delay_s)
         if sync := derive_sync_settings(instance, node, stack_has_slots=stack_has_slots):
             path = f"{SETTINGS}{instance.name}.json"
             files[path], suffix = File(json.dumps(asdict(sync), indent=2) + "\n"), f":{path}"

@@ -11,11 +11,13 @@ from tuchanka.machines.systems import system_of
 from tuchanka.node.archive.paths import SETTINGS as ARCHIVE_SETTINGS
 from tuchanka.node.postgres import own_files
 from tuchanka.node.postgres.replicator import trust_file
+from tuchanka.node.slots.rules import name_replica
 from tuchanka.postgres.config import instance_files
 from tuchanka.postgres.tls import listen_addresses, offers_tls
 from tuchanka.services.archive.service import PUSH_S, archived_here, programs_conf
 from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
 from tuchanka.services.node_package import CHOOSE_PYTHON, read_node_file, render_program
+from tuchanka.services.replicas import render_watch
 from tuchanka.services.templating import fill
 from tuchanka.stacks.common.slot_guard import guard_files
 from tuchanka.stacks.common.storage import storage_files
@@ -115,6 +117,7 @@ def node_files(topology: Topology, cluster: Cluster, name: str) -> dict[str, Fil
         files |= _instance(topology, cluster, instance, here)
         files |= render_guard_files(topology, cluster, instance, name)
         files |= storage_files(topology, instance, [InstanceNames(instance).patroni])
+    files |= render_watch(topology, name, {"patroni@.service": "patroni@*.service"})
     return files | guard_files(
         *(cluster, name, "patroni@.service", lambda member: member.replace("-", "_")),
         1000 * sender_timeout_s(settings_of(cluster)),
@@ -132,6 +135,7 @@ def _facts(topology: Topology, cluster: Cluster, instance: Instance, here: Node)
         "names": InstanceNames(instance),
         "instance": instance,
         "here": here,
+        "replica_slots": [name_replica(replica.name) for replica in cluster.replicas if not replica.delay_s],
         "members": members(topology, cluster),
         "client": CLIENT_PORT,
         "ca": PATRONI_CA,

@@ -51,6 +51,7 @@ def uri(
         bool, typer.Option("--unpooled", help="Bypass PgBouncer, for dumps, migrations, LISTEN and CDC.")
     ] = False,
     addresses: Annotated[bool, typer.Option("--addresses", help="Show IP addresses instead of DNS names.")] = False,
+    replica: Annotated[str | None, typer.Option(help="Connect to this replica.", show_default="none")] = None,
 ) -> None:
     """Show an instance's connection settings as a URI, and for JDBC, [bold]~/.pgpass[/] and the environment.
 
@@ -60,12 +61,15 @@ def uri(
     topology = with_recorded_factors(load_topology(call_of(context))[0])
     cluster = topology.cluster_with_instance(instance)
     found = cluster.instance(instance)
-    if read and found.has_vip and not found.standby_vips:
+    if read and not replica and found.has_vip and not found.standby_vips:
         raise InputError("has no standby VIP", where=instance, hint="omit --read, or add standby_vips")
     bypass = find_unpooled_endpoint(topology, found)
     endpoint = bypass if unpooled else find_endpoint(topology, found)
     attributes = endpoint.attributes
-    if read and found.standby_vips:
+    if replica:
+        _, host = replace(topology, clusters=(cluster,)).find_replica(replica)
+        read, endpoint, attributes = True, Endpoint("hosts", (host,), found.port), "any"
+    elif read and found.standby_vips:
         endpoint, attributes = Endpoint("vip", found.standby_vips[:1], found.port), "any"
     elif read:
         endpoint, attributes = (

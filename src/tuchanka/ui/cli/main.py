@@ -35,6 +35,7 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
         "serve": "serve",
         "clusters": "restore cluster",
         "operations": "switchover standby unstandby maintenance",
+        "replicas": "replicas",
         "moves": "move",
         "update": "update reboot",
         "upgrade": "upgrade",

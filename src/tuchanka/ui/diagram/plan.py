@@ -61,6 +61,8 @@ def sites(
             for one in topology.services
             if one.site == site.name
         )
+        replicas = (replica for replica in cluster.replicas if replica.site == site.name)
+        services += tuple(MachineBox(own.name, str(own.address), note="replica, without a vote") for own in replicas)
         if inside or voter or services:
             found.append(SiteBox(site.name, site.description, inside, voter, services))
     return tuple(found)

@@ -152,7 +152,10 @@ async def _retire_machine(transition: Transition, step: Step, change: int, progr
             note("unreachable, so left unchanged")
         elif deployment.topology.is_node(step.where):
             await machines.retire_node(deployment, step.where, change)
-        elif deployment.topology.machine(step.where) in deployment.topology.services:
+        elif deployment.topology.machine(step.where) in (
+            *deployment.topology.services,
+            *deployment.topology.replicas,
+        ):
             await machines.retire_service_machine(deployment, step.where)
         else:
             await machines.retire_witness(deployment, step.where)

@@ -86,7 +86,8 @@ class Plan:
     outdated files of each machine that an interrupted ``apply`` may not have put in force. ``warnings`` are risks
     that ``apply`` neither removes nor refuses. ``sizings`` are the settings that follow from memory and disks.
     ``inheritance`` is what ``apply`` records for the instances with ``data_from``; it may contain secrets.
-    In the clusters that are ``alone``, a synchronous pair is running alone.
+    In the clusters that are ``alone``, a synchronous pair is running alone. ``replicas`` maps each replica that
+    answers to the work that it needs, if any.
     """
 
     keys: tuple[str, ...] = ()
@@ -107,10 +108,13 @@ class Plan:
     alone: tuple[str, ...] = ()
     takeovers: tuple[Takeover, ...] = ()
     inheritance: Mapping[str, Inheritance] = field(default_factory=dict, repr=False)
+    replicas: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def empty(self) -> bool:
         """Whether nothing that could be observed differs from the topology."""
+        if any(self.replicas.values()):
+            return False
         return not (self.keys or self.differences or self.bare or self.new or self.migrations or self.unfinished)
 
 

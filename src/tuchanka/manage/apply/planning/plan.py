@@ -52,7 +52,7 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
     names = [
         one.name for one in topology.machines if one.name not in bare and "install" in deployment.stages(one.name)
     ]
-    wanted = [_render_wanted(deployment, name, topology, earlier) for name in names]
+    wanted = [_render_wanted(deployment, name, topology, earlier) for name in names if not topology.is_replica(name)]
     seen, silent = await observe_machines(with_topology(deployment, topology), topology, wanted)
     emptied = [one.machine for one in wanted if one.machine in seen and is_emptied(topology, one, seen[one.machine])]
     seen = {name: shown for name, shown in seen.items() if name not in emptied}

@@ -29,6 +29,9 @@ def _find_alternative(change: KeyChange, was: Topology, now: Topology) -> str:
     match change.kind:
         case "in place" | "proxy":
             alternative = ""
+        case "replicas":
+            is_moved = change.key.endswith(".address") and ".settings." not in change.key
+            alternative = "give the replica on the new machine a new name" if is_moved else ""
         case "on servers":
             alternative = (
                 f"{IN_A_LAB}, so {ANEW}" if now.environment.owns_machines else _judge_on_servers(change.key, was, now)

@@ -52,6 +52,7 @@ class Step:
         "hand over",
         "set aside",
         "retire",
+        "replica",
         "renew",
         "give secrets",
         "migrate",

@@ -99,7 +99,9 @@ def decide_steps(
     _refuse_conflicts(taken, left)
     update_order.refuse_mixed_programs(taken, left)
     lasting = narrow_to_lasting(now, earlier)
-    equips = any(change.kind in {"members", "services", "proxy", "machine", "repository"} for change in keys)
+    equips = any(
+        change.kind in {"members", "services", "proxy", "machine", "repository", "replicas"} for change in keys
+    )
     regroups = any(find_member_changes(cluster, earlier).regroups for cluster in running)
     regroups |= host_moves.is_witness_moved(earlier, now)
     files = _select_asked_files(plan, now, lasting, taken, equips=equips, regroups=regroups)
@@ -208,6 +210,7 @@ def _plan_proxies(
 ) -> Iterator[Step]:
     """Yield the steps that keep a proxy from running while the servers have no rules for it."""
     gone = {machine.name for other in earlier for machine in other.services if not now.has_machine(machine.name)}
+    gone |= {replica.name for other in earlier for replica in other.replicas if not now.has_machine(replica.name)}
     yield from (Step("retire", name) for name in sorted(gone))
     for instance in proxies.list_new_proxied(earlier[0], now, {*plan.new, *plan.idle}):
         for node in instance.nodes:
@@ -437,6 +440,7 @@ def _refuse_keys(plan: Plan, was: Topology, now: Topology, *, prune: bool) -> No
     for old in (one for cluster in was.clusters for one in cluster.instances if one.name in kept):
         gone += [old.primary_vip.name] if old.has_vip and not kept[old.name].has_vip else []
     gone += proxies.list_removed_endpoints(was, now, plan.new)
+    gone += (replica.name for replica in was.replicas if not now.is_replica(replica.name))
     if gone and not prune:
         hint = "pass --prune to confirm the removal"
         what = f"clients may still use {' and '.join(gone)}"

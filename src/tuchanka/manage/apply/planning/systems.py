@@ -26,7 +26,8 @@ async def identify_systems(servers: Servers) -> tuple[Topology, dict[str, Releas
         return name, await read_release(servers.machine(name))
 
     topology = servers.topology
-    answers, _ = await apart(*(identify(machine.name) for machine in topology.machines))
+    names = (machine.name for machine in topology.machines if machine not in topology.replicas)
+    answers, _ = await apart(*map(identify, names))
     family = next((release.family for _, release in answers if release.family), topology.family)
     if servers.is_deployed:
         return with_recorded_family(servers.path, topology), dict(answers)

@@ -13,7 +13,7 @@ from tuchanka.machines.systems.server_files import NOTE_DRIVER, is_server_file
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.node.archive.paths import KEPT as ARCHIVE_SCHEDULE
 from tuchanka.node.archive.paths import SETTINGS as ARCHIVE_SETTINGS
-from tuchanka.services import monitor
+from tuchanka.services import monitor, replicas
 from tuchanka.services.node_package import LINK
 from tuchanka.services.proxy import service as proxy
 from tuchanka.services.zabbix.monitored import MONITORED
@@ -78,6 +78,8 @@ def find_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:
     """Return what it takes to change a file on a machine."""
     if is_server_file(topology, path):
         return ChangeImpact("nothing", activation=f"systemctl daemon-reload; {NOTE_DRIVER}")
+    if replicas.is_watch_file(path):
+        return ChangeImpact("nothing", activation=replicas.ACTIVATION)
     if is_storage_file(path) or slot_guard.is_guard_file(path):
         activation = "systemctl daemon-reload" if is_storage_file(path) else slot_guard.ACTIVATION
         return ChangeImpact("nothing", activation=activation)

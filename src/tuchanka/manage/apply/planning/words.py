@@ -41,6 +41,7 @@ PLAIN = {
     "make": "install packages, files and secrets on {subjects}",
     "found": "create the instances in empty directories, and start the cluster",
     "replace": "rejoin {subjects}",
+    "replica": "{subjects}",
     "supply": "install {subjects}",
     "readdress": "get certificates for its new address",
     "move vote": "give the vote to the new witness; meanwhile there is no failover",

@@ -21,6 +21,7 @@ from tuchanka.services.archive import service
 from tuchanka.services.extensions import CRON
 from tuchanka.services.monitor import has_monitor
 from tuchanka.services.node_package import render_program
+from tuchanka.services.replicas import render_watch
 from tuchanka.services.templating import fill
 from tuchanka.services.zabbix.names import jobs_section
 from tuchanka.services.zabbix.service import LOOK_PROGRAM, ZabbixAgents
@@ -241,6 +242,7 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     )
     files |= archive_files(topology, cluster, machine, timing) | render_pair_files(cluster, machine, timing)
     files |= render_role_check_files(cluster, machine) | render_rejoin_files(cluster, machine)
+    files |= render_watch(topology, machine, {"pacemaker.service": "pacemaker.service"})
     if cluster.heals_itself:
         settings = add_rejoin_settings(node_settings(cluster, machine), topology, cluster, timing)
         files[node_state.SETTINGS] = File(write_settings(settings))
@@ -249,7 +251,11 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
         files |= render_monitor_files(
             topology, machine, "tuchanka.stacks.pacemaker.monitor", script, EVENT_RULES, ["corosync.service"]
         )
-    if topology.helpers.first_aid or any(instance.failover_slots for instance in cluster.instances):
+    if (
+        topology.helpers.first_aid
+        or cluster.replicas
+        or any(instance.failover_slots for instance in cluster.instances)
+    ):
         sender_timeout_ms = timing.wal_sender_timeout_ms if topology.helpers.first_aid else None
         files |= guard_files(cluster, machine, "pacemaker.service", slot_name, sender_timeout_ms)
     for instance in cluster.instances:

@@ -1,0 +1,101 @@
+"""The sequences of ``detach``: planned, after a disaster, and the rescue of a delayed replica."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+
+from tuchanka.api.call import Call
+from tuchanka.api.opening import load_topology, lock_deployment, lock_servers
+from tuchanka.api.running import run
+from tuchanka.base.errors import InputError
+from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.manage.operations.up import stop_cluster
+from tuchanka.manage.replicas import handover, promotion, rescue
+from tuchanka.manage.replicas.keepers import read_mark, write_mark
+from tuchanka.manage.replicas.marks import OLD_AUTHORITY
+from tuchanka.node.archive.target import make_target
+from tuchanka.node.replica.files import SUPERSEDED
+
+
+@dataclass(frozen=True, slots=True)
+class Detachment:
+    """What a detach does and loses; it is ``detached`` when that is done."""
+
+    cluster: str
+    steps: Sequence[str] = ()
+    losses: Sequence[str] = ()
+    detached: bool = False
+
+
+Review = Callable[[Detachment], bool]
+"""Shows a plan, and says whether it is carried out."""
+
+
+def detach_replica(call: Call, name: str, review: Review, *, is_disaster: bool) -> Detachment:
+    """Move the service to a promotable replica, which becomes a single server."""
+    topology, _ = load_topology(call)
+    cluster, replica = topology.find_replica(name)
+    if not (replica.promotable and topology.on_servers):
+        hint = "pass --at for a rescue" if replica.delay_s else "set promotable = true, and run 'tuchanka apply'"
+        raise InputError(
+            "only a promotable replica on servers can take over", where=name, hint=hint, code="unsupported"
+        )
+    servers = run(promotion.open_replica(topology, name))
+    if servers is None:
+        return Detachment(cluster.name, detached=True)
+    plan = Detachment(cluster.name, [f"{name}: promote the replica, and leave it as a plain PostgreSQL service"])
+    if run(read_mark(servers.machine(name), OLD_AUTHORITY)):
+        plan = replace(plan, detached=review(plan))
+    else:
+        plan = _abandon(call, servers, name, plan, review) if is_disaster else _hand_over(call, name, plan, review)
+    if plan.detached:
+        with call.frontend.show_progress() as progress:
+            run(promotion.finish_detach(servers, name, progress))
+    return plan
+
+
+def _hand_over(call: Call, name: str, plan: Detachment, review: Review) -> Detachment:
+    with lock_servers(call) as servers:
+        first = f"{plan.cluster}: stop the cluster for good", f"{name}: replay all WAL, so that no commit is lost"
+        plan = replace(plan, steps=[*first, *plan.steps], losses=run(handover.check_planned(servers, name)))
+        if not review(plan):
+            return plan
+        with call.frontend.show_progress() as progress:
+            run(handover.hand_over(servers, name, progress))
+        run(promotion.commit_detach(servers, name, calls_nodes=False))
+    return replace(plan, detached=True)
+
+
+def _abandon(call: Call, servers: Servers, name: str, plan: Detachment, review: Review) -> Detachment:
+    """The lock is on the nodes, so a disaster has none. The nodes may have returned while the question was open."""
+    with call.frontend.show_progress() as progress, progress.step("inspect", name) as note:
+        plan = replace(plan, losses=run(handover.check_disaster(servers, name, note)))
+    if not review(plan):
+        return plan
+    with call.frontend.show_progress() as progress:
+        with progress.step("inspect", plan.cluster):
+            nodes = run(handover.refuse_primaries(servers, name))
+        run(promotion.commit_detach(servers, name, calls_nodes=True))
+        for node in nodes:
+            run(write_mark(node, SUPERSEDED, name))
+            run(stop_cluster(servers, servers.topology.cluster(plan.cluster), progress, [node]))
+    return replace(plan, detached=True)
+
+
+def rescue_replica(call: Call, name: str, time: str, review: Review) -> Detachment:
+    """Recover a delayed replica to a time, as an isolated copy."""
+    topology, _ = load_topology(call)
+    cluster, replica = topology.find_replica(name)
+    at = make_target(at=time, position=None, latest=False, timezone=topology.timezone).at
+    if not (replica.delay_s and at):
+        hint = "run 'tuchanka archive restore' for an earlier time"
+        raise InputError(
+            "has no delay, so it has already replayed that time", where=name, hint=hint, code="unsupported"
+        )
+    plan = Detachment(cluster.name, [f"{name}: recover to {rescue.format_target(at)}, and serve an isolated copy"])
+    with lock_deployment(call) as deployment:
+        run(rescue.check_rescue(deployment, name, at))
+        if not review(plan):
+            return plan
+        with call.frontend.show_progress() as progress:
+            run(rescue.rescue_replica(deployment, name, at, progress))
+    return replace(plan, detached=True)

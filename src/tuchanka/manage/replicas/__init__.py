@@ -1,0 +1,1 @@
+"""Installs, restores and detaches the replicas outside the failover set."""

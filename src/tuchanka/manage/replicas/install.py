@@ -1,0 +1,95 @@
+"""Brings a replica's machine to the topology, from any state. No step here concerns the cluster's service."""
+
+from collections.abc import Iterable
+
+from tuchanka.base.files import File
+from tuchanka.cluster.contract.stack import find_primary_node, machine_files
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.machines.base import Node, make_ready
+from tuchanka.manage.apply.acting.files import write_files
+from tuchanka.manage.install import machines, pipeline
+from tuchanka.manage.install.firewall import has_firewall, list_openings, open_ports
+from tuchanka.manage.install.supplies import supply_joining_node
+from tuchanka.manage.replicas import keepers
+from tuchanka.manage.replicas.marks import FORGET
+from tuchanka.manage.replicas.survey import COMPLETE, find_differing
+from tuchanka.node.postgres.replicator import trust_file
+from tuchanka.node.replica import files
+from tuchanka.node.replica.server import stop_server
+from tuchanka.postgres.config import APPLY_NONLOCAL_BIND
+from tuchanka.postgres.replica_files import make_replica_settings
+from tuchanka.services.replicas import view_as_node
+
+FLUSH_S = 900.0
+
+
+async def update_replicas(deployment: Lab | Servers, names: Iterable[str], progress: Progress) -> None:
+    """Install or update these replicas; a new copy is awaited."""
+    for name in names:
+        if isinstance(deployment, Lab):
+            if "install" not in deployment.stages(name):
+                await pipeline.make_machines(deployment, [name], progress)
+            await make_ready(deployment.machine(name))
+        with progress.step("replica", name) as note:
+            await _update_replica(deployment, name, note)
+
+
+async def _update_replica(deployment: Lab | Servers, name: str, note: Note) -> None:
+    topology, machine = deployment.topology, deployment.machine(name)
+    cluster, secrets = topology.find_replica(name)[0], machines.all_secrets(deployment, name)
+    was = await keepers.read_mark(machine, files.SETTINGS)
+    if not was or "install" not in deployment.stages(name):
+        deployment.keep_stages(name, ("create",))
+        await machine.run(["sh", "-ec", FORGET])
+        await machines.install(deployment, machine, note)
+        await machine.run(["sync", "--file-system", "/etc", "/usr", "/var/lib"], timeout=FLUSH_S)
+        deployment.keep_stages(name, ("create", "install"))
+    for instance in cluster.instances:
+        primary = deployment.machine(await find_primary_node(deployment, cluster, instance))
+        if trusted := await keepers.read_mark(primary, trust_file(instance.name)):
+            secrets[trust_file(instance.name)] = File(f"{trusted}\n")
+    paths = await find_differing(machine, machine_files(topology, name) | secrets)
+    if not paths and await keepers.read_mark(machine, COMPLETE):
+        return
+    await machine.run(["rm", "-f", COMPLETE])
+    await _supply(deployment, machine, note)
+    if was:
+        await _stop_changed_servers(machine, files.parse_replica_settings(was), make_replica_settings(topology, name))
+    await write_files(machine, topology, paths, secrets)
+    await machines.prepare(topology, machine)
+    reload = f"systemctl daemon-reload; systemctl try-reload-or-restart '{files.SERVER.format('*')}'"
+    await machine.run(["sh", "-ec", f"{APPLY_NONLOCAL_BIND}; {reload}; systemctl start {files.TARGET}"])
+    for instance in cluster.instances:
+        is_standby = ["test", "-e", f"{instance.paths.data}/standby.signal"]
+        if was and not (await machine.run(is_standby, check=False)).status:
+            await keepers.restart_keeper(machine, instance)
+        else:
+            await keepers.request_restore(deployment, name, instance, "restore", note)
+    await keepers.write_mark(machine, COMPLETE, "yes")
+
+
+async def _supply(deployment: Lab | Servers, machine: Node, note: Note) -> None:
+    """Give the replica its packages and open ports, and the libraries, locales and files that the databases use."""
+    topology, name = deployment.topology, machine.name
+    if topology.environment.has_mirror:
+        await machines.install_packages(topology, machine, note)
+    if await has_firewall(topology, machine):
+        await open_ports(topology, machine, "only", list_openings(topology, name))
+    view = deployment.at(view_as_node(topology, name))
+    for instance in view.topology.clusters[0].instances:
+        note(await supply_joining_node(view, instance, name, [node for node in instance.nodes if node != name]))
+
+
+async def _stop_changed_servers(machine: Node, was: files.ReplicaSettings, now: files.ReplicaSettings) -> None:
+    """Stop the servers whose command line changes, and those of removed instances; the data stays."""
+    staying = {(kept.name, kept.postgresql, kept.port) for kept in now.instances}
+    for kept in was.instances:
+        if (was.delay_s, was.limits) != (now.delay_s, now.limits) or (
+            kept.name,
+            kept.postgresql,
+            kept.port,
+        ) not in staying:
+            await machine.run(["systemctl", "stop", files.KEEPER.format(kept.name)])
+            await stop_server(machine, kept)

@@ -1,0 +1,79 @@
+"""The marks that keep a cluster and its replicas from both serving, and a replica from discarding the only copy."""
+
+import uuid
+
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.waiting import together
+from tuchanka.cluster.contract.stack import stack_of
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.secrets import authority
+from tuchanka.machines.base import Node
+from tuchanka.manage.replicas.keepers import find_silence, read_mark, read_reports, write_mark
+from tuchanka.node.replica import files
+from tuchanka.topology.types import Cluster
+
+DETACHED = "/var/lib/detached-replica"
+"""The directory that outlives the installation on a detached replica."""
+OLD_AUTHORITY = f"{DETACHED}/superseded.pem"
+"""The CA of the superseded deployment, which identifies that deployment. It is written before the promotion."""
+HERALD_UNIT = "detached-replica.service"
+FORGET = f"""\
+[ -e {DETACHED} ] || exit 0
+[ ! -e /etc/systemd/system/{HERALD_UNIT} ] || systemctl disable --quiet --now {HERALD_UNIT}
+rm -rf /etc/systemd/system/{HERALD_UNIT} {DETACHED}
+"""
+
+
+async def list_answering(machines: tuple[Node, ...]) -> list[Node]:
+    """Return the machines that answer soon."""
+    silences = await together(*map(find_silence, machines))
+    return [machine for machine, silence in zip(machines, silences, strict=True) if not silence]
+
+
+async def permit_start(deployment: Deployment, cluster: Cluster) -> list[str]:
+    """Refuse an administrator's start beside a detached replica, and cancel a detach that has not promoted yet.
+
+    Return the promotable replicas that do not answer.
+    """
+    promotable = tuple(deployment.machine(replica.name) for replica in cluster.replicas if replica.promotable)
+    if not (promotable and deployment.topology.on_servers):
+        return []
+    state = await stack_of(cluster).observe(deployment, cluster)
+    nodes = [deployment.machine(node.name) for node in state.nodes if not node.silent]
+    marked = {*await together(*(read_mark(node, files.SUPERSEDED) for node in nodes))} - {""}
+    if not marked and all(instance.primary for instance in state.instances):
+        return []
+    answering, own = await list_answering(promotable), authority(deployment.folder, deployment.topology).read_text()
+    for replica in answering:
+        is_detached = await read_mark(replica, OLD_AUTHORITY) == own.strip()
+        if is_detached or (replica.name in marked and not await read_mark(replica, files.DETACHING)):
+            await together(*(write_mark(node, files.SUPERSEDED, replica.name) for node in nodes))
+            what = f"the detached replica {replica.name} has taken its place"
+            raise DeploymentError(what, where=cluster.name, hint="see docs/how-to/disaster.md", code="superseded")
+    for name in marked - {replica.name for replica in answering}:
+        hint = f"if {name} is off for good, remove {files.SUPERSEDED} on each node"
+        what = f"{name} does not answer, and may have taken this cluster's place"
+        raise DeploymentError(what, where=cluster.name, hint=hint, code="superseded")
+    for machine in (*nodes, *answering):  # the replica's mark goes last, since it proves that it is not promoted
+        await machine.run(["rm", "-f", files.SUPERSEDED, files.DETACHING])
+    return [replica.name for replica in promotable if replica not in answering]
+
+
+async def mark_forced_start(deployment: Deployment, cluster: Cluster) -> None:
+    """Tell the replicas, also those that return later, that the next timeline may lack acknowledged commits."""
+    token = uuid.uuid4().hex
+    for node in await list_answering(deployment.nodes(cluster)) if cluster.replicas else ():
+        for data in (instance.paths.data for instance in cluster.instances):
+            if await read_mark(node, f"{data}/PG_VERSION", user="postgres"):
+                await write_mark(node, f"{data}/{files.FORCED}", token, user="postgres")
+
+
+async def describe_replicas(deployment: Deployment, cluster: Cluster) -> list[str]:
+    """Say how far each streaming replica is, for an administrator who is about to accept a loss."""
+    names = [replica.name for replica in cluster.replicas if not replica.delay_s]
+    return [
+        f"the replica {report.replica} may have later commits of {report.instance}, which it then keeps: "
+        + (f"its WAL ends at {report.replayed}" if report.replayed else report.reason)
+        for reports in await together(*(read_reports(deployment, name) for name in names))
+        for report in reports
+    ]

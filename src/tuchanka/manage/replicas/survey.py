@@ -1,0 +1,78 @@
+"""Compares the replicas with a topology. A replica that does not answer is left for a later ``apply``."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from tuchanka.base.files import File
+from tuchanka.base.waiting import together
+from tuchanka.cluster.contract.blueprint import with_topology
+from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.record import digest
+from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.cluster.deployment.system import NOT_KEPT
+from tuchanka.machines.base import Node
+from tuchanka.manage.apply.planning.bare import inspect_bare_server
+from tuchanka.manage.apply.planning.model import Obstacle, Plan
+from tuchanka.manage.apply.planning.step import Step
+from tuchanka.manage.install.machines import all_secrets
+from tuchanka.manage.replicas.keepers import find_silence, read_mark
+from tuchanka.node.replica import files
+from tuchanka.topology.types import Topology
+
+COMPLETE = f"{files.STATE}/complete"
+"""Exists while the replica's files are in force, and each copy has been requested."""
+
+
+@dataclass(frozen=True, slots=True)
+class Surveyed:
+    """One replica: the ``work`` that it needs, in words, or what stands against that."""
+
+    name: str
+    work: str = ""
+    obstacles: tuple[Obstacle, ...] = ()
+    warnings: tuple[Obstacle, ...] = ()
+
+
+async def find_differing(machine: Node, wanted: Mapping[str, File]) -> list[str]:
+    """Return the paths with another content. The machine compares, so that no hash of a secret is logged."""
+    sums = "".join(f"{digest(file.content)}  {path}\n" for path, file in wanted.items() if path != NOT_KEPT)
+    done = await machine.run(["env", "LC_ALL=C", "sha256sum", "--check", "--quiet"], stdin=sums.encode(), check=False)
+    return [line.partition(": FAILED")[0] for line in done.stdout.splitlines() if ": FAILED" in line]
+
+
+async def _survey(deployment: Lab | Servers, applied: Topology, name: str) -> Surveyed:
+    machine, install = deployment.machine(name), "install the replica, and copy the data"
+    if isinstance(deployment, Lab) and "install" not in deployment.stages(name):
+        return Surveyed(name, install)
+    if deployment.made(name) and (silence := await find_silence(machine)):
+        what = f"this replica is left as it is, because it does not answer ({silence})"
+        return Surveyed(name, warnings=(Obstacle(name, what, "run apply again when it is back"),))
+    if isinstance(deployment, Servers) and not (deployment.made(name) and await read_mark(machine, files.SETTINGS)):
+        is_begun = deployment.stages(name) == ("create",)
+        obstacles = await inspect_bare_server(deployment, name, (), ours=is_begun, known=deployment.made(name))
+        return Surveyed(name, install, tuple(obstacles))
+    secrets = all_secrets(with_topology(deployment, applied), name) if applied.is_replica(name) else {}
+    if paths := await find_differing(machine, machine_files(deployment.topology, name) | secrets):
+        names = ", ".join(path.rpartition("/")[2] for path in paths) if len(paths) < 5 else f"{len(paths)} files"
+        return Surveyed(name, f"write {names} on the replica, and reload its servers")
+    return Surveyed(name, "" if await read_mark(machine, COMPLETE) else "complete the last change of the replica")
+
+
+async def add_replicas(deployment: Lab | Servers, topology: Topology, plan: Plan) -> Plan:
+    """Return the plan with the replicas of the clusters that run, or are about to."""
+    names = [own.name for cluster in topology.clusters if cluster.name not in plan.idle for own in cluster.replicas]
+    found = await together(
+        *(_survey(with_topology(deployment, topology), deployment.topology, name) for name in names)
+    )
+    return replace(
+        plan,
+        replicas={replica.name: replica.work for replica in found if not replica.warnings},
+        obstacles=(*plan.obstacles, *(obstacle for replica in found for obstacle in replica.obstacles)),
+        warnings=(*plan.warnings, *(warning for replica in found for warning in replica.warnings)),
+    )
+
+
+def list_replica_steps(plan: Plan) -> tuple[Step, ...]:
+    """Return the steps that follow the change of the clusters. Pure."""
+    return tuple(Step("replica", name, subjects=(work,)) for name, work in plan.replicas.items() if work)

@@ -1,0 +1,1 @@
+"""Replicas outside the failover set: their keeper, and the watch that the nodes keep on them."""

@@ -1,0 +1,36 @@
+"""The copy of a delayed replica, which reads only the archive. It is never rewound, since that ends its delay."""
+
+import time
+
+from tuchanka.base.errors import DeploymentError
+from tuchanka.base.runner import Runner
+from tuchanka.node.archive import contents, recovery
+from tuchanka.node.archive.lineage import Lineage
+from tuchanka.node.archive.pgbackrest import Info, Unavailable
+from tuchanka.node.postgres.work_state import Note
+from tuchanka.node.replica.rules import choose_delayed_backup
+from tuchanka.node.replica.server import stop_server
+from tuchanka.node.restore.node_state import KeptInstance
+
+
+async def read_archive(machine: Runner, instance: str) -> tuple[Info, Lineage]:
+    """Return the archive's contents and its newest lineage, or raise ``DeploymentError``."""
+    try:
+        found = await contents.info(machine, instance)
+        timelines = await contents.list_timelines(machine, instance, found)
+        newest = contents.find_newest_timeline(found, timelines)
+        return found, await contents.read_way(machine, instance, found, newest, timelines)
+    except Unavailable as error:
+        raise contents.cannot_ask(machine.name, instance, error) from error
+
+
+async def rebuild_copy(machine: Runner, kept: KeptInstance, delay_s: int, note: Note) -> None:
+    """Replace the data with a backup that is older than the delay, if the archive has such a backup."""
+    found, way = await read_archive(machine, kept.name)
+    backup, paths = choose_delayed_backup(found.backups, way, time.time() - delay_s), kept.paths
+    if backup is None:
+        hint = f"run 'tuchanka archive backup {kept.name}'"
+        raise DeploymentError(f"{kept.name} has no backup yet", where=machine.name, hint=hint, code="not-yet")
+    note(f"restore the backup {backup.label}")
+    await stop_server(machine, kept)
+    await recovery.restore_standby(machine, paths, backup, way.timeline, note)

@@ -1,0 +1,59 @@
+"""The program on a replica: ``keep INSTANCE``, ``serve INSTANCE``, and ``plan INSTANCE REQUEST``."""
+
+import asyncio
+import json
+import os
+import sys
+from pathlib import Path
+
+from tuchanka.base.errors import DeploymentError, TuchankaError
+from tuchanka.base.runner import Runner
+from tuchanka.node.postgres.controldata import least_settings
+from tuchanka.node.postgres.this_machine import ThisMachine
+from tuchanka.node.postgres.work_state import ignore_note
+from tuchanka.node.postgres.work_unit import limit_rate
+from tuchanka.node.rejoin.limits import MAX_RATE
+from tuchanka.node.rejoin.state import read_text
+from tuchanka.node.replica import files
+from tuchanka.node.replica.keeper import Keeper
+from tuchanka.node.replica.restorer import ReplicaRestorer
+from tuchanka.node.replica.rules import choose_options
+from tuchanka.node.replica.server import read_control_file
+from tuchanka.node.restore.node_state import KeptInstance
+
+
+def serve(machine: Runner, settings: files.ReplicaSettings, kept: KeptInstance) -> None:
+    """Become the server. Only a rescued copy may start as a primary."""
+    rescue, is_standby = read_text(files.RESCUE), Path(kept.paths.data, "standby.signal").exists()
+    if not (rescue or is_standby) or Path(kept.paths.rewinding).exists():
+        raise DeploymentError(
+            f"{kept.paths.data} is not a standby's data", hint=f"run 'tuchanka restore {machine.name}'"
+        )
+    # A copy brings the primary's ALTER SYSTEM along, and an interrupted detach leaves its own.
+    forget = ["sed", "-i", "/^ *primary_\\(conninfo\\|slot_name\\)/d", f"{kept.paths.data}/postgresql.auto.conf"]
+    asyncio.run(machine.run(forget))
+    options = choose_options(settings, least_settings(asyncio.run(read_control_file(machine, kept))), rescue)
+    options |= {"listen_addresses": ""} if rescue and is_standby else {}
+    program = f"{kept.paths.programs}/postgres"
+    words = (word for name, value in options.items() for word in ("-c", f"{name}={value}"))
+    os.execv(program, [program, "-D", kept.paths.config, *words])  # noqa: S606 - the instance's own server
+
+
+def main() -> int:
+    """Return the exit status."""
+    verb, instance, *request = sys.argv[1:]
+    settings = files.parse_replica_settings(read_text(files.SETTINGS))
+    machine, kept = ThisMachine(settings.name), next(kept for kept in settings.instances if kept.name == instance)
+    try:
+        if verb == "serve":
+            serve(machine, settings, kept)
+        elif verb == "plan":
+            steps = asyncio.run(ReplicaRestorer(machine, settings.cluster, kept, ignore_note, request[0]).plan())
+            json.dump([(step.action, step.text) for step in steps], sys.stdout)
+        else:
+            with limit_rate(MAX_RATE):
+                asyncio.run(Keeper(machine, settings, kept).run())
+    except TuchankaError as error:
+        sys.stderr.write(f"{error}\n")
+        return error.exit_status
+    return 0

@@ -1,0 +1,77 @@
+"""Starts, stops and observes the server of a replica, on its machine or by SSH."""
+
+import json
+from dataclasses import dataclass, field
+
+from tuchanka.base.runner import Runner
+from tuchanka.node.postgres.controldata import least_settings
+from tuchanka.node.postgres.long_work import wait_for_servers
+from tuchanka.node.postgres.psql import psql, skip_to_json
+from tuchanka.node.replica import files
+from tuchanka.node.restore.node_state import KeptInstance
+
+# A WAL receiver is "streaming" before the primary has accepted it; until the first message its two times are equal.
+STREAMS = """exists (select from pg_stat_wal_receiver join pg_stat_activity using (pid) where status = 'streaming'
+ and (last_msg_send_time <> last_msg_receipt_time or backend_start < now() - interval '2 s'))"""
+STATE = f"""
+select json_build_object(
+ 'in_recovery', pg_is_in_recovery(), 'streams', {STREAMS},
+ 'replayed', coalesce(pg_last_wal_replay_lsn(), '0/0'),
+ 'received', greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(), '0/0'),
+ 'committed_at', extract(epoch from pg_last_xact_replay_timestamp()),
+ 'lacks_wal', exists (select from pg_stat_activity where backend_type = 'startup'
+   and wait_event in ('RecoveryRetrieveRetryInterval', 'RecoveryWalStream', 'RestoreCommand')),
+ 'limits', (select json_object_agg(name, setting::int) from pg_settings where name ~ '^max_' and vartype = 'integer'),
+ 'needs_restart', exists (select from pg_settings where pending_restart and source <> 'command line'))
+"""  # noqa: S608 - constants
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaSeen:
+    """``in_recovery`` is ``None`` without an answer. ``lacks_wal``: no query or pause holds up the replay."""
+
+    runs: bool
+    in_recovery: bool | None = None
+    streams: bool = False
+    replayed: str = "0/0"
+    received: str = "0/0"
+    committed_at: float | None = None
+    lacks_wal: bool = False
+    limits: dict[str, int] = field(default_factory=dict)
+    needs_restart: bool = False
+
+
+async def observe_server(machine: Runner, kept: KeptInstance) -> ReplicaSeen:
+    """Ask the server, and if it gives no answer, systemd."""
+    done = await psql(machine, kept.port, STATE, programs=kept.paths.programs, check=False)
+    if not done.status:
+        return ReplicaSeen(runs=True, **json.loads(skip_to_json(done.stdout)))
+    active = await machine.run(["systemctl", "is-active", "--quiet", *_list_units(kept)], check=False)
+    return ReplicaSeen(runs=not active.status)
+
+
+async def read_control_file(machine: Runner, kept: KeptInstance) -> str:
+    """Return the output of pg_controldata."""
+    argv = ["env", "LC_ALL=C", f"{kept.paths.programs}/pg_controldata", kept.paths.data]
+    return (await machine.run(argv, user="postgres")).stdout
+
+
+async def is_outdated(machine: Runner, kept: KeptInstance, seen: ReplicaSeen) -> bool:
+    """Say whether the server needs a restart: for a new setting, or because the primary has raised a limit."""
+    needed = least_settings(await read_control_file(machine, kept))
+    return seen.needs_restart or any(value > seen.limits.get(name, value) for name, value in needed.items())
+
+
+async def start_server(machine: Runner, kept: KeptInstance, unit: str = files.SERVER) -> None:
+    """Start the server without waiting for its recovery."""
+    await machine.run(["systemctl", "start", unit.format(kept.name)])
+
+
+async def stop_server(machine: Runner, kept: KeptInstance) -> None:
+    """Stop the server, for as long as its shutdown makes progress."""
+    stop = ["systemctl", "stop", *_list_units(kept)]
+    await wait_for_servers(machine, stop, [kept.paths.data], what=f"the stop of {kept.name}")
+
+
+def _list_units(kept: KeptInstance) -> list[str]:
+    return [unit.format(kept.name) for unit in (files.SERVER, files.RESCUED)]

@@ -1,0 +1,99 @@
+"""The files of a replica's machine: a node's PostgreSQL configuration, the archive's client, and units. Pure."""
+
+import json
+from dataclasses import asdict, dataclass, replace
+
+from tuchanka.base.files import File
+from tuchanka.node.archive import paths as archive
+from tuchanka.node.postgres.replicator import verifying
+from tuchanka.node.replica import files
+from tuchanka.node.slots.rules import name_replica
+from tuchanka.postgres import tls
+from tuchanka.postgres.config import instance_files
+from tuchanka.services.archive.service import PUSH_S, UNITS, ArchiveService, programs_conf
+from tuchanka.services.node_package import render_program
+from tuchanka.services.replicas import describe_copy, view_as_node
+from tuchanka.services.templating import fill
+from tuchanka.topology.types import Instance, Topology
+
+FETCH_S = 60
+OF_READER = frozenset({archive.CONF, archive.FETCH, archive.BOUNDED, archive.PROBE})
+KEEPER = f"""\
+[Unit]
+Description=Keeps the replica of %i following its primary
+After=network.target {files.SERVER.format("%i")}
+PartOf={files.TARGET}
+StartLimitIntervalSec=0
+
+[Service]
+ExecStart={files.PROGRAM} keep %i
+SyslogIdentifier=replica-%i
+Restart=always
+RestartSec=5s
+"""
+TARGET = "[Unit]\nDescription=The replicas on this machine\nWants={}\n\n[Install]\nWantedBy=multi-user.target\n"
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaTimeouts:
+    """They allow for a distant site. Only ``tcp_user_timeout`` makes a WAL receiver pass over a silent node."""
+
+    stop_timeout_s: int = 120
+    tcp_user_timeout_ms: int = 5000
+    wal_retrieve_retry_interval_ms: int = 2000
+    wal_sender_timeout_ms: int = 60000
+    wal_receiver_timeout_ms: int = 20000
+
+
+def render_conninfo(topology: Topology, instance: Instance, replica: str, standby: str = "") -> str:
+    """Return the ``primary_conninfo`` for the primary, or for this ``standby``.
+
+    With ``prefer-standby``, a replica would stay on a standby that is cut off, and serve old data.
+    """
+    timeouts, paths = ReplicaTimeouts(), instance.paths
+    hosts = ",".join(str(topology.machine(node).address) for node in ([standby] if standby else instance.nodes))
+    return (
+        f"host={hosts} port={instance.port} target_session_attrs={'standby' if standby else 'primary'} "
+        f"user={paths.replicator} passfile={paths.pgpass} application_name={name_replica(replica)} "
+        f"tcp_user_timeout={timeouts.tcp_user_timeout_ms} keepalives_idle=5 keepalives_interval=2 keepalives_count=2"
+    ) + (verifying(instance.name) if tls.offers_tls(instance) else "")
+
+
+def make_replica_settings(topology: Topology, name: str) -> files.ReplicaSettings:
+    """Return what the program on a replica knows."""
+    cluster, replica = topology.find_replica(name)
+    limits = {key: int(value) for key, value in replica.settings.items() if key[:4] == "max_" and value.isdecimal()}
+    copies = tuple(describe_copy(topology, instance, name) for instance in cluster.instances)
+    return files.ReplicaSettings(name, cluster.name, replica.delay_s or 0, limits, copies, replica.promotable)
+
+
+def render_replica_files(topology: Topology, name: str) -> dict[str, File]:
+    """Return path → file of a machine; none unless it is a replica."""
+    if not topology.is_replica(name):
+        return {}
+    cluster, view = topology.find_replica(name)[0], view_as_node(topology, name)
+    rendered = {path: file for path, file in ArchiveService().files(view, name).items() if path in OF_READER}
+    if topology.archive:
+        rendered[archive.SETTINGS] = File(programs_conf(topology.archive, push_s=PUSH_S, fetch_s=FETCH_S))
+    for instance, copy in zip(cluster.instances, view.clusters[0].instances, strict=True):
+        own = {"primary_conninfo": render_conninfo(topology, instance, name)}
+        own |= {"archive_mode": "off", "archive_command": ""}
+        following = replace(copy, settings={**copy.settings, **own})
+        rendered |= instance_files(view, view.clusters[0], following, name, ReplicaTimeouts(), manager="its keeper")
+    texts = {
+        files.SETTINGS: json.dumps(asdict(make_replica_settings(topology, name)), indent=2) + "\n",
+        f"{UNITS}/{files.KEEPER.format('')}": KEEPER,
+        f"{UNITS}/{files.TARGET}": TARGET.format(
+            " ".join(files.KEEPER.format(one.name) for one in cluster.instances)
+        ),
+    }
+    for unit in (files.SERVER, files.RESCUED):
+        texts[f"{UNITS}/{unit.format('')}"] = fill(
+            *("tuchanka.postgres", "replica_server.j2"),
+            is_rescued=unit == files.RESCUED,
+            server=files.SERVER.format("%i"),
+            target=files.TARGET,
+            program=files.PROGRAM,
+            storage=" ".join(path for instance in cluster.instances for path in instance.paths.storage),
+        )
+    return rendered | {path: File(text) for path, text in texts.items()} | render_program("replica", files.PROGRAM)
