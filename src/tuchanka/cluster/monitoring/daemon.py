@@ -47,7 +47,7 @@ SAMPLE_S, NEWS_S, STIRRED_S = 1.0, 5.0, 2.0
 OLDER_PEER_S = 60.0
 """A monitor of 0.2.0 makes its expensive report for every client, so it is asked for news only so often."""
 NEWS_BYTES = 32 << 10
-VIP_SAMPLES, FAILURES_RECORDED = 5, 2
+VIP_SAMPLES, VIP_FAILURES, FAILURES_RECORDED = 5, 4, 2
 LONGEST_PAUSE_S, FAILURES_REPORTED = 60, 5
 
 
@@ -61,12 +61,12 @@ def _watch_copy(monitor: Monitor, instance: Instance) -> None:
             vip_failures = 0
         elif vip_failures or number % VIP_SAMPLES == 0:
             vip_failures = 0 if can_reach_vip(instance) else vip_failures + 1
-            if vip_failures == VIP_SAMPLES - 1:
+            if vip_failures == VIP_FAILURES:
                 text = (
                     "the VIP %s does not lead to the primary; another machine may use that address [event: vip-lost]"
                 )
                 LOG.warning(text, instance.primary_vip.address)
-        monitor.copies[instance.name] = replace(news, reaches_vip=vip_failures < VIP_SAMPLES - 1)
+        monitor.copies[instance.name] = replace(news, reaches_vip=vip_failures < VIP_FAILURES)
         if sample != last:
             last, monitor.changed_at = sample, time.monotonic()
             monitor.stirred.set()

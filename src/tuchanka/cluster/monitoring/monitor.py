@@ -149,7 +149,8 @@ class Monitor:
                     old["id"] != message["id"] for old in waiting
                 ):
                     yield {**message, TO: name}
-        self._relayed |= failed
+        current = {incident.message["id"] for incident in self.desk.incidents.values()}
+        self._relayed = {(name, number) for name, number in self._relayed | failed if number in current}
 
     def note_rejoin(self, report: str) -> None:
         """Notify that the automatic rejoin has begun to wait for an administrator, other than for the first start."""

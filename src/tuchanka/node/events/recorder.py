@@ -89,9 +89,11 @@ class Recorder:
 
 def follow_journal(recorder: Recorder, rules: list[EventRule], descriptor: int, postgres_uid: str) -> None:
     """Record the events that journalctl prints, until that program ends."""
-    rest = b""
+    rest, due = b"", 0.0
     while True:
-        recorder.save()
+        if recorder.unsaved or time.monotonic() >= due:  # a busy server logs far more often than that
+            recorder.save()
+            due = time.monotonic() + ALIVE_S / 2
         if select.select([descriptor], [], [], ALIVE_S)[0]:
             if not (part := os.read(descriptor, 1 << 20)):
                 return
