@@ -40,7 +40,7 @@ def wait_for_report(bed: Bed, replica: str, words: str) -> None:
 
 def wait_for_alarm(bed: Bed, words: str) -> None:
     wait_for(lambda: words in " ".join(bed.json("status")[0]["problems"]), words, every=3)
-    assert "ReplicaBehind" in bed.tuchanka("alarms", check=False).stdout
+    assert "has a replica that does not follow" in bed.tuchanka("alarms", check=False).stdout
 
 
 def deploy(bed: Bed) -> None:
@@ -58,7 +58,7 @@ def add_replicas(bed: Bed) -> None:
     assert [report["state"] for report in bed.json("replicas")] == ["following", "following"]
     write_note(bed, primary, "first")
     uri = bed.json("uri", "shop", "--replica", FAR, "--user", "app")["libpq"] + "&password=app"
-    assert bed.run("psql", "-XAtd", uri, "-c", "show work_mem").stdout == "9MB\n"
+    assert bed.on(standby, f"psql -XAtd '{uri}' -c 'show work_mem'") == "9MB\n"
     assert query(bed, primary, "select bool_and(ssl) from pg_stat_replication join pg_stat_ssl using (pid)") == "t"
     wait_for_answer(bed, standby, f"select count(*) = 1 {SLOT}")
 

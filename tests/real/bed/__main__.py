@@ -6,6 +6,7 @@ bed up NAME[:12]…          make those that are missing (Debian 13, or 12), swi
 bed up NAME:VARIANT…       the same, in the shape of another system: el9, ubuntu24 or ubuntu26
 bed up --lived-in NAME…    the same, and each new server runs the scripts in lived-in/, also after a wipe
 bed up --routed NAME…      the same, and each new server is in the second subnet, 10.77.1.0/24
+bed add NAME…              like up, but the other servers stay on or off
 bed off|on|cycle NAME…     their power: off is a cut, which loses unsynced writes; cycle a cut and a boot
 bed freeze|thaw NAME…      a system that hangs; its watchdog goes on
 bed unplug|plug NAME…      its network cable
@@ -108,7 +109,7 @@ POWER: dict[str, Callable[[NspawnMachine], Awaitable[object]]] = {
     "unplug": lambda server: server.link(up=False),
     "plug": lambda server: server.link(up=True),
 }
-OTHERS = ("up", "console", "inside", "status", "down", "bmcs")
+OTHERS = ("up", "add", "console", "inside", "status", "down", "bmcs")
 
 
 PATHS = LabPaths(BED)
@@ -234,7 +235,7 @@ def build_variants() -> None:
             server["tree"] = VARIANTS[server["variant"]](KEPT / server["debian"]).name
 
 
-async def up(*wanted: str) -> None:
+async def up(*wanted: str, others: bool = True) -> None:
     add_servers(wanted)
     make_key(KEPT / "id", "bed")
     for debian in {server["debian"] for server in SERVERS.values()}:
@@ -274,7 +275,8 @@ async def up(*wanted: str) -> None:
         if is_new:
             await finish_first_boot(server)
 
-    await asyncio.gather(*map(switch_on, SERVERS))
+    named = {server.partition(":")[0] for server in wanted}
+    await asyncio.gather(*(switch_on(name) for name in SERVERS if others or name in named))
     await cgroups.kill(f"{PATHS.group}/bmcs")
     start("bmcs", *confine(PATHS.namespace_file, sys.executable, "-m", "tests.real.bed", "bmcs"))
     write_ssh_config()
@@ -317,8 +319,8 @@ async def main(verb: str, *words: str) -> list[str]:
         return await machine(words[0]).command(words[1:])
     elif verb == "inside":
         return confine(PATHS.namespace_file, *words)
-    elif verb == "up":
-        await up(*words)
+    elif verb in {"up", "add"}:
+        await up(*words, others=verb == "up")
     else:
         await {"down": down, "status": status, "bmcs": bmcs}[verb]()
     return []

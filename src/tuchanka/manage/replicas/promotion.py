@@ -62,9 +62,8 @@ async def open_replica(topology: Topology, name: str) -> Servers | None:
     text = text or await read_mark(machine, files.SETTINGS)
     settings = files.parse_replica_settings(text) if text else None
     copies = {kept.name: kept for kept in settings.instances} if settings and settings.is_promotable else {}
-    if {name: kept.others for name, kept in copies.items()} != {
-        instance.name: describe_copy(topology, instance, name).others for instance in cluster.instances
-    }:
+    followed = {(kept.name, address) for kept in copies.values() for address in kept.others.values()}
+    if not all(any((own.name, str(node.address)) in followed for node in cluster.nodes) for own in cluster.instances):
         what, hint = (
             "is not installed as a promotable replica of these nodes",
             "use the topology that it has last got",
