@@ -29,6 +29,7 @@ SAFE = re.compile(
 INDIRECT = {
     "manage/apply/single_server/hold_wal.sh": "node/postgres/psql.py OPENING",
     "manage/moves/rehearsal.sh": "manage/moves/rehearsal.py rehearse_schemas",
+    "manage/replicas/herald.sh": "manage/replicas/promotion.py render_calls",
     "measure/client/connection.py _open": "measure/client/connection.py ask",
     "node/agent/server.pl query_other_node": "node/agent/server.pl run_program",
     "node/postgres/psql.py command": "node/postgres/psql.py OPENING",

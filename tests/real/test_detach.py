@@ -7,7 +7,7 @@ import pytest
 from tests.real.bed.driver import BED, Bed
 from tests.real.bed.story import APPLY, edit, open_story, play_chapters, query, wait_for_answer, wait_for_health
 from tests.real.lab import wait_for
-from tests.real.test_replicas import CUT, MEND
+from tests.real.test_replicas import CUT, RECONNECT
 from tests.real.test_second_life import ADDRESSES, FAR, VIP, add_replica, read_written
 from tests.real.test_single_server import holds, kill_when, writing
 
@@ -79,7 +79,7 @@ def abandon_isolated_pair(bed: Bed) -> None:
         bed.run(*BED, "console", "qw", "systemctl", "stop", "archive-repository")
         assert "are lost" in bed.tuchanka(*DETACH, "--disaster").stdout
     for node in NODES:
-        bed.on(node, MEND)
+        bed.on(node, RECONNECT)
     for node in NODES:
         wait_for(holds(bed, node, f"test -e {MARK} && ! pgrep -x postgres > /dev/null"), f"the stop of {node}")
 

@@ -18,7 +18,7 @@ replicas.{LATE} = {{ address = "10.77.1.15", site = "dc3", delay = "1h" }}
 NOTES = "select string_agg(distinct note, ' ' order by note) from notes"
 SLOT = f"from pg_replication_slots where slot_name = 'replica_on_{FAR}'"
 CUT = "nft 'table inet cut { chain out { type filter hook output priority 0; oif != lo ip daddr %s drop; }; }'"
-MEND = "nft delete table inet cut"
+RECONNECT = "nft delete table inet cut"
 LOCAL_INSERT = "psql -p5432 -c 'set synchronous_commit = local' -c \"insert into notes values ('vanished')\""
 
 

@@ -23,7 +23,7 @@ from tests.real.bed.story import (
 )
 from tests.real.lab import wait_for
 from tests.real.test_life_story import read_consumed
-from tests.real.test_replicas import CUT, MEND
+from tests.real.test_replicas import CUT, RECONNECT
 from tests.real.test_single_server import writing
 from tuchanka.measure.load.habits import HABITS, TABLES
 
@@ -179,7 +179,7 @@ def lose_both_sites(bed: Bed) -> None:
     bed.on(primary, CUT % "{ 10.77.1.14, 10.77.0.17 } tcp dport != { 2379, 2380, 5403 }")
     lost_from = query(bed, primary, "insert into diary values ('lost')", "select pg_current_wal_lsn()")
     bed.run(*BED, "off", "pg4", "pg5")
-    bed.on(FAR, MEND)
+    bed.on(FAR, RECONNECT)
     (loss,) = json.loads(bed.tuchanka("--json", "detach", FAR, "--disaster", "--yes", "prod").stdout)["losses"]
     announced = re.findall(r"UTC, LSN (\S+) are lost", loss)[0]
     assert query(bed, FAR, f"select '{announced}'::pg_lsn < '{lost_from}', pg_is_in_recovery()") == "t|f"

@@ -7,6 +7,14 @@ from typing import Annotated
 
 from tuchanka.topology.key import Key
 
+REPLICAS = Key(
+    "a table for each replica outside the failover set; NAME is a host name",
+    names="HostName",
+    default={},
+    most=8,
+    all_keys="replicas",
+)
+
 
 @dataclass(frozen=True, slots=True)
 class Replica:

@@ -6,7 +6,7 @@ A field with a ``Key`` is written in the file, and declared nowhere else; ``load
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network
-from typing import Annotated, Literal, Protocol, TypeAlias, TypeVar
+from typing import Annotated, Literal, TypeAlias
 
 from tuchanka.base.errors import UnknownName
 from tuchanka.base.instance_paths import InstancePaths, for_version
@@ -18,8 +18,9 @@ from tuchanka.topology.found import SERVERS, Drills, FoundCluster, FoundInstance
 from tuchanka.topology.key import Key
 from tuchanka.topology.machines import ACCEPT_SYSTEMS, Libvirt, Limits, Ssh
 from tuchanka.topology.monitoring import METRICS, NOTIFY, Metrics, Notify
+from tuchanka.topology.named import find_named
 from tuchanka.topology.network import ANYWHERE, Network, Proxy, Site, Witness
-from tuchanka.topology.replicas import Replica
+from tuchanka.topology.replicas import REPLICAS, Replica
 from tuchanka.topology.requirements import Requirements
 from tuchanka.topology.services import Accounts, Archive, Heartbeat, Job, ServiceMachine
 from tuchanka.topology.single_server import Inheritance
@@ -35,14 +36,6 @@ STORE, REPOSITORY, DIRECTORY, KDC = "store", "repository", "directory", "kdc"
 BUCKET = "archive"
 """The bucket of a store of the lab."""
 DAY_S = 86400
-
-
-class _HasName(Protocol):
-    @property
-    def name(self) -> str: ...
-
-
-N = TypeVar("N", bound=_HasName)
 
 
 @dataclass(frozen=True, slots=True)
@@ -380,16 +373,7 @@ class Cluster:
     ] = "manual"
     found: Annotated[FoundCluster | None, Key("adopted clusters only: the existing quorum or DCS settings")] = None
     reset_factor: float = 1.0
-    replicas: Annotated[
-        tuple[Replica, ...],
-        Key(
-            "a table for each replica outside the failover set; NAME is a host name",
-            names="HostName",
-            default={},
-            most=8,
-            all_keys="replicas",
-        ),
-    ] = ()
+    replicas: Annotated[tuple[Replica, ...], REPLICAS] = ()
 
     @property
     def heals_itself(self) -> bool:
@@ -418,11 +402,11 @@ class Cluster:
 
     def node(self, name: str) -> Node:
         """Return the node called ``name``."""
-        return _named("node", name, self.nodes)
+        return find_named("node", name, self.nodes)
 
     def instance(self, name: str) -> Instance:
         """Return the instance called ``name``."""
-        return _named("instance", name, self.instances)
+        return find_named("instance", name, self.instances)
 
 
 @dataclass(frozen=True, slots=True)
@@ -558,7 +542,7 @@ class Topology:
 
     def cluster(self, name: str) -> Cluster:
         """Return the cluster called ``name``."""
-        return _named("cluster", name, self.clusters)
+        return find_named("cluster", name, self.clusters)
 
     def cluster_of(self, node: str) -> Cluster:
         """Return the cluster that the node belongs to."""
@@ -596,7 +580,7 @@ class Topology:
 
     def find_replica(self, name: str) -> tuple[Cluster, Replica]:
         """Return the replica called ``name``, after its cluster."""
-        replica = _named("replica", name, self.replicas)
+        replica = find_named("replica", name, self.replicas)
         return next(cluster for cluster in self.clusters if replica in cluster.replicas), replica
 
     @property
@@ -614,11 +598,4 @@ class Topology:
 
     def machine(self, name: str) -> AnyMachine:
         """Return the machine called ``name``."""
-        return _named("machine", name, self.machines)
-
-
-def _named(kind: str, name: str, choice: tuple[N, ...]) -> N:
-    for one in choice:
-        if one.name == name:
-            return one
-    raise UnknownName(kind, name, [one.name for one in choice])
+        return find_named("machine", name, self.machines)

@@ -74,9 +74,7 @@ async def check_planned(servers: Servers, name: str) -> list[str]:
             what, hint = f"{instance.name} does not stream from the primary", "run 'tuchanka replicas' for the cause"
             raise DeploymentError(what, where=name, hint=hint, code="not-streaming")
         slots = (await psql(primary, instance.port, LOGICAL_SLOTS)).stdout.split()
-        losses += (
-            f"{instance.name}: the logical slot {slot} is lost, so its consumer must start anew" for slot in slots
-        )
+        losses += (f"{instance.name}: the logical slot {slot} is lost; reinitialise its consumer" for slot in slots)
     return losses
 
 

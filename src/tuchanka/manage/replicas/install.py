@@ -9,6 +9,7 @@ from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.manage.apply.acting.files import write_files
+from tuchanka.manage.apply.acting.machines import sync_disks
 from tuchanka.manage.install import machines, pipeline
 from tuchanka.manage.install.firewall import has_firewall, list_openings, open_ports
 from tuchanka.manage.install.supplies import supply_joining_node
@@ -21,8 +22,6 @@ from tuchanka.node.replica.server import stop_server
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND
 from tuchanka.postgres.replica_files import make_replica_settings
 from tuchanka.services.replicas import view_as_node
-
-FLUSH_S = 900.0
 
 
 async def update_replicas(deployment: Lab | Servers, names: Iterable[str], progress: Progress) -> None:
@@ -44,7 +43,7 @@ async def _update_replica(deployment: Lab | Servers, name: str, note: Note) -> N
         deployment.keep_stages(name, ("create",))
         await machine.run(["sh", "-ec", FORGET])
         await machines.install(deployment, machine, note)
-        await machine.run(["sync", "--file-system", "/etc", "/usr", "/var/lib"], timeout=FLUSH_S)
+        await sync_disks(machine)
         deployment.keep_stages(name, ("create", "install"))
     for instance in cluster.instances:
         primary = deployment.machine(await find_primary_node(deployment, cluster, instance))

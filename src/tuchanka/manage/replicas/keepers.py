@@ -13,7 +13,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.machines.base import Node
 from tuchanka.machines.servers import without_login_retries
-from tuchanka.node.postgres.long_work import Meter
+from tuchanka.node.postgres.long_work import Meter, run_long
 from tuchanka.node.postgres.work_unit import find_work, wait_for_work
 from tuchanka.node.replica import files
 from tuchanka.node.replica.server import observe_server
@@ -21,7 +21,7 @@ from tuchanka.node.restore.primary import prepare_primary
 from tuchanka.services.replicas import describe_copy
 from tuchanka.topology.types import Instance
 
-LOGIN_S, QUIET_S, PLAN_S = 10.0, 300.0, 3600.0
+LOGIN_S, QUIET_S = 10.0, 300.0
 WRITE = """umask 022; mkdir -p "${0%/*}"; printf %s "$1" > "$0.new"; sync "$0.new"
 mv "$0.new" "$0"; sync "${0%/*}" "${0%/*/*}"
 """
@@ -110,7 +110,7 @@ async def plan_restore(deployment: Deployment, name: str, instance: Instance, re
         text = f"{instance.name}: replace the data with a backup that is older than the delay"
         return [PlannedStep("delta", instance.name, text)] if request == "force" else []
     argv = [files.PROGRAM, "plan", instance.name, request]
-    done = await deployment.machine(name).run(argv, timeout=PLAN_S, check=False)
+    done = await run_long(deployment.machine(name), argv, what="the inspection of the replica", check=False)
     if done.status:
         kind = RestoreRefused if done.status == RestoreRefused.exit_status else DeploymentError
         raise kind(done.stderr.strip().rpartition("\n")[2].removeprefix(f"{name}: "), where=name)

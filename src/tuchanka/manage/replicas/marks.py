@@ -36,7 +36,7 @@ async def permit_start(deployment: Deployment, cluster: Cluster) -> list[str]:
     Return the promotable replicas that do not answer.
     """
     promotable = tuple(deployment.machine(replica.name) for replica in cluster.replicas if replica.promotable)
-    if not (promotable and deployment.topology.on_servers):
+    if not (promotable and deployment.topology.environment.shares_state):
         return []
     state = await stack_of(cluster).observe(deployment, cluster)
     nodes = [deployment.machine(node.name) for node in state.nodes if not node.silent]

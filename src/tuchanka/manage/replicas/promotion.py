@@ -3,6 +3,7 @@
 from dataclasses import replace
 from pathlib import Path
 
+from tuchanka.base.connections import format_conninfo
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import File
 from tuchanka.cluster.deployment.progress import Progress
@@ -104,7 +105,7 @@ def render_calls(topology: Topology, instances: tuple[Instance, ...]) -> str:
     servers = (
         f'"host={topology.machine(node).address} port={instance.port} user={instance.paths.replicator} '
         f"dbname=postgres passfile={DETACHED}/pgpass application_name={files.HERALD} connect_timeout=5 "
-        f"keepalives_idle=5 tcp_user_timeout=10000"
+        f"keepalives_idle=5 tcp_user_timeout=10000 {format_conninfo()}"
         + f" sslmode=verify-ca sslrootcert={DETACHED}/trusted.pem" * offers_tls(instance)
         + '"'
         for instance in instances

@@ -72,7 +72,8 @@ class Keeper:
         if seen.replayed != self.replayed or seen.streams:
             self.replayed, self.advanced_at = seen.replayed, time.monotonic()
         is_whole = self._has("standby.signal") and not Path(self.kept.paths.rewinding).exists()
-        if not (seen.runs or request or self.has_tried_start) and is_whole:
+        is_known = self.settings.delay_s or Path(self.followed).exists()  # a former node's data is compared first
+        if not (seen.runs or request or self.has_tried_start) and is_whole and is_known:
             await self._restart("the server starts")  # it answers queries even while there is no primary
         elif Path(files.DETACHING).exists():
             self._report("waiting", "a detach has begun; repeat that command, or run 'tuchanka up' to cancel it")

@@ -36,6 +36,7 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
         "clusters": "restore cluster",
         "operations": "switchover standby unstandby maintenance",
         "replicas": "replicas",
+        "detach": "detach",
         "moves": "move",
         "update": "update reboot",
         "upgrade": "upgrade",
