@@ -5,7 +5,16 @@ from collections.abc import Iterator
 import pytest
 
 from tests.real.bed.driver import BED, Bed
-from tests.real.bed.story import APPLY, edit, open_story, play_chapters, query, wait_for_answer, wait_for_health
+from tests.real.bed.story import (
+    APPLY,
+    add_far_servers,
+    edit,
+    open_story,
+    play_chapters,
+    query,
+    wait_for_answer,
+    wait_for_health,
+)
 from tests.real.lab import wait_for
 from tests.real.test_replicas import CUT, RECONNECT
 from tests.real.test_second_life import ADDRESSES, FAR, VIP, add_replica, read_written
@@ -25,7 +34,7 @@ def bed(request: pytest.FixtureRequest) -> Iterator[Bed]:
 
 
 def deploy(bed: Bed) -> None:
-    bed.run(*BED, "add", "--routed", FAR)
+    add_far_servers(bed, FAR)
     add_replica(bed, FAR)
     edit(bed, "[archive]\n", '[archive]\ntimeout = "10s"\n')
     bed.tuchanka(*APPLY)

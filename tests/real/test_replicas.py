@@ -5,7 +5,16 @@ from collections.abc import Iterator
 import pytest
 
 from tests.real.bed.driver import BED, Bed
-from tests.real.bed.story import APPLY, edit, open_story, play_chapters, query, wait_for_answer, wait_for_health
+from tests.real.bed.story import (
+    APPLY,
+    add_far_servers,
+    edit,
+    open_story,
+    play_chapters,
+    query,
+    wait_for_answer,
+    wait_for_health,
+)
 from tests.real.lab import wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
@@ -44,7 +53,7 @@ def wait_for_alarm(bed: Bed, words: str) -> None:
 
 
 def deploy(bed: Bed) -> None:
-    bed.run(*BED, "up", "--routed", FAR, LATE)
+    add_far_servers(bed, FAR, LATE)
     edit(bed, "port = 5432\n", 'port = 5432\nsettings.max_slot_wal_keep_size = "300MB"\n')
     bed.tuchanka(*APPLY)
     query(bed, "pg1", "create role app login password 'app'", "create table notes (note text)")

@@ -13,6 +13,7 @@ from tests.real.bed.driver import BED, Bed
 from tests.real.bed.story import (
     APPLY,
     ARCHIVE,
+    add_far_servers,
     edit,
     open_story,
     play_chapters,
@@ -110,7 +111,7 @@ def rename(text: str, **names: str) -> str:
 
 
 def deploy(bed: Bed) -> None:
-    bed.run(*BED, "add", "--routed", FAR)
+    add_far_servers(bed, FAR)
     add_replica(bed, FAR)
     edit(bed, "port = 5432\n", 'port = 5432\nfailover_slots = true\nclient_networks = ["10.77.0.0/23"]\n')
     bed.tuchanka(*APPLY)

@@ -125,12 +125,11 @@ class ReplicaService(Service):
         return bool(topology.replicas)
 
     def hba(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> tuple[str, ...]:
-        """Admit the replicas that stream."""
+        """Admit the replicas."""
         del topology, node
         kind, role = "hostssl" if instance.ssl == "required" else "host", instance.paths.replicator
-        streaming = (replica for replica in cluster.replicas if not replica.delay_s)
         return tuple(
-            f"{kind} replication,postgres {role} {replica.address}/32 scram-sha-256" for replica in streaming
+            f"{kind} replication,postgres {role} {replica.address}/32 scram-sha-256" for replica in cluster.replicas
         )
 
     def certified(self, topology: Topology, machine: str) -> bool:

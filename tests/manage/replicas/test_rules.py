@@ -18,6 +18,7 @@ from tuchanka.node.replica.rules import (
     judge_replica,
     refuse_loss,
 )
+from tuchanka.node.replica.watch import Watched
 from tuchanka.node.restore.facts import CopySeen, PrimarySeen, Seen
 
 SEGMENT = 16 << 20
@@ -110,3 +111,16 @@ def test_a_replica_is_compared_with_the_primarys_past(
     found = judge_replica(replica, answer, due, SEGMENT)
     assert found.startswith(problem)
     assert bool(found) == bool(problem)
+
+
+def test_the_due_position_is_as_old_as_the_allowed_lag_and_forgets_abandoned_wal():
+    watched = Watched(FAR)
+    samples = [(100, 5), (130, 7), (160, 9), (190, 11), (200, 6), (260, 8)]
+    assert [watched.find_due(*sample) for sample in samples] == [0, 0, 5, 7, 0, 6]
+
+
+def test_a_delayed_replica_is_known_by_its_own_sessions_for_a_minute():
+    watched = Watched(LATE)
+    assert watched.read_shown(0, "10.0.0.1=0/10 110.0.0.1=0/FF 10.0.0.1=psql").replayed == 16
+    assert watched.read_shown(59, "").replayed == 16
+    assert watched.read_shown(60, "") is None

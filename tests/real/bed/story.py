@@ -3,6 +3,7 @@
 With KEEP_BEDS=1 the servers are only switched off, and a later run with FIRST_CHAPTER=NAME continues on them.
 """
 
+import json
 import os
 import re
 import shutil
@@ -14,8 +15,9 @@ from contextlib import contextmanager
 import pytest
 
 from tests.conftest import ROOT
+from tests.patience import HANGS_S
 from tests.real.bed.__main__ import KEPT
-from tests.real.bed.driver import BED, Bed, roles
+from tests.real.bed.driver import BED, Bed
 from tests.real.lab import wait_for
 
 FIRST_CHAPTER = os.environ.get("FIRST_CHAPTER")
@@ -81,8 +83,14 @@ def wait_for_answer(bed: Bed, server: str, statement: str, answer: str = "t") ->
 
 def wait_for_health(bed: Bed) -> tuple[str, str]:
     """Return the primary's node and the standby's node."""
-    wait_for(lambda: not bed.tuchanka("status", check=False).returncode, "a healthy cluster", every=3)
-    nodes = {role: node for node, role in roles(bed).items()}
+    end = time.monotonic() + HANGS_S
+    while not (states := json.loads(bed.tuchanka("status", "--json", check=False).stdout or "[{}]"))[0].get(
+        "healthy"
+    ):
+        assert time.monotonic() < end, states[0].get("problems")
+        bed.file.with_name("problems").write_text(str(states[0].get("problems")))
+        time.sleep(3)
+    nodes = {copy["role"]: copy["node"] for copy in states[0]["instances"][0]["copies"]}
     return nodes["primary"], nodes["standby"]
 
 
@@ -90,3 +98,10 @@ def edit(bed: Bed, old: str, new: str) -> None:
     text = bed.file.read_text()
     assert old in text or new in text
     bed.file.write_text(text if new and new in text else text.replace(old, new))
+
+
+def add_far_servers(bed: Bed, *names: str) -> None:
+    """Add servers in the second subnet, without the idle cluster that their snapshot's packages run."""
+    bed.run(*BED, "add", "--routed", *names)
+    for name in names:
+        bed.on(name, "for unit in pacemaker corosync pcsd etcd; do systemctl disable --now $unit; done; true")

@@ -4,10 +4,12 @@ import time
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together
 from tuchanka.node.archive import contents, recovery
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.pgbackrest import Info, Unavailable
 from tuchanka.node.postgres.work_state import Note
+from tuchanka.node.replica.remote import query_server
 from tuchanka.node.replica.rules import choose_delayed_backup
 from tuchanka.node.replica.server import stop_server
 from tuchanka.node.restore.node_state import KeptInstance
@@ -34,3 +36,12 @@ async def rebuild_copy(machine: Runner, kept: KeptInstance, delay_s: int, note: 
     note(f"restore the backup {backup.label}")
     await stop_server(machine, kept)
     await recovery.restore_standby(machine, paths, backup, way.timeline, note)
+
+
+async def show_position(machine: Runner, kept: KeptInstance, replayed: str) -> None:
+    """Show the nodes' watches an LSN, as the name of a session.
+
+    They cannot log in here: after a rotation, this copy has the old password for as long as its delay.
+    """
+    query = f"set application_name = '{replayed}'; select pg_sleep(5)"
+    await together(*(query_server(machine, kept, address, query) for address in kept.others.values()))

@@ -143,6 +143,7 @@ class Keeper:
             await self._restart(f"the server restarts to follow timeline {way.timeline}")
         else:
             self._report("following", f"it replays the archive {self.settings.delay_s} s late")
+            await delayed.show_position(self.machine, self.kept, seen.replayed)
 
     async def _keep_rescued(self, target: str) -> None:
         """The recovery needs the archive. Afterwards, the server runs in a unit that can open no connection."""

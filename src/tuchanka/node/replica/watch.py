@@ -4,56 +4,76 @@ Commands and the monitor read only this program's findings, so a silent replica 
 """
 
 import asyncio
+import re
 import sys
 import time
 from collections import deque
-from contextlib import closing
 from pathlib import Path
 
 from tuchanka.base.errors import TuchankaError
 from tuchanka.base.instance_paths import HELPERS_RUN
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import UNLIMITED_S, together
+from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.rejoin.state import read_text, replace_text
 from tuchanka.node.replica import files
 from tuchanka.node.replica.gate import ask_replica, check_start
-from tuchanka.node.replica.rules import judge_replica
+from tuchanka.node.replica.rules import Answer, judge_replica
 from tuchanka.node.restore.node_state import KeptInstance
 from tuchanka.node.session import Session, as_postgres
 
-EVERY_S = 5
+EVERY_S, SILENT_S = 4, 60
 HELD = Path(HELPERS_RUN, "held-units")
 """Has a file for each unit whose start at boot waits for a replica's answer."""
 POSITION = """select case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_flush_lsn() end
- - '0/0', pg_size_bytes(current_setting('wal_segment_size')), string_agg(host(client_addr), ' ')
- from pg_stat_activity where application_name = '{}' and usename = '{}'"""
+ - '0/0', pg_size_bytes(current_setting('wal_segment_size')),
+ string_agg(host(client_addr) || '=' || application_name, ' ') from pg_stat_activity where usename = '{}'"""
+
+
+class Watched:
+    """One replica, with the positions that this node's server has had within the replica's allowed lag."""
+
+    def __init__(self, replica: files.WatchedReplica) -> None:
+        self.replica, self.positions = replica, deque([(0.0, 0)])
+        self.shown, self.shown_at = 0, time.monotonic()
+
+    def find_due(self, now: float, position: int) -> int:
+        """Record the server's position, and return the position that the replica must have reached."""
+        while self.positions and self.positions[-1][1] > position:  # a rewind or PITR has abandoned these positions
+            self.positions.pop()
+        self.positions += [(now, position)] if self.positions else [(0.0, 0), (now, position)]
+        while self.positions[1][0] <= now - self.replica.allowed_s:
+            self.positions.popleft()
+        return self.positions[0][1]
+
+    def read_shown(self, now: float, sessions: str) -> Answer | None:
+        """Return what a delayed replica has lately shown in its sessions."""
+        for shown in re.findall(rf" {re.escape(self.replica.address)}=([\dA-F]+/[\dA-F]+)", f" {sessions}"):
+            self.shown, self.shown_at = lsn(shown), now
+        answer = Answer(self.replica.name, in_recovery=True, streams=False, replayed=self.shown)
+        return answer if now < self.shown_at + SILENT_S else None
+
+    async def judge(self, machine: Runner, kept: KeptInstance, row: list[str]) -> str:
+        """Return the line for the findings, if any; ``row`` is the result of ``POSITION``."""
+        replica, now = self.replica, time.monotonic()
+        answer = self.read_shown(now, row[2]) if replica.is_delayed else await ask_replica(machine, kept, replica)
+        problem = judge_replica(replica, answer, self.find_due(now, int(row[0])), int(row[1]))
+        return problem and f"{replica.name} {problem}\n"
 
 
 async def watch_instance(machine: Runner, settings: files.WatchSettings, kept: KeptInstance) -> None:
     """Write the findings of one instance. A standby records its positions too, for the time after its promotion."""
-    positions = {replica.name: deque([(0.0, 0)]) for replica in settings.replicas}
+    watched = [*map(Watched, settings.replicas)]
+    session = Session(kept.paths.sockets, kept.port, "replica-watch")
     while True:
-        with closing(Session(kept.paths.sockets, kept.port, "replica-watch")) as session:
-            row = session.ask(POSITION.format(files.HERALD, kept.paths.replicator))
-        for replica in settings.replicas:
-            if row and replica.is_promotable and replica.address in row[2].split():
-                await step_down(machine, settings, replica.name)
-        answers = await together(*(ask_replica(machine, kept, replica) for replica in settings.replicas))
-        now, findings = time.monotonic(), []
-        for replica, answer in zip(settings.replicas, answers, strict=True):
-            past = positions[replica.name]
-            if row:
-                while past[-1][1] > int(row[0]):  # a rewind or PITR has abandoned these positions
-                    past.pop()
-                past.append((now, int(row[0])))
-                while past[1][0] <= now - replica.allowed_s:
-                    past.popleft()
-                if problem := judge_replica(replica, answer, past[0][1], int(row[1])):
-                    findings.append(f"{replica.name} {problem}\n")
-        if row:
+        if row := session.ask(POSITION.format(kept.paths.replicator), seconds=EVERY_S):
+            for replica in settings.replicas:
+                if replica.is_promotable and f"{replica.address}={files.HERALD}" in row[2].split():
+                    await step_down(machine, settings, replica.name)
+            findings = "".join(await together(*(own.judge(machine, kept, row) for own in watched)))
             with as_postgres():
-                replace_text(files.FINDINGS.format(sockets=kept.paths.sockets, instance=kept.name), "".join(findings))
+                replace_text(files.FINDINGS.format(sockets=kept.paths.sockets, instance=kept.name), findings)
         await start_held_units(machine)
         await asyncio.sleep(EVERY_S)
 
