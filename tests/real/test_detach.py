@@ -36,7 +36,7 @@ def bed(request: pytest.FixtureRequest) -> Iterator[Bed]:
 def deploy(bed: Bed) -> None:
     add_far_servers(bed, FAR)
     add_replica(bed, FAR)
-    edit(bed, "[archive]\n", '[archive]\ntimeout = "10s"\n')
+    edit(bed, "[archive]\n", '[archive]\narchive_timeout = "10s"\n')
     bed.tuchanka(*APPLY)
     query(bed, "pg1", "create role clerk superuser login password 'clerk'")
 

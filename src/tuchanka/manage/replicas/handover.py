@@ -170,7 +170,7 @@ async def _read_newest_segment(replica: Node, instance: Instance) -> str:
 
 
 async def _wait_for_last_wal(servers: Servers, name: str, instance: Instance, note: Note) -> ReplicaSeen:
-    """Replay all WAL within reach. A primary that is merely cut off archives a segment within ``archive.timeout``."""
+    """Replay all WAL within reach. A primary that is merely cut off archives a segment within ``archive_timeout``."""
     archive, replica = servers.topology.archive if instance.archive else None, servers.machine(name)
     newest = await _read_newest_segment(replica, instance) if archive else ""
     seen, moved_at = ReplicaSeen(runs=False), time.monotonic()
