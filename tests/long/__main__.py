@@ -112,7 +112,8 @@ def main() -> int:
         return 0
     if name == "commit":
         commit = ask_git(root, "rev-parse", "HEAD") or parser.error("git names no commit here; give a number")
-        name = shards.choose_by_commit(known, commit)
+        fitting = {key: shard for key, shard in known.items() if shards.sum_seconds(shard, record) <= shards.SHARD_S}
+        name = shards.choose_by_commit(fitting, commit)
     if name == "next":
         known[name] = shards.choose_next(every, record, arguments.minutes * 60)
     if name == shards.CORE:

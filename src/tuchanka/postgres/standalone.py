@@ -23,6 +23,7 @@ OF_REPLICATION = frozenset(
 """With these parameters, a server would wait for or follow the cluster's other copies."""
 OF_FAILOVER = frozenset(
     {"authentication_timeout", "wal_receiver_timeout", "wal_retrieve_retry_interval", "wal_sender_timeout"}
+    | {"hot_standby_feedback"}
 )
 OWN_PATH = re.compile(r"/(etc|usr/lib|run|var/lib)/tuchanka/")
 FORMER = "former-cluster-"

@@ -4,7 +4,6 @@ The data stays where it is. The server keeps its port, settings, client rules, c
 """
 
 import posixpath
-from collections.abc import Collection
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -24,6 +23,7 @@ from tuchanka.manage.apply.single_server.exchange import SUFFIX, join_names
 from tuchanka.manage.apply.single_server.standbys import is_standby
 from tuchanka.node.postgres import pg_ctl, storage
 from tuchanka.node.postgres.long_work import SERVER_STILL_S, Meter, psql_long
+from tuchanka.node.slots.rules import name_replica
 from tuchanka.node.slots.timeouts import RESET_ROLE_DEFAULT
 from tuchanka.postgres import rewind, standalone
 from tuchanka.postgres.checkpoint import checkpoint
@@ -75,9 +75,7 @@ async def runs_plain_server(topology: Topology, machine: Node, instance: Instanc
     return not (await machine.run(["systemctl", "is-active", "--quiet", unit], check=False)).status
 
 
-async def make_plain_server(
-    topology: Topology, machine: Node, instance: Instance, *, dropped_slots: Collection[str] = ()
-) -> PlainServer:
+async def make_plain_server(topology: Topology, machine: Node, instance: Instance) -> PlainServer:
     """Restart or start the machine's copy as a plain service, and drop the cluster's roles and slots. Safe to repeat.
 
     Nothing of the cluster may start the copy any more. Call this before ``removal``, which deletes its configuration.
@@ -95,7 +93,7 @@ async def make_plain_server(
         await _stage_config(topology, machine, instance, server)
         if await pg_ctl.port(machine, paths) == instance.port:
             await checkpoint(machine, paths, instance.port)
-    await _restart(topology, machine, instance, server, dropped_slots)
+    await _restart(topology, machine, instance, server)
     statements = render_role_removal(topology, instance)
     await psql_long(machine, instance.port, statements, what="the removal of the cluster's roles")
     return server
@@ -144,14 +142,12 @@ async def _stage_config(topology: Topology, machine: Node, instance: Instance, s
         )
 
 
-async def _restart(
-    topology: Topology, machine: Node, instance: Instance, server: PlainServer, dropped_slots: Collection[str]
-) -> None:
+async def _restart(topology: Topology, machine: Node, instance: Instance, server: PlainServer) -> None:
     paths, cluster = instance.paths, topology.cluster_with_instance(instance.name)
     names = [
         member.name for member in topology.machines if member != topology.witness and member not in topology.services
     ]
-    slots = {*map(handover_of(cluster).name_slot, names), *map(name_stream_slot, names), *dropped_slots}
+    slots = {*map(handover_of(cluster).name_slot, names), *map(name_stream_slot, names), *map(name_replica, names)}
     script = with_variables(
         f"add_service() {{\n{system_of(topology).commands.add_service}}}\n{SCRIPT}",
         unit=server.unit,

@@ -87,6 +87,9 @@ async def plan_hand_back(servers: Servers) -> HandBack:
     if instances[1:]:
         hint = "remove the other instances first, with 'tuchanka apply --prune'"
         raise DeploymentError(f"{instance.name} is not the only instance", where=topology.source, hint=hint)
+    if topology.replicas:
+        hint = "remove the replicas first, with 'tuchanka apply --prune'"
+        raise DeploymentError(f"{topology.replicas[0].name} is a replica", where=topology.source, hint=hint)
     (cluster,), record, machine = topology.clusters, records[instance.name], servers.machine(str(instance.data_from))
     if instance.postgresql != record.version:
         what = f"was upgraded, and the single server's files are those of PostgreSQL {record.version}"
