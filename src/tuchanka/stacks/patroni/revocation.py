@@ -12,6 +12,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.secrets import AUTHORITY_DAYS, OPENSSL_S, SIGNING
 from tuchanka.machines import programs
 from tuchanka.machines.base import Node
+from tuchanka.stacks.patroni.etcd_tls import restart_functions
 from tuchanka.stacks.patroni.names import ETCD, members
 from tuchanka.stacks.patroni.operate import START_S
 from tuchanka.stacks.patroni.render import UNITS
@@ -22,8 +23,9 @@ WRITE_LIST = (
     f'install -D -m 644 /dev/stdin {LIST}.new; sync {LIST}.new; mv {LIST}.new {LIST}; sync "$(dirname {LIST})"'
 )
 RESTART_ONCE = f"""\
+{restart_functions()}
 grep -qsz ^ETCD_CLIENT_CRL_FILE= "/proc/$(systemctl show --value --property=MainPID {ETCD})/environ" ||
-    systemctl restart {ETCD}
+    {{ hand_over_lead; restart_etcd; }}
 """
 
 
