@@ -8,6 +8,7 @@ from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.manage.apply.planning.wanted import find_impact, parse_settings
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.manage.lint.topology import CHECKS
+from tuchanka.stacks.patroni.configuration import merge_ignored_slots, read_bootstrap
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 
@@ -62,3 +63,11 @@ def test_a_new_replica_restarts_nothing_on_a_node_and_is_in_no_commit():
     changed = [path for path in now if now[path] != was.get(path)]
     assert {find_impact(topology, "pg1", path).consequence for path in changed} == {"nothing", "reload"}
     assert not any(path.endswith(("postgresql.conf", "corosync.conf")) for path in changed)
+
+
+def test_patroni_ignores_the_replicas_slots_beside_the_logical_slots_and_an_administrators():
+    rendered = "\n  dcs:\n    ignore_slots:\n    - type: logical\n    - name: replica_on_far\n    ttl: 30\n"
+    wanted = {f"shop {key}": value for key, value in read_bootstrap(rendered)}
+    live = {"shop ignore_slots.0.name": "replica_on_gone", "shop ignore_slots.1.name": "barman"}
+    merged = merge_ignored_slots("shop", wanted, live)
+    assert merged == [{"type": "logical"}, {"name": "replica_on_far"}, {"name": "barman"}]

@@ -26,6 +26,7 @@ from tuchanka.cluster.contract.configuration import (
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.record import REPLACED
 from tuchanka.machines.systems import system_of
+from tuchanka.node.slots.rules import REPLICA_PREFIX
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.stacks.common import replication_tls
@@ -62,6 +63,7 @@ from tuchanka.topology.endpoint import list_callers
 from tuchanka.topology.remarks import instance_key
 from tuchanka.topology.types import Cluster, Instance, Topology
 
+IGNORED = "ignore_slots"
 PARAMETER = "postgresql.parameters."
 DEFAULTS = {
     "max_locks_per_transaction": "64",
@@ -258,10 +260,13 @@ class PatroniConfiguration:
             own = [key for key in keys if key.startswith(f"{instance.name} ")]
             if not own:
                 continue
-            lacks = await self.read_shared(deployment, replace(cluster, instances=(instance,)), instance.home) is None
-            if lacks and (await observe(deployment, cluster)).quorum.quorate:
+            live = await self.read_shared(deployment, replace(cluster, instances=(instance,)), instance.home)
+            if live is None and (await observe(deployment, cluster)).quorum.quorate:
                 continue  # a new one: its first Patroni writes it
-            words = [f"--set={key.partition(' ')[2]}={_as_yaml(key, wanted.get(key))}" for key in own]
+            plain = [key for key in own if f" {IGNORED}." not in key]
+            words = [f"--set={key.partition(' ')[2]}={_as_yaml(key, wanted.get(key))}" for key in plain]
+            if plain != own:  # patronictl can only replace a whole list
+                words.append(f"--set={IGNORED}={json.dumps(merge_ignored_slots(instance.name, wanted, live or {}))}")
             await patronictl(deployment.machine(instance.home), instance, "edit-config", *words, "--force", "--quiet")
             if f"{instance.name} ttl" in own:
                 await lease.wait_for_lease(deployment, cluster, instance)
@@ -285,6 +290,21 @@ def _as_yaml(key: str, value: str | None) -> str:
     return json.dumps(value) if value is None or f" {PARAMETER}" in key else value
 
 
+def merge_ignored_slots(instance: str, wanted: Mapping[str, str], live: Mapping[str, str]) -> list[dict[str, str]]:
+    """Return the wanted ``ignore_slots``, followed by the items that an administrator has added. Pure."""
+
+    def list_items(keys: Mapping[str, str]) -> list[dict[str, str]]:
+        items: dict[str, dict[str, str]] = {}
+        for key in (key for key in keys if key.startswith(f"{instance} {IGNORED}.")):
+            item, _, name = key.rpartition(".")
+            items.setdefault(item, {})[name] = keys[key]
+        return [*items.values()]
+
+    ours = list_items(wanted)
+    others = (item for item in list_items(live) if not item.get("name", "").startswith(REPLICA_PREFIX))
+    return [*ours, *(item for item in others if item not in ours)]
+
+
 def flatten(value: Any, path: str = "") -> Iterator[tuple[str, str]]:
     """Yield path and text of each value in what JSON has; the items of a list by their numbers. Pure."""
     if isinstance(value, dict | list):
@@ -295,10 +315,11 @@ def flatten(value: Any, path: str = "") -> Iterator[tuple[str, str]]:
 
 
 def read_bootstrap(rendered: str) -> Iterator[tuple[str, str]]:
-    """Yield the same of ``bootstrap.dcs`` in a patroni.yml as it is rendered, whose lists have one item. Pure."""
-    path: list[str] = []
+    """Yield the same of ``bootstrap.dcs`` in a patroni.yml as it is rendered, whose list items are one line. Pure."""
+    path, item = list[str](), -1
     for line in rendered.partition("\n  dcs:\n")[2].partition("\n\n")[0].splitlines():
-        indented, _, value = line.replace("- ", "  0.", 1).partition(":")
+        item = item + 1 if line.lstrip().startswith("- ") else -1
+        indented, _, value = line.replace("- ", f"  {item}.", int(item >= 0)).partition(":")
         name = indented.lstrip()
         if not name.startswith("#"):
             path[(len(indented) - len(name)) // 2 - 2 :] = [name]
