@@ -27,9 +27,7 @@ from tuchanka.topology.single_server import Inheritance
 from tuchanka.topology.traits import DEFAULT, StackName, Traits, traits_of
 
 OWN_VERSION = 17
-"""The major version of PostgreSQL that the machines' Debian has. Every machine has it: an older instance can be
-upgraded to it."""
-
+"""The major version of PostgreSQL in a lab's Debian, to which an older instance can always be upgraded."""
 
 STORE, REPOSITORY, DIRECTORY, KDC = "store", "repository", "directory", "kdc"
 """The services that a machine of ``[services]`` can run for the archive and for accounts."""

@@ -287,7 +287,9 @@ ca_file = "{MINE}"
 def test_every_state_file_in_the_manual_is_in_the_inventory():
     page = (ROOT / "docs/reference/node.md").read_text(encoding="utf-8").partition("## State files")[2]
     page = page.replace("`DATA", "`/var/lib/postgresql/17/shop").replace("INSTANCE", "shop").replace("PORT", "5432")
-    topology = parse(f"{PACEMAKER}{ARCHIVE}[metrics]", "/my.toml")
-    owners = [owned.path.split("/") for owned in list_paths(topology, "pg1") if owned.kind != "reserved"]
+    replica = '[clusters.prod.replicas.far]\naddress = "10.78.0.1"\nsite = "dc3"\n'
+    topology = parse(f"{PACEMAKER}{ARCHIVE}{replica}[metrics]", "/my.toml")
+    paths = (*list_paths(topology, "pg1"), *list_paths(topology, "far"))
+    owners = [owned.path.split("/") for owned in paths if owned.kind != "reserved"]
     for path in re.findall(r"^\| `(/[^`]+)`", page, re.MULTILINE):
         assert any(all(map(fnmatchcase, path.split("/"), owner)) for owner in owners), path

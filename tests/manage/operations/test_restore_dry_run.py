@@ -79,7 +79,7 @@ def test_only_a_dry_run_gives_up_a_server_that_missed_the_lock(
     def lock_deployment(_call: object) -> Iterator[MagicMock]:
         with pytest.raises(MachineError):
             clock.run(booting.log_in())
-        yield MagicMock()
+        yield MagicMock(topology=MagicMock(is_replica=lambda _: False))
 
     async def plan(*_: object) -> None:
         await make_ready(booting)
