@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import File
 from tuchanka.cluster.contract.stack import find_primary_node, machine_files
 from tuchanka.cluster.deployment.model import Lab
@@ -57,6 +58,8 @@ async def _update_replica(deployment: Lab | Servers, name: str, note: Note) -> N
     if was:
         await _stop_changed_servers(machine, files.parse_replica_settings(was), make_replica_settings(topology, name))
     await write_files(machine, topology, paths, secrets)
+    for path in await find_differing(machine, machine_files(topology, name) | secrets):
+        raise DeploymentError(f"{path} still differs after it was written", where=name, hint="check what rewrites it")
     await machines.prepare(topology, machine)
     reload = f"systemctl daemon-reload; systemctl try-reload-or-restart '{files.SERVER.format('*')}'"
     await machine.run(["sh", "-ec", f"{APPLY_NONLOCAL_BIND}; {reload}; systemctl start {files.TARGET}"])

@@ -76,13 +76,17 @@ def _files(topology: Topology, machine: str) -> dict[str, File]:
 
 def find_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:
     """Return what it takes to change a file on a machine."""
+    if topology.is_replica(machine):  # no stack renames or guards its files
+        return ChangeImpact("reload", activation="")
     if is_server_file(topology, path):
         return ChangeImpact("nothing", activation=f"systemctl daemon-reload; {NOTE_DRIVER}")
-    if replicas.is_watch_file(path):
-        return ChangeImpact("nothing", activation=replicas.ACTIVATION)
-    if is_storage_file(path) or slot_guard.is_guard_file(path):
-        activation = "systemctl daemon-reload" if is_storage_file(path) else slot_guard.ACTIVATION
-        return ChangeImpact("nothing", activation=activation)
+    for belongs, activation in (
+        (is_storage_file, "systemctl daemon-reload"),
+        (slot_guard.is_guard_file, slot_guard.ACTIVATION),
+        (replicas.is_watch_file, replicas.ACTIVATION),
+    ):
+        if belongs(path):
+            return ChangeImpact("nothing", activation=activation)
     for cluster in [topology.cluster_of(machine)] if topology.is_node(machine) else topology.clusters:
         if usage := configuration_of(cluster).find_file_impact(cluster, path):
             return usage
