@@ -79,8 +79,6 @@ def check_replaced(bed: Bed, old: str) -> None:
     wait_for(lambda: bed.json("status")[0]["healthy"], "a healthy cluster", every=1)
     assert old not in roles(bed)
     bed.tuchanka("plan")
-    if bed.installed == "patroni":  # it keeps a former member's slot for member_slots_ttl
-        return
     slots = f"select count(*) from pg_replication_slots where slot_name ~ '{old}|successor'"  # noqa: S608
     nodes = roles(bed)
     wait_for(lambda: {ask(bed, node, slots) for node in nodes} == {"0"}, "the end of its slots", seconds=90, every=1)

@@ -4,15 +4,21 @@ Patroni needs no vote on its node, so a new copy is a candidate from its start. 
 would rejoin through the other members of etcd, which therefore refuse its certificate.
 """
 
+import re
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.machines.base import Node
+from tuchanka.node.postgres.psql import psql
 from tuchanka.stacks.patroni import members, operate, revocation
 from tuchanka.stacks.patroni.names import InstanceNames, instances_on
 from tuchanka.topology.types import Cluster, Instance
+
+BRIEF_TTL = "1"
+SLOTS = "select slot_name from pg_replication_slots"
 
 
 async def revive(deployment: Deployment, cluster: Cluster, away: Collection[str], progress: Progress) -> None:
@@ -52,7 +58,30 @@ async def exchange_voter(
 async def admit_candidate(
     deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
 ) -> None:
-    """Start the units that do not run yet."""
-    del cluster, old
+    """Start the units that do not run yet, and drop the old node's slots."""
     with progress.step("join", new):
         await operate.start_on(deployment, new)
+        for instance in instances_on(cluster, new):
+            await _expire_slots(deployment, instance, {name.replace("-", "_") for name in old})
+
+
+async def _expire_slots(deployment: Deployment, instance: Instance, slots: set[str]) -> None:
+    """Patroni would retain WAL for a former member, and recreate a dropped slot, until ``member_slots_ttl`` ends."""
+    nodes = [*map(deployment.machine, instance.nodes)]
+    found = re.search(r"(?m)^member_slots_ttl: (.+)", await operate.patronictl(nodes[0], instance, "show-config"))
+
+    async def set_ttl(value: str) -> None:
+        await operate.patronictl(
+            nodes[0], instance, "edit-config", f"--set=member_slots_ttl={value}", "--force", "--quiet"
+        )
+
+    async def are_gone() -> bool:
+        answers = await together(*(psql(node, instance.port, SLOTS) for node in nodes))
+        return all(slots.isdisjoint(answer.stdout.split()) for answer in answers)
+
+    await set_ttl(BRIEF_TTL)
+    try:
+        what, hint = f"the removal of the slot {min(slots, default='')}", "drop it on each node, and run apply again"
+        await wait_until(are_gone, deadline_s=operate.HEALTHY_S, interval_s=2, what=what, hint=hint)
+    finally:  # a killed apply leaves the brief value
+        await set_ttl(found[1] if found and found[1] != BRIEF_TTL else "null")
