@@ -128,6 +128,7 @@ def recover_to_earlier_time(bed: Bed) -> None:
     wait_for_report(bed, FAR, "recovered to an earlier time")
     assert "abandoned" in query(bed, FAR, NOTES)
     bed.tuchanka("restore", FAR, "--force")
+    assert "rewind" in bed.on(FAR, "journalctl -t restore -n 1")  # and no new copy, although the primary is idle
     write_note(bed, wait_for_health(bed)[0], "sixth")
 
 

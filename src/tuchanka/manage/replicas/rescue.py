@@ -10,14 +10,13 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.manage.replicas import keepers
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.replica import files
+from tuchanka.node.replica.restorer import WRITE
 from tuchanka.node.replica.server import stop_server
 from tuchanka.services.replicas import describe_copy
 
 # A server that has replayed no commit since its start may have all commits before its last checkpoint.
 EARLIEST = """select extract(epoch from coalesce(pg_last_xact_replay_timestamp(), checkpoint_time + '1 s'))
  from pg_control_checkpoint()"""
-# A recovery ends only at a commit after its target.
-COMMIT = "begin read write; set local synchronous_commit = local; select pg_current_xact_id(); commit"
 
 
 def format_target(at: datetime) -> str:
@@ -57,6 +56,6 @@ async def rescue_replica(deployment: Deployment, name: str, at: datetime, progre
         for instance in cluster.instances:
             await keepers.restart_keeper(machine, instance)
             if primary := state.instance(instance.name).primary:
-                await psql(deployment.machine(primary), instance.port, COMMIT)
+                await psql(deployment.machine(primary), instance.port, WRITE)  # a recovery ends at a later commit
                 await push_all(deployment.machine(primary), primary, instance.name, instance.port)
             await keepers.wait_for_keeper(machine, instance, note)

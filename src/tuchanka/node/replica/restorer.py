@@ -15,9 +15,11 @@ from tuchanka.node.replica.server import observe_server, start_server, stop_serv
 from tuchanka.node.restore.facts import NodeSeen, Seen, ServerSeen
 from tuchanka.node.restore.local import LocalRestorer
 from tuchanka.node.restore.node_state import KeptInstance, NodeSettings
+from tuchanka.node.restore.plan import RestoreStep
 from tuchanka.node.restore.primary import query_primary
 from tuchanka.node.restore.restorer import Steps
 
+WRITE = "begin read write; set local synchronous_commit = local; select pg_current_xact_id(); commit"
 WORDS = {"stop-cluster": "stop the server", "start-cluster": "start the server"}
 OF_PACEMAKER = frozenset({"forget-score", "clean-up"})
 
@@ -60,6 +62,12 @@ class ReplicaRestorer(LocalRestorer):
         """Leave out Pacemaker, and the separate crash recovery that its agent needs."""
         steps = (step for step in await super().plan() if step.action not in {*OF_PACEMAKER, "recover"})
         return tuple(replace(step, what=WORDS.get(step.action, step.what)) for step in steps)
+
+    async def change_data(self, kept: KeptInstance, step: RestoreStep, note: Note) -> None:
+        """A rewound copy may need the primary's next WAL record to be consistent, and an idle primary writes none."""
+        await super().change_data(kept, step, note)
+        if step.action == "rewind":
+            await query_primary(self.machine, kept, await self.locate_primary(kept), WRITE)
 
     async def start_cluster(self) -> None:
         """Start the server."""

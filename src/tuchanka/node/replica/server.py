@@ -8,7 +8,7 @@ from tuchanka.node.postgres.controldata import least_settings
 from tuchanka.node.postgres.long_work import wait_for_servers
 from tuchanka.node.postgres.psql import psql, skip_to_json
 from tuchanka.node.replica import files
-from tuchanka.node.restore.node_state import KeptInstance
+from tuchanka.node.restore.node_state import TITLE, KeptInstance
 
 # A WAL receiver is "streaming" before the primary has accepted it; until the first message its two times are equal.
 STREAMS = """exists (select from pg_stat_wal_receiver join pg_stat_activity using (pid) where status = 'streaming'
@@ -47,7 +47,8 @@ async def observe_server(machine: Runner, kept: KeptInstance) -> ReplicaSeen:
     if not done.status:
         return ReplicaSeen(runs=True, **json.loads(skip_to_json(done.stdout)))
     active = await machine.run(["systemctl", "is-active", "--quiet", *_list_units(kept)], check=False)
-    return ReplicaSeen(runs=not active.status)
+    title = await machine.run(["sh", "-c", TITLE.format(data=kept.paths.data)], user="postgres", check=False)
+    return ReplicaSeen(runs=not active.status, streams=not (active.status or title.status))
 
 
 async def read_control_file(machine: Runner, kept: KeptInstance) -> str:
