@@ -6,6 +6,7 @@ import os
 import subprocess
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import cast
 
@@ -14,6 +15,7 @@ from tuchanka.base.runner import Completed
 from tuchanka.machines.logbook import log
 
 HERE = "this host"
+DRAIN_S = 2.0
 DOCTOR = "see 'tuchanka doctor'"
 # A program that ends just as it is killed is reaped twice by asyncio, which warns of an unused status.
 logging.getLogger("asyncio").addFilter(lambda record: "will report returncode 255" not in str(record.msg))
@@ -163,4 +165,6 @@ async def start_with_pipes(argv: Sequence[str], env: Mapping[str, str]) -> async
             process.kill()
         if process.stdin:
             process.stdin.close()
+        with suppress(TimeoutError):  # the pipes are closed at their end, which a child of the program may put off
+            await asyncio.wait_for(process.communicate(), DRAIN_S)
         raise

@@ -17,4 +17,4 @@ elif [ "$verb" = stop ] && is_running_after 0; then
     ! is_running_after "$seconds" || { echo "error: the work in $work does not stop" >&2; exit 1; }
 fi
 if is_running_after "$seconds"; then echo running=1; else echo running=0; fi
-[ ! -e "$work/state" ] || cat "$work/state"
+cat "$work/state" 2> /dev/null || true  # the start of an interrupted command may remove the file at any moment
