@@ -166,5 +166,6 @@ async def start_with_pipes(argv: Sequence[str], env: Mapping[str, str]) -> async
         if process.stdin:
             process.stdin.close()
         with suppress(TimeoutError):  # the pipes are closed at their end, which a child of the program may put off
-            await asyncio.wait_for(process.communicate(), DRAIN_S)
+            async with asyncio.timeout(DRAIN_S):
+                await process.communicate()
         raise
