@@ -144,6 +144,8 @@ def test_a_copy_is_made_where_it_comes_and_set_aside_where_it_goes(was: Topology
             copies |= made
         elif step.action == "copy":
             copies.add((step.instance, step.where))
+        elif step.action == "build copies":
+            copies |= {copy for copy in wanted if copy[1] == step.where}
         elif step.action in {"set aside", "retire"}:
             copies = {copy for copy in copies if copy[1] != step.where or step.instance not in {"", copy[0]}}
         assert copies >= {(instance.name, node) for instance in lasting.instances for node in instance.nodes}
