@@ -3,7 +3,7 @@
 import sys
 from dataclasses import dataclass
 
-from tuchanka.node.proxy import control
+from tuchanka.node.proxy import control, haproxy
 from tuchanka.node.proxy.names import ProxyNames
 
 
@@ -20,6 +20,7 @@ class MovedNames:
 
 
 if __name__ == "__main__":
+    haproxy.ANSWER_S = 60.0  # no test freezes HAProxy, but a busy machine may
     names = MovedNames("shop", sys.argv[1])
     settings = control.read_settings(names)
     control.watch_haproxy(names, settings, control.open_console(names, settings.port))

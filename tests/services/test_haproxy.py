@@ -101,10 +101,15 @@ def test_tcp_is_refused_unless_there_is_one_primary(bed: ProxyBed, roles: dict[s
 
 def test_every_driver_passes_a_proxy_that_is_cut_off_from_the_primary(bed: ProxyBed):
     def run_drivers() -> set[str]:
-        return {subprocess.check_output(["env", "PGPASSWORD=app", *argv], text=True).strip() for argv in commands}
+        return {
+            subprocess.check_output(["env", "PGPASSWORD=app", *argv], text=True, timeout=HANGS_S).strip()
+            for argv in commands
+        }
 
-    commands = list_commands(print_uri(), WHERE).values()
-    bed.start()
+    # After a timeout, a driver would also pass a proxy that is merely slow.
+    patient = {name: re.sub(r"([tT]imeout)=\d+", rf"\1={10**6}", str(text)) for name, text in print_uri().items()}
+    commands = list_commands(patient, WHERE).values()
+    bed.start(silence_s=HANGS_S)
     assert run_drivers() == {NODES["pg1"]}
     with drop_packets(f"ip daddr {NODES['pg1']}"):
         until(lambda: not is_open(POOLED), "the refusal")

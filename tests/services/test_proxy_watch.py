@@ -100,6 +100,15 @@ def test_clients_are_refused_once_haproxy_has_missed_a_check(proxy: FakeProxy):
     assert (look(), proxy.refused) == (False, [BOTH])
 
 
+def test_a_stall_of_the_watch_is_no_silence_of_the_primary(proxy: FakeProxy):
+    look = start_watch(proxy)
+    look()
+    proxy.checks["pg1"] = UNKNOWN
+    proxy.time.sleep(2 * proxy.settings.silence_s)
+    look()
+    assert (proxy.refused, proxy.effects) == ([set()], [])
+
+
 def test_a_refusal_is_repeated_because_a_reload_of_the_firewall_may_delete_it(proxy: FakeProxy):
     look = start_watch(proxy)
     look(3 * watch.REPEAT_S)

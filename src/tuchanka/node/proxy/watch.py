@@ -106,13 +106,16 @@ class Watch:
     def __init__(self, names: ProxyNames, settings: Settings, console: Session) -> None:
         self._names, self._settings, self._console = names, settings, console
         self._probe = PortProbe()
-        self._answered_at = self._reached_at = self._refused_at = time.monotonic()
+        self._answered_at = self._reached_at = self._refused_at = self._looked_at = time.monotonic()
         self._refused: set[int] | None = None
         self._has_given_up = False
 
     def look(self) -> bool:
         """Do what HAProxy's state requires, and say whether the primary is confirmed."""
         worker, now = find_worker(self._names), time.monotonic()
+        # While a busy machine did not run this program, no probe was sent that the primary could have answered.
+        self._reached_at += max(now - self._looked_at - PROBE_EVERY_S, 0)
+        self._looked_at = now
         if not worker:
             if now - self._answered_at > CHECK_S:
                 self._set_refusal("HAProxy does not answer")
