@@ -1,4 +1,4 @@
-"""One ``apply`` replaces the witness and the repository host while a client writes."""
+"""One ``apply`` replaces the witness and the repository host while a client writes. The tests build on each other."""
 
 import re
 import sys
@@ -13,13 +13,14 @@ from tests.real.bed.driver import BED, Bed, roles
 from tests.real.lab import wait_for
 from tests.real.test_deploy_archive import wait_until_whole
 from tests.real.test_deploy_pair import new_pair_bed
-from tests.real.test_single_server import Written, ask, writing
+from tests.real.test_single_server import Written, ask, kill_when, writing
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
 APPLY = ("apply", "--prune", "--yes", "prod")
 ARCHIVE = '\n[archive]\nhost = "qw"\npassphrase_file = "passphrase"\n'
 VIP = "10.77.0.101"
+WAITING = "select count(*) from pg_ls_archive_statusdir() where name like '%.ready'"
 AS_PATRONI = {
     r"^fencing = .*": 'stack = "patroni"',
     r"^(rejoin|standby_vips) = .*": "",
@@ -30,6 +31,11 @@ AS_PATRONI = {
 def sql(bed: Bed, statement: str) -> str:
     conninfo = f"host={VIP} user=clerk password=clerk dbname=postgres connect_timeout=20"
     return bed.run("psql", "-XAtq", conninfo, "-c", statement).stdout.strip()
+
+
+def kill_apply_when(bed: Bed, machine: str, condition: str) -> None:
+    script = f"for try in $(seq 100); do if {condition}; then echo yes; break; fi; sleep 0.2; done"
+    kill_when(bed, lambda: bed.on(machine, script), *APPLY)
 
 
 def edit(bed: Bed, replacements: dict[str, str]) -> None:
@@ -54,7 +60,7 @@ def deploy_with_archive(name: str, folder: Path, stack: str, *more: str) -> Iter
 @pytest.fixture(scope="module", params=["pacemaker", "patroni"])
 def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bed]:
     folder = tmp_path_factory.mktemp("moves")
-    with deploy_with_archive(f"moves-{request.param}", folder, request.param, "qw2") as made:
+    with deploy_with_archive(f"moves-{request.param}", folder, request.param, "qw2", "qw3") as made:
         yield made
 
 
@@ -86,7 +92,7 @@ def list_witnesses(bed: Bed, node: str) -> list[str]:
     """Return the witnesses whose votes count on a node."""
     etcd = ". /etc/tuchanka/etcdctl.env; etcdctl member list"
     shown = bed.on(node, etcd if bed.installed == "patroni" else "corosync-qdevice-tool -s")
-    return [name for name in ("qw", "qw2") if f"{find_address(bed, name)}:" in shown]
+    return [name for name in ("qw", "qw2", "qw3") if f"{find_address(bed, name)}:" in shown]
 
 
 def mark_time(bed: Bed) -> str:
@@ -112,16 +118,40 @@ def wait_until_healthy(bed: Bed) -> None:
     wait_for(lambda: not bed.tuchanka("status", check=False).returncode, "a healthy cluster", every=2)
 
 
-def test_a_dead_host_is_replaced_and_gets_no_vote_when_it_boots(bed: Bed) -> None:
-    bed.run(*BED, "off", "qw")
+def test_a_live_host_is_replaced_with_its_backups_although_apply_is_killed(bed: Bed) -> None:
+    then = mark_time(bed)
     exchange(bed, "qw", "qw2")
+    new = find_address(bed, "qw2")
+    moments = (
+        ("qw2", "grep -qs '^ETCD.*existing' /etc/default/etcd")
+        if bed.installed == "patroni"
+        else ("pg1", "! test -S /run/corosync-qdevice/corosync-qdevice.sock"),
+        ("qw", "! test -L /etc/systemd/system/multi-user.target.wants/archive-repository.service"),
+        ("pg1", f"grep -q {new} /etc/pgbackrest/pgbackrest.conf"),
+    )
+    with keeping_commits(bed) as written:
+        for machine, condition in moments:
+            kill_apply_when(bed, machine, condition)
+            sql(bed, "select pg_switch_wal()")
+        wait_for(lambda: sql(bed, "select pg_reload_conf()") and sql(bed, WAITING) == "0", "WAL on qw2", every=1)
+        apply(bed)
+    assert written.errors == 0
+    assert list_witnesses(bed, "pg1") == list_witnesses(bed, "pg2") == ["qw2"]
+    assert bed.on("qw", "pgrep -x 'etcd|pgbackrest'; find /etc/tuchanka -name '*.key'") == ""
+    bed.run(*BED, "off", "qw")
+    check_recovery(bed, then)
+
+
+def test_a_dead_host_is_replaced_and_gets_no_vote_when_it_boots(bed: Bed) -> None:
+    bed.run(*BED, "off", "qw2")
+    exchange(bed, "qw2", "qw3")
     with keeping_commits(bed) as written:
         assert "copies no backups" in apply(bed)
     assert written.errors == 0
     then = mark_time(bed)
-    bed.run(*BED, "on", "qw")
+    bed.run(*BED, "on", "qw2")
     check_recovery(bed, then)
-    assert list_witnesses(bed, "pg1") == list_witnesses(bed, "pg2") == ["qw2"]
+    assert list_witnesses(bed, "pg1") == list_witnesses(bed, "pg2") == ["qw3"]
     wait_until_healthy(bed)
     with keeping_commits(bed):
         bed.run(*BED, "off", "pg1")

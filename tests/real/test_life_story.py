@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 ADDRESSES = {"pg1": "10.77.0.11", "pg2": "10.77.0.12"}
 REPORTS = "5433"
 """The port of the replica on pg2 that stays outside the topology."""
-FOLLOW_ALL = "host=10.77.0.11,10.77.0.12 user=replicator target_session_attrs=prefer-standby"
+FOLLOW_ALL = "host=10.77.0.11,10.77.0.12 user=replicator target_session_attrs=primary tcp_user_timeout=5000"
 DATA_IDENTITY = "stat -c '%i %w' /var/lib/postgresql/17/main/PG_VERSION"
 FIRST_CHAPTER = os.environ.get("FIRST_CHAPTER")
 CONSUMER = (

@@ -72,6 +72,16 @@ def add_replicas(bed: Bed) -> None:
     wait_for_answer(bed, standby, f"select count(*) = 1 {SLOT}")
 
 
+def edit_by_hand(bed: Bed) -> None:
+    rules = "/etc/postgresql/17/shop/pg_hba.conf"
+    bed.on(FAR, f"echo '# edited by hand' >> {rules}")
+    assert bed.tuchanka("plan", check=False).returncode == 1
+    assert rules in bed.tuchanka(*APPLY, check=False).stdout
+    assert "# edited by hand" in bed.on(FAR, f"cat {rules}")
+    bed.tuchanka(*APPLY, "--take-over")
+    assert "# edited by hand" not in bed.on(FAR, f"cat {rules}")
+
+
 def be_ahead_of_new_primary(bed: Bed) -> None:
     """The primary reaches only the replica, and then it is silent."""
     primary, standby = wait_for_health(bed)
@@ -199,4 +209,4 @@ def remove_replicas(bed: Bed) -> None:
 def test_replicas_follow_heal_and_keep_what_only_they_have(bed: Bed) -> None:
     chapters = [deploy, add_replicas, be_ahead_of_new_primary, raise_limit_while_away, outlast_slot, promote_by_hand]
     chapters += [recover_to_earlier_time, rescue_dropped_table, start_by_force, wait_for_replica_after_blackout]
-    play_chapters(bed, [*chapters, remove_replicas])
+    play_chapters(bed, [*chapters, edit_by_hand, remove_replicas])

@@ -7,7 +7,7 @@ from typing import Any
 
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.system_paths import PATHS
-from tuchanka.node.slots.rules import STREAM_SLOT, SyncSettings
+from tuchanka.node.slots.rules import STREAM_SLOT, SyncSettings, name_stream_slot
 from tuchanka.topology.types import Instance
 
 SYNC_SINCE = 17
@@ -20,11 +20,6 @@ TRANSIENT = re.compile(r"tuchanka_[0-9a-f]{16}_[0-9a-f]{16}|pg_\d+_sync_.*")
 """The slots of a move and of a subscription's first copy, which both start again after a failover."""
 Slot = Mapping[str, Any]
 """An entry of ``readiness.SLOTS``."""
-
-
-def name_stream_slot(node: str, prefix: str = STREAM_SLOT) -> str:
-    """Return the physical slot through which a node streams."""
-    return f"{prefix}{node.replace('-', '_')}"[:63]
 
 
 def list_guard_state(instance: Instance) -> tuple[str, str]:

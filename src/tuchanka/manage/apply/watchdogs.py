@@ -78,7 +78,9 @@ async def plan_with_watchdogs(
     ``measure``: new servers are about to be measured, so an earlier failure is no obstacle.
     """
     if isinstance(deployment, Lab):
-        plan = await add_replicas(deployment, topology, await plan_deployment(deployment, topology))
+        plan = await add_replicas(
+            deployment, topology, await plan_deployment(deployment, topology), take_over=take_over
+        )
         return Survey(topology, await outside_replicas.add_obstacles(deployment, topology, plan, take_over=take_over))
     topology, releases = await identify_systems(deployment.at(topology))
     sources = await read_sources(deployment.at(topology), changes.list_existing_instances(deployment))
@@ -110,7 +112,7 @@ async def plan_with_watchdogs(
         warnings.append(replace(refusal, what=f"the watchdog timeouts can't be changed yet: {refusal.what}"))
     plan = replace(plan, obstacles=(*plan.obstacles, *obstacles), warnings=(*plan.warnings, *warnings))
     plan = await outside_replicas.add_obstacles(deployment, wanted, plan, take_over=take_over)
-    plan = await add_replicas(deployment, wanted, plan)
+    plan = await add_replicas(deployment, wanted, plan, take_over=take_over)
     plan = await add_takeovers(deployment.at(wanted), sources, plan)
     plan = await add_systems(deployment.at(wanted), releases, plan)
     return Survey(wanted, replace(plan, sizings=sizings), watchdogs, is_postponed=postponed and not refusal)

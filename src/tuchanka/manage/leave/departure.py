@@ -27,11 +27,11 @@ from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting.copies import set_data_aside
 from tuchanka.manage.apply.single_server.hand_back import stop_around_servers
 from tuchanka.manage.apply.single_server.hand_over import is_primary
-from tuchanka.manage.apply.single_server.standbys import is_standby
 from tuchanka.manage.leave import removal
 from tuchanka.manage.leave.plain_server import describe_plain_server, make_plain_server
 from tuchanka.node.archive.paths import SECRETS
 from tuchanka.node.postgres import data_files, trial_start
+from tuchanka.node.postgres.recover import is_standby
 from tuchanka.services.base import LAB_CA
 from tuchanka.topology.types import Cluster, Instance, Topology
 
@@ -232,5 +232,5 @@ async def _clean_machine(servers: Servers, record: Leaving, name: str, progress:
         for instance in removal.list_copies(topology, name):
             if record.primaries.get(instance.name, name) == name:
                 continue
-            if name in instance.nodes or await is_standby(machine, instance):
+            if name in instance.nodes or await is_standby(machine, instance.paths):
                 await set_data_aside(machine, instance.paths, record.number)

@@ -20,14 +20,13 @@ from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.manage.apply.single_server.access import OWN_SESSION
 from tuchanka.manage.apply.single_server.conflicts import list_own_roles
 from tuchanka.manage.apply.single_server.exchange import SUFFIX, join_names
-from tuchanka.manage.apply.single_server.standbys import is_standby
 from tuchanka.node.postgres import pg_ctl, storage
 from tuchanka.node.postgres.long_work import SERVER_STILL_S, Meter, psql_long
-from tuchanka.node.slots.rules import name_replica
+from tuchanka.node.postgres.recover import is_standby
+from tuchanka.node.slots.rules import name_replica, name_stream_slot
 from tuchanka.node.slots.timeouts import RESET_ROLE_DEFAULT
 from tuchanka.postgres import rewind, standalone
 from tuchanka.postgres.checkpoint import checkpoint
-from tuchanka.postgres.logical_slots import name_stream_slot
 from tuchanka.postgres.single_server import read_as_postgres
 from tuchanka.services.proxy.service import render_removal
 from tuchanka.topology.types import Instance, Topology
@@ -85,7 +84,7 @@ async def make_plain_server(topology: Topology, machine: Node, instance: Instanc
         CommandFailed, DeadlineExceeded: the server did not start.
     """
     server, paths = describe_plain_server(topology, instance), instance.paths
-    if await is_standby(machine, instance):
+    if await is_standby(machine, instance.paths):
         what = f"{paths.data} is a standby, which may lack commits"
         raise DeploymentError(what, where=machine.name, hint="promote it first", code="no-primary")
     has_files = not (await machine.run(["test", "-e", f"{paths.config}/pg_hba.conf"], check=False)).status

@@ -17,6 +17,7 @@ from tuchanka.manage.install.supplies import supply_joining_node
 from tuchanka.manage.replicas import keepers
 from tuchanka.manage.replicas.marks import FORGET
 from tuchanka.manage.replicas.survey import COMPLETE, find_differing
+from tuchanka.node.postgres.recover import is_standby
 from tuchanka.node.postgres.replicator import trust_file
 from tuchanka.node.replica import files
 from tuchanka.node.replica.server import stop_server
@@ -64,8 +65,7 @@ async def _update_replica(deployment: Lab | Servers, name: str, note: Note) -> N
     reload = f"systemctl daemon-reload; systemctl try-reload-or-restart '{files.SERVER.format('*')}'"
     await machine.run(["sh", "-ec", f"{APPLY_NONLOCAL_BIND}; {reload}; systemctl start {files.TARGET}"])
     for instance in cluster.instances:
-        is_standby = ["test", "-e", f"{instance.paths.data}/standby.signal"]
-        if was and not (await machine.run(is_standby, check=False)).status:
+        if was and await is_standby(machine, instance.paths):
             await keepers.restart_keeper(machine, instance)
         else:
             await keepers.request_restore(deployment, name, instance, "restore", note)

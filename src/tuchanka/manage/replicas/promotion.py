@@ -17,6 +17,7 @@ from tuchanka.manage.replicas.keepers import read_mark, write_mark
 from tuchanka.manage.replicas.marks import DETACHED, HERALD_UNIT, OLD_AUTHORITY
 from tuchanka.node.postgres.long_work import wait_for_servers
 from tuchanka.node.postgres.pg_ctl import WAIT
+from tuchanka.node.postgres.recover import is_standby
 from tuchanka.node.postgres.replicator import WIDEN, trust_file
 from tuchanka.node.replica import files
 from tuchanka.node.replica.server import start_server, stop_server
@@ -131,7 +132,7 @@ async def finish_detach(servers: Servers, name: str, progress: Progress) -> None
 async def _promote(topology: Topology, machine: Node, instance: Instance) -> None:
     paths, kept = instance.paths, describe_copy(topology, instance, machine.name)
     await machine.run(["systemctl", "stop", files.KEEPER.format("*")])
-    if not (await machine.run(["test", "-e", f"{paths.data}/standby.signal"], check=False)).status:
+    if await is_standby(machine, paths):
         await start_server(machine, kept)
         promote = ["sh", "-c", PROMOTE, f"{paths.programs}/pg_ctl", paths.data, *WAIT]
         await wait_for_servers(machine, promote, [paths.data], what=f"the promotion of {kept.name}", user="postgres")

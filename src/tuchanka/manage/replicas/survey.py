@@ -1,6 +1,6 @@
-"""Compares the replicas with a topology. A replica that does not answer is left for a later ``apply``."""
+"""Compares the replicas with a topology. A silent or manually changed replica is left for a later ``apply``."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
 from tuchanka.base.files import File
@@ -8,13 +8,14 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.blueprint import with_topology
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.cluster.deployment.record import digest
+from tuchanka.cluster.deployment.record import RECORD, digest, read_digests
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.system import NOT_KEPT
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply.planning.bare import inspect_bare_server
 from tuchanka.manage.apply.planning.model import Obstacle, Plan
 from tuchanka.manage.apply.planning.step import Step
+from tuchanka.manage.apply.planning.steps import TAKE_OVER
 from tuchanka.manage.install.machines import all_secrets
 from tuchanka.manage.replicas.keepers import find_silence, read_mark
 from tuchanka.node.replica import files
@@ -32,6 +33,7 @@ class Surveyed:
     work: str = ""
     obstacles: tuple[Obstacle, ...] = ()
     warnings: tuple[Obstacle, ...] = ()
+    has_drift: bool = False
 
 
 async def find_differing(machine: Node, wanted: Mapping[str, File]) -> list[str]:
@@ -41,7 +43,14 @@ async def find_differing(machine: Node, wanted: Mapping[str, File]) -> list[str]
     return [line.partition(": FAILED")[0] for line in done.stdout.splitlines() if ": FAILED" in line]
 
 
-async def _survey(deployment: Lab | Servers, applied: Topology, name: str) -> Surveyed:
+async def _find_edited(machine: Node, paths: Collection[str]) -> list[str]:
+    """Return those of the files, which have no secrets, that exist and are not as tuchanka has written them."""
+    recorded = read_digests(await read_mark(machine, RECORD))
+    found = read_digests((await machine.run(["sha256sum", "/dev/null", *paths], check=False)).stdout)
+    return [path for path, value in found.items() if recorded.get(path, value) != value]
+
+
+async def _survey(deployment: Lab | Servers, applied: Topology, name: str, *, take_over: bool) -> Surveyed:
     machine, install = deployment.machine(name), "install the replica, and copy the data"
     if isinstance(deployment, Lab) and "install" not in deployment.stages(name):
         return Surveyed(name, install)
@@ -54,20 +63,31 @@ async def _survey(deployment: Lab | Servers, applied: Topology, name: str) -> Su
         return Surveyed(name, install, tuple(obstacles))
     secrets = all_secrets(with_topology(deployment, applied), name) if applied.is_replica(name) else {}
     if paths := await find_differing(machine, machine_files(deployment.topology, name) | secrets):
+        if not take_over and (edited := await _find_edited(machine, [own for own in paths if own not in secrets])):
+            what = f"this replica is left as it is, because of manual changes to {', '.join(edited)}"
+            return Surveyed(name, warnings=(Obstacle(name, what, TAKE_OVER),), has_drift=True)
         names = ", ".join(path.rpartition("/")[2] for path in paths) if len(paths) < 5 else f"{len(paths)} files"
         return Surveyed(name, f"write {names} on the replica, and reload its servers")
     return Surveyed(name, "" if await read_mark(machine, COMPLETE) else "complete the last change of the replica")
 
 
-async def add_replicas(deployment: Lab | Servers, topology: Topology, plan: Plan) -> Plan:
+def _list_replicas(topology: Topology, plan: Plan) -> list[str]:
+    return [own.name for cluster in topology.clusters if cluster.name not in plan.idle for own in cluster.replicas]
+
+
+async def add_replicas(deployment: Lab | Servers, topology: Topology, plan: Plan, *, take_over: bool) -> Plan:
     """Return the plan with the replicas of the clusters that run, or are about to."""
-    names = [own.name for cluster in topology.clusters if cluster.name not in plan.idle for own in cluster.replicas]
+    names = _list_replicas(topology, plan)
     found = await together(
-        *(_survey(with_topology(deployment, topology), deployment.topology, name) for name in names)
+        *(
+            _survey(with_topology(deployment, topology), deployment.topology, name, take_over=take_over)
+            for name in names
+        )
     )
     return replace(
         plan,
         replicas={replica.name: replica.work for replica in found if not replica.warnings},
+        edited_replicas=tuple(replica.name for replica in found if replica.has_drift),
         obstacles=(*plan.obstacles, *(obstacle for replica in found for obstacle in replica.obstacles)),
         warnings=(*plan.warnings, *(warning for replica in found for warning in replica.warnings)),
     )
@@ -76,3 +96,8 @@ async def add_replicas(deployment: Lab | Servers, topology: Topology, plan: Plan
 def list_replica_steps(plan: Plan) -> tuple[Step, ...]:
     """Return the steps that follow the change of the clusters. Pure."""
     return tuple(Step("replica", name, subjects=(work,)) for name, work in plan.replicas.items() if work)
+
+
+def list_skipped_replicas(topology: Topology, plan: Plan) -> list[str]:
+    """Return the replicas that the plan leaves as they are. Pure."""
+    return [name for name in _list_replicas(topology, plan) if name not in plan.replicas]

@@ -21,6 +21,11 @@ UNTIL_RECOVERED = """\
 until LC_ALL=C "$0/pg_controldata" "$1" | grep -q 'in archive recovery'; do {runs} || exit; sleep 0.1; done"""
 
 
+async def is_standby(machine: Runner, paths: InstancePaths) -> bool:
+    """Say whether the data directory would start as a standby."""
+    return not (await machine.run(["test", "-e", f"{paths.data}/standby.signal"], check=False)).status
+
+
 async def make_standby(machine: Runner, paths: InstancePaths) -> None:
     """Make sure that the server starts as a standby, also by hand and after a power cut."""
     await machine.run(["touch", f"{paths.data}/standby.signal"], user="postgres")

@@ -58,6 +58,11 @@ def render_overrides(settings: SyncSettings, awaited: Collection[str], *, has_sl
     return text
 
 
+def name_stream_slot(machine: str, prefix: str = STREAM_SLOT) -> str:
+    """Return the physical slot through which a machine streams."""
+    return f"{prefix}{machine.replace('-', '_')}"[:63]
+
+
 def name_replica(machine: str) -> str:
     """Return the application name of a replica's stream, which is also the name of its slots."""
-    return f"{REPLICA_PREFIX}{machine.replace('-', '_')}"[:63]
+    return name_stream_slot(machine, REPLICA_PREFIX)

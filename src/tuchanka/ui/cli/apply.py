@@ -14,6 +14,7 @@ from tuchanka.api.deployment import Output, open_for_command
 from tuchanka.api.planning import Proposal
 from tuchanka.manage.apply.planning.steps import is_taken
 from tuchanka.manage.install.renewal import Renewable
+from tuchanka.manage.replicas.survey import list_skipped_replicas
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.operations import words
 from tuchanka.ui.cli.options import settings
@@ -127,6 +128,8 @@ class _ApplyOutput(Output):
             show(Text(f"left as it is: {difference.where}: {difference.subject} ({how})"))
         if outcome and outcome.plan.silent:
             show(f"applied, except on {', '.join(outcome.plan.silent)}: run apply again when all machines answer")
+        elif outcome and (skipped := list_skipped_replicas(done.proposal.topology, done.proposal.plan)):
+            show(f"applied, except on {', '.join(skipped)}; run 'tuchanka plan' for the cause")
         elif outcome and (outcome.plan.bare or outcome.plan.migrations or outcome.plan.unseen):
             show("applied; run 'tuchanka plan' to see what is left, or could not be compared")
         elif outcome and not left:

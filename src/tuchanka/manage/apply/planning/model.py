@@ -87,7 +87,7 @@ class Plan:
     that ``apply`` neither removes nor refuses. ``sizings`` are the settings that follow from memory and disks.
     ``inheritance`` is what ``apply`` records for the instances with ``data_from``; it may contain secrets.
     In the clusters that are ``alone``, a synchronous pair is running alone. ``replicas`` maps each replica that
-    answers to the work that it needs, if any.
+    answers to the work that it needs, if any; the ``edited_replicas`` have manual changes, and are left alone.
     """
 
     keys: tuple[str, ...] = ()
@@ -109,11 +109,12 @@ class Plan:
     takeovers: tuple[Takeover, ...] = ()
     inheritance: Mapping[str, Inheritance] = field(default_factory=dict, repr=False)
     replicas: Mapping[str, str] = field(default_factory=dict)
+    edited_replicas: tuple[str, ...] = ()
 
     @property
     def empty(self) -> bool:
         """Whether nothing that could be observed differs from the topology."""
-        if any(self.replicas.values()):
+        if self.edited_replicas or any(self.replicas.values()):
             return False
         return not (self.keys or self.differences or self.bare or self.new or self.migrations or self.unfinished)
 

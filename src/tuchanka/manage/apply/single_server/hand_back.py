@@ -26,10 +26,12 @@ from tuchanka.manage.apply.single_server.hand_over import is_primary
 from tuchanka.node.postgres import data_files, pg_ctl, storage
 from tuchanka.node.postgres.long_work import psql_long
 from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.recover import is_standby
 from tuchanka.node.postgres.work_unit import stop_work
+from tuchanka.node.slots.rules import name_stream_slot
 from tuchanka.node.slots.timeouts import RESET_ROLE_DEFAULT
 from tuchanka.postgres.checkpoint import checkpoint
-from tuchanka.postgres.logical_slots import list_guard_state, name_stream_slot
+from tuchanka.postgres.logical_slots import list_guard_state
 from tuchanka.postgres.single_server import MARK
 from tuchanka.stacks.common import slot_guard
 from tuchanka.topology.single_server import Inheritance
@@ -111,7 +113,7 @@ async def _can_be_replica(machine: Node, instance: Instance, record: Inheritance
     if machine.name not in record.replicas:
         return False
     is_lost = (await machine.run(["test", "-d", locate_own_config(record, machine.name)], check=False)).status
-    return not is_lost and await standbys.is_standby(machine, instance)
+    return not is_lost and await is_standby(machine, instance.paths)
 
 
 async def _restore_replica(servers: Servers, planned: HandBack, node: str) -> None:

@@ -16,6 +16,7 @@ from tuchanka.node.postgres import data_files, pg_ctl
 from tuchanka.node.postgres.base_backup import base_backup
 from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.recover import is_standby
 from tuchanka.node.postgres.replicator import refusal, tls_options
 from tuchanka.node.postgres.work_unit import wait_for_work
 from tuchanka.postgres.checkpoint import checkpoint
@@ -47,11 +48,6 @@ def is_copy_begun(deployment: Deployment, instance: Instance, node: str) -> bool
 def has_replica(instance: Instance, node: str) -> bool:
     """Say whether the node had a hand-made replica, whose data directory the cluster keeps. Pure."""
     return instance.inherited is not None and node in instance.inherited.replicas
-
-
-async def is_standby(machine: Node, instance: Instance) -> bool:
-    """Say whether the node's data directory would start as a standby."""
-    return not (await machine.run(["test", "-e", f"{instance.paths.data}/standby.signal"], check=False)).status
 
 
 async def refuse_other_data(deployment: Deployment, instance: Instance, node: str) -> None:
@@ -90,7 +86,7 @@ async def make_standby(
         await _copy(deployment, instance, node, note)
     if instance.inherited and has_replica(instance, node):
         with progress.step("hand over", node):
-            if not await is_standby(machine, instance):
+            if not await is_standby(machine, instance.paths):
                 hint = "stop that server, move its data away, and run apply again"
                 raise DeploymentError("its replica has been promoted", where=node, hint=hint, code="foreign-data")
             record_copy(deployment, instance, node)
