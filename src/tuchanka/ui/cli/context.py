@@ -12,6 +12,7 @@ import typer
 from tuchanka.api.call import Call, Frontend
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.ui.cli.lab_choice import choose_lab
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import sure
 
@@ -55,8 +56,11 @@ def call_of(context: typer.Context, *, yes: bool = False) -> Call:
     """Return the running command's call, with the terminal as its frontend; ``yes`` answers its questions."""
     call = settings(context)
     call.lock_name = context.info_name or ""
-    if yes or not isinstance(call.frontend, TerminalFrontend):
+    is_first = not isinstance(call.frontend, TerminalFrontend)
+    if yes or is_first:
         call.frontend = TerminalFrontend(yes=yes)
+    if is_first:
+        choose_lab(call, context.params)
     return call
 
 

@@ -1,0 +1,55 @@
+"""Chooses the lab of a command that has neither ``--lab`` nor ``--topology``."""
+
+import os
+import shlex
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+
+from tuchanka.api.call import Call
+from tuchanka.base.errors import TopologyError
+from tuchanka.cluster.deployment.folder import DEFAULT_ROOT, USERS_ROOT, StateFolder
+from tuchanka.topology.load import load
+
+BUILT_IN_LAB = "tuchanka"
+OF_BUILT_IN = frozenset(
+    {"demo", "up", "image", "create", "install", "setup", "test", "patience"}
+    | {"topology", "check", "timing", "render", "diagram", "doctor"}
+)
+"""The commands that need no lab, because they build or describe the built-in topology."""
+DELETING = frozenset({"destroy", "rollback", "forget"})
+
+
+def list_labs() -> list[Path]:
+    """Return the labs that are in their default directories, which are named after their topologies."""
+    roots = (DEFAULT_ROOT,) if os.geteuid() == 0 else (DEFAULT_ROOT, USERS_ROOT)
+    return [path for root in roots for path in sorted(root.glob("*")) if _is_default_directory(StateFolder(path))]
+
+
+def _is_default_directory(folder: StateFolder) -> bool:
+    if not os.access(folder.marker, os.R_OK):
+        return False
+    try:
+        return load(folder.topology_file, existing=True).name == folder.path.name
+    except TopologyError:  # a damaged lab has to be named
+        return False
+
+
+def can_use_only_lab(command: str, options: Mapping[str, object], *, has_terminal: bool) -> bool:
+    """Return whether a command may work on a lab that the user has not named. Pure."""
+    if command in DELETING:
+        return has_terminal and not options.get("yes")
+    return command not in OF_BUILT_IN or bool(options.get("live") or options.get("diff"))
+
+
+def choose_lab(call: Call, options: Mapping[str, object]) -> None:
+    """Without the built-in lab, make the call refer to the only lab, or tell the user how to name a lab."""
+    if call.lab or call.topology or os.path.lexists(DEFAULT_ROOT / BUILT_IN_LAB):
+        return
+    labs = list_labs()
+    if len(labs) == 1 and can_use_only_lab(call.command, options, has_terminal=sys.stdin.isatty()):
+        call.lab = labs[0]
+        call.frontend.inform(f"tuchanka: using the lab in {call.lab}")
+    elif labs:
+        choices = " or ".join(f"--lab {shlex.quote(str(lab))}" for lab in labs)
+        call.frontend.warn(f"'{call.command}' uses the built-in topology; for an existing lab, add {choices}")
