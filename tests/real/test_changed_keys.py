@@ -4,7 +4,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.real.bed.driver import Bed
+from tests.real.bed.driver import Bed, roles
+from tests.real.bed.story import wait_for_health
+from tests.real.lab import wait_for
 from tests.real.test_host_moves import (
     VIP,
     apply,
@@ -54,3 +56,17 @@ def test_an_instance_stops_and_resumes_archiving(bed: Bed) -> None:
     then = mark_time(bed)
     bed.tuchanka("archive", "restore", "shop", "--at", then, "--aside", "pg2:5499")
     bed.tuchanka("archive", "discard", "shop", "pg2")
+
+
+def test_automatic_failback_is_turned_on_and_off(bed: Bed) -> None:
+    if roles(bed)["pg1"] == "primary":
+        bed.tuchanka("switchover", "shop")
+    with keeping_commits(bed):
+        edit(bed, {"^port = 5432": 'port = 5432\nfailback = "automatic"'})
+        apply(bed)
+        wait_for(lambda: wait_for_health(bed)[0] == "pg1", "the failback", every=2)
+        edit(bed, {"^failback = .*": ""})
+        apply(bed)
+        bed.tuchanka("switchover", "shop")
+    assert "shop-home" not in bed.on("pg1", "cibadmin --query --scope configuration")
+    assert wait_for_health(bed)[0] == "pg2"

@@ -25,7 +25,6 @@ REASONS: Mapping[str, str] = {
     "clusters.*.nodes.*.bmc": IN_A_LAB,
     "clusters.*.nodes.*.known_as": ADOPTED,
     "clusters.*.instances.*.port": "a server has only one port, so all copies and clients would have to stop at once",
-    "clusters.*.instances.*.failback": "its resource agent is installed only when the nodes are set up",
     "clusters.*.instances.*.postgresql": "the data files have that version's format",
     "clusters.*.instances.*.data_directory": "the data files are in that directory",
     "clusters.*.instances.*.wal_directory": "the WAL is in that directory",

@@ -146,6 +146,7 @@ class Instance:
         Key(
             "how the primary returns to `home` after a failover: `wait` for `tuchanka switchover`, or `automatic`",
             default="wait",
+            change="in place",
         ),
     ]
     settings: Annotated[

@@ -340,12 +340,12 @@ async def _render(deployment: Deployment, topology: Topology, cluster: Cluster, 
             text = (await node.get(f"{WORK}/cib.xml")).decode()
         else:
             # pcs asks an agent about itself, and the node may have only the other agent, which answers the same.
-            # A fence agent that it lacks adds nothing to the CIB.
+            # A fence agent or a failback's agent that it lacks adds nothing to the CIB.
             lacks_ours = (await node.run(["test", "-x", helpers.AGENT], check=False)).status
             present = helpers.agent(STOCK if lacks_ours else ALL)
             files = {name: text.replace(agent, present) for name, text in texts.items()}
             files = {
-                name: text.replace("pcs stonith create ", "pcs stonith create --force ")
+                name: re.sub(r"pcs stonith create | ocf:tuchanka:caught-up ", r"\g<0>--force ", text)
                 for name, text in files.items()
             }
             files["pcs_scripts.py"] = Path(pcs_scripts.__file__).read_text(encoding="utf-8")

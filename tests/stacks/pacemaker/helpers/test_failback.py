@@ -32,12 +32,11 @@ OFF = parse(
 def test_waiting_renders_nothing():
     for cluster in WAIT.clusters:
         assert "failback" not in "".join(scripts(WAIT, cluster).values())
-        assert all(CAUGHT_UP not in machine_files(WAIT, node.name) for node in cluster.nodes)
 
 
-def test_the_agent_is_on_every_node_of_the_cluster_and_on_no_other():
-    having = [one.name for one in AUTOMATIC.machines if CAUGHT_UP in machine_files(AUTOMATIC, one.name)]
-    assert having == ["tuchanka1a", "tuchanka1b"]
+def test_the_agent_is_on_every_node_before_apply_turns_the_failback_on():
+    having = [one.name for one in WAIT.machines if CAUGHT_UP in machine_files(WAIT, one.name)]
+    assert having == [node.name for cluster in WAIT.clusters for node in cluster.nodes]
 
 
 def test_only_the_instance_that_asks_for_it_is_drawn_home():

@@ -62,7 +62,7 @@ class Settings:
     nothing may move in them, ``stopped_s`` is the patience of the watch over the servers, ``patience_s`` that of the
     watch over Pacemaker, all in seconds. ``primary_addresses`` maps each instance to the address of its primary,
     ``copies`` to its nodes by their numbers in corosync; ``floating_addresses`` are all of the cluster's.
-    ``failback`` says whether an instance moves its primary back by itself; ``fence_agents`` are those that have a
+    ``failback`` says whether ``apply`` can turn an automatic failback on; ``fence_agents`` are those that have a
     watchdog behind them. ``slots`` maps each instance to the addresses of its nodes, by their names; ``max_lag`` to
     the bytes that a standby may lack and still be promoted. No VIP follows the primaries of those ``without_vip``.
     ``joining_s`` replaces the time for which a new controller may sleep.

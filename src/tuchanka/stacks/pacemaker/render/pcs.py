@@ -46,7 +46,7 @@ def helpers_files(cluster: Cluster, timing: Timing) -> dict[str, File]:
             for instance in cluster.instances
         },
         floating_addresses=[str(vip.address) for instance in cluster.instances for vip in instance.vips],
-        failback=any(instance.failback == "automatic" for instance in cluster.instances),
+        failback=True,
         fence_agents=wrapped_agents(cluster, timing),
         slots={
             instance.name: {node: str(cluster.node(node).address) for node in instance.nodes}
