@@ -17,8 +17,6 @@ from tuchanka.machines.base import Node
 from tuchanka.machines.providers.machine import Executor
 from tuchanka.machines.systems import system_of
 from tuchanka.machines.unattended import run_to_its_end
-from tuchanka.manage.apply.single_server.access import OWN_SESSION
-from tuchanka.manage.apply.single_server.conflicts import list_own_roles
 from tuchanka.manage.apply.single_server.exchange import SUFFIX, join_names
 from tuchanka.node.postgres import pg_ctl, storage
 from tuchanka.node.postgres.long_work import SERVER_STILL_S, Meter, psql_long
@@ -29,6 +27,7 @@ from tuchanka.postgres import rewind, standalone
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.single_server import read_as_postgres
 from tuchanka.services.proxy.service import render_removal
+from tuchanka.stacks.common.own_objects import OWN_SESSION, list_own_roles
 from tuchanka.topology.types import Instance, Topology
 
 SCRIPT = Path(__file__).with_name("plain_server.sh").read_text(encoding="utf-8")

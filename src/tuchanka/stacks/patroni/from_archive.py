@@ -10,7 +10,7 @@ from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.machines.base import Node
 from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.postgres import data_files
-from tuchanka.stacks.common.instance import set_passwords
+from tuchanka.stacks.common.own_objects import adopt_restored_data
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE, InstanceNames, endpoints
 from tuchanka.stacks.patroni.operate import HEALTHY_S, bring_up, enable, observe, start_etcd, stop_instances
 from tuchanka.stacks.patroni.planned_work import wait_for_promotion
@@ -59,7 +59,7 @@ async def start_from(
             await put_others_aside(deployment, instance, one.node, instance.paths)
         with progress.step("promote", one.node) as note:
             await _promote(deployment, cluster, instance, deployment.machine(one.node), note)
-            await set_passwords(deployment, instance, one.node)  # the archive has those of its time
+            await adopt_restored_data(deployment, instance, one.node)
         for node in instance.nodes:
             if one.alone and node != one.node:
                 await _free_tablespaces(deployment.machine(node), instance)

@@ -12,14 +12,12 @@ from tuchanka.postgres.single_server import MARK
 from tuchanka.services.base import unless_there
 from tuchanka.services.node_package import read_node_file
 from tuchanka.services.scram import verifier
+from tuchanka.stacks.common.own_objects import OWN_SESSION
 from tuchanka.topology.types import Instance
 
 HOLD_WAL = Path(__file__).with_name("hold_wal.sh").read_text(encoding="utf-8")
 RELAY = read_node_file("relay.py")
 SLOT = "tuchanka_first_copy"
-UNLOGGED = "set log_statement = none;\nset log_min_duration_statement = -1;\nset log_min_error_statement = panic;\n"
-OWN_SESSION = f"{UNLOGGED}set synchronous_commit = local;\n"
-"""Precedes our statements: the server's own settings may log them with their passwords, or wait for a standby."""
 START_S = 30.0
 # Argument: pg_hba.conf. The rules on standard input replace those of an earlier run, ahead of all others.
 SET_RULES = f"""\

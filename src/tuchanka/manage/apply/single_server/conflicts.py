@@ -5,7 +5,6 @@ import shlex
 from collections.abc import Iterator, Mapping
 
 from tuchanka.base.sizes import size
-from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.machines.systems import system_of
@@ -20,8 +19,9 @@ from tuchanka.postgres.single_server import SingleServer, Slot, read_rules
 from tuchanka.postgres.sizing import SLOT_BOUND
 from tuchanka.postgres.standalone import has_former_certificate
 from tuchanka.postgres.tls import listens_everywhere
+from tuchanka.stacks.common.own_objects import list_own_roles
 from tuchanka.topology.inheritance import list_own_settings, split_list
-from tuchanka.topology.types import Cluster, Instance, Topology
+from tuchanka.topology.types import Instance, Topology
 
 EVERYWHERE = frozenset({"*", "0.0.0.0"})  # noqa: S104 - compared, not opened
 AWAITED_SLOTS = "synchronized_standby_slots"
@@ -73,16 +73,6 @@ def _check_layout(instance: Instance, server: SingleServer) -> Iterator[Finding]
     for location in server.tablespaces:
         if f"{location}/".startswith(f"{server.data}/"):
             yield f"the tablespace {location} is inside the data directory", "move its tables to another tablespace"
-
-
-def list_own_roles(cluster: Cluster) -> tuple[str, ...]:
-    """Return the roles that the cluster creates in the server."""
-    paths = cluster.instances[0].paths
-    return (
-        paths.replicator,
-        paths.heartbeat,
-        *(paths.role_prefix + role for role in configuration_of(cluster).roles),
-    )
 
 
 def _check_names(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:

@@ -20,7 +20,6 @@ from tuchanka.machines.base import Node
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import copies, machines
 from tuchanka.manage.apply.single_server import access, standbys
-from tuchanka.manage.apply.single_server.conflicts import list_own_roles
 from tuchanka.manage.apply.single_server.exchange import is_handed_over, locate_own_config, restart_as
 from tuchanka.manage.apply.single_server.hand_over import is_primary
 from tuchanka.node.postgres import data_files, pg_ctl, storage
@@ -34,6 +33,7 @@ from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.postgres.logical_slots import list_guard_state
 from tuchanka.postgres.single_server import MARK
 from tuchanka.stacks.common import slot_guard
+from tuchanka.stacks.common.own_objects import OWN_SESSION, list_own_roles
 from tuchanka.topology.single_server import Inheritance
 from tuchanka.topology.types import Cluster, Instance
 
@@ -254,7 +254,7 @@ async def _drop_objects(servers: Servers, planned: HandBack) -> None:
     roles = ", ".join(map(literal, list_own_roles(cluster)))
     ours = f"shobj_description(oid, 'pg_authid') = '{MARK}' and rolname in ({roles})"
     statements = (
-        f"{access.OWN_SESSION}select pg_reload_conf();\n"  # noqa: S608 - names of the topology
+        f"{OWN_SESSION}select pg_reload_conf();\n"  # noqa: S608 - names of the topology
         "select pg_terminate_backend(pid), pg_sleep(0.5) from pg_stat_replication"
         f" where usesysid in (select oid from pg_roles where {ours});\n"
         "select pg_drop_replication_slot(slot_name) from pg_replication_slots"

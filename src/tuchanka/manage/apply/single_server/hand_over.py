@@ -4,9 +4,7 @@ The standbys are copied and caught up first. One restart then gives the server t
 primary on the same timeline, and the stack takes over the servers that it finds running.
 """
 
-import re
-
-from tuchanka.base.errors import CommandFailed, DeploymentError
+from tuchanka.base.errors import DeploymentError
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.deployment.inherited import read_inheritance
@@ -22,19 +20,13 @@ from tuchanka.node.postgres import pg_ctl, trial_start
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.replicator import trust_file
 from tuchanka.postgres.checkpoint import checkpoint
-from tuchanka.postgres.single_server import MARK, SingleServer
+from tuchanka.postgres.single_server import SingleServer
 from tuchanka.postgres.standalone import has_former_certificate
-from tuchanka.services import registry
-from tuchanka.services.base import Sql
+from tuchanka.stacks.common.own_objects import create_own_objects
 from tuchanka.stacks.common.replication_tls import trust_new_instance
 from tuchanka.topology.inheritance import list_own_settings
 from tuchanka.topology.single_server import Inheritance
 from tuchanka.topology.types import Cluster, Instance
-
-TOLERANT = "\\set ON_ERROR_STOP off\n"
-ERROR = re.compile(r"^psql:\S+ \S+: +([0-9A-Z]{5}): (.*)", re.MULTILINE)
-HARMLESS = ("00", "01", "42710", "42P04", "42P07")
-"""How the SQLSTATEs of notices and warnings begin, and those of a role, database or table that exists already."""
 
 
 async def hand_over(deployment: Deployment, instance: Instance, progress: Progress) -> None:
@@ -69,7 +61,7 @@ async def hand_over(deployment: Deployment, instance: Instance, progress: Progre
     with progress.step("roles", instance.name):
         await access.end_units(machine, instance, "hold-wal")
         await access.remove_rules(machine, record.hba_file)
-        await _run_sql(deployment, instance)
+        await create_own_objects(deployment, instance, str(instance.data_from))
 
 
 async def _read_unchanged(deployment: Deployment, instance: Instance, record: Inheritance) -> SingleServer:
@@ -109,22 +101,6 @@ async def _prepare(deployment: Deployment, instance: Instance, record: Inheritan
     await access.admit_standbys(deployment, instance, record.hba_file)
     await access.hold_wal(deployment, instance)
     return server
-
-
-async def _run_sql(deployment: Deployment, instance: Instance) -> None:
-    """Create what the stack and the services need in a new instance, unless an earlier run has created it."""
-    topology, machine = deployment.topology, deployment.machine(str(instance.data_from))
-    cluster = topology.cluster_with_instance(instance.name)
-    roles = handover_of(cluster).render_roles(deployment, instance)
-    for sql in (Sql("postgres", roles), *registry.sql(topology, instance, deployment.secrets().services)):
-        statements = f"{access.OWN_SESSION}\\set VERBOSITY verbose\n{TOLERANT}{sql.statements}"
-        done = await psql(machine, instance.port, statements, database=sql.database, programs=instance.paths.programs)
-        for state, message in ERROR.findall(done.stderr):
-            if not state.startswith(HARMLESS):
-                raise CommandFailed(machine.name, "psql", 1, message)
-    marks = "".join(f"comment on role {role} is '{MARK}';\n" for role in conflicts.list_own_roles(cluster))
-    own_path = f"alter database {instance.paths.heartbeat} set search_path = public;\n"
-    await psql(machine, instance.port, access.OWN_SESSION + marks + own_path, programs=instance.paths.programs)
 
 
 async def start_stack(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:

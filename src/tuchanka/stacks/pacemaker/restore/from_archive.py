@@ -17,7 +17,7 @@ from tuchanka.machines.base import Power, make_ready
 from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.postgres import storage
 from tuchanka.node.postgres.identity import forget_identifier
-from tuchanka.stacks.common.instance import set_passwords
+from tuchanka.stacks.common.own_objects import adopt_restored_data
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.restore import bring_up, cold_start
@@ -54,8 +54,8 @@ async def start_from(
     state = await bring_up.start_from_nothing(
         deployment, cluster, await cold_start.plan(deployment, cluster, held=held), progress
     )
-    for one in refills:  # the archive has those of its time
-        await set_passwords(deployment, cluster.instance(one.instance), one.node)
+    for one in refills:
+        await adopt_restored_data(deployment, cluster.instance(one.instance), one.node)
     await _mark(deployment, cluster, held, LET_GO)
     await bring_up.restore_all(deployment, cluster, state, progress, force=True)
     with progress.step("healthy", cluster.name) as note:
