@@ -3,7 +3,7 @@
 from dataclasses import dataclass, replace
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.base.waiting import apart
+from tuchanka.base.waiting import apart, both
 from tuchanka.cluster.contract.operate import Absence
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.disk_sizes import size_instances
@@ -27,7 +27,7 @@ from tuchanka.manage.apply.planning.systems import add_systems, identify_systems
 from tuchanka.manage.apply.planning.watchdog_rules import NodeWatchdog
 from tuchanka.manage.apply.single_server.inspection import add_takeovers, read_sources
 from tuchanka.manage.operations import watchdog
-from tuchanka.manage.replicas.survey import add_replicas
+from tuchanka.manage.replicas.survey import add_replicas, find_silences
 from tuchanka.topology.inheritance import locate_own_configs, with_inheritance
 from tuchanka.topology.types import Topology
 
@@ -77,10 +77,19 @@ async def plan_with_watchdogs(
     The timeouts stay as they are with ``postpone``, and where changing them would block the rest of the plan.
     ``measure``: new servers are about to be measured, so an earlier failure is no obstacle.
     """
+    found, silences = await both(
+        _plan_clusters(deployment, topology, postpone=postpone, take_over=take_over, measure=measure),
+        find_silences(deployment, topology),
+    )
+    plan = await add_replicas(deployment, found.topology, found.plan, silences, take_over=take_over)
+    return replace(found, plan=plan)
+
+
+async def _plan_clusters(
+    deployment: Lab | Servers, topology: Topology, *, postpone: bool, take_over: bool, measure: bool
+) -> Survey:
     if isinstance(deployment, Lab):
-        plan = await add_replicas(
-            deployment, topology, await plan_deployment(deployment, topology), take_over=take_over
-        )
+        plan = await plan_deployment(deployment, topology)
         return Survey(topology, await outside_replicas.add_obstacles(deployment, topology, plan, take_over=take_over))
     topology, releases = await identify_systems(deployment.at(topology))
     sources = await read_sources(deployment.at(topology), changes.list_existing_instances(deployment))
@@ -112,7 +121,6 @@ async def plan_with_watchdogs(
         warnings.append(replace(refusal, what=f"the watchdog timeouts can't be changed yet: {refusal.what}"))
     plan = replace(plan, obstacles=(*plan.obstacles, *obstacles), warnings=(*plan.warnings, *warnings))
     plan = await outside_replicas.add_obstacles(deployment, wanted, plan, take_over=take_over)
-    plan = await add_replicas(deployment, wanted, plan, take_over=take_over)
     plan = await add_takeovers(deployment.at(wanted), sources, plan)
     plan = await add_systems(deployment.at(wanted), releases, plan)
     return Survey(wanted, replace(plan, sizings=sizings), watchdogs, is_postponed=postponed and not refusal)

@@ -50,11 +50,13 @@ async def _find_edited(machine: Node, paths: Collection[str]) -> list[str]:
     return [path for path, value in found.items() if recorded.get(path, value) != value]
 
 
-async def _survey(deployment: Lab | Servers, applied: Topology, name: str, *, take_over: bool) -> Surveyed:
+async def _survey(
+    deployment: Lab | Servers, applied: Topology, name: str, silence: str, *, take_over: bool
+) -> Surveyed:
     machine, install = deployment.machine(name), "install the replica, and copy the data"
     if isinstance(deployment, Lab) and "install" not in deployment.stages(name):
         return Surveyed(name, install)
-    if deployment.made(name) and (silence := await find_silence(machine)):
+    if silence:
         what = f"this replica is left as it is, because it does not answer ({silence})"
         return Surveyed(name, warnings=(Obstacle(name, what, "run apply again when it is back"),))
     if isinstance(deployment, Servers) and not (deployment.made(name) and await read_mark(machine, files.SETTINGS)):
@@ -75,12 +77,27 @@ def _list_replicas(topology: Topology, plan: Plan) -> list[str]:
     return [own.name for cluster in topology.clusters if cluster.name not in plan.idle for own in cluster.replicas]
 
 
-async def add_replicas(deployment: Lab | Servers, topology: Topology, plan: Plan, *, take_over: bool) -> Plan:
+async def find_silences(deployment: Lab | Servers, topology: Topology) -> dict[str, str]:
+    """Return each existing replica → why it does not answer. Run this beside other work, to hide the wait."""
+    reached = with_topology(deployment, topology)
+    names = [own.name for cluster in topology.clusters for own in cluster.replicas if reached.made(own.name)]
+    return dict(zip(names, await together(*(find_silence(reached.machine(name)) for name in names)), strict=True))
+
+
+async def add_replicas(
+    deployment: Lab | Servers, topology: Topology, plan: Plan, silences: Mapping[str, str], *, take_over: bool
+) -> Plan:
     """Return the plan with the replicas of the clusters that run, or are about to."""
     names = _list_replicas(topology, plan)
     found = await together(
         *(
-            _survey(with_topology(deployment, topology), deployment.topology, name, take_over=take_over)
+            _survey(
+                with_topology(deployment, topology),
+                deployment.topology,
+                name,
+                silences.get(name, ""),
+                take_over=take_over,
+            )
             for name in names
         )
     )
