@@ -7,7 +7,7 @@ from tests.docs.commands import PROGRAM
 from tuchanka.api.opening import ADOPTED, DEPLOYED, MANAGED
 from tuchanka.topology.traits import NAMES
 
-WITHOUT_TOPOLOGY = frozenset({"adopt", "anomalies", "completion", "report", "try"})
+WITHOUT_TOPOLOGY = frozenset({"adopt", "anomalies", "completion", "init", "report", "try"})
 ONLY_SERVERS = frozenset({"acceptance", "hand-back", "leave", "staging", "watchdog"})
 REQUIRED_PARTS = {"fence": "fencer", "upgrade": "reconfigurer"}
 """Command → the optional part of a stack that the command requires."""

@@ -49,6 +49,10 @@ def test_the_installed_program_needs_no_checkout(wheel: Path, installed: Path, t
     version = wheel.name.split("-")[1]
     assert run(program, "--version", cwd=tmp_path) == f"tuchanka {version}\n"
     assert run(program, "topology", cwd=tmp_path) == default_text()
+    for example in (ROOT / "examples").glob("*.toml"):
+        assert f"tuchanka/examples/{example.name}" in zipfile.ZipFile(wheel).namelist()
+    recommended = (ROOT / "examples/servers.toml").read_text()
+    assert run(program, "topology", "--example", "servers", cwd=tmp_path) == recommended
     assert "Python" in run(program, "doctor", cwd=tmp_path)
     assert "CONNINFO" in run(program, "measure", "--help", cwd=tmp_path)
     run(program, "render", "files", cwd=tmp_path)

@@ -9,7 +9,7 @@ from typing import Any, get_args
 from pydantic import BaseModel, ValidationError
 from pydantic.fields import FieldInfo
 
-EXAMPLE = "run 'tuchanka topology' for an example"
+EXAMPLE = "run 'tuchanka topology --example servers' for an example"
 
 ABOUT_THE_VALUE = ("isn't", "is ", "has ", "can't", "belongs")
 """A sentence that begins like this goes on after the value itself."""

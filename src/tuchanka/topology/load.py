@@ -14,7 +14,7 @@ from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.base.files import printable, read_text
 from tuchanka.base.limits import parse_toml
 from tuchanka.base.system_paths import PATHS
-from tuchanka.topology.explain import Problem, dotted, problems, shown
+from tuchanka.topology.explain import EXAMPLE, Problem, dotted, problems, shown
 from tuchanka.topology.failover import (
     BMC_USER,
     HYPERVISOR_AGENT,
@@ -181,7 +181,7 @@ def read(path: Path) -> str:
         TopologyError: there is none.
     """
     try:
-        return read_text(path, hint="specify a TOML file; run 'tuchanka topology' for an example")
+        return read_text(path, hint=f"specify a TOML file; {EXAMPLE}")
     except InputError as error:
         raise TopologyError(error.what, where=error.where, hint=error.hint, code=error.code) from error
 

@@ -22,7 +22,7 @@ instances.shop = { port = 5432, home = "pg1" }
 instances.books = { port = 5433, home = "pg1" }
 """
 TO_DEPLOY = (ROOT / "tests/servers.toml").read_text().replace("[network]", 'ssh.config = "ssh_config"\n[network]')
-WITHOUT_MACHINES = {"adopt", "try", "report", "completion", "anomalies"}
+WITHOUT_MACHINES = {"adopt", "init", "try", "report", "completion", "anomalies"}
 WORDS = {"maintenance": ["on", "prod"], "fault inject": ["power-off", "pg1"], "roles certificate": ["app"]}
 needs_ssh = pytest.mark.skipif(not shutil.which("ssh"), reason="no ssh here")
 

@@ -86,6 +86,7 @@ def _fence_agent_package(agent: str) -> str:
 DEBIAN = System(
     identifiers=frozenset({"debian", "ubuntu"}),
     releases={"debian 12": "tested", "debian 13": "tested", "ubuntu 24.04": "simulated", "ubuntu 26.04": "simulated"},
+    own_postgresql={"debian 12": 15, "debian 13": 17, "ubuntu 24.04": 16, "ubuntu 26.04": 18},
     packages=Packages(
         stacks={"pacemaker": PACEMAKER, "patroni": PATRONI},
         server="postgresql-{}",

@@ -163,6 +163,8 @@ class System:
     identifiers: frozenset[str]
     """The values of ``ID`` or ``ID_LIKE`` in os-release(5) that belong to the family."""
     releases: Mapping[str, Literal["tested", "simulated"]]
+    own_postgresql: Mapping[str, int] = field(default_factory=dict)
+    """Release → the major version that needs no further repository."""
     packages: Packages
     commands: Commands
     installer: Installer

@@ -29,6 +29,7 @@ from tuchanka.manage.install.machines import tree
 from tuchanka.manage.lint.formats import as_github, as_sarif
 from tuchanka.postgres.crash_recovery import HEADING, CrashRecovery
 from tuchanka.topology.differ import differences
+from tuchanka.topology.examples import locate_example
 from tuchanka.topology.load import parse
 from tuchanka.topology.prediction import Prediction, RuleResult, TimingSheet
 from tuchanka.topology.remarks import counted
@@ -191,6 +192,10 @@ def topology(
         bool, typer.Option("--diff", help="Show only the differences from the lab's applied topology.")
     ] = False,
     schema: Annotated[bool, typer.Option("--schema", help="Print the JSON Schema of topology files.")] = False,
+    example: Annotated[
+        str | None,
+        typer.Option(metavar="NAME", help="Print an example, such as the recommended servers, or pair for a lab."),
+    ] = None,
     host: Annotated[
         str | None, typer.Option("--from", metavar="HOST", help="Read the applied topology from this node by SSH.")
     ] = None,
@@ -201,7 +206,7 @@ def topology(
 ) -> None:
     """Print the topology file with its comments, as a starting point for your own.
 
-    Example: [bold]tuchanka topology > my.toml[/]
+    Example: [bold]tuchanka topology --example servers > my.toml[/]
     """
     if schema:
         show_json(make_schema())
@@ -211,6 +216,11 @@ def topology(
     if diff and host is not None:
         hint = "run 'tuchanka plan' to see the differences"
         raise InputError("--diff can't be used with --from", hint=hint, code="conflicting-options")
+    if example is not None:
+        if diff or host is not None:
+            hint = "remove one of the options"
+            raise InputError("--example can't be used with --diff or --from", hint=hint, code="conflicting-options")
+        settings(context).topology = locate_example(example)
     read, text = load_topology(call_of(context)) if host is None else _download(context, host, ssh_config)
     if diff:
         _differ(context, read)

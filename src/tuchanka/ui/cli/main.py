@@ -9,9 +9,10 @@ from collections.abc import Mapping, Sequence
 from importlib import import_module
 from itertools import takewhile
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, cast
 
 import typer
+from typer.core import TyperGroup
 from typer.exceptions import Abort, Exit, TyperException
 from typer.main import get_command
 
@@ -25,6 +26,7 @@ HELP = ["--help", "-h"]
 # Heading → module → the commands that it adds.
 COMMANDS: Mapping[str, Mapping[str, str]] = {
     "Deploy and operate": {
+        "init": "init",
         "status": "status",
         "mon": "mon",
         "plan": "plan",
@@ -75,6 +77,28 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
         "completion": "completion",
     },
 }
+FIRST_HEADING = "Start here"
+FIRST_COMMANDS = ("demo", "init", "plan", "apply", "status", "uri", "psql", "notify", "switchover", "destroy")
+HEADINGS = {
+    **{
+        name: heading for heading, modules in COMMANDS.items() for names in modules.values() for name in names.split()
+    },
+    "up": "Deploy and operate",
+    **dict.fromkeys(FIRST_COMMANDS, FIRST_HEADING),
+}
+
+
+class Program(TyperGroup):
+    """The root command, whose help begins with the commands of a first deployment."""
+
+    def __init__(self, **attributes: Any) -> None:
+        super().__init__(**attributes)
+        for name, command in self.commands.items():
+            cast("TyperGroup", command).rich_help_panel = HEADINGS[name]
+
+    def list_commands(self, ctx: Any) -> list[str]:
+        """Return the names of the loaded commands in the order of the help."""
+        return [name for name in dict.fromkeys((*FIRST_COMMANDS, *HEADINGS)) if name in self.commands]
 
 
 def _version(show: bool) -> None:
@@ -112,8 +136,9 @@ def options(
 def _create_app() -> typer.Typer:
     return typer.Typer(
         name="tuchanka",
+        cls=Program,
         help="Deploys fault-tolerant PostgreSQL clusters, breaks them on purpose, and measures what happens.\n\n"
-        "Example: [bold]tuchanka demo[/] builds a two-site cluster, cuts its primary's power and reports.",
+        "Example: [bold]tuchanka init pg1 pg2 qw[/], then [bold]tuchanka --topology my.toml apply[/]",
         epilog="--lab, --topology and --json may also follow the command. "
         "Exit status: 0 success, 1 a problem was found, 2 invalid input, 3 the command failed.",
         add_completion=False,
@@ -127,12 +152,9 @@ def _create_app() -> typer.Typer:
 def outline_program() -> typer.Typer:
     """Return the program with only the summaries of its commands: enough for ``--help``, and no module is loaded."""
     app = _create_app()
-    headings = {
-        name: heading for heading, modules in COMMANDS.items() for names in modules.values() for name in names.split()
-    }
     described = json.loads((Path(__file__).parents[1] / "completion" / "commands.json").read_text(encoding="utf-8"))
     for name, command in described["commands"].items():
-        app.command(name, help=command["summary"], rich_help_panel=headings[name])(lambda: None)
+        app.command(name, help=command["summary"])(lambda: None)
     return app
 
 
@@ -142,15 +164,10 @@ def program(command: str = "") -> typer.Typer:
     Without a command, or with an unknown command, it has all commands.
     """
     app = _create_app()
-    known = any(command in names.split() for modules in COMMANDS.values() for names in modules.values())
-    for heading, modules in COMMANDS.items():
+    for modules in COMMANDS.values():
         for module, names in modules.items():
-            if not known or command in names.split():
+            if command not in HEADINGS or command in names.split():
                 import_module(f"tuchanka.ui.cli.{module}").add_to(app)
-        for added in app.registered_commands:
-            added.rich_help_panel = added.rich_help_panel or heading
-        for group in app.registered_groups:
-            group.rich_help_panel = group.rich_help_panel or heading
     return app
 
 
@@ -159,6 +176,7 @@ tuchanka measures how long writes stop when your PostgreSQL fails over, and
 which commits are lost. It also builds clusters, breaks them, and repairs them.
 
 For your servers (with --topology FILE):
+  init HOST HOST HOST  write the topology of the recommended cluster
   plan                 show what apply would change
   apply                deploy or change the cluster
   switchover INSTANCE  move the primary to a standby

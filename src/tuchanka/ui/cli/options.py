@@ -51,9 +51,8 @@ def worded(ours: Globals, text: str) -> str:
 
     def complete(found: re.Match[str]) -> str:
         command, separator, rest = found[1].partition(" -- ")
-        return (
-            found[0] if "--help" in command else f"'{called()} {command}{deployment_options(ours)}{separator}{rest}'"
-        )
+        options = "" if "--example" in command else deployment_options(ours)
+        return found[0] if "--help" in command else f"'{called()} {command}{options}{separator}{rest}'"
 
     text = by_hand(text, managed=ours.managed) if ours.adopted else text
     text = re.sub(r"'tuchanka ([^']+)'", complete, text)

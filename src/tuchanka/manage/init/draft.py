@@ -1,0 +1,182 @@
+"""Turns the servers' facts and the user's answers into the recommended topology. Pure, apart from the questions."""
+
+import json
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from ipaddress import IPv4Address, IPv4Network
+
+from tuchanka.base.errors import DeploymentError
+from tuchanka.machines.systems import SYSTEMS
+from tuchanka.manage.init.addresses import Attachment, choose_addresses, parse_interface
+from tuchanka.manage.init.question import Ask, Question
+from tuchanka.manage.init.survey import ServerFacts
+from tuchanka.services.templating import fill
+from tuchanka.stacks.common.survey import plain_name
+from tuchanka.topology.types import OWN_VERSION
+
+USUAL_PORT = 5432
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Choices:
+    """The options of ``init``; what is ``None`` is found or asked for. ``addresses`` are keyed by SSH name."""
+
+    name: str
+    instance: str
+    passphrase_file: str
+    vip: str | None = None
+    sites: str | None = None
+    port: str | None = None
+    addresses: Mapping[str, str] = field(default_factory=dict)
+    ssh_config: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """A server with its name and place in the topology."""
+
+    name: str
+    facts: ServerFacts
+    attachment: Attachment
+    site: str
+
+
+@dataclass(frozen=True, slots=True)
+class Draft:
+    """A topology's text, and its two nodes and witness."""
+
+    text: str
+    members: tuple[Member, ...]
+    warnings: tuple[str, ...]
+
+
+def draft_topology(servers: Sequence[ServerFacts], choices: Choices, ask: Ask) -> Draft:
+    """Return the topology of two nodes and a witness; raise ``TuchankaError`` for a wrong or missing answer."""
+    nodes = servers[:2]
+    for node in (node for node in nodes if node.is_deployed):
+        hint = f"run 'tuchanka topology --from {node.host}' to get its topology"
+        raise DeploymentError(
+            "is already a node of a deployment", where=node.host, hint=hint, code="other-deployment"
+        )
+    attachments = choose_addresses(servers, choices.addresses, ask)
+    port = _choose_port(nodes, choices.port, ask)
+    vip = _choose_vip(servers, attachments, choices.vip, ask)
+    names = name_machines(servers, choices.name)
+    is_routed = attachments[0].subnet != attachments[1].subnet
+    sites = _choose_sites(names, choices, ask, is_routed=is_routed)
+    members = tuple(map(Member, names, servers, attachments, sites))
+    release = nodes[0].release
+    text = fill(
+        "tuchanka.manage.init",
+        "topology.toml.j2",
+        choices=choices,
+        members=members,
+        version=SYSTEMS[release.family or "debian"].own_postgresql.get(release.name, OWN_VERSION),
+        is_routed=is_routed,
+        port=port,
+        vip=vip,
+        vip_name=plain_name(choices.instance, names),
+        quote=partial(json.dumps, ensure_ascii=False),
+    )
+    return Draft(text, members, tuple(_list_warnings(members)))
+
+
+def name_machines(servers: Sequence[ServerFacts], cluster: str) -> list[str]:
+    """Name each server as SSH does, without user and domain; a server that SSH knows by address has its host name."""
+    names: list[str] = []
+    for server in servers:
+        host = server.host.rpartition("@")[2]
+        if re.fullmatch(r"[\d.]+|localhost", host):
+            host = server.hostname
+        names.append(plain_name(host.partition(".")[0], [*names, cluster, "localhost"]))
+    return names
+
+
+def _choose_port(nodes: Sequence[ServerFacts], option: str | None, ask: Ask) -> int:
+    owners = {port: node.host for node in reversed(nodes) for port in node.postgres_ports}
+    if option is None and USUAL_PORT not in owners:
+        return USUAL_PORT
+
+    def parse(text: str) -> int:
+        if not re.fullmatch(r"[0-9]{4,5}", text) or not 1024 <= int(text) <= 65535:
+            raise ValueError("is not a port from 1024 to 65535")
+        return int(text)
+
+    host = owners.get(USUAL_PORT)
+    reason = (
+        f"PostgreSQL already runs on port {USUAL_PORT} of {host}, and init describes a new, empty instance "
+        f"(to keep the data, run 'tuchanka adopt {host}' instead)"
+    )
+    return Question(reason, "Port of the new instance", "--port PORT", parse).resolve(option, ask)
+
+
+def _find_vip_subnet(first: Attachment, second: Attachment) -> IPv4Network | None:
+    """Return the subnet in which an address can move between two nodes."""
+    return first.subnet if second.address in first.local.interface.network else None
+
+
+def _choose_vip(
+    servers: Sequence[ServerFacts], attachments: Sequence[Attachment], option: str | None, ask: Ask
+) -> IPv4Address | None:
+    subnet = _find_vip_subnet(*attachments[:2])
+    if subnet is None and option is None:
+        return None
+    reason = f"clients reach the primary at a virtual IP address (VIP), which must be a free address in {subnet}"
+    usage = "--vip ADDRESS, or --vip none if addresses can't move, as in a cloud" if subnet else "--vip none"
+    prompt = "VIP (none if addresses can't move, as in a cloud)"
+    return Question(reason, prompt, usage, partial(_parse_vip, servers, subnet)).resolve(option, ask)
+
+
+def _parse_vip(servers: Sequence[ServerFacts], subnet: IPv4Network | None, text: str) -> IPv4Address | None:
+    if text.lower() == "none":
+        return None
+    vip = parse_interface(text).ip
+    if subnet is None:
+        raise ValueError("can't move between the nodes, because a router separates them")
+    if not subnet.network_address < vip < subnet.broadcast_address:
+        raise ValueError(f"is not a host address in the nodes' subnet, {subnet}")
+    for server in servers:
+        if any(address.interface.ip == vip for address in server.addresses):
+            raise ValueError(f"is an address of {server.host}")
+    return vip
+
+
+def _choose_sites(names: Sequence[str], choices: Choices, ask: Ask, *, is_routed: bool) -> list[str]:
+    taken = [*names, choices.name]
+    return Question(
+        "a site is what can fail as a whole, such as a data centre or a rack",
+        f"Sites of {names[0]}, {names[1]} and {names[2]}",
+        "--sites SITE,SITE,SITE",
+        partial(_parse_sites, taken, is_routed=is_routed),
+        ",".join(plain_name(site, taken) for site in ("dc1", "dc2", "dc3")),
+    ).resolve(choices.sites, ask)
+
+
+def _parse_sites(taken: Collection[str], text: str, *, is_routed: bool) -> list[str]:
+    sites = text.lower().replace(",", " ").split()
+    if len(sites) != 3:
+        raise ValueError("does not name one site for each of the three servers")
+    if any(site != plain_name(site) for site in sites):
+        raise ValueError("has a name that is not a letter followed by up to 27 letters, digits and hyphens")
+    if any(site in taken for site in sites):
+        raise ValueError("gives a site the name of a server or of the cluster")
+    if is_routed and sites[0] == sites[1]:
+        raise ValueError("puts nodes of different subnets in one site, but a site has one subnet")
+    return sites
+
+
+def _list_warnings(members: Sequence[Member]) -> Iterator[str]:
+    if _find_vip_subnet(members[0].attachment, members[1].attachment) is None:
+        yield "no VIP can cross the router between the nodes, so clients list both; see docs/how-to/endpoints.md"
+    for member in members:
+        local = member.attachment.local
+        if "dynamic" in local.flags:
+            yield f"{member.name}: {local.interface.ip} comes from DHCP; make sure that it never changes"
+        if local.interface.ip != member.attachment.address:
+            yield f"{member.name}: NAT must translate {member.attachment.address} to {local.interface.ip}"
+    for node in members[:2]:
+        for port in node.facts.postgres_ports:
+            hint = f"to keep its data, run 'tuchanka adopt {node.facts.host}' instead"
+            yield f"{node.name}: the PostgreSQL on port {port} stays outside the new cluster; {hint}"
