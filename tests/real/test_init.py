@@ -6,10 +6,8 @@ import tomllib
 from collections.abc import Iterator
 from contextlib import ExitStack
 
-import pexpect
 import pytest
 
-from tests.patience import HANGS_S
 from tests.real.bed.driver import BED, Bed
 from tests.real.lab import PROGRAM
 from tests.real.test_deploy_pair import new_pair_bed
@@ -44,8 +42,7 @@ def init(bed: Bed, *words: str) -> subprocess.CompletedProcess[str]:
 
 def test_init_asks_at_a_terminal_and_changes_no_server(bed: Bed):
     before = [bed.on(host, LIST_FILES) for host in HOSTS]
-    program, *arguments = bed.argv(PROGRAM, "init", *HOSTS, "--ssh-config", bed.config, inside=False)
-    with pexpect.spawn(program, arguments, cwd=bed.file.parent, env=bed.environment, timeout=HANGS_S) as terminal:
+    with bed.open_terminal(PROGRAM, "init", *HOSTS, "--ssh-config", bed.config) as terminal:
         for question, answer in (("cloud.: ", "10.77.0.12"), ("of pg2.*cloud.: ", VIP[1]), ("dc3]: ", "A, b c")):
             terminal.expect(question)
             terminal.sendline(answer)

@@ -139,7 +139,7 @@ def test_a_secret_and_what_is_not_the_topology_s_are_no_parameters(name: str):
         fencing(LEVELS, more=own)
 
 
-@pytest.mark.parametrize("path", ["", "$HOME/a", "a\\nb", "~/a"])
+@pytest.mark.parametrize("path", ["", "$HOME/a", "a\\nb", "~root/a"])
 def test_a_password_file_has_a_plain_name(path: str):
     own = DEVICE.format(node="a", more=f'password_file = "{path}"\n')
     with pytest.raises(TopologyError) as refused:

@@ -46,7 +46,7 @@ def changed(old: str, new: str) -> str:
         ("processes = 2048", 'processes = "many"', "machine.processes: must be a whole number, not 'many'"),
         ("processes = 2048", "processes = true", "machine.processes: must be a whole number"),
         ("processes = 2048", "processes = 0x" + "f" * 9000, "machine.processes: a huge number is too big"),
-        ('memory = "1GiB"', 'memory = "1GB"', "machine.memory: '1GB' isn't a size"),
+        ('memory = "1GiB"', 'memory = "1Gb"', "machine.memory: '1Gb' isn't a size"),
         ('memory = "1GiB"', 'memory = "1MiB"', "machine.memory: '1MiB' is too small or too big"),
         ('subnet = "192.168.89.0/24"', 'subnet = "192.168.89.5/24"', 'has host bits set; use "192.168.89.0/24"'),
         ('subnet = "192.168.89.0/24"', 'subnet = "192.168.89.0"', "network.subnet: '192.168.89.0' has no prefix"),

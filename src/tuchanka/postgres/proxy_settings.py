@@ -1,8 +1,10 @@
 """The proxies' parameters that follow from an instance's settings, and those that a topology may set. Pure."""
 
+import re
 from contextlib import suppress
 
 from tuchanka.postgres.config import CLIENT_DEFAULTS
+from tuchanka.postgres.effective import boolean
 from tuchanka.postgres.known import amount
 from tuchanka.postgres.tls import offers_tls
 from tuchanka.topology.network import Proxy
@@ -14,20 +16,36 @@ _SECONDS = (
     *("idle_transaction_timeout", "query_timeout", "query_wait_timeout", "server_check_delay"),
     *("server_connect_timeout", "server_idle_timeout", "server_lifetime", "server_login_retry"),
 )
-_INTEGERS = (
-    *("application_name_add_host", "disable_pqexec", "listen_backlog", "log_connections", "log_disconnections"),
-    *("log_pooler_errors", "log_stats", "max_client_conn", "max_db_connections", "max_packet_size"),
-    *("max_prepared_statements", "max_user_connections", "pkt_buf", "server_reset_query_always"),
-    *("server_round_robin", "stats_period", "tcp_keepcnt", "tcp_keepidle", "tcp_keepintvl", "tcp_user_timeout"),
+_SWITCHES = (
+    *("application_name_add_host", "disable_pqexec", "log_connections", "log_disconnections"),
+    *("log_pooler_errors", "log_stats", "server_reset_query_always", "server_round_robin"),
 )
+_INTEGERS = (
+    *("listen_backlog", "max_client_conn", "max_db_connections", "max_prepared_statements", "max_user_connections"),
+    *("pkt_buf", "stats_period", "tcp_keepcnt", "tcp_keepidle", "tcp_keepintvl", "tcp_user_timeout"),
+)
+_INTEGER = r"0|[1-9]\d{0,8}"
 _TEXTS = ("ignore_startup_parameters", "track_extra_parameters", "server_check_query", "server_reset_query")
 SETTABLE = {
     **dict.fromkeys(_SECONDS, (r"\d{1,9}(\.\d+)?", "a number of seconds")),
-    **dict.fromkeys(_INTEGERS, (r"0|[1-9]\d{0,8}", "an integer, or 0 or 1 for a switch")),
+    **dict.fromkeys(_INTEGERS, (_INTEGER, "an integer")),
+    **dict.fromkeys(_SWITCHES, (_INTEGER, "0 or 1")),
+    "max_packet_size": (rf"{_INTEGER}|1\d{{9}}|2147483647", "a number of bytes, such as 2147483647"),
     **dict.fromkeys(_TEXTS, (".*", "one line")),
     "client_tls_protocols": (r"secure|tlsv1\.[23](,tlsv1\.[23])?", "secure, tlsv1.2 or tlsv1.3"),
 }
 """Parameter of PgBouncer 1.21 → the pattern of its value, and that in words. PgBouncer exits on an invalid line."""
+
+
+def spell_for_pgbouncer(name: str, value: str) -> str:
+    """Return a value without the booleans and units that only PostgreSQL knows; an invalid value stays as it is."""
+    if name in _SWITCHES and (switch := boolean(value)):
+        return "1" if switch == "on" else "0"
+    if name in _SECONDS and re.fullmatch(r"[1-9]\d{0,5} ?(ms|s|min|h|d)", value):
+        return f"{amount(value, 'ms', whole=True) / 1000:.12g}"
+    if name == "client_tls_protocols":
+        return value.lower().replace(" ", "")
+    return value
 
 
 def read_client_setting(instance: Instance, name: str, unit: str = "") -> int:
@@ -64,7 +82,7 @@ def derive_settings(instance: Instance, proxy: Proxy) -> dict[str, str]:
         "server_idle_timeout": "600",
         **{f"tcp_keep{name}": str(value) for name, value in derive_keepalives(instance).items()},
         **dict.fromkeys(("log_connections", "log_disconnections", "log_stats"), "0"),
-        **proxy.settings,
+        **{name: spell_for_pgbouncer(name, value) for name, value in proxy.settings.items()},
         "ignore_startup_parameters": ",".join(filter(None, ignored)),
     }
 

@@ -8,6 +8,8 @@ from typing import Any, TypeAlias
 import tomlkit
 from tomlkit.exceptions import TOMLKitError
 
+from tuchanka.topology.shorthands import expand_shorthands
+
 KeyPath: TypeAlias = Sequence[str | int]
 """The keys and array indexes that lead from the top of the file to a value."""
 
@@ -33,6 +35,8 @@ def _assign(table: Any, path: KeyPath, value: str | int | None) -> None:
             if value is None:
                 return
             table[key] = {}
+        elif isinstance(table[key], str):  # a VIP that is written as a bare address
+            table[key] = tomlkit.inline_table()
         table = table[key]
     if value is not None:
         table[last] = value
@@ -49,7 +53,7 @@ def find_vips(text: str) -> dict[str, KeyPath]:
     """Return address → path of the table of each VIP."""
 
     def walk() -> Iterator[tuple[str, KeyPath]]:
-        for cluster_name, cluster in tomllib.loads(text)["clusters"].items():
+        for cluster_name, cluster in expand_shorthands(tomllib.loads(text))["clusters"].items():
             for name, instance in cluster.get("instances", {}).items():
                 path = ("clusters", cluster_name, "instances", name)
                 if "primary_vip" in instance:

@@ -2,12 +2,14 @@
 
 import difflib
 import reprlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, get_args
+from typing import Any, get_args, get_origin
 
 from pydantic import BaseModel, ValidationError
 from pydantic.fields import FieldInfo
+
+from tuchanka.topology.shorthands import PGBOUNCER_KEYS
 
 EXAMPLE = "run 'tuchanka topology --example servers' for an example"
 
@@ -77,11 +79,10 @@ def _problem(error: Any, model: type[BaseModel]) -> Problem:
     value = error["input"]
     key = dotted(parts) or "the whole file"
     match kind:
-        case "extra_forbidden" if isinstance(value, Mapping) and _is_domain(parts, _known(model, parts[:-1])):
-            what = f"a machine's name can't include a domain, as {parts[-2]}.{parts[-1]} does"
-            hint = f"use [{dotted(parts[:-1])}], and set the domain of all machines with the top-level key domain"
         case "extra_forbidden":
-            what, hint = "there is no such key", _nearest(str(parts[-1]), _known(model, parts[:-1]))
+            what, hint = _explain_unknown_key(model, parts, value)
+        case "model_type" if move := suggest_table(model, parts):
+            what, hint = f"must be a table here, not {shown(value)}", f"write a table, or {move}"
         case "value_error" if isinstance(value, Mapping) and parts[-2:-1] == ("settings",):
             what = "a parameter with a dot in its name needs quotes"
             hint = f'use "{parts[-1]}.{next(iter(value), "…")}" = …'
@@ -104,8 +105,57 @@ def _problem(error: Any, model: type[BaseModel]) -> Problem:
         case "too_long" | "string_too_long":
             what, hint = "is too long", f"the maximum length is {context['max_length']}"
         case _:
-            what, hint = f"{_KINDS.get(kind, 'has a wrong value')}, not {shown(value)}", EXAMPLE
+            what, hint = f"{_KINDS.get(kind, 'has a wrong value')}, not {shown(value)}", _suggest_form(kind, value)
     return Problem(key, what, hint)
+
+
+def _suggest_form(kind: str, value: object) -> str:
+    if isinstance(value, str):
+        if kind == "list_type":
+            return f"use [{shown(value)}]"
+        if (kind == "int_type" and value.isdecimal()) or (kind == "bool_type" and value in {"true", "false"}):
+            return "remove the quotes"
+    return EXAMPLE
+
+
+def _explain_unknown_key(model: type[BaseModel], parts: Sequence[str | int], value: object) -> tuple[str, str]:
+    key, table, known = str(parts[-1]), dotted(parts[:-1]), _known(model, parts[:-1])
+    near = [f"did you mean {word}?" for word in _near(key, known)]
+    if move := suggest_table(model, parts):
+        return "there is no such key in this table", ", or ".join([move, *near])
+    if isinstance(value, Mapping) and _is_domain(parts, known):
+        what = f"a machine's name can't include a domain, as {parts[-2]}.{key} does"
+        return what, f"use [{table}], and set the domain of all machines with the top-level key domain"
+    if key in PGBOUNCER_KEYS and table.endswith(".proxy"):
+        return f"is another name for {PGBOUNCER_KEYS[key]}", "remove one of the two keys"
+    hints = near or [f"the keys here are: {', '.join(known)}"]
+    if "settings" in known and "_" in key:
+        program = "PgBouncer" if "pooling" in known else "PostgreSQL"
+        hints.insert(0, f"a parameter of {program} belongs in [{table}.settings]")
+    return "there is no such key", "; ".join(hints)
+
+
+def suggest_table(model: type[BaseModel], parts: Sequence[str | int]) -> str:
+    """Return the advice to move a key to the other tables that have it, nearest first; empty if there are none."""
+    here = tuple(parts[:-1])
+    homes = [path for path, table in _walk_tables(model, (), here) if parts[-1] in keys(table) and path != here]
+    homes.sort(key=lambda path: -sum(left == right for left, right in zip(path, here, strict=False)))
+    places = [f"[{dotted(path)}]" if path else "the top of the file, above the first table" for path in homes[:3]]
+    return f"move the key to {' or '.join(places)}" if places else ""
+
+
+def _walk_tables(
+    model: type[BaseModel], path: tuple[str | int, ...], here: tuple[str | int, ...]
+) -> Iterator[tuple[tuple[str | int, ...], type[BaseModel]]]:
+    """Yield each table that users write, with its path; on the way to ``here``, the path has the file's own names."""
+    yield path, model
+    for key, field in keys(model).items():
+        if key != "found" and (inner := _model_in(field.annotation)):
+            below = (*path, key)
+            if get_origin(field.annotation) is dict:
+                is_on_the_way = here[:-1][: len(below)] == below
+                below = (*below, here[len(below)] if is_on_the_way else "NAME")
+            yield from _walk_tables(inner[0], below, here)
 
 
 def _is_domain(parts: Sequence[str | int], known: Sequence[str]) -> bool:
@@ -121,11 +171,6 @@ def _worded(error: ValueError) -> tuple[str, str]:
 
 def _near(word: str, known: Sequence[str]) -> list[str]:
     return difflib.get_close_matches(word[:80], known, n=1)
-
-
-def _nearest(word: str, known: Sequence[str]) -> str:
-    near = _near(word, known)
-    return f"did you mean {near[0]}?" if near else f"the keys here are: {', '.join(known)}"
 
 
 def _known(model: type[BaseModel], parts: Sequence[str | int]) -> list[str]:

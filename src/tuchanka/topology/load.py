@@ -34,6 +34,7 @@ from tuchanka.topology.network import ANYWHERE, PROXY, TLS_FILE_KEYS
 from tuchanka.topology.receivers import check_receivers
 from tuchanka.topology.service_hosts import check_proxy_hosts, check_repository_host, list_running
 from tuchanka.topology.services import Accounts, Archive, Directory, Realm
+from tuchanka.topology.shorthands import expand_shorthands
 from tuchanka.topology.storage import find_conflicts
 from tuchanka.topology.traits import traits_of
 from tuchanka.topology.types import (
@@ -48,7 +49,7 @@ from tuchanka.topology.types import (
     Node,
     Topology,
 )
-from tuchanka.topology.values import EXISTING
+from tuchanka.topology.values import EXISTING, expand_home
 
 BUILT_IN = "default.toml"
 """The name of the built-in topology in findings and errors."""
@@ -152,7 +153,7 @@ def _parsed(text: str, source: str, folder: Path, existing: bool) -> Topology:
         what = f"isn't TOML: {reason}"
         raise TopologyError(what, where=source, hint=_about_syntax(text, reason), code="invalid-toml") from error
     try:
-        model = TopologyInput.model_validate(document, context={EXISTING: existing})
+        model = TopologyInput.model_validate(expand_shorthands(document), context={EXISTING: existing})
     except ValidationError as error:
         raise _first(source, problems(error, TopologyInput)) from error
     contradictions = tuple(_contradictions(model))
@@ -511,7 +512,7 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
 
 
 def _file(folder: Path, name: str | None) -> str | None:
-    return None if name is None else str((folder / name).absolute())
+    return None if name is None else str((folder / expand_home(name)).absolute())
 
 
 def _files(folder: Path, names: Mapping[str, str]) -> dict[str, str | None]:

@@ -10,6 +10,7 @@ import re
 import unicodedata
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network, IPv6Network
+from pathlib import Path
 from typing import Annotated
 
 from pydantic import (
@@ -24,7 +25,8 @@ from tuchanka.topology.body_template import check_template
 from tuchanka.topology.matching import Matching, require_text
 from tuchanka.topology.storage import read_archive_directory, read_directory
 
-UNITS = {"MiB": 2**20, "GiB": 2**30, "TiB": 2**40}
+UNITS = {"k": 2**10, "K": 2**10, "M": 2**20, "G": 2**30, "T": 2**40}
+"""As in PostgreSQL, 1MB is 1024kB."""
 
 CONTROLLED = frozenset(
     {
@@ -103,7 +105,7 @@ _TOPOLOGY_NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
 _INSTANCE = re.compile(r"[a-z_][a-z0-9_]{0,39}")
 _LOCALE = re.compile(r"(C|POSIX|[a-z]{2,3}(_[A-Z]{2})?)(\.[A-Za-z0-9-]{1,16})?(@[a-z]{1,16})?")
 _TIMEZONE = re.compile(r"[A-Za-z][A-Za-z0-9_+-]{0,31}(/[A-Za-z0-9_+-]{1,31}){0,2}")
-_SIZE = re.compile(r"([1-9][0-9]{0,6})(MiB|GiB|TiB)")
+_SIZE = re.compile(r"([1-9][0-9]{0,6}) ?([kKMGT])(i?B)?")
 _PARAMETER = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}(\.[A-Za-z_][A-Za-z0-9_]{0,62})?")
 _DESCRIPTION_LONGEST = 100
 _JOINERS = re.compile("[\u200c\u200d]")
@@ -129,9 +131,9 @@ _SET_BY_TUCHANKA = frozenset(
     }
 )
 _AGENT_VALUE = re.compile(r"[A-Za-z0-9_.,:/@+-]{1,200}")
-_FILE_PATH = re.compile(r"[^~$\x00-\x1f\x7f][^\x00-\x1f\x7f]{0,249}")
-_DURATION = re.compile(r"([1-9][0-9]{0,5})([smhd])")
-_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+_FILE_PATH = re.compile(r"(~/|[^~$\x00-\x1f\x7f])[^\x00-\x1f\x7f]{0,249}")
+_DURATION = re.compile(r"([1-9][0-9]{0,5}) ?(min|[smhd])")
+_SECONDS = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400}
 _PERCENT = re.compile(r"([1-9][0-9]?)%")
 _LIMIT = re.compile(rf"{_PERCENT.pattern}|{_SIZE.pattern}")
 _TCP_PORT = r"(6553[0-5]|655[0-2][0-9]|65[0-4][0-9]{2}|6[0-4][0-9]{3}|[1-5][0-9]{4}|[1-9][0-9]{0,3})"
@@ -192,6 +194,8 @@ def _domain(value: object) -> str:
 
 def _address(value: object) -> IPv4Address:
     text = require_text(value)
+    if _SUBNET.fullmatch(text):
+        raise ValueError("has a prefix length", f'use "{text.partition("/")[0]}"; network.subnet has the length')
     try:
         return IPv4Address(text)
     except ValueError as error:
@@ -218,19 +222,16 @@ def _subnet(value: object) -> IPv4Network:
 
 
 def _size(value: object) -> int:
-    match = _SIZE.fullmatch(require_text(value))
-    if not match:
-        raise ValueError("isn't a size", 'use a whole number with its unit, such as "512MiB" or "1GiB"')
-    size = int(match[1]) * UNITS[match[2]]
-    if not 256 * UNITS["MiB"] <= size <= 1024 * UNITS["TiB"]:
+    size = _bytes(value)
+    if not 256 * UNITS["M"] <= size <= 1024 * UNITS["T"]:
         raise ValueError("is too small or too big for a machine", 'use "256MiB" to "1024TiB"')
     return size
 
 
-def _lag(value: object) -> int:
+def _bytes(value: object) -> int:
     match = _SIZE.fullmatch(require_text(value))
     if not match:
-        raise ValueError("isn't a size", 'use a whole number with its unit, like "16MiB" or "1GiB"')
+        raise ValueError("isn't a size", 'use a whole number with its unit, such as "512MiB" or "1GiB"')
     return int(match[1]) * UNITS[match[2]]
 
 
@@ -378,6 +379,11 @@ def _schedule(value: object) -> str:
     return text
 
 
+def expand_home(name: str) -> Path:
+    """Return a ``FilePath`` with the user's home directory in place of a leading ``~/``."""
+    return Path(name).expanduser() if name.startswith("~/") else Path(name)
+
+
 def _like(*patterns: re.Pattern[str], **more: object) -> WithJsonSchema:
     """Describe a string for editors: it matches each of the patterns as a whole."""
     found = [{"pattern": f"^({pattern.pattern})$"} for pattern in patterns]
@@ -409,26 +415,34 @@ HostName = Annotated[
 Domain = Annotated[str, BeforeValidator(_domain), _like(_DOMAIN, maxLength=180)]
 Address = Annotated[IPv4Address, BeforeValidator(_address), _like(_IPV4)]
 Subnet = Annotated[IPv4Network, BeforeValidator(_subnet), _like(_SUBNET)]
-_NETWORK = re.compile(rf"subnet|{_IPV4.pattern}/([0-9]|[12][0-9]|3[0-2])")
+_NETWORK = re.compile(rf"subnet|{_IPV4.pattern}(/([0-9]|[12][0-9]|3[0-2]))?")
+
+
+def _add_prefix_length(text: str) -> str:
+    return f"{text}/32" if _IPV4.fullmatch(text) else text
+
+
 ClientNetwork = Annotated[
-    str, Matching(_NETWORK, "isn't a network", 'use "subnet", or an IPv4 network like "10.1.0.0/16"')
+    str,
+    Matching(_NETWORK, "isn't a network", 'use "subnet", or an IPv4 network like "10.1.0.0/16"'),
+    AfterValidator(_add_prefix_length),
 ]
 
 
 def _any_client_network(value: object) -> str:
     with suppress(ValueError):
         if isinstance(value, str) and _ANY_NETWORK.fullmatch(value):
-            return str(IPv6Network(value, strict=False)) if ":" in value else value
+            return str(IPv6Network(value, strict=False)) if ":" in value else _add_prefix_length(value)
     raise ValueError("isn't a network", 'use "subnet", or a network like "10.1.0.0/16" or "2001:db8::/48"')
 
 
-_ANY_NETWORK = re.compile(rf"{_NETWORK.pattern}|[0-9a-fA-F]*:[0-9a-fA-F:]+/[0-9]{{1,3}}")
+_ANY_NETWORK = re.compile(rf"{_NETWORK.pattern}|[0-9a-fA-F]*:[0-9a-fA-F:]+(/[0-9]{{1,3}})?")
 AnyClientNetwork = Annotated[str, BeforeValidator(_any_client_network), _like(_ANY_NETWORK)]
 ListenAddress = Annotated[
     str, Matching(re.compile(rf"\*|{_IPV4.pattern}"), "isn't an address to listen on", 'use "*" or an IPv4 address')
 ]
 Size = Annotated[int, BeforeValidator(_size), _like(_SIZE)]
-Lag = Annotated[int, BeforeValidator(_lag), _like(_SIZE)]
+Lag = Annotated[int, BeforeValidator(_bytes), _like(_SIZE)]
 Locale = Annotated[str, Matching(_LOCALE, "isn't a locale", 'use a value such as "C.UTF-8" or "en_US.UTF-8"')]
 TimeZone = Annotated[
     str, Matching(_TIMEZONE, "isn't a time zone", 'use a value such as "Etc/UTC" or "Europe/Berlin"')
@@ -454,7 +468,7 @@ FilePath = Annotated[
     Matching(
         _FILE_PATH,
         "isn't a valid file name",
-        "use an absolute path, or a path relative to the topology file",
+        "use an absolute path, ~/FILE, or a path relative to the topology file",
     ),
 ]
 SshHost = Annotated[str, Matching(SSH_HOST, "isn't a valid SSH host", "use NAME or USER@NAME")]

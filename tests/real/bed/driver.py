@@ -10,7 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import pexpect
+
 from tests.conftest import ROOT
+from tests.patience import HANGS_S
 from tests.real.bed.__main__ import KEPT
 from tests.real.lab import PROGRAM
 from tests.real.network import confine, is_client
@@ -57,6 +60,11 @@ class Bed:
         """Start the program; its progress can be read from ``stderr``."""
         pipes = {"stdout": subprocess.DEVNULL, "stderr": subprocess.PIPE}
         return self.start(PROGRAM, "--topology", self.file, *words, **pipes, **options)
+
+    def open_terminal(self, *command: str | Path) -> pexpect.spawn:
+        """Start a command in the servers' network, at a terminal in the topology's directory."""
+        options = {"cwd": self.file.parent, "env": self.environment, "encoding": "utf-8", "timeout": HANGS_S}
+        return pexpect.spawn(self.argv(*command)[0], self.argv(*command)[1:], **options)
 
     def run(self, *argv: str | Path, check: bool = True, inside: bool = True) -> subprocess.CompletedProcess[str]:
         done = subprocess.run(

@@ -1,12 +1,14 @@
 """The program with all its commands, and with those of one module."""
 
+import re
 from pathlib import Path
 
 import pytest
 from typer.core import TyperGroup
 from typer.main import get_command
 
-from tuchanka.ui.cli.main import COMMANDS, globals_first, main, program
+from tests.conftest import ROOT
+from tuchanka.ui.cli.main import COMMANDS, FIRST_COMMANDS, globals_first, main, program
 from tuchanka.ui.cli.options import called
 
 MODULES = [names.split() for modules in COMMANDS.values() for names in modules.values()]
@@ -57,6 +59,27 @@ def test_the_first_page_names_what_one_begins_with(capsys: pytest.CaptureFixture
     for line in said.splitlines():
         if line.startswith("  "):
             assert globals_first([line.split()[0]])[0] in commands("")
+
+
+def test_the_help_begins_with_the_ten_commands_of_a_first_deployment(capsys: pytest.CaptureFixture[str]):
+    assert main(["--help"]) == 0
+    panels = [re.findall(r"(?m)^│ ([a-z][a-z-]*) ", panel) for panel in capsys.readouterr().out.split("╭")]
+    first, second, *_ = filter(None, panels)
+    assert (len(first), tuple(first)) == (10, FIRST_COMMANDS)
+    assert "up" in second
+
+
+@pytest.mark.parametrize("content", [None, ""])
+def test_the_command_that_an_error_suggests_prints_the_recommended_example(
+    content: str | None, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+):
+    file = tmp_path / "my.toml"
+    if content is not None:
+        file.write_text(content)
+    assert main(["--topology", str(file), "check"]) == 2
+    (suggested,) = re.findall(r"run 'tuchanka ([^']+)'", capsys.readouterr().err)
+    assert main(suggested.split()) == 0
+    assert capsys.readouterr().out == (ROOT / "examples/servers.toml").read_text()
 
 
 @pytest.mark.parametrize("command", ["restore", "cluster start"])

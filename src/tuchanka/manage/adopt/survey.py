@@ -15,6 +15,7 @@ from tuchanka.manage.adopt.verdicts import find_doubts
 from tuchanka.stacks.common.survey import ASK_S, SECTIONS, UNSEEN, Host, Risk
 from tuchanka.stacks.reader import readers
 from tuchanka.topology.types import Cluster, Topology
+from tuchanka.topology.values import expand_home
 
 
 class NoCluster(DeploymentError):
@@ -78,7 +79,7 @@ async def survey(names: Sequence[str], config: str | None) -> Adoption:
 
 async def _survey_again(topology: Topology, cluster: Cluster) -> Adoption:
     if cluster.found and cluster.found.files:
-        return await survey_files([Path(topology.source).parent / name for name in cluster.found.files])
+        return await survey_files([Path(topology.source).parent / expand_home(name) for name in cluster.found.files])
     return await survey([topology.ssh.hosts.get(node.name, node.name) for node in cluster.nodes], topology.ssh.config)
 
 

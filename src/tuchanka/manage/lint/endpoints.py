@@ -6,8 +6,16 @@ from difflib import get_close_matches
 from itertools import combinations
 
 from tuchanka.postgres.proxy_access import BREACH_HINT, find_proxy_rules
-from tuchanka.postgres.proxy_settings import SETTABLE, derive_budget, find_server_sslmode, read_client_setting
+from tuchanka.postgres.proxy_settings import (
+    SETTABLE,
+    derive_budget,
+    find_server_sslmode,
+    read_client_setting,
+    spell_for_pgbouncer,
+)
 from tuchanka.topology.endpoint import list_proxied
+from tuchanka.topology.explain import suggest_table
+from tuchanka.topology.model import TopologyInput
 from tuchanka.topology.network import PROXY, Proxy
 from tuchanka.topology.remarks import Remark, instance_key
 from tuchanka.topology.types import Cluster, Instance, Topology
@@ -106,10 +114,11 @@ def _check_pooler(instance: Instance, proxy: Proxy, key: str) -> Iterator[Remark
     for name, value in proxy.settings.items():
         if name not in SETTABLE:
             hint = f"choose from: {', '.join(get_close_matches(name, SETTABLE) or sorted(SETTABLE))}"
+            hint = suggest_table(TopologyInput, (*key.split("."), "settings", name)) or hint
             yield Remark(
                 "error", f"{key}.settings.{name}", "is unknown to PgBouncer, or controlled by tuchanka", hint
             )
-        elif not re.fullmatch(SETTABLE[name][0], value):
+        elif not re.fullmatch(SETTABLE[name][0], spell_for_pgbouncer(name, value)):
             yield Remark("error", f"{key}.settings.{name}", f"{value!r} is not valid", f"use {SETTABLE[name][1]}")
     total, most = (
         derive_budget(instance, proxy) * len(proxy.machines),

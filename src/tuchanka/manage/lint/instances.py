@@ -10,8 +10,9 @@ from tuchanka.postgres.known import locales, objection, parameters
 from tuchanka.postgres.logical_slots import SYNC_SINCE
 from tuchanka.postgres.tls import offers_tls
 from tuchanka.services import registry
-from tuchanka.topology.explain import shown
+from tuchanka.topology.explain import shown, suggest_table
 from tuchanka.topology.inheritance import PRELOADED, list_preloaded, split_list
+from tuchanka.topology.model import TopologyInput
 from tuchanka.topology.remarks import Remark, counted, instance_key
 from tuchanka.topology.types import Instance, Topology
 
@@ -117,6 +118,8 @@ def _values(topology: Topology, key: str, instance: Instance) -> Iterator[Remark
     yield from _check_requirements(key, instance)
     for name, value in instance.settings.items():
         found = objection(instance.postgresql, name, value)
+        if found and name not in parameters(instance.postgresql):
+            found = found[0], suggest_table(TopologyInput, (*key.split("."), "settings", name)) or found[1]
         if name in LOCALES and value not in there:
             found = f"the machines have no locale {shown(value)}", f"choose from: {', '.join(sorted(there - {''}))}"
         if found:
