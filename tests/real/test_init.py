@@ -40,6 +40,12 @@ def init(bed: Bed, *words: str) -> subprocess.CompletedProcess[str]:
     return bed.tuchanka("init", "--ssh-config", str(bed.config), "--json", *words, check=False)
 
 
+def check_plan(bed: Bed) -> None:
+    done = bed.tuchanka("plan", "--json", check=False)
+    assert done.returncode == 1, done.stderr
+    assert json.loads(done.stdout)["refusal"] is None
+
+
 def test_init_asks_at_a_terminal_and_changes_no_server(bed: Bed):
     before = [bed.on(host, LIST_FILES) for host in HOSTS]
     with bed.open_terminal(PROGRAM, "init", *HOSTS, "--ssh-config", bed.config) as terminal:
@@ -50,7 +56,7 @@ def test_init_asks_at_a_terminal_and_changes_no_server(bed: Bed):
         assert terminal.wait() == 0, shown
     assert [bed.on(host, LIST_FILES) for host in HOSTS] == before
     assert list(tomllib.loads(bed.file.read_text())["sites"]) == ["a", "b", "c"]
-    assert bed.json("plan")["obstacles"] == []
+    check_plan(bed)
     check_json_error(init(bed, *HOSTS, *VIP).stderr, "file-exists")
 
 
@@ -89,4 +95,4 @@ def test_plan_accepts_the_topology_of_nodes_in_different_subnets(bed: Bed):
     done = init(bed, "admin@pg1", "pg3", "qw")
     assert done.returncode == 0, done
     assert tomllib.loads(bed.file.read_text())["sites"]["dc2"] == {"subnet": "10.77.1.0/24"}
-    assert bed.json("plan")["obstacles"] == []
+    check_plan(bed)

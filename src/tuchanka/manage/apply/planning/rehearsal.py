@@ -158,8 +158,10 @@ async def _refuse_other_passphrase(transition: Transition, plan: Plan, work: Wor
         return
     if not any(step.action in {"equip", "make"} or SECRETS in step.subjects for step in work.steps):
         return
-    wanted = archive_secrets(deployment, now)[SECRETS].content.encode()
     nodes = [deployment.machine(name) for name in plan.asked if name not in {*plan.silent, *plan.bare}]
+    if not nodes:  # before the first apply, there is no state from which to render the secrets
+        return
+    wanted = archive_secrets(deployment, now)[SECRETS].content.encode()
     answers = await together(*(node.run(["sh", "-c", PASSPHRASE_IS], stdin=wanted) for node in nodes))
     if {word for done in answers for word in done.stdout.split()} == {"other"}:
         hint = "put the old passphrase back; it can't be changed"
