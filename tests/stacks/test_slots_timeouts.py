@@ -40,6 +40,14 @@ def test_a_stopped_server_gets_a_standbys_timeouts(server: FakeServer, tmp_path:
     assert ((tmp_path / "overrides").read_text(), server.asked_peers, server.effects) == ("", [], [])
 
 
+def test_a_server_that_has_started_during_the_change_is_reloaded_once(server: FakeServer, tmp_path: Path):
+    keeper, lock = make_keeper(server, tmp_path / "overrides"), server.lock.read_text()
+    server.lock.unlink()
+    server.set_postmaster(os.getpid(), "standby")
+    server.run_loop(keeper.watch, lambda: None, lambda: server.lock.write_text(lock), *3 * [lambda: None])
+    assert server.effects == [f"SIGHUP {os.getpid()}"]
+
+
 def test_patronis_primary_sets_the_roles_default_once_after_each_promotion(server: FakeServer):
     keeper, standby_signal = make_keeper(server), server.data / "standby.signal"
     server.run_loop(keeper.watch, *12 * [lambda: None], standby_signal.touch, lambda: None)

@@ -75,6 +75,7 @@ class TimeoutKeeper:
         self._sockets, self._settings = sockets, settings
         self._peer_timeouts: dict[str, str] = {}
         self._next_question_at, self._has_role_default = 0.0, False
+        self._owes_reload = False
 
     def watch(self) -> NoReturn:
         """Maintain the copy until the unit is stopped."""
@@ -99,8 +100,11 @@ class TimeoutKeeper:
                 self._ask_peers()
             is_outdated = any(value != DEFAULT_SHOWN for value in self._peer_timeouts.values())
             text = render_timeouts(self._settings, is_primary=is_primary, has_outdated_peer=is_outdated)
-            if update_file(self._settings.overrides, text) and data and pid:
+            is_new, is_up = update_file(self._settings.overrides, text), state in {"ready", "standby"}
+            if data and pid and (is_new or (self._owes_reload and is_up)):
                 send_signal(pid, data, signal.SIGHUP)
+            # A starting server reads the old file before it can be found.
+            self._owes_reload = (is_new or self._owes_reload) and not is_up
         elif is_primary:
             self._set_role_default()
         else:
