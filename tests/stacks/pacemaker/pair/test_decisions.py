@@ -52,6 +52,7 @@ def instance(role: str, streams: str | None = "streaming") -> InstanceState:
         (instance("primary"), {A: replace(READY, sole_since=0)}, "alone", "since 1970-01-01 00:00:00 UTC", B),
         (instance("primary", None), {A: READY}, "waiting", f"they wait for {B}", ""),
         (instance("stopped"), {B: READY}, "waiting", f"waiting for {A}, which may have", B),
+        (instance("stopped"), {A: KeeperReport()}, "waiting", f"waiting for {B}, which may have", A),
         (instance("stopped"), {A: KeeperReport(5), B: READY}, "waiting", "has the only complete copy", B),
         (instance("stopped"), {B: replace(READY, sole_since=5)}, "waiting", f"the promotion of {B}", ""),
     ],

@@ -128,7 +128,8 @@ def _judge_without_primary(
         )
         return PairState("waiting", node, says, "'tuchanka restore CLUSTER' compares the copies", held_back=node)
     runs = [node for node in nodes if keepers.get(node, KeeperReport()).runs]
-    awaited = next(iter(sole or [node for node in nodes if node not in runs]), "")
+    silent = [node for node in nodes if node not in keepers]
+    awaited = next(iter(sole or silent or [node for node in nodes if node not in runs]), "")
     if not awaited or (awaited in runs and keepers[awaited].complete):
         return PairState("waiting", awaited, f"is waiting for the promotion of {awaited or 'a copy'}")
     why = "has the only complete copy" if sole else "may have acknowledged commits alone"
