@@ -13,7 +13,7 @@ from tests.patience import HANGS_S
 
 pytestmark = pytest.mark.slow
 ROOT = Path(__file__).parents[2]
-SCRIPTS = ("scripts/try-virtualbox", "scripts/demo", "scripts/test", "scripts/check", ".ci/run")
+SCRIPTS = ("scripts/try-virtualbox", "scripts/demo", "scripts/test", "scripts/check", "scripts/site", ".ci/run")
 
 
 def run(*command: str, **environment: str) -> subprocess.CompletedProcess[str]:
@@ -177,13 +177,13 @@ def test_the_quick_tests_need_root_only_for_their_own_missing_packages(program: 
     ("arguments", "host", "runs", "last", "left_out"),
     [
         ("", "quick", 1, "reports_a_crash", ["--labs", "--long"]),
-        ("--labs", "test", 4, "test_deploy_pair.py", ["--long"]),
-        ("--long", "test", 5, "tests.long run all", []),
-        ("--long --labs", "test", 5, "tests.long run all", []),
+        ("--labs", "test", 5, "site", ["--long"]),
+        ("--long", "test", 6, "tests.long run all", []),
+        ("--long --labs", "test", 6, "tests.long run all", []),
         ("--shard 3", "test", 1, "tests.long run 3", []),
         ("--core", "test", 1, "tests.long run core", []),
         ("--shard", "test", 1, "tests.long run commit", []),
-        ("--shard --labs", "test", 5, "tests.long run commit", ["--long"]),
+        ("--shard --labs", "test", 6, "tests.long run commit", ["--long"]),
         ("--shards", "quick", 1, "tests.long table", []),
         ("--long -k word", "test", 1, "pytest -k word", []),
         ("-k word", "quick" if os.geteuid() else "test", 1, "pytest -k word", []),
@@ -196,6 +196,7 @@ def test_each_tier_runs_its_tests_and_names_the_rest(
         "scripts/lib/host.sh": 'prepare_host() { echo "$1"; }; say() { echo "$1" >&2; }',
         "scripts/lib/venv.sh": "settle_python() { :; }; make_venv() { :; }",
         "scripts/check": "true",
+        "scripts/site": 'echo site; exit "$STATUS"',
         ".venv/bin/python": 'echo python "$@"; exit "$STATUS"',
         ".venv/bin/pytest": 'echo pytest "$@"; exit "$STATUS"',
     }.items():
