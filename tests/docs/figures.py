@@ -1,20 +1,36 @@
 """What was measured, for the pages of the manual, from benchmarks/results.jsonl."""
 
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Mapping
 
 from benchmarks.results import Result, read
 
 RESULTS = read()
+TWO_FIGURES = re.compile(r"([\d.]+ s), (?:redundant after (\d+ s)|(synchronous throughout|alone))")
 
 
 def measured(name: str) -> str:
     """Return a table as it was written down, and below it what gave its figures."""
     rows = [one for one in RESULTS if one.table == name]
-    head = list(dict.fromkeys(column for one in rows for column in one.figures))
+    figures = [split_cells(row.figures) for row in rows]
+    head = list(dict.fromkeys(column for cells in figures for column in cells))
     lines = [_line("", *head), _line("---", *["---:"] * len(head))]
-    lines += [_line(one.row, *(one.figures.get(column, "") for column in head)) for one in rows]
+    for row, cells in zip(rows, figures, strict=True):
+        lines.append(_line(row.row, *(cells.get(column, "") for column in head)))
     by_command = {one.command: [each for each in rows if each.command == one.command] for one in rows}
     return "\n".join([*lines, "", f"Measured by {', '.join(map(_source, by_command.values()))}."])
+
+
+def split_cells(figures: Mapping[str, str]) -> dict[str, str]:
+    """Give the write outage and the time until commits are synchronous a column each."""
+    cells = {}
+    for column, text in figures.items():
+        if both := TWO_FIGURES.fullmatch(text):
+            cells[f"{column}: writes stop for"] = both[1]
+            cells[f"{column}: synchronous again after"] = both[2] or both[3]
+        else:
+            cells[column] = text
+    return cells
 
 
 def _source(rows: Iterable[Result]) -> str:

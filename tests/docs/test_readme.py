@@ -1,21 +1,17 @@
 """What the first page promises."""
 
 import re
-import shlex
 from pathlib import Path
 
 import pytest
 
-from tests.docs.test_commands import parse
-
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text(encoding="utf-8")
-COMMANDS = re.findall(r"^    (?:sudo )?(tuchanka .*?)(?: +#.*| > .*)?$", README, re.MULTILINE)
 
 
-@pytest.mark.parametrize("command", COMMANDS)
-def test_the_commands_are_understood(command: str):
-    parse(shlex.split(command)[1:])
+@pytest.mark.parametrize("page", ["README.md", "docs/tutorial/README.md", "docs/how-to/deploy.md"])
+def test_the_commands_of_the_first_pages_fit_80_columns(page: str):
+    assert re.findall(r"(?m)^    .{77,}", (ROOT / page).read_text(encoding="utf-8")) == []
 
 
 def test_the_scripts_are_there():
