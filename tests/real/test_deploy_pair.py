@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import shutil
 import sys
 from collections.abc import Iterator
@@ -15,6 +14,7 @@ from tests.conftest import ROOT
 from tests.patience import HANGS_S
 from tests.real.bed.__main__ import GATE
 from tests.real.bed.driver import BED, Bed
+from tests.real.deploy_page import follow_deploy_page
 from tests.real.lab import PROGRAM, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]
@@ -66,16 +66,6 @@ def chat(bed: Bed) -> Iterator[Path]:
         server.kill()
 
 
-def follow_manual(bed: Bed) -> None:
-    section = (ROOT / "docs/how-to/deploy.md").read_text().split("## Deploy the cluster")[1].split("\n## ")[0]
-    bed.file.write_text(bed.file.read_text() + section.split("```")[1])
-    commands = re.findall(r"(?m)^    (\S.*)", section)
-    assert 0 < len(commands) <= 5
-    for command in commands:
-        confirmed = command.replace(" apply", " apply --yes prod")
-        bed.run("sh", "-ec", f'cd "$0"; PATH=$1:$PATH; {confirmed}', bed.file.parent, Path(PROGRAM).parent)
-
-
 def read_events(chat: Path) -> set[str]:
     return {f"{message['event']} {message['node']}" for message in map(json.loads, chat.read_text().splitlines())}
 
@@ -98,7 +88,7 @@ def is_synchronous(bed: Bed) -> bool:
 
 
 def test_a_deployed_pair_keeps_every_commit_and_heals_after_a_power_loss(bed: Bed, chat: Path) -> None:
-    follow_manual(bed)
+    follow_deploy_page(bed, Path(PROGRAM).parent, until="What apply does")
     assert {"test pg1", "test pg2"} <= read_events(chat)
     wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
     bed.tuchanka("psql", "shop", "--", "-c", SCHEMA)

@@ -42,9 +42,14 @@ class Bed:
         return KEPT.with_name(self.name) / "ssh_config"
 
     @property
+    def own_programs(self) -> Path:
+        """The directory that is first in the PATH of each command."""
+        return self.file.parent / "bed-programs"
+
+    @property
     def environment(self) -> dict[str, str]:
         own = {"BED": self.name, "INSTALLED": self.installed, "XDG_STATE_HOME": str(self.file.parent)}
-        return {**os.environ, **own, "PGPASSWORD": "beats123"}
+        return {**os.environ, **own, "PATH": f"{self.own_programs}:{os.environ['PATH']}", "PGPASSWORD": "beats123"}
 
     def argv(self, *command: str | Path, inside: bool = True) -> list[str]:
         """Return the command in the servers' network, or else in one from which only SSH to the bastion leads out."""
