@@ -91,9 +91,8 @@ def take_over_again(bed: Bed) -> None:
 def restore_old_backup(bed: Bed, path: str) -> None:
     bed.tuchanka("archive", "restore", "shop", "--latest", "--archive-path", path, "--aside", "pg2:5499")
     assert bed.on("pg2", "runuser -u postgres -- psql -p 5499 -Atc 'table orders'") == "1\n"
-    bed.tuchanka(
-        "archive", "restore", "shop", "--latest", "--archive-path", path, "--yes"
-    )  # its roles have no prefix
+    # The roles in that archive lack the prefix of a takeover.
+    bed.tuchanka("archive", "restore", "shop", "--latest", "--archive-path", path, "--yes")
     assert wait_for(lambda: add_order(bed, "10.77.0.101"), "the VIP", every=1) == "2"
     assert sorted(roles(bed).values()) == ["primary", "standby"]
 

@@ -16,10 +16,10 @@ from tuchanka.topology.types import Cluster, Instance
 UNLOGGED = "set log_statement = none;\nset log_min_duration_statement = -1;\nset log_min_error_statement = panic;\n"
 OWN_SESSION = f"{UNLOGGED}set synchronous_commit = local;\n"
 """Precedes our statements: the server's own settings may log them with their passwords, or wait for a standby."""
-TOLERANT = "\\set ON_ERROR_STOP off\n"
+TOLERANT = "set client_min_messages = error;\n\\set ON_ERROR_STOP off\n"
 ERROR = re.compile(r"^psql:\S+ \S+: +([0-9A-Z]{5}): (.*)", re.MULTILINE)
-HARMLESS = ("00", "01", "42710", "42P04", "42P07")
-"""How the SQLSTATEs of notices and warnings begin, and those of a role, database or table that exists already."""
+HARMLESS = ("42710", "42P04", "42P07")
+"""The SQLSTATEs of a role, database or table that exists already."""
 
 
 def list_own_roles(cluster: Cluster) -> tuple[str, ...]:
@@ -42,7 +42,7 @@ async def create_own_objects(deployment: Deployment, instance: Instance, primary
         statements = f"{OWN_SESSION}\\set VERBOSITY verbose\n{TOLERANT}{sql.statements}"
         done = await psql(machine, instance.port, statements, database=sql.database, programs=instance.paths.programs)
         for state, message in ERROR.findall(done.stderr):
-            if not state.startswith(HARMLESS):
+            if state not in HARMLESS:
                 raise CommandFailed(machine.name, "psql", 1, message)
     marks = "".join(f"comment on role {role} is '{MARK}';\n" for role in list_own_roles(cluster))
     own_path = f"alter database {instance.paths.heartbeat} set search_path = public;\n"
