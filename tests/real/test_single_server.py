@@ -156,7 +156,9 @@ def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 def test_a_single_server_becomes_a_pair_and_is_handed_back(bed: Bed) -> None:
     files, settings, starts = bed.on("pg1", OWN_FILES), ask(bed, "pg1", SETTINGS), count_starts(bed)
     bed.on("pg2", "rm -rf /srv/pgwal/archive")
-    assert "pg2: lacks the file /srv/pgwal/archive" in bed.json("plan")["refusal"]
+    refused = bed.json("plan")
+    assert "pg2: lacks the file /srv/pgwal/archive" in refused["refusal"]
+    assert "/srv/pgwal/archive" in refused["obstacles"][0]["what"]
     bed.on("pg2", "install -d -o postgres /srv/pgwal/archive")
     for statement in SUBSCRIBE:
         ask_subscriber(bed, statement)

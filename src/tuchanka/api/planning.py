@@ -1,6 +1,6 @@
 """Compares a topology with its deployment: the work of ``plan``."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tuchanka.api.call import Call
 from tuchanka.api.checking import refuse_errors
@@ -25,7 +25,7 @@ from tuchanka.manage.apply.changes import (
     read_unfinished_changes,
     read_unfinished_topologies,
 )
-from tuchanka.manage.apply.planning.model import Plan
+from tuchanka.manage.apply.planning.model import Obstacle, Plan
 from tuchanka.manage.apply.planning.rehearsal import rehearse_work
 from tuchanka.manage.apply.planning.step import Step
 from tuchanka.manage.apply.planning.steps import decide_steps
@@ -76,8 +76,15 @@ def plan_changes(call: Call) -> Proposal:
             with call.frontend.show_progress() as progress:
                 run(rehearse_work(make_transition(deployment, found.topology), found.plan, work, progress))
         except TuchankaError as error:
-            return Proposal(found.topology, found.plan, work.steps, str(error))
+            return Proposal(found.topology, add_missing_dependency(found.plan, error), work.steps, str(error))
     return Proposal(found.topology, found.plan, (*work.steps, *list_replica_steps(found.plan)))
+
+
+def add_missing_dependency(plan: Plan, refusal: TuchankaError) -> Plan:
+    """Return the plan with a refusal among its obstacles, if a node of a takeover lacks a file or a locale."""
+    if not plan.takeovers or refusal.code != "dependency-missing":
+        return plan
+    return replace(plan, obstacles=(*plan.obstacles, Obstacle(refusal.where, refusal.what, refusal.hint)))
 
 
 def prepare_change(call: Call, topology: Topology) -> None:
