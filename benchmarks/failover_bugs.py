@@ -1,7 +1,7 @@
 """Does ``tuchanka try`` fail public failover bugs and pass their fixes, and does its own advice help?
 
-    .venv/bin/python benchmarks/failover_bugs.py bugs DIR      # ten minutes; needs npm
-    .venv/bin/python benchmarks/failover_bugs.py advice DIR    # eight minutes
+    .venv/bin/python benchmarks/failover_bugs.py bugs DIR      # needs npm
+    .venv/bin/python benchmarks/failover_bugs.py advice DIR
 
 DIR gets the libraries and the reports. The clients are in benchmarks/clients/bugs. The exit status is 1 if more than
 one bug, or any advice, has a wrong verdict. A trial that fails before its fault is wrong, too.
@@ -123,6 +123,32 @@ BUGS = (
         "graphile-worker@0.11.0 pg@8.6.0",
         "graphile-worker@0.11.1 pg@8.6.0",
         "graphile/worker/issues/178",
+    ),
+    Case(
+        "drizzleBegin",
+        "Drizzle leaks a connection if BEGIN fails",
+        "releasing the connection yourself",
+        "crash",
+        "pg@8.13.1 drizzle-orm@0.45.2",
+        report="drizzle-team/drizzle-orm/issues/6341",
+    ),
+    Case(
+        "postgraphileCommit",
+        "PostGraphile 4.3.3 leaks a connection if COMMIT fails",
+        "4.4.0",
+        "crash",
+        "postgraphile@4.3.3 pg@8.13.1",
+        "postgraphile@4.4.0 pg@8.13.1",
+        "graphile/crystal/pull/978",
+    ),
+    Case(
+        "tortoise_transaction",
+        "Tortoise ORM 0.22.1 stays in a broken transaction",
+        "0.25.1",
+        "crash",
+        "tortoise-orm==0.22.1 asyncpg==0.29.0",
+        "tortoise-orm==0.25.1 asyncpg==0.29.0",
+        "tortoise/tortoise-orm/issues/1793",
     ),
 )
 ADVICE = (

@@ -108,12 +108,13 @@ def test_the_port_needs_the_password_and_bad_arguments_are_refused(pair: api.Pai
 @pytest.mark.slow
 def test_a_session_continues_on_a_real_standby_unless_it_holds_a_lock(pair: api.Pair, old: psycopg.Connection):
     question = "SELECT pg_is_in_recovery(), current_setting('search_path'), current_user, 'é', %s + 1"
-    old.execute("SET search_path = shop; SET ROLE pg_monitor")
+    old.execute("SET search_path = shop; SET ROLE pg_monitor; SET app.tenant = '7'")
     assert old.execute(question, [1], prepare=True).fetchone() == (False, "shop", "pg_monitor", "é", 2)
     with closing(psycopg.connect(pair.url, autocommit=True)) as leader:
         leader.execute("SELECT pg_advisory_lock(1)")
         pair.failover("read-only")
         assert old.execute(question, [1], prepare=True).fetchone() == (True, "shop", "pg_monitor", "é", 2)
+        assert old.execute("SHOW app.tenant").fetchone() == ("7",)
         with pytest.raises(errors.AdminShutdown):
             leader.execute("SELECT 1")
 

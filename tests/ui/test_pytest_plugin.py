@@ -36,6 +36,25 @@ def test_mistakes(monkeypatch):
     with pytest.raises(pytest_tuchanka.TuchankaError, match="pipx"):
         pytest_tuchanka.start_pair().__enter__()
 """
+RELEASED = """
+import psycopg, pytest
+
+STRICT = pytest.param("strict", marks=pytest.mark.filterwarnings("error::RuntimeWarning"))
+
+@pytest.mark.parametrize("_", ["lax", STRICT])
+def test_no_recovery(pg_pair, _):
+    with psycopg.connect(pg_pair.url, autocommit=True) as connection:
+        pg_pair.failover("crash")
+        with pytest.raises(psycopg.OperationalError):
+            connection.execute("SELECT 1")
+
+def test_hang(pg_pair):
+    pg_pair.hang_s = 1
+    with psycopg.connect(pg_pair.url, autocommit=True) as connection:
+        pg_pair.failover("silent")
+        with pytest.raises(psycopg.OperationalError, match="waited 1 s for the dead primary"):
+            connection.execute("SELECT 1")
+"""
 UNRELATED = """
 import sys
 
@@ -90,6 +109,18 @@ def test_the_separate_plugin_runs_the_examples_and_explains_mistakes(tmp_path: P
     monkeypatch.setenv("PYTHONPATH", str(ROOT / "plugin" / "src"))
     (tmp_path / "test_app.py").write_text(EXAMPLES + MISTAKES)
     assert "3 passed" in run(*PYTEST, "-p", "pytest_tuchanka", cwd=tmp_path)
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.parametrize("plugin", ["pytest_tuchanka", "tuchanka.ui.pytest_plugin"])
+def test_a_hang_fails_and_a_doubt_fails_only_on_request(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, plugin: str):
+    monkeypatch.setenv("PYTHONPATH", str(ROOT / "plugin" / "src"))
+    (tmp_path / "test_app.py").write_text(RELEASED)
+    argv = [*PYTEST[:-1], plugin]
+    output = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True, timeout=HANGS_S, check=False).stdout
+    assert re.findall(r"ERROR test_app.py::(\S+)", output) == ["test_no_recovery[strict]", "test_hang"], output
+    assert "3 passed, 2 warnings" in output
 
 
 def test_a_project_without_a_pair_loads_nothing_else_and_skips_labs(tmp_path: Path):

@@ -16,7 +16,26 @@ async function repeat(attempt, pause = 200) {
   }
 }
 
+function createPool() {
+  const pool = new (require("pg").Pool)({ connectionString, connectionTimeoutMillis: 3000 });
+  return pool.on("error", log).on("connect", (client) => client.on("error", log));
+}
+
 const clients = {
+  async drizzleBegin() {
+    const { drizzle } = require("drizzle-orm/node-postgres");
+    const pool = createPool();
+    const place = (client) => drizzle(client).transaction((transaction) => transaction.execute(INSERT));
+    const placeAndRelease = (client) => place(client).finally(() => client.release());
+    await repeat(() => (fixed ? pool.connect().then(placeAndRelease) : place(pool)));
+  },
+
+  async postgraphileCommit() {
+    const { withPostGraphileContext } = require("postgraphile");
+    const options = { pgPool: createPool(), pgDefaultRole: "app" };
+    await repeat(() => withPostGraphileContext(options, ({ pgClient }) => pgClient.query(INSERT)));
+  },
+
   async pgListen() {
     const subscriber = require("pg-listen")({ connectionString }, fixed ? { retryTimeout: Infinity } : {});
     subscriber.events.on("error", log);

@@ -103,6 +103,20 @@ async def peewee_reuse() -> None:
     await repeat(attempt)
 
 
+async def tortoise_transaction() -> None:
+    from tortoise import Tortoise
+    from tortoise.transactions import in_transaction
+
+    await Tortoise.init(db_url=URL.replace("postgresql", "asyncpg", 1), modules={"models": []})
+    await Tortoise.get_connection("default").execute_query("SELECT 1")
+
+    async def attempt(_: int) -> None:
+        async with in_transaction() as connection:
+            await connection.execute_query(INSERT)
+
+    await repeat(attempt)
+
+
 async def advise_pool() -> None:
     from psycopg_pool import ConnectionPool
 

@@ -27,7 +27,7 @@ import pytest
 __all__ = ["Outage", "Pair", "TuchankaError", "start_pair"]
 
 PROTOCOL = 1
-STOP_S = 60.0
+STOP_S, HANG_S = 60.0, 90.0
 UPDATE = "install tuchanka and pytest-tuchanka from the same release"
 
 
@@ -70,7 +70,11 @@ class _Channel:
 
 
 class Pair:
-    """A running pair. ``url`` always leads to the primary; a failover leaves no primary for ``downtime_s``."""
+    """A running pair. ``url`` always leads to the primary; a failover leaves no primary for ``downtime_s``.
+
+    A connection that has waited ``hang_s`` for a dead primary gets an error. ``hangs`` describes these connections
+    once the pair has ended.
+    """
 
     def __init__(self, channel: _Channel, downtime_s: float) -> None:
         greeting = channel.receive()
@@ -78,6 +82,8 @@ class Pair:
             raise TuchankaError(f"the installed tuchanka uses another protocol; {UPDATE}")
         self._channel = channel
         self.downtime_s = downtime_s
+        self.hang_s = HANG_S
+        self.hangs: list[str] = []
         self.url: str = greeting["url"]
         self.replica_url: str = greeting["replica_url"]
         self.multihost_url: str = greeting["multihost_url"]
@@ -115,7 +121,7 @@ class Pair:
     def _begin(self, fault: str, *, acts: bool) -> dict[str, Any]:
         if not self._channel.busy.acquire(blocking=False):
             raise TuchankaError("a failover of this pair is still running; wait for its result first")
-        return self._exchange(fault=fault, downtime_s=self.downtime_s, acts=acts)
+        return self._exchange(fault=fault, downtime_s=self.downtime_s, hang_s=self.hang_s, acts=acts)
 
     def _exchange(self, **request: object) -> dict[str, Any]:
         self._channel.send(**request)
@@ -153,10 +159,14 @@ def start_pair(
         assert process.stdin and process.stdout  # noqa: PT018, S101 - they are pipes
         channel = _Channel(process.stdin, process.stdout, errors, threading.Lock())
         try:
-            yield Pair(channel, downtime_s)
+            pair = Pair(channel, downtime_s)
+            yield pair
             if not channel.busy.locked():
                 channel.send()
-                _warn(channel.receive())
+                reply = channel.receive()
+                pair.hangs = reply.get("hangs", [])
+                for text in reply["warnings"]:
+                    _warn_of_doubt(text)
         finally:
             process.terminate()
             try:
@@ -180,6 +190,8 @@ def pg_pair(pg_pair_options: dict[str, Any]) -> Iterator[Pair]:
         except TuchankaError as error:
             raise pytest.fail.Exception(f"tuchanka: {error}", pytrace=False) from None
         yield pair
+    if pair.hangs:
+        pytest.fail(f"tuchanka: {pair.hangs[0]}", pytrace=False)
 
 
 def _find_tuchanka() -> str:
@@ -192,6 +204,16 @@ def _find_tuchanka() -> str:
 def _warn(reply: Mapping[str, Any]) -> None:
     for text in reply["warnings"]:
         warnings.warn(text, RuntimeWarning, stacklevel=3)
+
+
+def _warn_of_doubt(text: str) -> None:
+    """Warn of a test that may have passed wrongly. Only a filter that names ``RuntimeWarning`` fails that test."""
+    try:
+        warnings.warn(text, RuntimeWarning, stacklevel=4)
+    except RuntimeWarning as warning:
+        if any(action == "error" and category is RuntimeWarning for action, _, category, _, _ in warnings.filters):
+            raise
+        warnings.showwarning(warning, RuntimeWarning, __file__, 0)
 
 
 def _read_outage(reply: Mapping[str, Any]) -> Outage:

@@ -13,9 +13,10 @@ from tuchanka.api.failovers import Cues, Failovers, Outage
 from tuchanka.base.errors import InputError
 from tuchanka.trials.pair.background import BackgroundPair, run_in_background
 from tuchanka.trials.pair.faults import DOWNTIME_S, Timing, find_fault
-from tuchanka.trials.pair.monitor import describe_stalled
+from tuchanka.trials.pair.monitor import describe_stalled, end_hangs
 from tuchanka.trials.pair.options import ServerOptions
 
+HANG_S = 90.0
 BACKGROUND_COMMIT_S = 5.0
 """How long ``commit-unanswered`` waits for an application that has connected, if the caller names no action."""
 
@@ -23,13 +24,17 @@ BACKGROUND_COMMIT_S = 5.0
 class Pair(Failovers):
     """A primary and a standby behind one loopback port, as returned by ``start_pair``.
 
-    In a failover there is no primary for at least ``downtime_s`` seconds; the attribute may be changed.
+    In a failover there is no primary for at least ``downtime_s`` seconds. A connection that has waited ``hang_s``
+    for a dead primary gets an error, and is described in ``hangs``. Both times may be changed.
     """
 
     def __init__(self, background: BackgroundPair, downtime_s: float) -> None:
         self.downtime_s = downtime_s
         self._background = background
         self._last: Future[Outage] | None = None
+        self.hang_s = HANG_S
+        self.hangs: list[str] = []
+        background.submit(end_hangs(background.servers, lambda: self.hang_s, self.hangs.append))
 
     @property
     def url(self) -> str:
@@ -70,6 +75,8 @@ class Pair(Failovers):
         found, servers = find_fault(fault), self._background.servers
         if not 0 <= self.downtime_s < math.inf:
             raise InputError("downtime_s is out of range", hint="set it to zero or more seconds")
+        if not self.hang_s > 0:
+            raise InputError("hang_s is out of range", hint="set it to a positive number of seconds")
         if self._last and not self._last.done():
             raise InputError("a failover of this pair is still running", hint="wait for its result first")
         if found.caveat:
@@ -96,7 +103,7 @@ def start_pair(
     """Run a new pair inside a ``with`` block. ``programs`` is the directory of initdb; by default it is searched for.
 
     Both servers get the ``settings`` and the ``locale``; with ``tls`` they require TLS. The block ends with a
-    ``RuntimeWarning`` if the application has not used the pair before and after a fault, or still hangs.
+    ``RuntimeWarning`` if the application has not used the pair before and after a fault, or has hung.
 
     Raises:
         TuchankaError: PostgreSQL's server is not installed, or does not start.
@@ -106,5 +113,15 @@ def start_pair(
         pair = Pair(background, downtime_s)
         yield pair
         doubts = background.submit(pair._list_doubts()).result()  # noqa: SLF001 - this function is its constructor
-    for doubt in doubts:
-        warnings.warn(doubt, RuntimeWarning, stacklevel=3)
+    for doubt in pair.hangs or doubts:
+        _warn_of_doubt(doubt)
+
+
+def _warn_of_doubt(text: str) -> None:
+    """Warn of a test that may have passed wrongly. Only a filter that names ``RuntimeWarning`` fails that test."""
+    try:
+        warnings.warn(text, RuntimeWarning, stacklevel=4)
+    except RuntimeWarning as warning:
+        if any(action == "error" and category is RuntimeWarning for action, _, category, _, _ in warnings.filters):
+            raise
+        warnings.showwarning(warning, RuntimeWarning, __file__, 0)

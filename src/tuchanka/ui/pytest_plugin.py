@@ -3,7 +3,7 @@
 pytest imports this module in every project, so it imports the rest of tuchanka only when a test asks for a fixture.
 """
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import AbstractContextManager, ExitStack
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -39,7 +39,9 @@ def pg_pair(pg_pair_options: dict[str, Any]) -> "Iterator[Pair]":
     """A new PostgreSQL primary and standby: connect to ``pg_pair.url``, and call ``pg_pair.failover("crash")``."""
     from tuchanka.api.pair import start_pair  # noqa: PLC0415 - see above
 
-    yield from _provide(start_pair(**pg_pair_options))
+    pair = yield from _provide(start_pair(**pg_pair_options))
+    if pair.hangs:
+        pytest.fail(f"tuchanka: {pair.hangs[0]}", pytrace=False)
 
 
 @pytest.fixture
@@ -54,8 +56,8 @@ def pg_lab(request: pytest.FixtureRequest) -> "Iterator[LabInstance]":
     yield from _provide(open_lab_instance(topology and start / topology, lab=lab and start / lab, instance=instance))
 
 
-def _provide(opening: AbstractContextManager[T]) -> Iterator[T]:
-    """Yield a fixture's value; an error of tuchanka is one line, without a traceback."""
+def _provide(opening: AbstractContextManager[T]) -> Generator[T, None, T]:
+    """Yield and return a fixture's value; an error of tuchanka is one line, without a traceback."""
     from tuchanka.base.errors import TuchankaError  # noqa: PLC0415 - see above
 
     with ExitStack() as stack:
@@ -64,3 +66,4 @@ def _provide(opening: AbstractContextManager[T]) -> Iterator[T]:
         except TuchankaError as error:
             raise pytest.fail.Exception(f"tuchanka: {error}", pytrace=False) from None
         yield value
+    return value

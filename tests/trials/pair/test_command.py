@@ -30,6 +30,7 @@ LOOP = """for id in $(seq 9999); do
   echo "ok $id"; sleep 0.2
 done"""
 SERVICE = shlex.join([sys.executable, str(Path(__file__).with_name("service.py"))])
+WORKER = shlex.join([sys.executable, str(Path(__file__).with_name("worker.py"))])
 APPLICATION_SESSIONS = "SELECT count(*) FROM pg_stat_activity WHERE datname = 'app'"
 # Writes down the primary's data directory, its own PID and those of both servers, and then waits.
 REPORTER = """
@@ -69,12 +70,50 @@ def test_without_arguments_it_reports_a_crash():
     trial = read_trial()
     assert (trial["fault"], trial["lost"], trial["recovered"]) == ("crash", 0, True)
     assert trial["reaction_s"] > 0
+    assert "<title>PASS: " in next(Path().rglob("report.html")).read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("options", "bug", "moment", "error"),
+    [
+        pytest.param(
+            "--fault crash", "exit-at-update", "inside a transaction (UPDATE", "OperationalError", id="update"
+        ),
+        pytest.param("--fault switchover", "exit-at-commit", "at COMMIT", "administrator command", id="commit"),
+        pytest.param(
+            "--wait 15s", "leak-at-commit", "at COMMIT", "the pool is empty hint: The application", id="leak"
+        ),
+    ],
+)
+def test_a_bug_in_one_state_of_the_protocol_fails(options: str, bug: str, moment: str, error: str):
+    output = run(*options.split(), "--client", f"{WORKER} {bug}", "--out", "out", status=1)
+    assert f"after a connection broke {moment}" in output
+    assert error in output.partition("last error:")[2]
+    assert "<title>FAIL: " in Path("out/report.html").read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.long
+def test_a_command_gets_the_failover_at_its_commit():
+    assert "connection.commit()" in run("--", *shlex.split(WORKER), "exit-at-commit", status=1)
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("fault", "variable"), [("lose-commits", "URL"), ("crash", "REPLICA_URL"), ("read-only", "REPLICA_URL")]
+)
+def test_a_client_that_misses_the_fault_is_not_tested(fault: str, variable: str):
+    probe = f'psql -X "$DATABASE_{variable}" -c "SELECT 1"'
+    assert "FAIL: not tested" in run("--fault", fault, "--wait", "5s", "--probe", probe, status=1)
 
 
 @pytest.mark.slow
 @pytest.mark.long
 def test_a_correct_client_passes_all_faults_over_tls():
-    output = run("--fault", "all", "--tls", "--client", CLIENT, *KEYS, "--out", "all", status=0)
+    output = run("--fault", "all", "--tls", "--strikes", "2", "--client", CLIENT, *KEYS, "--out", "all", status=0)
     table = output.partition("fault result outage reason")[2]
     assert re.findall(r"(\S+) (pass|skip) ", table) == [
         (name, "pass" if fault.fails_over else "skip") for name, fault in FAULTS.items()
@@ -90,14 +129,15 @@ def test_a_correct_client_passes_all_faults_over_tls():
     [("crash", "0"), ("silent", "0.1 0.1 0.1 0.1 4"), ("read-only", "0.1 2 0.1 0.1 6"), ("crash", "22")],
 )
 def test_a_correct_client_passes_in_any_rhythm(fault: str, pauses: str):
-    run("--fault", fault, "--client", f"PAUSES='{pauses}' {CLIENT}", *KEYS, status=0)
+    strikes = "0" if pauses == "22" else "1"
+    run("--fault", fault, "--strikes", strikes, "--client", f"PAUSES='{pauses}' {CLIENT}", *KEYS, status=0)
 
 
 @pytest.mark.slow
 def test_a_client_that_never_connects_has_tested_nothing():
     client = "echo password: hush; while echo ok; do sleep 0.1; done"
     output = run("--fault", "all", "--wait", "1s", "--client", client, "--out", "out", status=1)
-    assert "nothing was tested" in output
+    assert "not tested: the application never connected" in output
     assert "password: *" in Path("out/client.log").read_text()
     assert not any("hush" in file.read_text() for file in Path("out").rglob("*.*"))
 
@@ -158,7 +198,7 @@ def test_the_fault_is_dated_after_the_first_connection_and_needs_traffic_afterwa
 time.sleep(2)
 pathlib.Path("connected").write_text(str(time.monotonic()))
 select.select([psycopg.connect()], [], [])"""
-    assert "FAIL: nothing was tested" in run("--out", "out", "--", sys.executable, "-c", program, status=1)
+    assert "FAIL: not tested" in run("--out", "out", "--", sys.executable, "-c", program, status=1)
     events = map(json.loads, Path("out/history.jsonl").read_text().splitlines())
     (injected,) = (event["t"] for event in events if event["kind"] == "fault-injected")
     assert injected > float(Path("connected").read_text())

@@ -7,7 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tuchanka.trials.pair.monitor import SessionState
-from tuchanka.trials.pair.wire import KEPT_BYTES, Address, Dialogue, Framer, Traffic, encode_message
+from tuchanka.trials.pair.strikes import Schedule
+from tuchanka.trials.pair.wire import KEPT_BYTES, Address, Dialogue, Framer, Moment, Traffic, encode_message
 
 SERVER = Address(1, Path())
 
@@ -64,6 +65,39 @@ def test_a_connection_waits_until_each_request_is_answered(messages: list[str], 
 )
 def test_channels_follow_the_executed_statements(messages: list[str], channels: set[str]):
     assert play(*messages).channels == channels
+
+
+@pytest.mark.parametrize(
+    ("messages", "query", "moment"),
+    [
+        ([], "SELECT 'begin'", Moment.STATEMENT),
+        ([], "/* shop */ start transaction", Moment.BEGIN),
+        (["QBEGIN", "<ZT"], "UPDATE commits", Moment.TRANSACTION),
+        (["QBEGIN", "<ZT"], "commit;", Moment.COMMIT),
+        (["QBEGIN"], "COMMIT", None),
+    ],
+)
+def test_a_request_has_the_same_moment_in_both_protocols(messages: list[str], query: str, moment: Moment | None):
+    assert play(*messages).add_request(encode_message(b"Q", query.encode())) is moment
+    assert play(*messages, f"Ps\0{query}").add_request(encode_message(b"B", b"\0s")) is moment
+
+
+def test_the_names_of_custom_settings_are_found_in_text_and_parameters():
+    dialogue = play(
+        'QSET "App".tenant = 1.5', "P\0SELECT set_config($1, $2, false)", "B\0\0\x06a.user\0", "QTABLE b.c"
+    )
+    assert dialogue.setting_names == {"app.tenant", "a.user"}
+
+
+def test_each_statement_of_a_transaction_is_struck_in_turn():
+    schedule, struck = Schedule(), list[str]()
+    for number in range(6):
+        schedule.begin_round()
+        struck += [
+            verb for verb in "abcabc" if schedule.choose(Moment.TRANSACTION, f"{verb} '{'x' * number}' {number}")
+        ]
+    assert struck == [*"abcabc"]
+    assert not schedule.pending  # the moments that did not come are no longer awaited
 
 
 @pytest.mark.parametrize(

@@ -28,6 +28,14 @@ RESTORE_SESSION = (
     "LISTEN and advisory locks end with their connection. Test that connection regularly, with a timeout, and "
     "repeat them after each reconnect."
 )
+RELEASE_CONNECTIONS = (
+    "The application survived the first broken connections, but not all. Its pool may lose a slot each time: "
+    "release the connection even if BEGIN, COMMIT or ROLLBACK fails."
+)
+KEEP_RUNNING = (
+    "A client must run until it is stopped. If it has a fixed number of attempts, raise that number or lower "
+    "--strikes. Node.js also exits with status 0 when it waits for a pool that has lost all of its slots."
+)
 READ_FROM_PRIMARY = "A standby can lack the latest commits. Read your own writes from the primary."
 ADVICE = {
     r"read.?only ?(sql ?)?transaction|\b25006\b|recovery is in progress": (
@@ -74,5 +82,6 @@ def find_advice(errors: Iterable[str], seen: ConnectionsObserved | None = None) 
     found = (advice for error in errors for known, advice in ADVICE.items() if re.search(known, error, re.IGNORECASE))
     if seen and not seen.waiting:
         instead = SKIP_DEAD_HOST if seen.was_silent else RETRY_SOONER
+        instead = RELEASE_CONNECTIONS if seen.fatal_strike else instead
         found = (instead if advice == SET_TIMEOUTS else advice for advice in found)
     return tuple(dict.fromkeys(found))

@@ -1,12 +1,14 @@
 """The outages of the user's application, found in its attempts. Pure."""
 
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tuchanka.measure.analysis.advice import find_advice
 from tuchanka.measure.analysis.beats import STABLE_S
 from tuchanka.measure.analysis.outages import count_from
 from tuchanka.measure.analysis.trial_record import TrialRecord
+from tuchanka.measure.application.attempts import NO_RESULT
 from tuchanka.measure.events.drill import Attempt
 
 LAST_ERRORS = 3
@@ -103,6 +105,11 @@ class ApplicationFigures:
         return self.outage_s is not None
 
 
+def find_last_error(errors: Sequence[str]) -> str:
+    """Return the first of the ``errors`` that the application has reported itself, or else its silence."""
+    return min(errors, key=lambda error: error == NO_RESULT, default="")
+
+
 def application_outages(trial: TrialRecord) -> list[ApplicationOutage]:
     """Return the application's outages, except those that were over before the fault."""
     watch = ApplicationWatch()
@@ -124,7 +131,11 @@ def application_figures(trial: TrialRecord) -> ApplicationFigures | None:
     failures = [attempt for attempt in trial.attempts if attempt.outcome != "ok" and began <= attempt.t <= over]
     errors = tuple(dict.fromkeys(attempt.error for attempt in reversed(failures)))[:LAST_ERRORS]
     started = not trial.attempts or any(attempt.outcome == "ok" for attempt in trial.attempts)
-    advice = find_advice(errors[:1], trial.connections) or find_advice(errors, trial.connections)
+    seen = trial.connections
+    if never and seen:  # the application has got over its earlier errors
+        advice = find_advice([find_last_error(errors)], seen) or find_advice(errors[:1], seen)
+    else:
+        advice = find_advice(errors[:1], seen) or find_advice(errors, seen)
     return ApplicationFigures(
         outage_s=None if never else max(lengths, default=0.0),
         started=started,

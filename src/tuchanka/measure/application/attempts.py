@@ -17,11 +17,12 @@ LEAST_INTERVAL_S = 0.05
 """A faster application is sampled, so that it can't fill the history."""
 LONGEST_ERROR = 300
 NO_RESULT = "no attempt has ended"
+EXITED = "the client ended with status"
 
 RESULT = re.compile(r"(?:(ok)|fail\w*)\b[\s:,-]*(.*)", re.IGNORECASE)
 ESCAPES = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 CONTROL = re.compile(r"[\s\x00-\x1f\x7f-\x9f]+")
-NAMES_ERROR = re.compile(r"(?:error|exception|fatal|panic):", re.IGNORECASE)
+NAMES_ERROR = re.compile(r"(?:error|exception|fatal|panic):|^[\w.]+\.(?:errors|exceptions)\.\w+:", re.IGNORECASE)
 
 
 def clean_line(line: str) -> str:
@@ -56,7 +57,8 @@ class AttemptRecorder:
         self._intervals: deque[float] = deque(maxlen=5)
         self._recorded: dict[AttemptOutcome, float] = {}
         self._start_error = ""
-        self._exit = ""
+        self._exit = self._failure = self._unrecorded = ""
+        self._other_lines: deque[str] = deque(maxlen=50)
 
     @property
     def pace_s(self) -> float | None:
@@ -65,15 +67,27 @@ class AttemptRecorder:
 
     def add_line(self, now: float, line: str) -> bool:
         """Take a line of a client's output; return whether the line reports an attempt."""
-        found = RESULT.match(clean_line(line))
-        if found and found[1]:
+        text = clean_line(line)
+        if not (found := RESULT.match(text)):
+            self._other_lines.append(text)
+            if NAMES_ERROR.search(text):
+                self._unrecorded = text
+            return False
+        self._other_lines.clear()
+        if found[1]:
             self.add_success(now)
-        elif found:
-            self.add_failure(now, found[2] or "the client gave no reason")
-        return found is not None
+        else:
+            self.add_failure(now, found[2] or self._unrecorded or "the client gave no reason")
+        return True
+
+    def explain_exit(self, last_line: str) -> str:
+        """Return the last error of a client that has exited. Errors before its last success don't count."""
+        error = find_error([*self._other_lines, last_line])
+        return error if NAMES_ERROR.search(error) else self._failure or error
 
     def add_success(self, now: float) -> None:
         """Record an attempt that succeeded."""
+        self._failure = self._unrecorded = ""
         if self._record(now, "ok", ""):
             if self._last_ok is not None:
                 self._intervals.append(now - self._last_ok)
@@ -81,9 +95,9 @@ class AttemptRecorder:
 
     def add_failure(self, now: float, error: str) -> None:
         """Record an attempt that failed."""
-        self._last_ok = None
+        self._last_ok, self._failure = None, error
         if "ok" in self._recorded:
-            self._record(now, "failed", error)
+            self._unrecorded = "" if self._record(now, "failed", error) else error
         else:
             self._start_error = error
 
@@ -103,7 +117,8 @@ class AttemptRecorder:
             if silent_s >= (SILENT_S if self._recorded else START_S):
                 self._record_bad_start(now)
         elif silent_s >= limit_s and self._is_silence_a_failure():
-            self._record(now, "silent", NO_RESULT)
+            self._record(now, "silent", self._unrecorded or NO_RESULT)
+            self._unrecorded = ""
 
     def close(self, now: float) -> None:
         """Record the failure of an application that has not got beyond its start."""

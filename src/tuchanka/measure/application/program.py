@@ -9,7 +9,6 @@ import socket
 import sys
 import time
 import tty
-from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -17,7 +16,7 @@ from typing import Literal
 
 from tuchanka.base.waiting import within
 from tuchanka.measure.application import supervisor
-from tuchanka.measure.application.attempts import START_S, AttemptRecorder, find_error
+from tuchanka.measure.application.attempts import EXITED, START_S, AttemptRecorder, find_error
 from tuchanka.measure.client.beat import ticks
 from tuchanka.measure.events.drill import Attempt
 
@@ -43,13 +42,13 @@ class Oversight:
     """How a caller that sees the application's connections takes part in judging the application.
 
     ``on_line`` gets each line of output with its time. The first few probes that hang may take ``probe_s``.
-    No attempt is recorded once the trial ``is_over``.
+    Once there is a function to ``divert`` them to, the attempts are not recorded.
     """
 
     on_line: Callable[[float, str], None] = lambda _now, _line: None
     is_silence_a_failure: Callable[[], bool] = lambda: True
     probe_s: float = PROBE_S
-    is_over: bool = False
+    divert: Callable[[Attempt], None] | None = None
 
 
 @dataclass
@@ -110,8 +109,7 @@ async def run_application(
     oversight = oversight or Oversight()
 
     def keep(attempt: Attempt) -> None:
-        if not oversight.is_over:
-            sink(attempt)
+        (oversight.divert or sink)(attempt)
 
     password = environment.get("PGPASSWORD", "")
     recorder = AttemptRecorder(instance, keep, time.monotonic(), password, oversight.is_silence_a_failure)
@@ -208,7 +206,6 @@ async def _run_client(launcher: _Launcher, recorder: AttemptRecorder, oversight:
     tty.setraw(writer)
     os.set_blocking(reader, False)
     unfinished = b""
-    other_lines: deque[str] = deque(maxlen=50)
 
     def read() -> None:
         nonlocal unfinished
@@ -216,8 +213,7 @@ async def _run_client(launcher: _Launcher, recorder: AttemptRecorder, oversight:
             *lines, unfinished = (unfinished[:OUTPUT_BYTES] + os.read(reader, 1 << 16)).split(b"\n")
             for text in (line[:OUTPUT_BYTES].decode(errors="replace") for line in lines):
                 oversight.on_line(time.monotonic(), text)
-                if not recorder.add_line(time.monotonic(), text):
-                    other_lines.append(text)
+                recorder.add_line(time.monotonic(), text)
 
     loop.add_reader(reader, read)
     try:
@@ -233,8 +229,8 @@ async def _run_client(launcher: _Launcher, recorder: AttemptRecorder, oversight:
         os.close(writer)
     last_line = unfinished[:OUTPUT_BYTES].decode(errors="replace")
     oversight.on_line(time.monotonic(), last_line)
-    error = find_error([*other_lines, last_line])
-    recorder.add_exit(time.monotonic(), f"the client ended with status {status}{': ' if error else ''}{error}")
+    error = recorder.explain_exit(last_line)
+    recorder.add_exit(time.monotonic(), f"{EXITED} {status}{': ' if error else ''}{error}")
 
 
 class _Probes:

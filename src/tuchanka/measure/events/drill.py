@@ -9,6 +9,9 @@ from typing import ClassVar, Literal
 from tuchanka.measure.events.kinds import Event
 
 AttemptOutcome = Literal["ok", "failed", "silent", "ended"]
+SIMULATED = "This tests the client, not an HA stack: the failover is simulated."
+"""The beginning of the note of each run of ``try``."""
+NOT_TESTED = "not tested"
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +61,9 @@ class ConnectionsObserved(Event):
     ``waiting`` has the query of each connection that waits for the dead primary, and ``stale`` counts the other
     connections to the old primary. Channels and advisory locks from before the fault are ``missing``, or were
     ``replaced`` under another name. ``was_silent`` and ``failed_over`` describe the fault.
+
+    ``strikes`` counts the connections that were broken after the failover, by the state of the protocol.
+    ``fatal_strike`` is the state after which the application did not recover.
     """
 
     kind: ClassVar[str] = "connections-observed"
@@ -69,6 +75,8 @@ class ConnectionsObserved(Event):
     replaced: dict[str, str] = field(default_factory=dict)
     was_silent: bool = False
     failed_over: bool = True
+    strikes: dict[str, int] = field(default_factory=dict)
+    fatal_strike: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -212,12 +212,12 @@ class Session:
             options.application,
             environment,
             options.name,
-            self._take_attempt,
+            self.take_attempt,
             rate=options.rate,
             oversight=self.oversight,
         )
 
-    def _take_attempt(self, attempt: Attempt) -> None:
+    def take_attempt(self, attempt: Attempt) -> None:
         """Take an attempt of the application, and say when the application starts, fails or recovers."""
         watch = self.application
         started, outage = watch.has_succeeded, watch.current

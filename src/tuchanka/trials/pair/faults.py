@@ -6,25 +6,27 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 
-from tuchanka.base.errors import DeadlineExceeded, NotHeld, UnknownName
+from tuchanka.base.errors import DeadlineExceeded, UnknownName
 from tuchanka.base.waiting import UNLIMITED_S, together, truth, wait_until
-from tuchanka.trials.pair.proxy import can_drop_packets
+from tuchanka.trials.pair.aim import Aim, NotApplicable
+from tuchanka.trials.pair.link import Link
+from tuchanka.trials.pair.proxy import can_drop_packets, drop_packets
 from tuchanka.trials.pair.servers import ADMIN, Server, Servers
+from tuchanka.trials.pair.strikes import Break
+from tuchanka.trials.pair.wire import Moment, encode_fatal
 from tuchanka.trials.pair.workspace import POLL_S
 
 DOWNTIME_S = 1.0
 STALL_S = 0.5
 """How long a silent primary's kernel still acknowledges, so that a busy client is caught waiting for a reply."""
 LOSS_S = 1.0
+STRIKES = 12
+"""Enough to exhaust a leaking pool of ten connections, which is a common default."""
 WAITING = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 NO_DROPPING = (
     "This system still answers TCP keepalives on the silent connections, so only the client's own timeouts end a "
     "hang here; test keepalives and tcp_user_timeout on Linux."
 )
-
-
-class NotApplicable(NotHeld):
-    """The application does nothing that the fault could affect."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +36,7 @@ class Timing:
     ``on_effect`` is called as soon as the application would meet the fault. ``commit-unanswered`` waits for a commit
     for ``commit_s``, or until the application ``has_ended``; it fails without a commit if it ``needs_commit``.
     ``lose-commits`` loses the commits of one second, and further commits while the application ``is_acting``;
-    ``stale-reads`` lasts that long, too.
+    ``stale-reads`` lasts that long, too. With an ``aim``, a fault lasts until the application has met it.
     """
 
     downtime_s: float = DOWNTIME_S
@@ -43,23 +45,27 @@ class Timing:
     is_acting: Callable[[], bool] = lambda: False
     commit_s: float = 60.0
     needs_commit: bool = True
+    aim: Aim | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class PairFault:
     """A fault, which ``exposes`` a kind of client.
 
-    ``strike`` takes the primary out of service, and returns the time at which the clients' downtime began.
-    Unless the fault ``fails_over``, ``strike`` is the whole fault, and the primary stays.
+    ``inject`` takes the primary out of service, and returns the time at which the clients' downtime began.
+    Unless the fault ``fails_over``, ``inject`` is the whole fault, and the primary stays.
+    ``break_link`` does the same to a single connection, by default in ``strikes`` rounds.
     """
 
     name: str
     effect: str
     exposes: str
-    strike: Callable[[Servers, Timing], Awaitable[float]]
+    inject: Callable[[Servers, Timing], Awaitable[float]]
     loses_commits: bool = False
     fails_over: bool = True
     is_silent: bool = False
+    break_link: Break | None = None
+    strikes: int = STRIKES
 
     @property
     def caveat(self) -> str:
@@ -69,10 +75,13 @@ class PairFault:
 
 async def fail_over(servers: Servers, standby: Server, fault: PairFault, timing: Timing) -> float:
     """Inject a fault, and promote the prepared standby after the downtime; return when the downtime began."""
-    began = await fault.strike(servers, timing)
+    began = await fault.inject(servers, timing)
     if not fault.fails_over:
         return began
+    is_writer = servers.traffic.commits > 0
     servers.note_fault()
+    if timing.aim and servers.standby and servers.standby is not standby:
+        await timing.aim.wait_for_demoted(servers.standby.address, is_writer=is_writer)
     await asyncio.sleep(began + timing.downtime_s - time.monotonic())
     await servers.promote(standby)
     servers.lead_to_primary()
@@ -133,6 +142,8 @@ async def _delay_replay(servers: Servers, timing: Timing) -> float:
     servers.note_fault()
     began = time.monotonic()
     await _let_act(timing, timing.downtime_s)
+    if timing.aim and servers.standby:
+        await timing.aim.wait_for_stale_read(servers.standby.address)
     servers.lead_to_primary()
     await servers.prepare_standby()
     return began
@@ -147,8 +158,10 @@ async def _let_act(timing: Timing, least_s: float) -> None:
 
 async def _lose_commits(servers: Servers, timing: Timing) -> float:
     await servers.replication.reset()
-    await _let_act(timing, LOSS_S)
+    await (timing.aim.wait_for_commit(LOSS_S) if timing.aim else _let_act(timing, LOSS_S))
     began = await _reset_clients(servers)
+    if timing.aim:
+        timing.aim.release()
     await servers.stop_primary()
     return began
 
@@ -184,11 +197,40 @@ async def _hold_commits(servers: Servers) -> None:
     await primary.ask("CHECKPOINT", "CHECKPOINT")  # the second begins after the checkpointer has read its signals
 
 
+async def _reset_link(link: Link, moment: Moment) -> None:
+    if moment is Moment.IDLE:
+        await link.end()
+    else:
+        link.reset()
+
+
+async def _silence_link(link: Link, _: Moment) -> None:
+    link.stall()
+    drop_packets(link.client.socket)
+
+
+async def _terminate_link(link: Link, moment: Moment) -> None:
+    if moment is Moment.LOGIN:
+        await link.end(encode_fatal("57P03", "the database system is shutting down"))
+    else:
+        await link.end(encode_fatal("57P01", "terminating connection due to administrator command"))
+
+
 FAULTS = {
     fault.name: fault
     for fault in (
-        PairFault("crash", "Connections are reset. No commit is lost.", "doesn't reconnect", _crash),
-        PairFault("silent", "Connections hang, as after a power loss.", "has no timeout", _go_silent, is_silent=True),
+        PairFault(
+            "crash", "Connections are reset. No commit is lost.", "doesn't reconnect", _crash, break_link=_reset_link
+        ),
+        PairFault(
+            "silent",
+            "Connections hang, as after a power loss.",
+            "has no timeout",
+            _go_silent,
+            is_silent=True,
+            break_link=_silence_link,
+            strikes=1,  # each strike takes as long as the client's timeout
+        ),
         PairFault(
             "read-only",
             "The primary becomes a standby, and keeps its connections.",
@@ -200,6 +242,7 @@ FAULTS = {
             "The primary shuts down, and ends its sessions with SQLSTATE 57P01.",
             "gives up when a connection is ended or refused",
             _switch_over,
+            break_link=_terminate_link,
         ),
         PairFault(
             "lose-commits",

@@ -4,22 +4,26 @@ import asyncio
 import json
 import socket
 import struct
+import time
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.waiting import truth, wait_until
 from tuchanka.trials.pair.stream import HOST, Stream, Tls
-from tuchanka.trials.pair.wire import Address, Dialogue, Traffic, encode_message
+from tuchanka.trials.pair.wire import MOST_NAMES, Address, Dialogue, Moment, Traffic, encode_message
 
 CANCEL, SSL_REQUEST, GSS_REQUEST = (code.to_bytes(4) for code in (80877102, 80877103, 80877104))
 LONGEST_STARTUP = 10_000
 NO_LINGER = struct.pack("ii", 1, 0)
 OPEN_TRANSACTION_S = 2.0
-EXCHANGE_S = 60.0
+EXCHANGE_S, LAST_MESSAGE_S = 60.0, 1.0
 # There is no row if the session has something that a standby can't take over.
 SESSION = b"""SELECT json_build_array(
   (SELECT string_agg(format('SELECT set_config(%L, %L, false)', name, current_setting(name)), ';')
      FROM (SELECT name FROM pg_settings WHERE source = 'session' AND name !~ '^transaction_'
+           UNION ALL SELECT custom FROM unnest('{NAMES}'::text[]) AS custom
+                      WHERE current_setting(custom, true) IS NOT NULL AND custom NOT IN (SELECT name FROM pg_settings)
            UNION ALL VALUES ('session_authorization'), ('role')) AS changed),
   array(SELECT json_build_array(name, statement, parameter_types::oid[]::int8[]) FROM pg_prepared_statements))
 WHERE pg_my_temp_schema() = 0 AND NOT EXISTS (
@@ -29,17 +33,30 @@ WHERE pg_my_temp_schema() = 0 AND NOT EXISTS (
   UNION ALL SELECT FROM pg_prepared_statements WHERE from_sql)\0"""
 FIRST_VALUE = 6
 """The offset of the first column's value in a DataRow."""
+Intercept = Callable[["Link", Moment], Awaitable[None]]
 
 
 class Link:
-    """Forwards between a client and its ``server`` until either closes. A stalled link has no server."""
+    """Forwards between a client and its ``server`` until either closes. A stalled link has no server.
+
+    ``intercept`` may delay a request, or break the link before the server gets the request. The login or the latest
+    transaction started at ``began_work``.
+    """
 
     def __init__(
-        self, client: socket.socket, client_port: int, server: Address | None, traffic: Traffic, tls: Tls | None
+        self,
+        client: socket.socket,
+        client_port: int,
+        server: Address | None,
+        traffic: Traffic,
+        tls: Tls | None,
+        *,
+        intercept: Intercept,
     ) -> None:
         self.client, self.client_port, self.server = Stream(client), client_port, server
         self.dialogue = Dialogue(traffic)
         self._backend, self._tls = Stream(socket.socket()), tls
+        self.began_work, self._intercept = time.monotonic(), intercept
         self._startup = self._session = b""
         self._released = asyncio.Event()
         self._released.set()
@@ -59,6 +76,15 @@ class Link:
         self.stall()
         self.task.cancel()
 
+    async def end(self, last_message: bytes = b"") -> None:
+        """Close the connection. Unlike a reset, that cannot overtake a reply which the client has not read yet."""
+        self.stall()
+        if last_message:
+            with suppress(OSError):  # the client has closed first, or does not read
+                async with asyncio.timeout(LAST_MESSAGE_S):
+                    await self.client.send(last_message)
+        self.task.cancel()
+
     def stall(self) -> None:
         """Leave the server. The client's requests are still read, but get no reply."""
         self.server = None
@@ -75,11 +101,12 @@ class Link:
         with suppress(DeadlineExceeded):  # the next condition finds it
             is_over = truth(lambda: dialogue.is_idle or self.task.done())
             await wait_until(is_over, deadline_s=OPEN_TRANSACTION_S, interval_s=0.01, what="a transaction's end")
-        if self.task.done() or not dialogue.is_idle or dialogue.channels or dialogue.has_custom_settings:
+        if self.task.done() or not dialogue.is_idle or dialogue.channels or len(dialogue.setting_names) >= MOST_NAMES:
             return
         await self._stop_replies()
+        query = SESSION.replace(b"NAMES", ",".join(dialogue.setting_names).encode())
         try:
-            rows = await self._exchange(encode_message(b"Q", SESSION), b"D")
+            rows = await self._exchange(encode_message(b"Q", query), b"D")
         except OSError:
             self.reset()
             return
@@ -146,16 +173,23 @@ class Link:
         if self.server:
             await asyncio.get_running_loop().sock_connect(self._backend.socket, (HOST, self.server.port))
         while self.server:
-            await self._backend.send(self._startup)
             if self._startup[4:] not in {SSL_REQUEST, GSS_REQUEST}:
-                self._start_replies()
+                await self._begin_login()
                 return
+            await self._backend.send(self._startup)
             answer = await self._backend.receive_exactly(1)
             await self.client.send(answer)
             if answer == b"S" and self._tls:
                 await self._backend.start_tls(self._tls.to_server)
                 await self.client.start_tls(self._tls.to_client)
             await self._receive_startup()
+
+    async def _begin_login(self) -> None:
+        if not self.is_cancel_request:
+            await self._intercept(self, Moment.LOGIN)
+        if self.server:
+            await self._backend.send(self._startup)
+            self._start_replies()
 
     async def _receive_startup(self) -> None:
         header = await self.client.receive_exactly(4)
@@ -168,7 +202,9 @@ class Link:
             while request := await self.client.receive():
                 if self.dialogue.is_idle:
                     await self._released.wait()
-                self.dialogue.add_request(request)
+                    self.began_work = time.monotonic()
+                if moment := self.dialogue.add_request(request):
+                    await self._intercept(self, moment)
                 if self.server:
                     with suppress(OSError):  # the server's last replies must still reach the client
                         await self._backend.send(request)

@@ -1,7 +1,8 @@
 """Watches the application's connections through a fault: its traffic, hanging queries, channels and locks."""
 
+import asyncio
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from tuchanka.measure.application.attempts import clean_line
@@ -9,8 +10,9 @@ from tuchanka.measure.application.environment import mask_secrets
 from tuchanka.measure.events.drill import ConnectionsObserved
 from tuchanka.trials.pair.link import Link
 from tuchanka.trials.pair.servers import Servers
+from tuchanka.trials.pair.wire import encode_fatal
 
-SAMPLE_S = 0.1
+SAMPLE_S, HANG_SAMPLE_S = 0.1, 0.5
 LASTING_S, LONG_S = 0.5, 5.0
 LONGEST_QUERY = 200
 LOCKS = """SELECT array(
@@ -75,7 +77,7 @@ class Monitor:
         servers, primary = self._servers, self._servers.primary
         # pg_locks doesn't tell a session's lock from a transaction's, but an idle session has no transaction.
         locks = await primary.ask(LOCKS.format(servers.traffic.takes_session_locks))
-        links = [link for proxy in servers.entrances for link in proxy.links if link.server is primary.address]
+        links = servers.list_links()
         now = time.monotonic()
         self.state.add_sample(now, [*locks, *(f"LISTEN {name}" for link in links for name in link.dialogue.channels)])
         stalled = describe_stalled(servers)
@@ -93,12 +95,31 @@ class Monitor:
         )
 
 
+async def end_hangs(servers: Servers, get_limit_s: Callable[[], float], report: Callable[[str], None]) -> None:
+    """Report each wait for a dead server that exceeds a limit, and end it with an error; run until cancelled."""
+    since: dict[Link, float] = {}
+    while True:
+        await asyncio.sleep(HANG_SAMPLE_S)
+        now, limit_s, stalled = time.monotonic(), get_limit_s(), describe_stalled(servers)
+        since = {link: since.get(link, now) for link, what in stalled.items() if what}
+        if overdue := [stalled[link] for link, began in since.items() if now - began >= limit_s]:
+            text = f"a connection has waited {limit_s:g} s for the dead primary, in: {overdue[0]}"
+            report(f"{text}; give the client a timeout, or raise the pair's hang_s")
+            for link in stalled:  # a pool's other connections would hang in turn
+                await link.end(encode_fatal("08006", f"tuchanka: {text}"))
+
+
+def quote_query(link: Link) -> str:
+    """Return a connection's latest query as one short line without secrets."""
+    return clean_line(mask_secrets(link.dialogue.query))[:LONGEST_QUERY]
+
+
 def describe_stalled(servers: Servers) -> dict[Link, str]:
     """Return the application's open connections to dead servers, each with what it waits for, if it waits."""
     found = {}
     for proxy in servers.entrances:
         for link, unacknowledged in proxy.list_stalled().items():
-            query = clean_line(mask_secrets(link.dialogue.query))[:LONGEST_QUERY]
+            query = quote_query(link)
             if not link.dialogue.is_logged_in:
                 found[link] = "the login"
             elif link.dialogue.is_waiting:

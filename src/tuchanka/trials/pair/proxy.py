@@ -8,9 +8,9 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
-from tuchanka.trials.pair.link import NO_LINGER, Link
+from tuchanka.trials.pair.link import NO_LINGER, Intercept, Link
 from tuchanka.trials.pair.stream import HOST, Tls
-from tuchanka.trials.pair.wire import Address, Traffic
+from tuchanka.trials.pair.wire import Address, Moment, Traffic
 
 # Linux drops a socket's packets whose TTL is below this option's value, before TCP sees them. Any user may set it.
 IP_MINTTL, ABOVE_ANY_TTL = 21, 255
@@ -29,6 +29,7 @@ class Proxy:
         self.traffic = traffic
         self.tls: Tls | None = None
         self.server: Address | None = None
+        self.intercept: Intercept | None = None
         self.links: list[Link] = []
         self._accepting: asyncio.Task[None] | None = None
         self._is_silent = False
@@ -67,8 +68,8 @@ class Proxy:
         """
         await self.stop_accepting()
         self._is_silent = True
-        for silent in (self._listener, *(link.client.socket for link in self.links)) if can_drop_packets() else ():
-            silent.setsockopt(socket.IPPROTO_IP, IP_MINTTL, ABOVE_ANY_TTL)
+        for silent in (self._listener, *(link.client.socket for link in self.links)):
+            drop_packets(silent)
 
     async def close(self) -> None:
         """Reset every connection, and release the port."""
@@ -96,13 +97,23 @@ class Proxy:
             await _wait_readable(self._listener)
             try:
                 client, (_, port) = self._listener.accept()
-                self._add(Link(client, port, self.server, self.traffic, self.tls))
+                self._add(Link(client, port, self.server, self.traffic, self.tls, intercept=self._check_request))
             except OSError:  # the client has given up, or this process has no descriptor left until another closes
                 await asyncio.sleep(RETRY_S)
+
+    async def _check_request(self, link: Link, moment: Moment) -> None:
+        if self.intercept and link.server and link.server is self.server:
+            await self.intercept(link, moment)
 
     def _add(self, link: Link) -> None:
         self.links.append(link)
         link.task.add_done_callback(lambda _: self.links.remove(link))
+
+
+def drop_packets(silent: socket.socket) -> None:
+    """Drop all packets that arrive for a socket, if this kernel can."""
+    if can_drop_packets():
+        silent.setsockopt(socket.IPPROTO_IP, IP_MINTTL, ABOVE_ANY_TTL)
 
 
 def find_free_port() -> int:

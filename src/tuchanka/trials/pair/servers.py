@@ -16,6 +16,7 @@ from tuchanka.base.connections import format_options
 from tuchanka.base.errors import CommandFailed, HostError, InputError, MachineError
 from tuchanka.base.waiting import both, wait_until
 from tuchanka.measure.application.program import Lifeline, open_lifeline
+from tuchanka.trials.pair.link import Intercept, Link
 from tuchanka.trials.pair.options import ServerOptions
 from tuchanka.trials.pair.proxy import Proxy, find_free_port
 from tuchanka.trials.pair.stream import HOST, Tls
@@ -226,6 +227,16 @@ class Servers:
         self.primary = standby
         if self.standby is standby:
             self.standby = None
+
+    def list_links(self, server: Address | None = None) -> list[Link]:
+        """Return the application's connections to a server, by default to the primary."""
+        server = server or self.primary.address
+        return [link for proxy in self.entrances for link in proxy.links if link.server is server]
+
+    def intercept(self, check: Intercept | None) -> None:
+        """Pass the application's requests for the primary to a function first; ``None`` ends that."""
+        for proxy in self.entrances:
+            proxy.intercept = check if proxy in self.clients else None
 
     def note_fault(self) -> None:
         """Note whether the application has connected before this fault, and count its traffic anew."""

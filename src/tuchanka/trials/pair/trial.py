@@ -12,31 +12,37 @@ import psycopg
 
 from tuchanka.base.errors import DeadlineExceeded, NotHeld
 from tuchanka.base.waiting import UNLIMITED_S, wait_until, within
+from tuchanka.measure.analysis.application import ApplicationWatch
 from tuchanka.measure.application.attempts import START_S, clean_line
 from tuchanka.measure.application.program import Oversight
 from tuchanka.measure.application.transcript import Transcript
 from tuchanka.measure.application.waiting import wait_for_start
-from tuchanka.measure.events.drill import ApplicationLogged, ConnectionsObserved, KeysCompared
+from tuchanka.measure.events.drill import ApplicationLogged, Attempt, ConnectionsObserved, KeysCompared
 from tuchanka.measure.events.kinds import Event
 from tuchanka.measure.session import words
 from tuchanka.measure.session.rounds import Rounds
 from tuchanka.measure.session.session import Screen, Session
+from tuchanka.trials.pair.aim import Aim, NotApplicable, NotTested
 from tuchanka.trials.pair.background import BackgroundPair
 from tuchanka.trials.pair.command import SILENT_S, Command, follow, require_success, run_command, run_to_end
-from tuchanka.trials.pair.faults import NotApplicable, PairFault, Timing, fail_over
+from tuchanka.trials.pair.faults import PairFault, Timing, fail_over
 from tuchanka.trials.pair.monitor import SAMPLE_S, Monitor
+from tuchanka.trials.pair.strikes import Striker
+from tuchanka.trials.pair.wire import Moment
 
 FIRST_CONNECTION_S = 10.0
 """How long an application may report successes before it connects."""
 PAUSES = 10
 """A slow application gets so many of its own pauses to recover: each connection of a pool may fail once."""
 EXAMPLES = 3
+QUIET_SUCCESSES, QUIET_S = 10, 3.0
+"""A moment that does not come within so many successes and seconds is no part of the application's work."""
 CONNECT = "make it connect to $DATABASE_URL"
 
 
 @dataclass(frozen=True, slots=True)
 class TrialPlan:
-    """The options of ``tuchanka try`` that shape a trial; ``keys`` is a query."""
+    """The options of ``tuchanka try`` that shape a trial; ``keys`` is a query, and ``strikes`` counts rounds."""
 
     fault: PairFault
     after_s: float
@@ -46,6 +52,7 @@ class TrialPlan:
     command: Command | None = None
     check: Command | None = None
     keys: str = ""
+    strikes: int | None = None
 
 
 class PairTrial(Rounds):
@@ -61,6 +68,9 @@ class PairTrial(Rounds):
         self._seen = ConnectionsObserved(0.0, 0)
         self._injected = self._back = math.inf
         self._wait_s = plan.wait_s
+        self._aim: Aim | None = None
+        self._strikes: dict[str, int] = {}
+        self._fatal_strike = ""
         self._transcript = Transcript(keeps_keys=bool(plan.keys))
         session.oversight = Oversight(self._transcript.add_line, self._is_silence_a_failure, UNLIMITED_S)
 
@@ -73,8 +83,10 @@ class PairTrial(Rounds):
             self.was_interrupted = True
             self.session.problem = f"the trial of {name} was interrupted"
             raise
-        except NotApplicable:
-            self.is_applicable = False
+        except NotHeld as error:
+            self.is_applicable = not isinstance(error, NotApplicable)
+            if self._injected == math.inf and not isinstance(error, NotTested):
+                raise NotTested(error.what, hint=error.hint) from None
             raise
         finally:
             if lines := self._transcript.list_lines(self._servers.password):
@@ -98,6 +110,8 @@ class PairTrial(Rounds):
             self._keep(await self._compare_keys())
         if self._plan.check:
             await self._pair.call(run_to_end(self._servers, self._plan.check))
+        if self._aim and (miss := self._aim.find_miss()):
+            raise miss
         return True
 
     async def _run_command(self, command: Command) -> None:
@@ -112,7 +126,7 @@ class PairTrial(Rounds):
             if has_ended():
                 require_success(command, process.returncode, " before the fault")
                 hint = "pass a shorter --after" if self._has_connected() else CONNECT
-                raise NotHeld(f"{command.name} ended before the fault, so nothing was tested", hint=hint)
+                raise NotTested(f"{command.name} ended before the fault", hint=hint)
             await self._require_connections()
             began = await self._inject(has_ended)
             try:
@@ -143,16 +157,100 @@ class PairTrial(Rounds):
             self._say(f"watching the application for {plan.watch_s:g} s")
             await self._watch(plan.watch_s, lambda: watch.has_ended)
             has_recovered = await self._recover(time.monotonic() - self.options.stable_s)
-        self.session.oversight.is_over = True
+        if has_recovered and self._seen.statements and not self._seen.waiting and not self._seen.missing:
+            has_recovered = await self._strike()
+        self.session.oversight.divert = lambda _: None
         if not has_recovered:
             self.session.trials.application_timed_out(time.monotonic())
         self._record_connections()
         return has_recovered
 
+    async def _strike(self) -> bool:
+        """Break connections in each state of the protocol, and return whether the application has always recovered.
+
+        The history gets only the attempts after a fatal strike, so that the outage remains that of the failover.
+        """
+        fault = self._plan.fault
+        rounds = fault.strikes if self._plan.strikes is None else self._plan.strikes
+        if fault.break_link is None or not rounds:
+            return True
+        striker, attempts = Striker(self._servers, fault.break_link), list[Attempt]()
+        self.session.oversight.divert = attempts.append
+        self._say("the application is back; breaking its connections in each state")
+        has_recovered = True
+        for number in range(1, rounds + 1):
+            self._say(f"round {number} of {rounds} (--strikes)")
+            striker.schedule.begin_round()
+            while has_recovered and await self._wait_for_strike(striker, attempts):
+                has_recovered = await self._wait_after_strike(striker, attempts)
+            await self._pair.call(striker.disarm())
+            if not has_recovered or self._seen.waiting or len(striker.schedule.pending) == len(Moment):
+                break
+        self._strikes = {moment.value: striker.schedule.counts[moment] for moment in Moment}
+        if has_recovered and await self._wait_until_calm(attempts):
+            return True
+        self._fatal_strike = " and then ".join(striker.latest)
+        for attempt in attempts:
+            self.session.take_attempt(attempt)
+        return False
+
+    async def _wait_for_strike(self, striker: Striker, attempts: list[Attempt]) -> bool:
+        """Arm the striker, and return whether the application has come to one of the round's remaining moments."""
+        if not striker.schedule.pending:
+            return False
+        del attempts[:-1]
+        began, quiet_s = time.monotonic(), max(QUIET_S, self._plan.watch_s)
+        await self._pair.call(striker.arm())
+
+        async def is_decided() -> bool:
+            await self._pair.call(striker.strike_idle())
+            successes = sum(attempt.outcome == "ok" for attempt in attempts)
+            is_quiet = successes > QUIET_SUCCESSES and time.monotonic() - began > quiet_s
+            return not striker.is_armed or is_quiet or _has_exited(attempts)
+
+        with suppress(DeadlineExceeded):  # the result says so
+            await wait_until(is_decided, deadline_s=self._wait_s + quiet_s, interval_s=SAMPLE_S / 4, what="a strike")
+        return not striker.is_armed
+
+    async def _wait_after_strike(self, striker: Striker, attempts: list[Attempt]) -> bool:
+        """Wait for a success after the strike, and for the end of each hang; return whether the success came."""
+
+        def has_succeeded() -> bool:
+            return any(attempt.outcome == "ok" and attempt.t > striker.struck_at for attempt in attempts)
+
+        def is_decided() -> bool:
+            if _has_exited(attempts) or time.monotonic() - striker.struck_at > self._recovery_s:
+                return True
+            return has_succeeded() and not self._seen.waiting
+
+        await self._watch(UNLIMITED_S, is_decided)
+        if self._seen.waiting:  # each further strike would take the whole limit, too
+            striker.schedule.pending.clear()
+        return has_succeeded() and not _has_exited(attempts)
+
+    async def _wait_until_calm(self, attempts: list[Attempt]) -> bool:
+        """Wait for steady successes after the last strike, and return whether they came."""
+        watch, fed = ApplicationWatch(), len(attempts)
+
+        def is_decided() -> bool:
+            nonlocal fed
+            for attempt in attempts[fed:]:
+                watch.feed(attempt)
+            fed, wait_s = len(attempts), self._monitor.longest_wait_s
+            is_hang_decided = wait_s is None or wait_s >= self._wait_s
+            return _has_exited(attempts) or (watch.is_steady(0.0, self.options.stable_s) and is_hang_decided)
+
+        await self._watch(self._recovery_s + self.options.stable_s, is_decided)
+        return watch.is_steady(0.0, self.options.stable_s)
+
+    @property
+    def _recovery_s(self) -> float:
+        return max(self._wait_s, self.options.objectives.max_outage_s or 0.0)
+
     async def _require_connections(self) -> None:
         limit_s = min(FIRST_CONNECTION_S, self._wait_s)
         if not await self._watch(limit_s, self._has_connected):
-            raise NotHeld("the application never connected to the pair, so nothing was tested", hint=CONNECT)
+            raise NotTested("the application never connected to the pair", hint=CONNECT)
         await self._require_replica(limit_s)
 
     async def _require_replica(self, limit_s: float) -> None:
@@ -161,7 +259,7 @@ class PairTrial(Rounds):
             return
         if not await self._watch(limit_s, lambda: succeeded[standby.address] > 0):
             hint = "this fault needs a client that reads from $DATABASE_REPLICA_URL"
-            raise NotApplicable("the application did not use the standby, so nothing was tested", hint=hint)
+            raise NotApplicable("the application did not use the standby", hint=hint)
 
     async def _require_keys(self) -> None:
         """Refuse a query that doesn't fit the application's keys: the fault would be blamed for them."""
@@ -175,14 +273,21 @@ class PairTrial(Rounds):
         fault, downtime_s = self._plan.fault, self._plan.downtime_s
         standby = await self._pair.call(self._servers.prepare_standby())
         await self._sample()
-        self._injected = time.monotonic()
         if fault.fails_over:
-            self._monitor.state.note_fault(self._injected)
+            self._monitor.state.note_fault(time.monotonic())
         else:  # even a slow application must meet the lag
             downtime_s = max(downtime_s, 3 * self.session.application.longest_pause_s)
+        timing = Timing(downtime_s, has_ended=has_ended, commit_s=self._wait_s)
+        if self._plan.command or self.options.application:
+            self._aim = aim = Aim(self._servers, self._wait_s, has_ended)
+            timing = replace(timing, aim=aim, on_effect=aim.release)
+            if fault.break_link:  # a command gets no strikes, so the failover comes at its hardest moment
+                await self._pair.call(aim.hold(prefers_commit=bool(self._plan.command)))
+            elif fault.loses_commits:
+                await self._pair.call(aim.hold(needs_request=True))
+        self._injected = time.monotonic()
         self.session.trials.hit(self._injected, self.session.primary, fault.name)
         self._say(f"{fault.name}: {fault.effect}")
-        timing = Timing(downtime_s, has_ended=has_ended, commit_s=self._wait_s)
         began = await self._pair.call(fail_over(self._servers, standby, fault, timing))
         self._back = time.monotonic()
         self._say("the new primary is up" if fault.fails_over else "the standby has caught up")
@@ -215,7 +320,7 @@ class PairTrial(Rounds):
 
     async def _wait_for_successes(self, since: float) -> bool:
         watch, max_outage_s = self.session.application, self.options.objectives.max_outage_s
-        began, limit_s = time.monotonic(), max(self._wait_s, max_outage_s or 0.0)
+        began, limit_s = time.monotonic(), self._recovery_s
 
         def is_failing() -> bool:
             return watch.last is None or watch.last.outcome != "ok"
@@ -264,7 +369,8 @@ class PairTrial(Rounds):
 
     def _record_connections(self) -> None:
         fault = self._plan.fault
-        self._keep(replace(self._seen, was_silent=fault.is_silent, failed_over=fault.fails_over))
+        seen = replace(self._seen, strikes=self._strikes, fatal_strike=self._fatal_strike)
+        self._keep(replace(seen, was_silent=fault.is_silent, failed_over=fault.fails_over))
 
     async def _compare_keys(self) -> KeysCompared:
         acknowledged = dict(self._transcript.keys)  # before the query, because the application keeps writing
@@ -277,6 +383,10 @@ class PairTrial(Rounds):
 
     def _say(self, line: str) -> None:
         self._screen.say(f"{words.clock(time.monotonic())}  {line}")
+
+
+def _has_exited(attempts: list[Attempt]) -> bool:
+    return bool(attempts) and attempts[-1].outcome == "ended"
 
 
 def compare_keys(now: float, trial: int, acknowledged: Mapping[str, float], stored: Counter[str]) -> KeysCompared:

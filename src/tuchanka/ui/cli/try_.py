@@ -18,12 +18,13 @@ from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.application.environment import mask_secrets
 from tuchanka.measure.application.program import Application
 from tuchanka.measure.client.target import Target
+from tuchanka.measure.events.drill import SIMULATED
 from tuchanka.measure.events.history import FILE
 from tuchanka.measure.session.session import MeasureOptions, Session
 from tuchanka.trials.campaign.history import History
 from tuchanka.trials.pair.background import BackgroundPair, run_in_background
 from tuchanka.trials.pair.command import Command, run_to_end
-from tuchanka.trials.pair.faults import FAULTS, PairFault, find_fault
+from tuchanka.trials.pair.faults import FAULTS, STRIKES, PairFault, find_fault
 from tuchanka.trials.pair.options import ServerOptions
 from tuchanka.trials.pair.programs import find_programs
 from tuchanka.trials.pair.servers import Servers
@@ -47,7 +48,6 @@ from tuchanka.ui.report.try_result import TrialResult, format_table, format_tota
 from tuchanka.ui.report.write import write, write_reports
 from tuchanka.ui.serve.register import announce_run
 
-NOTE = "This tests the client, not an HA stack: the failover is simulated."
 STABLE_S = 1.0
 ALL = "all"
 
@@ -90,6 +90,15 @@ def try_failover(
     watch: Annotated[
         str, typer.Option(metavar="TIME", help="How long to keep watching the application after its recovery.")
     ] = "0s",
+    strikes: Annotated[
+        int | None,
+        typer.Option(
+            metavar="N",
+            min=0,
+            help="How often to break a connection in each state after crash, switchover or silent.",
+            show_default=f"{STRIKES}; 1 for silent",
+        ),
+    ] = None,
     setting: Annotated[
         list[str] | None,
         typer.Option(
@@ -128,6 +137,7 @@ def try_failover(
         command=Command(f"the command {Path(command[0]).name}", command, as_json) if command else None,
         check=_wrap_script("--check", check, as_json=as_json),
         keys=keys,
+        strikes=strikes,
     )
     _check_plan(plan, application)
     objectives, first = objectives_of(max_outage, max_lost), _wrap_script("--setup", setup, as_json=as_json)
@@ -167,6 +177,8 @@ def _wrap_script(option: str, script: str, *, as_json: bool) -> Command | None:
 def _check_plan(plan: TrialPlan, application: Application | None) -> None:
     if plan.keys and not application:
         raise InputError("--keys needs --client or --probe", hint="to check the data of a command, use --check")
+    if plan.strikes and not application:
+        raise InputError("--strikes needs --client or --probe", hint="omit --strikes")
     if plan.command is None:
         return
     program = plan.command.argv[0]
@@ -181,7 +193,7 @@ def _check_plan(plan: TrialPlan, application: Application | None) -> None:
 
 
 def _compose_note(faults: Sequence[PairFault]) -> str:
-    return " ".join([NOTE, *(fault.caveat for fault in faults if fault.caveat)])
+    return " ".join([SIMULATED, *(fault.caveat for fault in faults if fault.caveat)])
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,7 +238,7 @@ class _Runner:
         applicable = [result for result in results if result.is_applicable]
         write(read_report([folder / result.fault for result in applicable], folder, ()))
         table = format_table(results, shutil.get_terminal_size().columns)
-        self._print([_name_report(folder), "", *table, "", format_total(applicable)])
+        self._print([_name_report(folder), "", *table, "", format_total(results)])
         return all(result.has_passed for result in applicable)
 
     def _run(self, plan: TrialPlan, folder: Path) -> TrialResult:
@@ -242,7 +254,9 @@ class _Runner:
                     report = write_reports(folder, history.events, ())
         if trial.was_interrupted:
             raise KeyboardInterrupt("the trial was not completed, so it has no result")
-        return TrialResult(plan.fault.name, report.trials[0], trial.is_applicable, has_check=bool(plan.check))
+        has_finding = bool(report.trials[0].recorded.connections and report.trials[0].verdict.problems[1:])
+        is_applicable = trial.is_applicable or has_finding
+        return TrialResult(plan.fault.name, report.trials[0], is_applicable, has_check=bool(plan.check))
 
     def _set_up(self, pair: BackgroundPair) -> None:
         """Run ``--setup``. If it fails, nothing has been tested, so the exit status is not that of a finding."""

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from tuchanka.measure.analysis import advice
 from tuchanka.measure.analysis.checks.drill import HANGS, LAG, SESSIONS, describe_rpo
 from tuchanka.measure.analysis.objectives import Objectives
+from tuchanka.measure.application.attempts import EXITED
 from tuchanka.measure.session.trials import WATCHED
 from tuchanka.ui.report.findings import compare_with_database, slowest_application
 from tuchanka.ui.report.runs import Report, ReportedTrial, Run
@@ -67,6 +68,10 @@ def list_caveats(trial: ReportedTrial) -> Iterator[str]:
     seen = trial.recorded.connections
     if seen is None or not trial.verdict.recovered:
         return
+    if struck := [f"{number} {moment}" for moment, number in seen.strikes.items() if number]:
+        yield f"The application survived further broken connections: {', '.join(struck)}."
+    if absent := [moment for moment, number in seen.strikes.items() if not number]:
+        yield f"Not tested, because no connection was seen in that state: {', '.join(absent)}."
     if seen.stale:
         yield f"Connections that still lead to the old primary: {seen.stale}. --watch TIME waits for their next use."
     if seen.missing:
@@ -84,6 +89,10 @@ def list_advice(trial: ReportedTrial) -> list[str]:
         advice.RESTORE_SESSION: SESSIONS in violated,
         advice.READ_FROM_PRIMARY: LAG in violated,
         advice.RETRY_IDEMPOTENTLY: bool(keys and keys.duplicated),
+        advice.KEEP_RUNNING: bool(
+            seen and seen.fatal_strike and figures and f"{EXITED} 0" in "".join(figures.errors)
+        ),
+        advice.RELEASE_CONNECTIONS: _may_leak(trial),
     }
     found = [text for text, does_fit in fits.items() if does_fit]
     if figures is None or (seen and (trial.verdict.recovered or not seen.failed_over)):
@@ -93,6 +102,14 @@ def list_advice(trial: ReportedTrial) -> list[str]:
     if found or figures.outage_s <= (trial.verdict.recovery.database_s or 0.0) + 1:
         return found
     return list(figures.advice)
+
+
+def _may_leak(trial: ReportedTrial) -> bool:
+    """Whether the application kept running without success after a strike, and no known error explains that."""
+    seen, figures = trial.recorded.connections, trial.verdict.application
+    if not seen or not seen.fatal_strike or seen.waiting or not figures or figures.advice:
+        return False
+    return all(attempt.outcome != "ended" for attempt in trial.recorded.attempts)
 
 
 def summarize_application(trials: Sequence[ReportedTrial]) -> ApplicationSummary | None:

@@ -11,6 +11,7 @@ from markupsafe import Markup
 
 from tuchanka.measure.analysis.losses import Loss
 from tuchanka.measure.analysis.outages import Outage, outages, service_beats, waits
+from tuchanka.measure.events.drill import SIMULATED
 from tuchanka.ui.report.charts.timeline import timeline
 from tuchanka.ui.report.findings import (
     compare_with_database,
@@ -101,7 +102,7 @@ def _list_problems(report: Report) -> Iterator[str]:
 
 
 def _headline(report: Report, aways: Sequence[Away], loss: str) -> str:
-    """Return the outcome in one sentence, which begins with the worst finding."""
+    """Return the outcome in one sentence, which begins with the verdict of ``try`` and the worst finding."""
     over = [away.length_s for away in aways if away.length_s is not None]
     told = f"{len(aways) or 'no'} outage{'' if len(aways) == 1 else 's'}"
     if len(over) == 1 and len(aways) == 1:
@@ -113,6 +114,8 @@ def _headline(report: Report, aways: Sequence[Away], loss: str) -> str:
         alone = len(aways) == 1 and slowest.verdict.recovery.database_s != 0
         told = compare_with_database(slowest.verdict) if alone else f"{told}; {describe_application(slowest.verdict)}"
     sentence = "; ".join(filter(None, (worst_finding(report.trials), told, loss)))
+    if all(trial.recorded.drill and trial.recorded.drill.note.startswith(SIMULATED) for trial in report.trials):
+        return f"{'PASS' if all(verdict.recovered for verdict in report.verdicts) else 'FAIL'}: {sentence}"
     return sentence[0].upper() + sentence[1:]
 
 

@@ -1,10 +1,12 @@
 """The last lines of ``tuchanka try``: details, one verdict, and the table of several faults. Pure."""
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from textwrap import wrap
 
-from tuchanka.measure.application.attempts import NO_RESULT
+from tuchanka.measure.analysis.application import find_last_error
+from tuchanka.measure.events.drill import NOT_TESTED
 from tuchanka.measure.session.trials import WATCHED
 from tuchanka.ui.report.drill import list_advice, list_caveats
 from tuchanka.ui.report.findings import (
@@ -41,13 +43,11 @@ class TrialResult:
 
 
 def list_details(result: TrialResult) -> list[str]:
-    """Return the application's last error if the application did not recover, the advice, and the caveats."""
+    """Return the application's last error if the trial has failed, the advice, and the caveats."""
     if not result.was_injected:
         return []
     figures = result.trial.verdict.application
-    errors = (
-        sorted(figures.errors, key=lambda error: error == NO_RESULT)[:1] if figures and not figures.recovered else []
-    )
+    errors = [find_last_error(figures.errors)] if figures and figures.errors and not result.has_passed else []
     groups = {"last error": errors, "hint": list_advice(result.trial), "note": list_caveats(result.trial)}
     return [f"{label}: {clean(text)}" for label, texts in groups.items() for text in texts]
 
@@ -71,7 +71,7 @@ def format_table(results: Sequence[TrialResult], width: int) -> list[str]:
         word, reason = ("pass", _describe_data(result)) if result.has_passed else ("fail", _describe_problems(result))
         outage = application_outcome(verdict) or seconds(verdict.recovery.database_s)
         if not result.is_applicable:
-            word, outage, reason = "skip", "", reason.partition(",")[0]
+            word, outage, reason = "skip", "", re.split(r"[,;]", reason)[0]
         start = ROW.format(result.fault, word, outage if result.was_injected else "")
         lines += wrap(reason, max(width, 60), initial_indent=start, subsequent_indent=" " * len(start))
     return lines
@@ -79,11 +79,13 @@ def format_table(results: Sequence[TrialResult], width: int) -> list[str]:
 
 def format_total(results: Sequence[TrialResult]) -> str:
     """Return the verdict on several faults."""
+    skipped = ", ".join(result.fault for result in results if not result.is_applicable)
+    results = [result for result in results if result.is_applicable]
     if not results[-1].was_injected:
-        return "FAIL: the trials were stopped by a problem before the fault"
+        return f"FAIL: {NOT_TESTED}: the trials were stopped by a problem before the fault"
     if failed := [result.fault for result in results if not result.has_passed]:
         return f"FAIL: {len(failed)} of {len(results)} faults: {', '.join(failed)}"
-    return f"PASS: no problem in {len(results)} faults"
+    return f"PASS: no problem in {len(results)} faults" + (f"; {NOT_TESTED}: {skipped}" if skipped else "")
 
 
 def _describe_problems(result: TrialResult) -> str:

@@ -4,6 +4,7 @@ from tuchanka.measure.analysis.application import application_figures
 from tuchanka.measure.analysis.checks import Judgement, judged
 from tuchanka.measure.analysis.objectives import Objectives, measure_recovery
 from tuchanka.measure.analysis.trial_record import TrialRecord
+from tuchanka.measure.events.drill import NOT_TESTED
 
 APPLICATION, RTO, RPO = "application", "RTO", "RPO"
 TRAFFIC, HANGS, SESSIONS, LAG, KEYS = "traffic", "hangs", "sessions", "lag", "keys"
@@ -33,6 +34,8 @@ def application_recovers(trial: TrialRecord) -> Judgement:
         return judged([], ["no application was run"])
     if figures.recovered:
         return Judgement("kept")
+    if trial.connections and (moment := trial.connections.fatal_strike):
+        return Judgement("violated", f"the application never came back after a connection broke {moment}")
     return Judgement("violated", f"the application never {'came back' if figures.started else 'succeeded'}")
 
 
@@ -42,7 +45,7 @@ def check_traffic(trial: TrialRecord) -> Judgement:
         return Judgement("kept", f"{trial.connections.statements:,} statements after the fault")
     has_failed = trial.application_timed_out or bool(trial.ended and trial.ended.problem)
     what = "the application completed no statement on the primary after the fault"
-    return Judgement("violated", what if has_failed else f"nothing was tested: {what}")
+    return Judgement("violated", what if has_failed else f"{NOT_TESTED}: {what}")
 
 
 def check_hangs(trial: TrialRecord) -> Judgement:
