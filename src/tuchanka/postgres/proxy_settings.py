@@ -1,8 +1,10 @@
 """The proxies' parameters that follow from an instance's settings, and those that a topology may set. Pure."""
 
+import math
 import re
 from contextlib import suppress
 
+from tuchanka.node.proxy.pools import SPARE_SHARE
 from tuchanka.postgres.config import CLIENT_DEFAULTS
 from tuchanka.postgres.effective import boolean
 from tuchanka.postgres.known import amount
@@ -65,10 +67,19 @@ def derive_keepalives(instance: Instance) -> dict[str, int]:
     }
 
 
-def derive_budget(instance: Instance, proxy: Proxy) -> int:
-    """Return how many server connections each PgBouncer may have."""
+def derive_share(instance: Instance, proxy: Proxy) -> int:
+    """Return each PgBouncer's equal part of the pooled server connections."""
     total = proxy.connections or int(POOLED_SHARE * read_client_setting(instance, "max_connections"))
     return max(LEAST_BUDGET, total // len(proxy.machines))
+
+
+def derive_budget(instance: Instance, proxy: Proxy) -> int:
+    """Return how many server connections each PgBouncer may have. A chosen pool size overrides the default share."""
+    share = derive_share(instance, proxy)
+    if proxy.connections or proxy.pool_size == Proxy(proxy.machines).pool_size:
+        return share
+    needed = math.ceil(proxy.pool_size / (1 - SPARE_SHARE))
+    return max(share, min(needed, read_client_setting(instance, "max_connections")))
 
 
 def derive_settings(instance: Instance, proxy: Proxy) -> dict[str, str]:

@@ -19,6 +19,7 @@ from tuchanka.manage.apply.planning.wanted import render_wanted
 from tuchanka.manage.install.inventory import list_ports
 from tuchanka.node.proxy.pools import Pool, decide_pool_size
 from tuchanka.postgres.proxy_access import find_own_endpoint
+from tuchanka.postgres.proxy_settings import derive_budget
 from tuchanka.services import registry
 from tuchanka.stacks.common.proxy_files import derive_silence_limit
 from tuchanka.topology.endpoint import list_proxy_ports
@@ -71,6 +72,18 @@ def test_a_rule_that_cannot_be_enforced_is_an_error_or_an_alarm_unless_accepted(
 )
 def test_a_key_that_would_break_the_proxy_is_an_error(line: str):
     assert {*list_errors(make_topology([], NETWORKS, more=f", {line}"))} == {f"proxy.{line.split(maxsplit=1)[0]}"}
+
+
+@pytest.mark.parametrize(
+    ("keys", "size"), [("pool_size = 60", 60), ("pool_size = 500", 90), ("pool_size = 60, connections = 80", 36)]
+)
+def test_an_explicit_pool_size_is_reached_unless_a_limit_is_set(keys: str, size: int):
+    topology = make_topology([], NETWORKS, more=f", {keys}")
+    instance = topology.clusters[0].instances[0]
+    assert (proxy := instance.proxy)
+    assert decide_pool_size([Pool(0, 0, 999)], derive_budget(instance, proxy), proxy.pool_size) == size
+    assert list_errors(topology) == []
+    assert any(finding.key.endswith("pool_size") for finding in check_topology(topology))
 
 
 def test_the_key_of_another_certificate_is_an_error(tmp_path: Path):

@@ -9,6 +9,7 @@ from tuchanka.postgres.proxy_access import BREACH_HINT, find_proxy_rules
 from tuchanka.postgres.proxy_settings import (
     SETTABLE,
     derive_budget,
+    derive_share,
     find_server_sslmode,
     read_client_setting,
     spell_for_pgbouncer,
@@ -121,7 +122,7 @@ def _check_pooler(instance: Instance, proxy: Proxy, key: str) -> Iterator[Remark
         elif not re.fullmatch(SETTABLE[name][0], spell_for_pgbouncer(name, value)):
             yield Remark("error", f"{key}.settings.{name}", f"{value!r} is not valid", f"use {SETTABLE[name][1]}")
     total, most = (
-        derive_budget(instance, proxy) * len(proxy.machines),
+        derive_share(instance, proxy) * len(proxy.machines),
         read_client_setting(instance, "max_connections"),
     )
     if total >= most:
@@ -130,6 +131,9 @@ def _check_pooler(instance: Instance, proxy: Proxy, key: str) -> Iterator[Remark
     if proxy.pool_size > derive_budget(instance, proxy):
         what = f"exceeds the {derive_budget(instance, proxy)} connections that each proxy may have"
         yield Remark("warning", f"{key}.pool_size", what, "raise settings.max_connections or proxy.connections")
+    elif total < most <= derive_budget(instance, proxy) * len(proxy.machines):
+        what = f"lets the proxies together take all {most} connections of max_connections"
+        yield Remark("warning", f"{key}.pool_size", what, "raise settings.max_connections, or set proxy.connections")
     if bool(proxy.certificate_file) != bool(proxy.key_file):
         yield Remark("error", key, "has only one of certificate_file and key_file", "set both keys")
     if find_server_sslmode(instance, proxy) == "require":
