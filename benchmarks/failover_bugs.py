@@ -133,21 +133,12 @@ BUGS = (
         report="drizzle-team/drizzle-orm/issues/6341",
     ),
     Case(
-        "postgraphileCommit",
-        "PostGraphile 4.3.3 leaks a connection if COMMIT fails",
-        "4.4.0",
-        "crash",
-        "postgraphile@4.3.3 pg@8.13.1",
-        "postgraphile@4.4.0 pg@8.13.1",
-        "graphile/crystal/pull/978",
-    ),
-    Case(
         "tortoise_transaction",
         "Tortoise ORM 0.22.1 stays in a broken transaction",
         "0.25.1",
         "crash",
         "tortoise-orm==0.22.1 asyncpg==0.29.0",
-        "tortoise-orm==0.25.1 asyncpg==0.29.0",
+        "tortoise-orm==0.25.1 asyncpg==0.29.0 typing-extensions==4.12.2",
         "tortoise/tortoise-orm/issues/1793",
     ),
 )

@@ -30,12 +30,6 @@ const clients = {
     await repeat(() => (fixed ? pool.connect().then(placeAndRelease) : place(pool)));
   },
 
-  async postgraphileCommit() {
-    const { withPostGraphileContext } = require("postgraphile");
-    const options = { pgPool: createPool(), pgDefaultRole: "app" };
-    await repeat(() => withPostGraphileContext(options, ({ pgClient }) => pgClient.query(INSERT)));
-  },
-
   async pgListen() {
     const subscriber = require("pg-listen")({ connectionString }, fixed ? { retryTimeout: Infinity } : {});
     subscriber.events.on("error", log);

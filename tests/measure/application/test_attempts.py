@@ -129,3 +129,19 @@ def test_the_error_of_a_traceback_is_not_its_last_line():
 def test_a_well_known_error_has_its_advice(error: str, setting: str):
     (advice,) = find_advice([error, "division by zero", error])
     assert setting in advice
+
+
+@pytest.mark.parametrize(
+    ("lines", "error"),
+    [
+        (["Error: old", "ok", "done"], "done"),
+        (["Error: old", "fail refused", "Is the server running?"], "refused"),
+        (["OSError: first", "psycopg.errors.AdminShutdown: ended", "bye"], "psycopg.errors.AdminShutdown: ended"),
+        (["ERROR: read-only", "fail"], "ERROR: read-only"),
+    ],
+)
+def test_an_exit_is_explained_by_the_last_error(lines: list[str], error: str):
+    recorder = AttemptRecorder("shop", lambda _: None, 0.0)
+    for line in lines:
+        recorder.add_line(0.0, line)
+    assert recorder.explain_exit("") == error

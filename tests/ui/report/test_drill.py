@@ -216,7 +216,7 @@ def try_result(*events: Event, objectives: Objectives = NO_OBJECTIVES) -> TrialR
     ("events", "verdict"),
     [
         ([SEEN], "PASS: database back after 2.3 s; application after 2.3 s; application's data not checked"),
-        ([replace(SEEN, statements=0)], "FAIL: nothing was tested"),
+        ([replace(SEEN, statements=0)], "FAIL: not tested"),
         ([replace(SEEN, waiting=["TABLE t"])], "FAIL: a connection still waits for the dead primary, in: TABLE t"),
         ([replace(SEEN, missing=["LISTEN jobs"])], "FAIL: the application did not restore LISTEN jobs"),
         ([replace(SEEN, failed_over=False)], "FAIL: an attempt failed while the standby lagged"),
@@ -230,6 +230,16 @@ def test_try_judges_the_connections_and_the_keys(events: list[Event], verdict: s
     result = try_result(*attempts(OUTAGE), *events)
     assert verdict in format_verdict(result)
     assert max(map(len, format_table([result], 80))) <= 80
+
+
+def test_a_fatal_strike_is_named_with_the_last_error_and_not_with_an_earlier_hint():
+    errors = ["the connection is closed", "the pool is empty", "no attempt has ended"]
+    failures = [Attempt(6.0 + number, "shop", 5.0, "failed", error) for number, error in enumerate(errors)]
+    result = try_result(*attempts((), tenths=range(1, 50)), *failures, replace(SEEN, fatal_strike="at COMMIT"))
+    error, hint = list_details(result)
+    assert format_verdict(result).endswith("after a connection broke at COMMIT")
+    assert error == "last error: the pool is empty"
+    assert "release the connection" in hint
 
 
 @pytest.mark.parametrize("most", [0, 1])
