@@ -97,7 +97,7 @@ def test_a_bug_in_one_state_of_the_protocol_fails(options: str, bug: str, moment
 @pytest.mark.slow
 @pytest.mark.long
 def test_a_command_gets_the_failover_at_its_commit():
-    assert "connection.commit()" in run("--", *shlex.split(WORKER), "exit-at-commit", status=1)
+    assert "connection.commit()" in run("--", "sh", "-c", f"{WORKER} exit-at-commit 2>&1", status=1)
 
 
 @pytest.mark.slow
