@@ -14,6 +14,13 @@ DOCS = Path(__file__).parents[2] / "docs"
 BLOCK = re.compile(r"((?:^(?!    ).+\n)+)\n((?:^    .+\n)+)", re.MULTILINE)
 IN_PSQL = "in `psql`, run"
 FINDS_SOMETHING = ("tuchanka alarms",)
+UNTIL_CTRL_C = {" serve ": "http://", " measure ": "was acknowledged"}
+"""What a command that never ends has to show before the reader interrupts it."""
+AWAITED = {
+    " power-off ": "sudo .venv/bin/tuchanka status | grep 'running alone on'",
+    " power-on ": "sudo .venv/bin/tuchanka status",
+}
+"""What has to succeed after a command before the reader goes on."""
 LONGEST_S = 900
 
 
@@ -51,28 +58,40 @@ class Reader:
             env=environment,
             encoding="utf-8",
             codec_errors="replace",
-            dimensions=(40, 120),
+            dimensions=(40, 80),
             timeout=LONGEST_S,
         )
 
     def run(self, command: str, in_psql: Sequence[str] = ()) -> tuple[int, str]:
         """Return the exit status of a command, and what it showed."""
         shown, statements = "", iter(in_psql)
+        prompts = ["postgres=# ", "Password for user app: ", r"\[y/N\]"]
+        signs = [sign for words, sign in UNTIL_CTRL_C.items() if words in command]
         with self.open(command) as terminal:
-            while asked := terminal.expect([pexpect.EOF, "postgres=# ", "Password for user app: ", r"\[y/N\]"]):
-                shown += terminal.before
-                terminal.sendline(next(statements) if asked == 1 else "secret" if asked == 2 else "y")
+            while asked := terminal.expect([pexpect.EOF, *prompts, *signs]):
+                shown += terminal.before + terminal.after
+                if asked > len(prompts):
+                    signs.clear()
+                    terminal.sendintr()
+                else:
+                    terminal.sendline(next(statements) if asked == 1 else "secret" if asked == 2 else "y")
             return terminal.wait(), shown + terminal.before
 
-    def wait_until(self, command: str, words: str) -> None:
-        """Look, as a person does before the next command."""
+    def wait_until(self, command: str) -> None:
+        """Repeat a command until it succeeds, as a person does before the next command."""
         end = time.monotonic() + LONGEST_S / 5
-        while not re.search(words, shown := self.run(command)[1]):
-            assert time.monotonic() < end, shown
+        while (outcome := self.run(command))[0]:
+            assert time.monotonic() < end, outcome[1]
+            time.sleep(1)
 
-    def follow(self, text: str) -> None:
+    def find_output(self, words: str) -> str:
+        """Return the output of the last command that contained these words."""
+        parts = (text.partition("\n") for text in reversed(self.seen))
+        return next(output for command, _, output in parts if words in command)
+
+    def follow(self, text: str, omit: tuple[str, ...] = ()) -> None:
         """Run every command of a text; none may fail, and what is left running still runs at the end."""
-        found = list(commands(text))
+        found = [(paragraph, command) for paragraph, command in commands(text) if not command.startswith(omit)]
         statements = [command for paragraph, command in found if IN_PSQL in paragraph]
         with ExitStack() as terminals:
             beside = []
@@ -80,12 +99,13 @@ class Reader:
                 if "second terminal" in paragraph:
                     beside.append(terminals.enter_context(self.open(command)))
                     if port := re.search(r"-L [\d.]+:(\d+)", command):
-                        self.wait_until("ss -ltn", f":{port[1]} ")
+                        self.wait_until(f"ss -ltn | grep ':{port[1]} '")
                 elif command not in statements:
                     assert [terminal.read() for terminal in beside if not terminal.isalive()] == []
                     status, shown = self.run(command, statements)
                     self.seen.append(f"$ {command}\n{shown}")
                     assert status == int(command.endswith(FINDS_SOMETHING)), self.seen[-1]
                     assert "ERROR" not in shown, self.seen[-1]
-                    if " power-off " in command:
-                        self.wait_until("sudo .venv/bin/tuchanka status | cat", r"primary of krogan2 +tuchanka2a")
+                    for words, question in AWAITED.items():
+                        if words in command:
+                            self.wait_until(question)
