@@ -4,7 +4,8 @@ set -eu
 for programs in /usr/lib/postgresql/*/bin; do PATH=$programs:$PATH; done
 work=$(mktemp -d -p /tmp)
 cd "$work"
-trap 'for host in pg2 pg1; do pg_ctl -D $host -m immediate stop || true; done; rm -r "$work"' EXIT
+stop() { pg_ctl -D "$1" -m immediate stop || true; }
+trap 'stop pg2; stop pg1; rm -r "$work"' EXIT
 trap exit HUP TERM
 start() { pg_ctl -D "$1" -l "$1.log" -t 600 -o "-h $1 -k '' -c cluster_name=$1" start; }
 initdb --no-sync --data-checksums --auth=trust pg1

@@ -23,7 +23,7 @@ LAB = DEFAULT_ROOT / "pair"
 HOSTS = "127.0.0.1 localhost pg1\n127.0.0.2 pg2\n"
 MY_LOOP = """
 while sleep 0.1; do
-    if timeout -s KILL 3 psql -Xq "$DATABASE_URL" -c 'select txid_current()' >/dev/null
+    if timeout -s KILL 3 psql -Xq "$DATABASE_URL" -c 'create table if not exists t ()' -c 'insert into t select'
     then echo ok; else echo fail; fi
 done
 """
