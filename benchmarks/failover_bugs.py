@@ -111,7 +111,7 @@ BUGS = (
         "drizzleTransaction",
         "Drizzle exits during a transaction",
         "an error listener on each client",
-        "switchover",
+        "switchover --strikes 2",  # more strikes find the leak of drizzleBegin, too
         PG,
         report="drizzle-team/drizzle-orm/issues/3908",
     ),
@@ -119,7 +119,7 @@ BUGS = (
         "graphileWorker",
         "Graphile Worker 0.11.0 exits",
         "0.11.1",
-        "crash",
+        "crash --strikes 0",  # 0.11.1 still exits if it cannot mark a job as done
         "graphile-worker@0.11.0 pg@8.6.0",
         "graphile-worker@0.11.1 pg@8.6.0",
         "graphile/worker/issues/178",
@@ -135,7 +135,7 @@ BUGS = (
     Case(
         "tortoise_transaction",
         "Tortoise ORM 0.22.1 stays in a broken transaction",
-        "0.25.1",
+        "0.25.1, and a task for each transaction",
         "crash",
         "tortoise-orm==0.22.1 asyncpg==0.29.0",
         "tortoise-orm==0.25.1 asyncpg==0.29.0 typing-extensions==4.12.2",

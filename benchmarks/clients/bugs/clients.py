@@ -114,7 +114,8 @@ async def tortoise_transaction() -> None:
         async with in_transaction() as connection:
             await connection.execute_query(INSERT)
 
-    await repeat(attempt)
+    # After a failed BEGIN, even 0.25.1 leaves the transaction in the task's context.
+    await repeat(lambda number: asyncio.create_task(attempt(number)) if FIXED else attempt(number))
 
 
 async def advise_pool() -> None:

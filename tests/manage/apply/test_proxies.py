@@ -68,7 +68,7 @@ def test_a_rule_that_cannot_be_enforced_is_an_error_or_an_alarm_unless_accepted(
 
 @pytest.mark.parametrize(
     "line",
-    ["settings.auth_type = 'any'", "settings.query_timeout = '5s'", "connections = 100", "unpooled_port = 5432"],
+    ["settings.auth_type = 'any'", "settings.query_timeout = 'soon'", "connections = 100", "unpooled_port = 5432"],
 )
 def test_a_key_that_would_break_the_proxy_is_an_error(line: str):
     assert {*list_errors(make_topology([], NETWORKS, more=f", {line}"))} == {f"proxy.{line.split(maxsplit=1)[0]}"}

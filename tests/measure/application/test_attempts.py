@@ -137,6 +137,7 @@ def test_a_well_known_error_has_its_advice(error: str, setting: str):
         (["Error: old", "ok", "done"], "done"),
         (["Error: old", "fail refused", "Is the server running?"], "refused"),
         (["OSError: first", "psycopg.errors.AdminShutdown: ended", "bye"], "psycopg.errors.AdminShutdown: ended"),
+        (["ERROR: lost", "AssertionError [ERR_ASSERTION]: ended", "}"], "AssertionError [ERR_ASSERTION]: ended"),
         (["ERROR: read-only", "fail"], "ERROR: read-only"),
     ],
 )

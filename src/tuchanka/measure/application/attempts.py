@@ -22,7 +22,9 @@ EXITED = "the client ended with status"
 RESULT = re.compile(r"(?:(ok)|fail\w*)\b[\s:,-]*(.*)", re.IGNORECASE)
 ESCAPES = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 CONTROL = re.compile(r"[\s\x00-\x1f\x7f-\x9f]+")
-NAMES_ERROR = re.compile(r"(?:error|exception|fatal|panic):|^[\w.]+\.(?:errors|exceptions)\.\w+:", re.IGNORECASE)
+NAMES_ERROR = re.compile(
+    r"(?:error|exception|fatal|panic)(?: \[\w+\])?:|^[\w.]+\.(?:errors|exceptions)\.\w+:", re.IGNORECASE
+)
 
 
 def clean_line(line: str) -> str:
