@@ -38,9 +38,10 @@ def test_only_one_node_is_left(reader: Reader, lab: RealLab, primary: str):
     lab.run("power-on", left)
     wait_for(lambda: lab.is_booted(left), "the boot", every=0.2)
     for _, command in commands(section("how-to/site-loss.md", "Run the last node without Pacemaker")):
-        status, shown = reader.run(command.replace("pg2", left).replace("shop", INSTANCE).replace("prod", CLUSTER))
+        confirmed = command.replace("--standalone", "--standalone --yes")
+        status, shown = reader.run(confirmed.replace("pg2", left).replace("shop", INSTANCE).replace("prod", CLUSTER))
         assert status == 0, shown
-        if "pg_promote" in command:
+        if "--standalone" in command:
             lab.sql(left, "create table written_alone as select 1")
             assert any(
                 f"on {left} " in problem and "accepts writes" in problem for problem in lab.state()["problems"]

@@ -7,6 +7,7 @@ import pytest
 from psycopg.conninfo import conninfo_to_dict
 
 from tests.conftest import ROOT
+from tuchanka.cluster.deployment.folder import VERSION
 from tuchanka.cluster.deployment.servers import folder_of
 from tuchanka.topology.load import load
 from tuchanka.ui.cli.main import main
@@ -75,3 +76,26 @@ def test_a_domain_gives_names_that_clients_verify(
     )
     assert options.get("sslrootcert") == (str(ca) if sslmode == "verify-full" else None)
     assert (f"sslmode={sslmode}" in forms["jdbc"]) == bool(sslmode)
+
+
+@pytest.mark.parametrize(
+    ("words", "host", "sslmode"), [([], "10.77.0.101", None), (["--names"], "shop.example.com", "require")]
+)
+def test_an_older_deployment_keeps_its_addresses(
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+    *,
+    words: list[str],
+    host: str,
+    sslmode: str | None,
+):
+    monkeypatch.setattr("tuchanka.cluster.deployment.servers.USERS_ROOT", tmp_path)
+    file = tmp_path / "my.toml"
+    file.write_text(f'domain = "example.com"\n{(ROOT / "examples/servers.toml").read_text()}')
+    marker = folder_of(load(file)).marker
+    marker.parent.mkdir(parents=True)
+    marker.write_text(json.dumps({"version": VERSION}))
+    assert main(["--topology", str(file), "uri", "shop", "--json", *words]) == 0
+    options = conninfo_to_dict(json.loads(capsys.readouterr().out)["libpq"])
+    assert (options["host"], options.get("sslmode")) == (host, sslmode)

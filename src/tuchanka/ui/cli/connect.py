@@ -3,7 +3,6 @@
 import os
 import subprocess
 from dataclasses import replace
-from functools import partial
 from typing import Annotated
 
 import typer
@@ -50,7 +49,12 @@ def uri(
     unpooled: Annotated[
         bool, typer.Option("--unpooled", help="Bypass PgBouncer, for dumps, migrations, LISTEN and CDC.")
     ] = False,
-    addresses: Annotated[bool, typer.Option("--addresses", help="Show IP addresses instead of DNS names.")] = False,
+    names: Annotated[
+        bool | None,
+        typer.Option(
+            "--names/--addresses", help="Show the domain's DNS names, or IP addresses.", show_default="names"
+        ),
+    ] = None,
     replica: Annotated[str | None, typer.Option(help="Connect to this replica.", show_default="none")] = None,
 ) -> None:
     """Show an instance's connection settings as a URI, and for JDBC, [bold]~/.pgpass[/] and the environment.
@@ -76,8 +80,14 @@ def uri(
             Endpoint("hosts", list_nodes(topology, found).hosts[::-1], found.port),
             "prefer-standby",
         )
-    hosts = endpoint.addresses if addresses else list_hosts(topology, endpoint)
-    tls = partial(choose_tls, topology, found, own_ca=_find_authority(call_of(context), topology))
+    state = _open_state(call_of(context), topology)
+    # The clients of an older deployment may have neither the names nor the CA.
+    is_plain = names is None and os.access(state.marker, os.R_OK) and state.has_old_defaults
+    hosts = endpoint.addresses if is_plain or names is False else list_hosts(topology, endpoint)
+
+    def tls(reached: Endpoint) -> dict[str, str]:
+        return {} if is_plain else choose_tls(topology, found, reached, _find_authority(state))
+
     place = Place(",".join(hosts), endpoint.port, database, user, attributes, tls(endpoint))
     unpooled_uri = place.libpq if read else replace(place, port=bypass.port, tls=tls(bypass)).libpq
     timeout = find_client_timeout(topology, cluster) if found.synchronous and not read else None
@@ -108,9 +118,13 @@ def uri(
             typer.echo("PgBouncer admits no superuser: name your application's role with --user", err=True)
 
 
-def _find_authority(call: Call, topology: Topology) -> str:
-    """Return the local file of the deployment's CA, if this user has it; no machine is asked."""
-    folder = folder_of(topology) if topology.environment.shares_state else StateFolder(locate_lab(call))
+def _open_state(call: Call, topology: Topology) -> StateFolder:
+    """Return this user's copy of the deployment's state; no machine is asked."""
+    return folder_of(topology) if topology.environment.shares_state else StateFolder(locate_lab(call))
+
+
+def _find_authority(folder: StateFolder) -> str:
+    """Return the local file of the deployment's CA, if this user has it."""
     file = folder.secrets / "ca.pem"
     return str(file) if os.access(file, os.R_OK) else ""
 

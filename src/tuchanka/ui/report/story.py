@@ -16,7 +16,7 @@ SAID: Mapping[str, str] = {
     journal.TOKEN_LOST: "declared a silent node lost",
     journal.MEMBERSHIP: "formed a cluster with the nodes that answer",
     journal.VOTED: "granted quorum without the lost node",
-    journal.FENCING_ASKED: "asked for {target} to be fenced: no standby is promoted before it has stopped",
+    journal.FENCING_ASKED: "asked for {target} to be fenced: no standby is promoted while it can commit",
     journal.FENCING_DONE: "counts {target} as fenced",
     journal.RECOVERED: "restarted {instance} in place",
     journal.STOPPED: "stopped {instance}",
