@@ -55,3 +55,11 @@ def test_any_table(rows: list[tuple[str, ...]], width: int):
         for cell in row:
             for word in cell.split():
                 assert word in text
+
+
+def test_a_table_of_words_gives_up_its_padding_before_its_headings():
+    table, console = Table("node", "role", "ready", box=None, padding=(0, 1)), Console(width=19)
+    table.add_row("pg1", "standby", "yes")
+    with console.capture() as shown:
+        console.print(fitted(table, console))
+    assert shown.get().split() == ["node", "role", "ready", "pg1", "standby", "yes"]

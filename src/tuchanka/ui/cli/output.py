@@ -36,7 +36,11 @@ def fitted(what: RenderableType, console: Console) -> RenderableType:
     widths = [max(span.minimum, min(span.maximum, READABLE)) for span in spans]
     left = room - sum(widths)
     if left < 0:
-        return Group(*_by_rows(what, console))
+        top, right, bottom, before = what.padding
+        if left + before * (len(widths) - 1) < 0 or any(column.justify == "right" for column in what.columns):
+            return Group(*_by_rows(what, console))
+        what.padding = (top, right, bottom, 0)  # row by row, only figures would keep their headings
+        return fitted(what, console)
     while left > 0 and (growing := [i for i, span in enumerate(spans) if widths[i] < span.maximum]):
         for index in growing[:left]:
             widths[index] += 1
