@@ -53,7 +53,7 @@ def test_ipv6_clients_are_admitted_where_the_server_listens(key: str, levels: li
     assert [remark.severity for remark in subnets_fit(topology)] == levels
 
 
-@pytest.mark.parametrize("network", ["::/129", ":::/1", "fe80::%eth0/64", "::1"])
+@pytest.mark.parametrize("network", ["::/129", ":::/1", "fe80::%eth0/64", "::1::2"])
 def test_a_wrong_ipv6_network_is_refused(network: str):
     with pytest.raises(InputError, match="isn't a network"):
         parse(f'{EXAMPLE}client_networks = ["{network}"]', "my.toml")

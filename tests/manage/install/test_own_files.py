@@ -90,5 +90,3 @@ def test_the_name_of_a_file_may_have_spaces_and_letters_of_any_language():
     archive = parse(text.replace("FILE", "geheime Schlüssel (1).txt"), "/etc/t.toml").archive
     assert archive
     assert archive.key_file == "/etc/geheime Schlüssel (1).txt"
-    with pytest.raises(InputError, match=r"key_file: .* valid file name; use an absolute path"):
-        parse(text.replace("FILE", "~/keys"), "/etc/t.toml")

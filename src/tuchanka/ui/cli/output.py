@@ -37,7 +37,7 @@ def fitted(what: RenderableType, console: Console) -> RenderableType:
     left = room - sum(widths)
     if left < 0:
         top, right, bottom, before = what.padding
-        if left + before * (len(widths) - 1) < 0 or any(column.justify == "right" for column in what.columns):
+        if left + before * len(widths) < 0 or any(column.justify == "right" for column in what.columns):
             return Group(*_by_rows(what, console))
         what.padding = (top, right, bottom, 0)  # row by row, only figures would keep their headings
         return fitted(what, console)
