@@ -93,9 +93,26 @@ def abandon_isolated_pair(bed: Bed) -> None:
         wait_for(holds(bed, node, f"test -e {MARK} && ! pgrep -x postgres > /dev/null"), f"the stop of {node}")
 
 
+def start_abandoned_pair(bed: Bed) -> None:
+    """The replica has not told the nodes yet, and Patroni's leader key has outlasted the blackout."""
+    wait_for_health(bed)
+    bed.run(*BED, "off", *NODES)
+    bed.tuchanka(*DETACH, "--disaster")
+    bed.on(FAR, "systemctl stop detached-replica")
+    bed.run(*BED, "on", *NODES)
+    wait_for(lambda: bed.json("status")[0]["quorum"]["quorate"], "etcd's quorum", every=1)
+    bed.refuse("up", code="superseded")
+    assert [query(bed, node, "select 1", check=False) for node in NODES] == ["", ""]
+
+
 def test_a_planned_detach_can_be_cancelled_and_resumed_and_loses_nothing(bed: Bed) -> None:
     play_chapters(bed, [deploy, cancel_detach, miss_last_wal, boot_everything])
 
 
 def test_an_isolated_pair_stops_when_its_detached_replica_reaches_it(bed: Bed) -> None:
     play_chapters(bed, [deploy, abandon_isolated_pair, boot_everything])
+
+
+@pytest.mark.parametrize("bed", ["patroni"], indirect=True)
+def test_a_stale_leader_is_not_started_beside_its_detached_replica(bed: Bed) -> None:
+    play_chapters(bed, [deploy, start_abandoned_pair])
