@@ -98,11 +98,14 @@ async def make_backup(
     # pgBackRest tries for long where the store refuses, and says less of why.
     found = await must_answer(machine, node, instance)
     await refuse_foreign_write(machine, instance, port, postgresql, found)
-    if found.version != str(postgresql):
+    for _ in range(2):  # the first start may merely join a run that still asks the archive's former host
+        if found.version == str(postgresql):
+            break
         keeper = ["systemctl", "start", f"{keeper_unit(instance)}.service"]
         await others.watch(machine.run(keeper, timeout=UNLIMITED_S, check=False), what="the first backup")
-        if first := (await must_answer(machine, node, instance)).last_full:
-            return first
+        found = await must_answer(machine, node, instance)
+        if found.last_full:
+            return found.last_full
     name = f"{kind} backup"
     if (running := await find_work(machine, paths, lane=LANE)) and running.kind != name:
         await wait_for_work(machine, paths, note, lane=LANE)
