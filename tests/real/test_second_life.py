@@ -213,7 +213,11 @@ def regain_old_sites(bed: Bed) -> None:
             bed.run(*BED, "console", node, "journalctl", "-b", check=False).stdout for node in ("pg4", "pg5")
         )
 
-    wait_for(lambda: re.search("may have been promoted|taken this", read_journals()), "the old pair's wait", every=2)
+    wait_for(
+        lambda: re.search("may have been promoted|taken this|superseded", read_journals()),
+        "the old pair's wait",
+        every=2,
+    )
     old.refuse("up", code="superseded")
     for node in ("pg4", "pg5"):
         start = "systemctl start pacemaker patroni@17-shop; systemctl is-active pacemaker patroni@17-shop; true"
