@@ -12,7 +12,6 @@ import typer
 from tuchanka.api.call import Call, Frontend
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.ui.cli.lab_choice import choose_lab
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import sure
 
@@ -60,6 +59,8 @@ def call_of(context: typer.Context, *, yes: bool = False) -> Call:
     if yes or is_first:
         call.frontend = TerminalFrontend(yes=yes)
     if is_first:
+        from tuchanka.ui.cli.lab_choice import choose_lab  # noqa: PLC0415 - measure needs nothing of labs
+
         choose_lab(call, context.params)
     return call
 
