@@ -2,11 +2,13 @@
 
 The example pair serves a load, the heartbeat, and a writer at each node's own address. A machine that has lost its
 power boots after a random delay. Each node also loses its power during an automatic rewind, and again during the copy
-that follows. The run rests before a node would reach its limit of rejoins.
+that follows. The run rests before a node would reach its limit of rejoins. Every quarter of an hour, the run checks
+the invariants of the load's habits, runs pg_amcheck on both nodes, and draws another mix of habits.
 
-The exit status is 1 if a commit is lost, an event is not notified, or the pair needs a command for another reason
-than a documented limit. Each stop for a person is listed and then repaired. ``DIR`` gets ``rounds.jsonl`` and the
-journals of bad rounds; the file ``DIR/stop`` ends the run early. Only a run of the full length is recorded.
+The exit status is 1 if a commit is lost, a check fails, an event is not notified, or the pair needs a command for
+another reason than a documented limit. Each stop for a person is listed and then repaired. ``DIR`` gets
+``rounds.jsonl`` and the journals of bad rounds; the file ``DIR/stop`` ends the run early. Only a run of the full
+length on a quiet host is recorded.
 """
 
 import argparse
@@ -17,13 +19,13 @@ import sys
 import time
 from contextlib import AsyncExitStack, suppress
 from dataclasses import asdict, dataclass, field
-from itertools import count
+from itertools import count, takewhile
 from pathlib import Path
 from random import Random
 
 from pair_trials import LOSSES, PINNED_RATE, Result, Trial, count_lost
 from pairs import PACEMAKER
-from results import record, watch_host
+from results import LOAD, record, watch_host
 from unattended import Client, create_lab, find_roles, run_client
 
 from tuchanka.base.errors import DeadlineExceeded, TuchankaError
@@ -34,20 +36,27 @@ from tuchanka.cluster.rejoin import resume_rejoin
 from tuchanka.machines.base import Machine, make_ready
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.analysis.beats import find_lost
+from tuchanka.measure.events.habits import AmcheckRun, InvariantChecked
 from tuchanka.measure.events.kinds import Event, LoadCounted, LoadServed
 from tuchanka.measure.load.config import Load
+from tuchanka.measure.load.habits import draw_mix
 from tuchanka.measure.ranges import length
 from tuchanka.node.rejoin.files import RECORD
 from tuchanka.node.rejoin.limits import MAX_STARTS, STABLE_S, Record
 from tuchanka.trials.campaign.evidence import keep_evidence
-from tuchanka.trials.campaign.loaded import loaded
+from tuchanka.trials.campaign.loaded import TrialHabits, loaded
 from tuchanka.trials.campaign.pinned import write_to
 from tuchanka.trials.campaign.unattended import wait_for_rejoin
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.targets import make_target
 
 NOTIFIED = "/var/lib/postgresql/notified"
-TOPOLOGY = f"""{PACEMAKER}settings = {{ max_connections = 400 }}
+TOPOLOGY = f"""{PACEMAKER}failover_slots = true
+settings = {{ max_connections = 400, max_prepared_transactions = 10 }}
+
+[machine]
+memory = "4GiB"
+data_disk = "8GiB"
 
 [notify]
 command = "cat >> {NOTIFIED} && sync {NOTIFIED} {Path(NOTIFIED).parent}"
@@ -59,7 +68,7 @@ LIMITS = re.compile(
 )
 FREEZE = 'until pid=$(pgrep -ox "$1") && sleep "$2" && kill -STOP "$pid"; do sleep 0.02; done'
 """Stops a program in the middle of its work, which in a lab is over before a power cut could hit it."""
-MINUTES, STEADY_SCALE, MOST_ATTEMPTS = 120.0, 2.2, 3
+MINUTES, MIX_S, STEADY_SCALE, MOST_ATTEMPTS = 120.0, 900.0, 2.2, 3
 HOLD_S, BOOT_S, WORK_S, NOTIFY_S = (3.0, 30.0), (0.0, 45.0), 90.0, 180.0
 
 
@@ -186,36 +195,78 @@ async def run_round(lab: Lab, client: Client, result: Round, wanted: argparse.Na
     result.untold = await list_untold(lab, {event for event, has_happened in events.items() if has_happened}, told)
 
 
-async def soak(lab: Lab, wanted: argparse.Namespace) -> tuple[list[Round], int, int]:
-    """Return the rounds, the acknowledged commits and the lost commits."""
-    (cluster,), rounds, load = lab.topology.clusters, list[Round](), list[Event]()
+@dataclass
+class Totals:
+    """``checks`` counts the invariants and the runs of pg_amcheck, and ``findings`` are those that did not pass."""
+
+    rounds: list[Round] = field(default_factory=list)
+    acknowledged: int = 0
+    lost: int = 0
+    checks: int = 0
+    findings: list[str] = field(default_factory=list)
+
+    def add_load(self, events: list[Event]) -> None:
+        """Count the commits and the checks of a mix that has ended."""
+        served = sorted((a, b) for event in events if isinstance(event, LoadServed) for a, b in event.acknowledged)
+        self.acknowledged += length(served)
+        for event in events:
+            self.checks += isinstance(event, InvariantChecked | AmcheckRun)
+            if isinstance(event, LoadCounted):
+                self.lost += length(find_lost(served, event.ranges))
+            elif isinstance(event, InvariantChecked):
+                self.lost += event.lost
+                self.findings += [f"{event.habit}: {text}" for text in (*event.violations, *event.problems)]
+            elif isinstance(event, AmcheckRun):
+                texts = filter(None, (*event.corruptions, event.problem))
+                self.findings += [f"pg_amcheck on {event.node}: {text}" for text in texts]
+
+
+async def keep_round(lab: Lab, result: Round, out: Path) -> None:
+    if result.is_bad:
+        result.evidence = await keep_evidence(lab, lab.topology.clusters[0], out, result.number)
+    line = json.dumps({key: value for key, value in asdict(result).items() if value})
+    with (out / "rounds.jsonl").open("a", encoding="utf-8") as file:
+        file.write(f"{line}\n")
+    print(time.strftime("%T"), line, flush=True)
+
+
+async def soak(lab: Lab, wanted: argparse.Namespace) -> Totals:
+    (cluster,), totals = lab.topology.clusters, Totals()
     instance, end = cluster.instances[0], time.monotonic() + 60 * wanted.minutes
-    async with AsyncExitStack() as running:
-        start = running.enter_async_context
-        await start(loaded(lab, cluster, instance, wanted.load, 0, load.append, Silent()))
-        writers = [await start(write_to(lab, cluster, instance, node.address, PINNED_RATE)) for node in cluster.nodes]
-        client = await start(run_client(lab))
-        writers.append(client.writer)
-        for number in count(1):
-            rounds.append(result := Round(number, cluster.name))
+
+    def may_go_on(until: float) -> bool:
+        is_broken = totals.lost or any(done.lost or done.failed for done in totals.rounds)
+        return not is_broken and time.monotonic() < until and not (wanted.out / "stop").exists()
+
+    async def play_rounds(until: float) -> None:
+        await rest(lab, until)
+        while may_go_on(until):
+            totals.rounds.append(result := Round(len(totals.rounds) + 1, cluster.name))
             try:
                 await run_round(lab, client, result, wanted)
                 result.lost = await count_lost(writers)
-                await rest(lab, end)
+                await rest(lab, until)
             except TuchankaError as error:
                 result.failed = str(error)
-            if result.is_bad:
-                result.evidence = await keep_evidence(lab, cluster, wanted.out, number)
-            line = json.dumps({key: value for key, value in asdict(result).items() if value})
-            with (wanted.out / "rounds.jsonl").open("a", encoding="utf-8") as file:
-                file.write(f"{line}\n")
-            print(time.strftime("%T"), line, flush=True)
-            if result.lost or result.failed or time.monotonic() > end or (wanted.out / "stop").exists():
-                break
-    served = sorted((a, b) for event in load if isinstance(event, LoadServed) for a, b in event.acknowledged)
-    (counted,) = (event for event in load if isinstance(event, LoadCounted))
-    acknowledged = length(served) + sum(len(writer.acknowledged) for writer in writers)
-    return rounds, acknowledged, length(find_lost(served, counted.ranges)) + await count_lost(writers)
+            await keep_round(lab, result, wanted.out)
+
+    async with AsyncExitStack() as running:
+        start = running.enter_async_context
+        writers = [await start(write_to(lab, cluster, instance, node.address, PINNED_RATE)) for node in cluster.nodes]
+        client = await start(run_client(lab))
+        writers.append(client.writer)
+        for number in takewhile(lambda _: may_go_on(end), count(1)):
+            mix, events = draw_mix(wanted.load.habits, wanted.seed, number), list[Event]()
+            print(time.strftime("%T"), f"mix {number}:", *mix.names, flush=True)
+            habits = TrialHabits(mix, keeps_commits=True, is_upgraded=False)
+            async with loaded(lab, cluster, instance, wanted.load, number, events.append, Silent(), habits) as switch:
+                await switch.start()
+                await play_rounds(min(end, time.monotonic() + MIX_S))
+            totals.add_load(events)
+            print(time.strftime("%T"), f"{totals.checks} checks, {totals.lost} lost", *totals.findings, flush=True)
+    totals.acknowledged += sum(len(writer.acknowledged) for writer in writers)
+    totals.lost += await count_lost(writers)
+    return totals
 
 
 def main() -> int:
@@ -223,11 +274,12 @@ def main() -> int:
     parser.add_argument("--out", type=lambda text: Path(text).resolve(), required=True, help="a new directory")
     parser.add_argument("--minutes", type=float, default=MINUTES)
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--load", type=Load.of, default=Load(100))
+    parser.add_argument("--load", type=Load.of, default="habits,32MB", help="as for 'tuchanka test'")
     parser.add_argument("--fault", action="append", choices=sorted({*FAULTS, INTERRUPTED}), help="these, in turn")
     wanted, began = parser.parse_args(), time.monotonic()
     with create_lab(wanted.out, TOPOLOGY) as lab:
-        rounds, acknowledged, lost = asyncio.run(soak(lab, wanted))
+        totals = asyncio.run(soak(lab, wanted))
+    rounds = totals.rounds
     for done in (done for done in rounds if done.waited or done.is_bad):
         print(f"round {done.number}, {done.faults}:", done.waited, done.failed, *done.untold, done.evidence)
     figures = {
@@ -236,13 +288,17 @@ def main() -> int:
         "power cuts during a rewind or a copy": sum(len(done.cuts) for done in rounds),
         "stops for a person": sum(bool(done.waited) for done in rounds),
         "missing notifications": sum(len(done.untold) for done in rounds),
-        "commits acknowledged": acknowledged,
-        "lost": lost,
+        "commits acknowledged": totals.acknowledged,
+        "lost": totals.lost,
+        "checks of the data": totals.checks,
+        "findings": len(totals.findings),
     }
     print(json.dumps(figures, indent=2))
-    if wanted.minutes == MINUTES and time.monotonic() > began + 60 * MINUTES and not wanted.fault:
+    if objection := LOAD.find_objection():  # the verdict holds on a busy host too
+        print(f"not recorded, because {objection}")
+    elif wanted.minutes == MINUTES and time.monotonic() > began + 60 * MINUTES and not wanted.fault:
         record("soak", "benchmarks/soak.py", {"two hours": {name: str(value) for name, value in figures.items()}})
-    return int(bool(lost) or any(done.is_bad for done in rounds))
+    return int(bool(totals.lost or totals.findings) or any(done.is_bad for done in rounds))
 
 
 if __name__ == "__main__":
