@@ -203,6 +203,12 @@ class InstanceState:
         return promoted[0] if len(promoted) == 1 else None
 
     @property
+    def writable_primary(self) -> Copy | None:
+        """The primary, if its server confirms that role: after a blackout, etcd still names a stopped leader."""
+        copy = self.copy(self.primary or "")
+        return copy if copy and copy.in_recovery is False else None
+
+    @property
     def is_primary_unknown(self) -> bool:
         """Whether a missing answer leaves open if the instance accepts writes."""
         return any(copy.may_be_primary or (copy.role == "primary" and copy.silent) for copy in self.copies)

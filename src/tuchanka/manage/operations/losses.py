@@ -18,8 +18,8 @@ def _reachable(state: ClusterState, instance: Instance) -> list[str]:
 async def find_unrestored(deployment: Deployment, state: ClusterState, instance: Instance) -> list[Loss]:
     """Return the commits that stopped copies have and the primary has not; a node that fails to answer has none."""
     seen = state.instance(instance.name)
-    primary = seen.copy(seen.primary or "")
-    if primary is None or primary.in_recovery is not False or instance.found:
+    primary = seen.writable_primary
+    if primary is None or instance.found:
         return []
 
     async def look(node: str) -> Loss | None:

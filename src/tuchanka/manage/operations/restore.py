@@ -123,13 +123,13 @@ async def _save_discarded_wal(
     """Save the WAL of former primaries before they are started under a stack that rewinds them by itself."""
     state, steps = await stack_of(request.cluster).observe(deployment, request.cluster), []
     for instance in request.cluster.instances:
-        primary = state.instance(instance.name).copy(state.instance(instance.name).primary or "")
+        primary = state.instance(instance.name).writable_primary
         for node in (node for node in instance.nodes if request.node in {None, node} and not state.node(node).silent):
             machine = deployment.machine(node)
             await make_ready(machine)
             await storage.run_as_root(machine, "mount", instance.paths.storage)
             await refuse_other_server(machine, instance.paths, instance.port)
-            if primary is None or primary.in_recovery is not False:
+            if primary is None:
                 continue
             if wal := await find_discarded(machine, instance.paths, deployment.machine(primary.node), instance.port):
                 with progress.step("restore", node) as note:

@@ -7,10 +7,8 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.secrets import authority
-from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import Node
 from tuchanka.manage.replicas.keepers import find_silence, read_mark, read_reports, write_mark
-from tuchanka.node.postgres.psql import psql
 from tuchanka.node.replica import files
 from tuchanka.topology.types import Cluster
 
@@ -32,18 +30,6 @@ async def list_answering(machines: tuple[Node, ...]) -> list[Node]:
     return [machine for machine, silence in zip(machines, silences, strict=True) if not silence]
 
 
-async def _is_serving(deployment: Deployment, cluster: Cluster, state: ClusterState) -> bool:
-    """Ask the primaries themselves: after a blackout, etcd still names a leader whose server is down."""
-    for instance in cluster.instances:
-        primary = state.instance(instance.name).primary
-        if not primary or state.node(primary).silent:
-            return False
-        answer = await psql(deployment.machine(primary), instance.port, "SHOW in_hot_standby", check=False)
-        if answer.stdout.strip() != "off":
-            return False
-    return True
-
-
 async def permit_start(deployment: Deployment, cluster: Cluster) -> list[str]:
     """Refuse an administrator's start beside a detached replica, and cancel a detach that has not promoted yet.
 
@@ -55,7 +41,7 @@ async def permit_start(deployment: Deployment, cluster: Cluster) -> list[str]:
     state = await stack_of(cluster).observe(deployment, cluster)
     nodes = [deployment.machine(node.name) for node in state.nodes if not node.silent]
     marked = {*await together(*(read_mark(node, files.SUPERSEDED) for node in nodes))} - {""}
-    if not marked and await _is_serving(deployment, cluster, state):
+    if not marked and all(instance.writable_primary for instance in state.instances):
         return []
     answering, own = await list_answering(promotable), authority(deployment.folder, deployment.topology).read_text()
     for replica in answering:

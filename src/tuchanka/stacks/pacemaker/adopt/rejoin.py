@@ -67,8 +67,8 @@ class AdoptedRestorer(RemoteRestorer):
         if state.node(self.node).unclean:
             yield "the node waits to be fenced", "wait for the fencing"
         for seen in (state.instance(kept.name) for kept in self.instances):
-            primary, copy = seen.copy(seen.primary or ""), seen.copy(self.node)
-            if primary is None or primary.in_recovery is not False:
+            primary, copy = seen.writable_primary, seen.copy(self.node)
+            if primary is None:
                 hint = "tuchanka doesn't choose an adopted cluster's primary; start it manually"
                 yield f"{seen.name} has no primary", hint
             if copy and copy.writes_outside:

@@ -277,8 +277,8 @@ def left_on(state: PacemakerState, node: str) -> str:
         copy = instance.copy(node)
         if copy is not None and copy.role != "stopped":
             return f"{instance.name} is {copy.role} on {node}"
-        primary = instance.copy(instance.primary or "")
-        if primary is None or primary.in_recovery is not False:
+        primary = instance.writable_primary
+        if primary is None:
             return f"{instance.name} has no primary that accepts writes"
     for vip in state.vips:
         if node in vip.nodes:

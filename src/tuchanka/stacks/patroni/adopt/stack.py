@@ -67,10 +67,10 @@ def find_stuck(state: PatroniState, node: str) -> tuple[str, str] | None:
 def refuse_base_backup(state: PatroniState, instance: str, node: str) -> str:
     """Return why a stuck copy must not be replaced; empty for a standby that has left its primary's history. Pure."""
     seen = state.instance(instance)
-    copy, primary = seen.copy(node), seen.copy(seen.primary or "")
+    copy, primary = seen.copy(node), seen.writable_primary
     if instance in state.paused:
         return "Patroni is paused"
-    if primary is None or primary.in_recovery is not False or primary.node == node:
+    if primary is None or primary.node == node:
         return "no other node has a running primary"
     if copy is None or not copy.diverged.startswith("is ahead"):
         return "a base backup may not correct that"
