@@ -2,13 +2,14 @@
 
 import os
 import re
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from textwrap import dedent
 
 import pexpect
+
+from tests.real.lab import wait_for
 
 DOCS = Path(__file__).parents[2] / "docs"
 BLOCK = re.compile(r"((?:^(?!    ).+\n)+)\n((?:^    .+\n)+)", re.MULTILINE)
@@ -79,10 +80,7 @@ class Reader:
 
     def wait_until(self, command: str) -> None:
         """Repeat a command until it succeeds, as a person does before the next command."""
-        end = time.monotonic() + LONGEST_S / 5
-        while (outcome := self.run(command))[0]:
-            assert time.monotonic() < end, outcome[1]
-            time.sleep(1)
+        wait_for(lambda: not self.run(command)[0], f"the success of {command!r}", seconds=LONGEST_S / 5, every=1)
 
     def find_output(self, words: str) -> str:
         """Return the output of the last command that contained these words."""

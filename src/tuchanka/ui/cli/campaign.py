@@ -138,7 +138,13 @@ def add_to(app: typer.Typer) -> None:
 
 
 def demo(context: typer.Context, out: Out = None) -> None:
-    """Build the cluster tuchanka2, cut its primary's power, measure the failover, repair the node, and report."""
+    """Build a lab, cut its primary's power, measure the failover, repair the node, and report.
+
+    The built-in cluster is asynchronous. For the recommended pair, run:
+
+    tuchanka topology --example pair > pair.toml
+    tuchanka --topology pair.toml demo
+    """
     folder = new_folder(out, "demo")
     topology, _ = load_topology(call_of(context))
     select_clusters(topology, [DEMO_CLUSTER])
