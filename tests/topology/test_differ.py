@@ -137,7 +137,7 @@ primary_vip = { name = "v", address = "10.1.0.9" }
         ('home = "pg1"', 'home = "pg2"', {"in place"}),
         ("port = 5432", "port = 5433", {"never"}),  # its table can be added, but the key declares nothing
         ('"10.77.0.102"', '"10.77.0.103"', {"standby VIPs"}),  # from all_keys of the table
-        ("[clusters.prod]", '[clusters.prod]\npatroni = { ttl = 40, watchdog = "off" }', {"in place", "never"}),
+        ("[clusters.prod]", '[clusters.prod]\npatroni = { ttl = 40, watchdog = "off" }', {"in place"}),
     ],
 )
 def test_a_difference_has_the_kind_of_change_that_its_key_declares(old: str, new: str, kinds: set[str]):

@@ -103,8 +103,7 @@ class Patroni:
         Literal["off", "automatic", "required"],
         Key(
             "whether the watchdog resets a primary whose Patroni stops renewing the leader lock: `off`, "
-            "`automatic` (if the node has a watchdog), or `required` (a node without a watchdog is not promoted)",
-            change="never",
+            "`automatic` (if the node has a watchdog), or `required` (a node without a watchdog is not promoted)"
         ),
     ] = "automatic"
     keys: Mapping[str, int] = field(default_factory=dict)

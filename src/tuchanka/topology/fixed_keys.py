@@ -20,7 +20,6 @@ REASONS: Mapping[str, str] = {
     "clusters.*.stack": "neither cluster manager can take over the other's record of which copy has all commits",
     "clusters.*.postgresql": "the data files have that version's format",
     "clusters.*.found": ADOPTED,
-    "clusters.*.patroni.watchdog": "it decides how a lost primary is stopped, on which all nodes must always agree",
     "clusters.*.nodes.*.address": "Corosync and etcd identify a running member by its address",
     "clusters.*.nodes.*.bmc": IN_A_LAB,
     "clusters.*.nodes.*.known_as": ADOPTED,

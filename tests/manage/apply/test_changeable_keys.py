@@ -1,5 +1,7 @@
 """A key can be changed, or the reference says why not."""
 
+from itertools import permutations
+
 import pytest
 
 from tests.docs.keys import list_change_kinds
@@ -56,3 +58,11 @@ def test_an_instance_stops_archiving_only_with_prune_and_keeps_its_programs_unti
     with raises_code(DeploymentError, "needs-prune", "PITR"):
         decide(PAIR, UNARCHIVED, prune=False)
     assert [step.action for step in decide(PAIR, UNARCHIVED)] == ["configure"] * 2 + ["equip"] * 3
+
+
+@pytest.mark.parametrize("modes", [*permutations(("off", "automatic", "required"), 2)])
+def test_no_running_patroni_gets_another_mode_of_its_watchdog(modes: tuple[str, str]):
+    stack = 'stack = "patroni"'
+    steps = decide(*(PATRONI.replace(stack, f'{stack}\npatroni.watchdog = "{mode}"') for mode in modes))
+    writing = [step for step in steps if any(path.endswith((".yml", ".vip")) for path in step.subjects)]
+    assert [(step.action, step.nodes) for step in writing] == [("restart stack", ("pg1", "pg2"))]

@@ -12,8 +12,9 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.manage.apply.planning.compare import WantedSettings, compare_settings
 from tuchanka.manage.apply.planning.membership import narrow_to_lasting
 from tuchanka.manage.apply.planning.model import Difference, Plan
+from tuchanka.manage.apply.planning.parts import is_below_primary
 from tuchanka.manage.apply.planning.server import Line, Server, Setting
-from tuchanka.manage.apply.planning.steps import decide_steps, is_below_primary
+from tuchanka.manage.apply.planning.steps import decide_steps
 from tuchanka.manage.apply.planning.wanted import render_wanted
 from tuchanka.manage.apply.planning.words import describe_step, predict_outages
 from tuchanka.topology.load import default_text, load, parse

@@ -193,6 +193,9 @@ class Configuration(Protocol):
             DeploymentError: no order is safe.
         """
 
+    def list_start_files(self, earlier: Sequence[Cluster], now: Cluster) -> Collection[str]:
+        """Return the files that are usually reloaded, but need a new start of the stack for this change."""
+
     def switchover_s(self, topology: Topology, cluster: Cluster) -> int:
         """Return the write downtime of a switchover in the most similar lab without clients, rounded up."""
 

@@ -25,11 +25,12 @@ from tuchanka.manage.apply.acting.files import activate_files, reset_and_reload,
 from tuchanka.manage.apply.planning.membership import find_member_changes
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.observe import observe_machine
+from tuchanka.manage.apply.planning.parts import is_below_primary
 from tuchanka.manage.apply.planning.plan import compare_machine, plan_deployment
 from tuchanka.manage.apply.planning.rehearsal import is_tried_late, try_network, try_step
 from tuchanka.manage.apply.planning.replacement import find_replacement
 from tuchanka.manage.apply.planning.step import Step
-from tuchanka.manage.apply.planning.steps import Work, find_new_sql, is_below_primary
+from tuchanka.manage.apply.planning.steps import Work, find_new_sql
 from tuchanka.manage.apply.planning.update_order import RELOAD_UNITS, find_outdated_paths
 from tuchanka.manage.apply.planning.wanted import render_wanted
 from tuchanka.manage.apply.single_server.credentials import copy_from_primaries
@@ -356,6 +357,7 @@ async def _restart_stack(deployment: Deployment, lasting: Deployment, step: Step
         with progress.step("rejoin", node) as note:
             await write_files(deployment.machine(node), deployment.topology, step.subjects)
             await deployment.machine(node).run(RELOAD_UNITS.split())
+            await activate_files(deployment.machine(node), deployment.topology, step.subjects)
             pending.mark_done(deployment.path, node, step.subjects)
             await absence.rejoin(note)
         changes.record_absent_node(deployment.path, "")

@@ -190,6 +190,11 @@ class PacemakerConfiguration:
         first, *others, last = (timing_of(topology, topology.cluster(cluster)) for topology in (was, *begun, now))
         return between.order(cluster, first, others, last)
 
+    def list_start_files(self, earlier: Sequence[Cluster], now: Cluster) -> Collection[str]:
+        """Return nothing: the impact of each file is the same for all changes."""
+        del earlier, now
+        return ()
+
     def switchover_s(self, topology: Topology, cluster: Cluster) -> int:
         """Source: benchmarks/results.jsonl."""
         by_nodes = {3: 1, 4: 2} if topology.helpers.paf_shortcuts else {2: 4, 3: 6}

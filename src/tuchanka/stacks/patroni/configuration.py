@@ -218,6 +218,16 @@ class PatroniConfiguration:
         earlier = [own for topology in (was, *begun) for own in topology.clusters if own.name == cluster]
         return lease.order_parts(earlier, now.cluster(cluster))
 
+    def list_start_files(self, earlier: Sequence[Cluster], now: Cluster) -> Collection[str]:
+        """Return the files that have the watchdog's mode, if that mode changes.
+
+        A Patroni that has gone without a watchdog does not look for the device at a reload. With ``required`` it
+        would demote the primary, and promote no standby. Source: ``Watchdog`` in patroni/watchdog/base.py.
+        """
+        if all(cluster.patroni.watchdog == now.patroni.watchdog for cluster in earlier):
+            return ()
+        return [path for names in map(InstanceNames, now.instances) for path in (names.config, names.vip_config)]
+
     def switchover_s(self, topology: Topology, cluster: Cluster) -> int:
         """Source: benchmarks/results.jsonl."""
         del topology, cluster

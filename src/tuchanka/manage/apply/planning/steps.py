@@ -1,15 +1,7 @@
-"""Turns a plan into the steps of ``apply``, in an order in which every step is safe, or refuses it. Pure.
-
-A standby can't replay the WAL of a primary that has a higher value of a parameter in ``AT_LEAST``. These are raised
-on the standbys first, and lowered on the primary first. Lowering restarts the primary in place, since a promoted
-standby would still have the old value. A node gets its files only in its turn, so no crash starts it with a new value
-too early.
-
-Source: PostgreSQL, "Hot Standby", Administrator's Overview.
-"""
+"""Turns a plan into the steps of ``apply``, in an order in which every step is safe, or refuses it. Pure."""
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from tuchanka.base.errors import DeploymentError
@@ -25,6 +17,7 @@ from tuchanka.manage.apply.planning.membership import (
     refuse_unsafe_members,
 )
 from tuchanka.manage.apply.planning.model import Difference, Plan
+from tuchanka.manage.apply.planning.parts import AT_LEAST, defer_start_files, plan_parts, plan_share, plan_write
 from tuchanka.manage.apply.planning.replacement import Replacement, find_replacement, refuse_unsafe_replacement
 from tuchanka.manage.apply.planning.scope import ANEW, collect_standby_vips, find_refused_keys
 from tuchanka.manage.apply.planning.step import Step
@@ -33,16 +26,10 @@ from tuchanka.manage.install.needs import instances_on
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.services import registry
 from tuchanka.services.base import Sql
-from tuchanka.services.proxy.service import PROXY_PATHS, render_removal
+from tuchanka.services.proxy.service import render_removal
 from tuchanka.topology.differ import find_key_changes
 from tuchanka.topology.types import Cluster, Instance, Topology
 
-AT_LEAST = frozenset(
-    {
-        *("max_connections", "max_locks_per_transaction", "max_prepared_transactions"),
-        *("max_wal_senders", "max_worker_processes"),
-    }
-)
 UPDATE_FIRST = "run 'tuchanka apply --take-over' with the unchanged topology first"
 TAKE_OVER = "review the plan, add the changes that you want to keep to the topology, and pass --take-over"
 
@@ -108,18 +95,20 @@ def decide_steps(
     alone, joint = update_order.split_paths(now, update_order.find_outdated_paths(plan, taken))
     if plan.alone and not (keys or plan.bare):
         return _plan_lone_update(plan, now, taken, alone, joint)
-    files = {name: {**joint.get(name, {}), **files.get(name, {})} for name in {**files, **joint}}
+    files = defer_start_files(
+        running, earlier, {name: {**joint.get(name, {}), **files.get(name, {})} for name in {**files, **joint}}
+    )
     steps = [
         *_plan_updates(plan, now, taken, left, alone),
         *made,
         *_plan_proxies(plan, now, earlier, taken),
-        *(step for machine in files if not now.is_node(machine) for step in _plan_write(machine, files[machine])),
+        *(step for machine in files if not now.is_node(machine) for step in plan_write(machine, files[machine])),
     ]
     for cluster in (cluster for cluster in now.clusters if cluster.name not in plan.new):
         if keys or not _gets_slower_watchdogs(cluster, earlier):  # a longer wait alone is safe beside any timeouts
             _refuse_unknown_timeouts(plan, now, cluster)
         reshape = find_member_changes(cluster, earlier) if cluster in running else Reshape()
-        parts = _plan_parts(plan, cluster, lasting.cluster(cluster.name), files, taken)
+        parts = plan_parts(plan, cluster, lasting.cluster(cluster.name), files, taken)
         if cluster in running:
             parts["nodes"] += _plan_sql(now, lasting.cluster(cluster.name), was)
         if cluster.traits.sets_watchdog and _gets_slower_watchdogs(cluster, earlier):
@@ -164,7 +153,7 @@ def _plan_succession(
     steps += _order_succession(change, cluster)
     steps += _plan_sql(now, narrow_to_lasting(now, earlier).cluster(cluster.name), earlier[-1])
     for name in sorted(plan.asked.keys() - {*needed_by(now, [cluster]), *plan.silent}):
-        steps += _plan_write(name, {path: find_impact(now, name, path) for path in plan.asked[name]})
+        steps += plan_write(name, {path: find_impact(now, name, path) for path in plan.asked[name]})
     steps += (Step("retire", name) for name in change.old)
     moves = not is_resumed and any(instance.name not in plan.primaries for instance in cluster.instances)
     return Work(tuple(steps), tuple(taken), tuple(left), (cluster.name,), (cluster.name,) if moves else ())
@@ -291,7 +280,7 @@ def _plan_lone_timeouts(
         return
     if any(difference.consequence != "nothing" or difference.instance for difference in shared):
         return
-    yield from _plan_share(cluster, shared)
+    yield from plan_share(cluster, shared)
     nodes = tuple(node.name for node in cluster.nodes if node.name not in plan.silent)
     if paths := {path for node in nodes for path, usage in joint.get(node, {}).items() if usage.together}:
         yield Step("reload stack", cluster.name, subjects=tuple(sorted(paths)), nodes=nodes)
@@ -406,17 +395,6 @@ def find_new_sql(now: Topology, was: Topology, instance: str, passwords: Mapping
     return [sql for sql in wanted if sql.statements and sql not in done]
 
 
-def is_below_primary(plan: Plan, instance: str) -> bool:
-    """Say whether a standby has less of an ``AT_LEAST`` parameter than its primary, which stops its replay."""
-    primary = plan.primaries.get(instance)
-    low = {
-        (difference.where, difference.subject)
-        for difference in plan.differences
-        if difference.instance == instance and difference.subject in AT_LEAST and difference.direction > 0
-    }
-    return any((primary, name) not in low for _, name in low)
-
-
 def is_taken(difference: Difference, *, take_over: bool) -> bool:
     """Say whether ``apply`` ends a difference: in PostgreSQL's settings, in a changed key, or in an outdated file."""
     is_ours = difference.instance or difference.asked or difference.outdated or difference.origin == "given"
@@ -513,87 +491,3 @@ def _select_asked_files(
             if (one.kind, one.where) == ("secret", machine) and not one.outdated
         }
     return {machine: usages for machine, usages in found.items() if machine not in plan.bare}
-
-
-def _plan_parts(
-    plan: Plan,
-    cluster: Cluster,
-    lasting: Cluster,
-    files: Mapping[str, Mapping[str, ChangeImpact]],
-    taken: Sequence[Difference],
-) -> dict[Part, list[Step]]:
-    """Return the steps of each part. A restart of the stack comes last in its part, since it moves primaries."""
-    own = {node.name: files.get(node.name, {}) for node in cluster.nodes}
-
-    def paths(wanted: Callable[[ChangeImpact], object]) -> tuple[str, ...]:
-        return tuple({path: None for usages in own.values() for path, usage in usages.items() if wanted(usage)})
-
-    on_nodes = [step for node, usages in own.items() for step in _plan_write(node, usages)]
-    for instance in lasting.instances:
-        of_instance = [difference for difference in taken if difference.instance == instance.name]
-        restarts = any(difference.consequence == "restart" for difference in of_instance)
-        # For a reload it needn't be known: it may be on a node that goes.
-        primary = plan.primaries.get(instance.name, None if restarts else instance.nodes[0])
-        on_nodes += _plan_instance(cluster, instance, of_instance, primary)
-    if away := paths(lambda usage: usage.while_away):
-        leaving = tuple(node for node, usages in own.items() if usages.keys() & {*away})
-        on_nodes.append(Step("restart stack", cluster.name, subjects=away, nodes=leaving))
-    together = paths(lambda usage: usage.together)
-    return {
-        "nodes": on_nodes,
-        "quorum": [Step("reload stack", cluster.name, subjects=together)] if together else [],
-        "shared": [*_plan_share(cluster, [difference for difference in taken if not difference.instance])],
-    }
-
-
-def _plan_write(machine: str, files: Mapping[str, ChangeImpact]) -> Iterator[Step]:
-    alone = {path: usage for path, usage in files.items() if update_order.is_written_alone(usage)}
-    if alone:
-        equips = any(usage.activation is None or path.startswith(PROXY_PATHS) for path, usage in alone.items())
-        yield Step("equip" if equips else "write", machine, subjects=tuple(alone))
-
-
-def _plan_share(cluster: Cluster, differences: Sequence[Difference]) -> Iterator[Step]:
-    own = [
-        difference for difference in differences if (difference.kind, difference.where) == ("shared", cluster.name)
-    ]
-    if own:
-        yield Step("share", cluster.name, own[0].instance, tuple(difference.subject for difference in own))
-
-
-def _plan_instance(
-    cluster: Cluster, instance: Instance, differences: Sequence[Difference], primary: str | None
-) -> Iterator[Step]:
-    if not differences:
-        return
-    if primary is None:
-        hint = f"run 'tuchanka up {cluster.name}' to start it, then run apply again"
-        raise DeploymentError("has no primary", where=instance.name, hint=hint, code="no-primary")
-    standbys = [node for node in instance.nodes if node != primary]
-    lowers = _must_primary_go_first(instance, differences, primary)
-    yield from _plan_share(cluster, differences)
-    for node in [primary, *standbys] if lowers else [*standbys, primary]:
-        own = [difference for difference in differences if difference.where == node and difference.kind != "shared"]
-        if own:
-            paths = tuple(difference.subject for difference in own if difference.kind == "file")
-            resets = tuple((file, difference.subject) for difference in own for file in difference.overrides)
-            yield Step("configure", node, instance.name, paths, resets)
-        if any(difference.consequence == "restart" for difference in own):
-            if node != primary:
-                yield Step("restart standby", node, instance.name)
-            elif lowers or not standbys or instance.failback == "automatic":
-                yield Step("restart primary", node, instance.name)
-            else:
-                yield Step("switchover", node, instance.name)
-
-
-def _must_primary_go_first(instance: Instance, differences: Sequence[Difference], primary: str) -> bool:
-    """Say whether the primary must be changed before the standbys; refuse a change that needs both orders."""
-    bound = [difference for difference in differences if difference.subject in AT_LEAST]
-    down = [difference.subject for difference in bound if difference.where == primary and difference.direction < 0]
-    up = [difference.subject for difference in bound if difference.where != primary and difference.direction > 0]
-    if down and up:
-        what = f"{up[0]} must be raised on the standbys first, but {down[0]} must be lowered on the primary first"
-        hint = "raise the first setting with one apply, then lower the other setting with a second apply"
-        raise DeploymentError(what, where=instance.name, hint=hint, code="no-safe-order")
-    return bool(down)

@@ -6,9 +6,9 @@ from dataclasses import replace
 from tuchanka.cluster.contract.configuration import Consequence, configuration_of
 from tuchanka.cluster.deployment.revision import REVISION, Stamp, own_stamp
 from tuchanka.manage.apply.planning.model import Difference, Origin, Plan, Takeover, find_gravest_consequence
+from tuchanka.manage.apply.planning.parts import AT_LEAST
 from tuchanka.manage.apply.planning.replacement import list_pauses
 from tuchanka.manage.apply.planning.step import Step
-from tuchanka.manage.apply.planning.steps import AT_LEAST
 from tuchanka.postgres.sizing import Sizing
 from tuchanka.topology.types import Cluster, Topology
 
