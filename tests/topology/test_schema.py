@@ -16,6 +16,7 @@ from tests.topology.test_properties import JSON
 from tuchanka.topology.load import default_text
 from tuchanka.topology.model import TopologyInput
 from tuchanka.topology.schema import schema
+from tuchanka.topology.shorthands import expand_shorthands
 
 EXAMPLES = sorted((Path(__file__).parents[2] / "examples").glob("*.toml"))
 DOCUMENTS = [tomllib.loads(text) for text in (default_text(), *(file.read_text() for file in EXAMPLES))]
@@ -33,7 +34,7 @@ BEYOND = (
 
 def complaint(document: Any) -> str:
     try:
-        TopologyInput.model_validate(document)
+        TopologyInput.model_validate(expand_shorthands(copy.deepcopy(document)))
     except ValidationError as error:
         return str(error)
     return ""
@@ -57,6 +58,21 @@ def test_it_is_a_schema() -> None:
 @pytest.mark.parametrize("document", DOCUMENTS, ids=["default", *(file.stem for file in EXAMPLES)])
 def test_every_topology_that_comes_with_the_program_fits(document: Any) -> None:
     assert [error.message for error in VALIDATOR.iter_errors(document)] == []
+
+
+@pytest.mark.parametrize(
+    ("keys", "is_valid"),
+    [
+        ({"primary_vip": "10.0.0.9", "standby_vips": ["10.0.0.8"]}, True),
+        ({"primary_vip": "shop"}, False),
+        ({"proxy": {"machines": ["a"], "pool_mode": "transaction", "default_pool_size": 5}}, True),
+        ({"proxy": {"machines": ["a"], "listen_port": "high"}}, False),
+    ],
+)
+def test_both_know_the_shorthands(keys: dict, is_valid: bool) -> None:
+    document = copy.deepcopy(DOCUMENTS[0])
+    document["clusters"]["tuchanka2"]["instances"]["krogan2"] |= keys
+    assert (VALIDATOR.is_valid(document), not complaint(document)) == (is_valid, is_valid)
 
 
 @given(st.data())

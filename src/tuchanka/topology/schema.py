@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from tuchanka.topology.model import TopologyInput
+from tuchanka.topology.shorthands import declare_shorthands
 
 DRAFT = "http://json-schema.org/draft-04/schema#"
 """The newest that Taplo understands, which checks TOML in most editors."""
@@ -16,8 +17,9 @@ TYPES = {str: "string", bool: "boolean", int: "integer", float: "number"}
 
 def schema() -> dict[str, Any]:
     """Return the schema of a topology file."""
-    made = TopologyInput.model_json_schema(ref_template="#/definitions/{model}")
-    return {"$schema": DRAFT, "title": "A topology of tuchanka", **_draft4(made)}
+    made = _draft4(TopologyInput.model_json_schema(ref_template="#/definitions/{model}"))
+    declare_shorthands(made["definitions"])
+    return {"$schema": DRAFT, "title": "A topology of tuchanka", **made}
 
 
 def _draft4(node: Any) -> Any:

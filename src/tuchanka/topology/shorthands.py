@@ -17,6 +17,13 @@ def expand_shorthands(document: dict[str, Any]) -> dict[str, Any]:
     return document
 
 
+def declare_shorthands(definitions: dict[str, Any]) -> None:
+    """Add the same shorthands to the definitions of the JSON Schema."""
+    vip, proxy = definitions["VipInput"], definitions["ProxyInput"]["properties"]
+    vip |= {"type": ["object", "string"], "pattern": vip["properties"]["address"]["pattern"]}
+    proxy |= {parameter: proxy[key] for parameter, key in PGBOUNCER_KEYS.items()}
+
+
 def _list_tables(parent: object) -> Iterator[tuple[str, dict[str, Any]]]:
     if isinstance(parent, dict):
         yield from ((name, table) for name, table in parent.items() if isinstance(table, dict))
