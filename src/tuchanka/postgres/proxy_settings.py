@@ -76,7 +76,7 @@ def derive_share(instance: Instance, proxy: Proxy) -> int:
 def derive_budget(instance: Instance, proxy: Proxy) -> int:
     """Return how many server connections each PgBouncer may have. A chosen pool size overrides the default share."""
     share = derive_share(instance, proxy)
-    if proxy.connections or proxy.pool_size == Proxy(proxy.machines).pool_size:
+    if proxy.connections or not proxy.has_explicit_pool_size:
         return share
     needed = math.ceil(proxy.pool_size / (1 - SPARE_SHARE))
     return max(share, min(needed, read_client_setting(instance, "max_connections")))

@@ -485,7 +485,9 @@ def _cluster(name: str, cluster: Table, model: Table, folder: Path) -> Cluster:
             postgresql=instance.postgresql or cluster.postgresql or model.postgresql,
             proxy=instance.proxy
             and _build(
-                instance.proxy, **_files(folder, {key: getattr(instance.proxy, key) for key in TLS_FILE_KEYS})
+                instance.proxy,
+                has_explicit_pool_size="pool_size" in instance.proxy.model_fields_set,
+                **_files(folder, {key: getattr(instance.proxy, key) for key in TLS_FILE_KEYS}),
             ),
             requires=instance.requires and _build(instance.requires, files=_files(folder, instance.requires.files)),
         )

@@ -135,6 +135,7 @@ class Proxy:
     ca_file: Annotated[
         str | None, Key("a local PEM file with the CAs by which PgBouncer verifies the servers", "FilePath")
     ] = None
+    has_explicit_pool_size: bool = False
 
     @property
     def tls_files(self) -> dict[str, str]:

@@ -74,6 +74,13 @@ def test_a_key_that_would_break_the_proxy_is_an_error(line: str):
     assert {*list_errors(make_topology([], NETWORKS, more=f", {line}"))} == {f"proxy.{line.split(maxsplit=1)[0]}"}
 
 
+@pytest.mark.parametrize(("more", "size"), [("", 18), (", pool_size = 20", 20)])
+def test_a_pool_size_is_explicit_even_if_it_equals_the_default(more: str, size: int):
+    instance = make_topology([], NETWORKS, more=more).clusters[0].instances[0]
+    budget = derive_budget(replace(instance, settings={"max_connections": "50"}), instance.proxy)
+    assert decide_pool_size([Pool(0, 0, 999)], budget, instance.proxy.pool_size) == size
+
+
 @pytest.mark.parametrize(
     ("keys", "size"), [("pool_size = 60", 60), ("pool_size = 500", 90), ("pool_size = 60, connections = 80", 36)]
 )
