@@ -1,5 +1,6 @@
 """A staging copy is made from the archive on another server, and can't affect production."""
 
+import asyncio
 import json
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,6 +10,9 @@ import pytest
 from tests.real.bed.driver import BED, Bed, roles
 from tests.real.deployed_pair import add_order, deploy_pair, run_as_postgres
 from tests.real.lab import wait_for
+from tests.real.test_deploy_pair import new_pair_bed
+from tests.real.test_deployed import ARCHIVE as IN_S3
+from tests.real.test_deployed import make_depot
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -132,3 +136,23 @@ def test_a_staging_copy_is_refreshed_and_never_reaches_production(bed: Bed) -> N
     fail_and_refresh(bed)
     refresh_without_space(bed)
     recover_production(bed)
+
+
+def test_a_copy_from_s3_takes_only_a_key_that_cannot_write(tmp_path: Path) -> None:
+    with new_pair_bed("staging-s3", tmp_path, "depot", HOST) as bed:
+        asyncio.run(make_depot(bed))
+        reader = "user_archive_reader = only-reads .reseller_reader"
+        bed.on("depot", f"sed -i '/^user_/a {reader}' /etc/swift/proxy-server.conf; systemctl restart swift-proxy")
+        (tmp_path / "reader.key").write_text("archive:reader\nonly-reads\n")
+        (tmp_path / "wrong.key").write_text("archive:reader\nmistyped\n")
+        bed.file.write_text(bed.file.read_text() + IN_S3)
+        bed.tuchanka("apply", "--yes", "prod")
+        bed.tuchanka("archive", "backup", "shop")
+        then = in_production(bed, "create table orders as select 1 as id", "select now()")
+        in_production(bed, "insert into orders values (2)")
+        bed.refuse(*REFRESH, code="key-not-read-only")
+        bed.refuse(*REFRESH, f"--key-file={tmp_path}/s3.key", code="key-not-read-only")
+        bed.tuchanka(*REFRESH, f"--key-file={tmp_path}/reader.key", "--at", then)
+        bed.refuse(*REFRESH, f"--key-file={tmp_path}/wrong.key", code="archive-unreadable")
+        assert run_as_postgres(bed, HOST, "insert into orders values (3)", ORDERS) == "1,3"
+        assert bed.on(HOST, f"grep -rls only-reads /etc /run/staging-secrets {DIRECTORY} || true") == ""
