@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from tuchanka.base.errors import DeploymentError, Finding, InputError, NoRoot, TuchankaError
-from tuchanka.base.sections import read_sections, side_by_side
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, Finding, InputError, NoRoot, TuchankaError
+from tuchanka.base.sections import TIMED_OUT, read_sections, side_by_side
 from tuchanka.base.waiting import apart, together
 from tuchanka.machines.base import Node
 from tuchanka.machines.servers import server
@@ -51,7 +51,11 @@ async def survey(names: Sequence[str], config: str | None) -> Adoption:
         except NoRoot as refusal:
             troubles.append(refusal)
             nodes[name] = server(name, name, config, root=False)
-        return await _ask(nodes[name], Host(name, {}), first)
+        host = await _ask(nodes[name], Host(name, {}), first)
+        if late := [section for section in first if TIMED_OUT in host[section].splitlines()]:
+            what = f"the configuration of {late[0]} could not be read in time"
+            raise DeadlineExceeded(what, where=name, hint="check the server's load, and try again")
+        return host
 
     answers, failed = await apart(*map(greet, nodes))
     troubles = sorted((*troubles, *failed), key=str)

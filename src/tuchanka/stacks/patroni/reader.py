@@ -8,7 +8,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.base.sections import limited
+from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.measure.events.journal import PROMOTION_DONE, TOKEN_LOST, VIP_UP, VOTED, JournalRule
 from tuchanka.node.guard.values import is_on
 from tuchanka.stacks.common import survey
@@ -40,8 +40,9 @@ def first_sections() -> dict[str, str]:
     """Return what shows whether a server has a cluster, and which."""
     program = shlex.quote(Path(summary.__file__).read_text(encoding="utf-8"))
     python = f"""{survey.becoming('"$user"')} "$(tr '\\0' '\\n' < /proc/$pid/cmdline | head -n 1)" """
-    with_user = r'''sed -n "1s/}\$/, \"user\": \"$user\"}/p"'''
-    each = f"{IS_SERVICE} && {limited(ASK_S, f'{python} -B -c {program} $pid')} | {with_user}"
+    with_user = r'''sed -n -e "1s/}\$/, \"user\": \"$user\"}/p"'''
+    ask = limited(ASK_S, f"{python} -B -c {program} $pid")
+    each = f"{IS_SERVICE} && {{ {ask}; {MARK_TIMEOUT}; }} | {with_user} -e '/^{TIMED_OUT}$/p'"
     owner = "user=$(ps -o user:64= -p $pid)"
     return {"patroni": f"for pid in $({RUNNING}); do {owner}; {each}; done", "vip-manager": VIP_MANAGERS}
 
