@@ -14,9 +14,7 @@ from dataclasses import replace
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.configuration import ChangeImpact, Part, configuration_of
 from tuchanka.manage.apply.planning import update_order
-from tuchanka.manage.apply.planning.membership import (
-    list_cluster_versions,
-)
+from tuchanka.manage.apply.planning.membership import list_cluster_versions
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.step import Step
 from tuchanka.services.proxy.service import PROXY_PATHS
