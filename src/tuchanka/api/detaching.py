@@ -93,9 +93,11 @@ def rescue_replica(call: Call, name: str, time: str, review: Review) -> Detachme
         )
     plan = Detachment(cluster.name, [f"{name}: recover to {rescue.format_target(at)}, and serve an isolated copy"])
     with lock_deployment(call) as deployment:
-        run(rescue.check_rescue(deployment, name, at))
+        plan = replace(plan, losses=run(rescue.check_rescue(deployment, name, at)))
         if not review(plan):
             return plan
         with call.frontend.show_progress() as progress:
-            run(rescue.rescue_replica(deployment, name, at, progress))
+            results = run(rescue.rescue_replica(deployment, name, at, progress))
+    for instance, result in results.items():
+        call.frontend.inform(f"{instance}: {result}")
     return replace(plan, detached=True)

@@ -70,11 +70,11 @@ def test_a_server_gets_the_higher_limit_and_never_archives():
     assert (options["max_connections"], options["max_wal_senders"], options["archive_mode"]) == ("300", "20", "off")
 
 
-def test_a_delayed_server_never_streams_and_a_rescue_promotes_at_its_target():
+def test_a_delayed_server_never_streams_and_a_rescued_server_runs_no_jobs():
     settings = ReplicaSettings("late", "prod", 3600, {}, ())
     assert choose_options(settings, {}, "")["primary_conninfo"] == ""
     rescue = choose_options(settings, {"max_worker_processes": 32}, "2026-01-01")
-    assert (rescue["recovery_target_action"], rescue["max_worker_processes"]) == ("promote", "0")
+    assert rescue["max_worker_processes"] == "0"
     assert "recovery_min_apply_delay" not in rescue
 
 

@@ -2,60 +2,104 @@
 
 from datetime import UTC, datetime
 
-from tuchanka.base.errors import DeploymentError, InputError
+from tuchanka.base.errors import DeploymentError, InputError, TuchankaError
 from tuchanka.cluster.archive.backup import push_all
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.progress import Note, Progress
+from tuchanka.machines.base import Node
 from tuchanka.manage.replicas import keepers
+from tuchanka.node.archive.restore import HALF_DROPPED, Recovered
+from tuchanka.node.archive.target import RecoveryPoint, Target
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.replica import files
+from tuchanka.node.replica.rescue import explain_passed, rescue_copy, resolve_rescue
 from tuchanka.node.replica.restorer import WRITE
-from tuchanka.node.replica.server import stop_server
+from tuchanka.node.replica.server import observe_server, stop_server
+from tuchanka.node.restore.node_state import KeptInstance
 from tuchanka.services.replicas import describe_copy
-
-# A server that has replayed no commit since its start may have all commits before its last checkpoint.
-EARLIEST = """select extract(epoch from coalesce(pg_last_xact_replay_timestamp(), checkpoint_time + '1 s'))
- from pg_control_checkpoint()"""
 
 
 def format_target(at: datetime) -> str:
-    """Return a value of ``recovery_target_time``. Pure."""
+    """Return the text of the file ``RESCUE``. Pure."""
     return at.isoformat(sep=" ")
 
 
-async def check_rescue(deployment: Deployment, name: str, at: datetime) -> None:
-    """Refuse a time that the replica has passed, or can never reach."""
-    machine = deployment.machine(name)
+def _list_copies(deployment: Deployment, name: str) -> list[KeptInstance]:
+    topology = deployment.topology
+    return [describe_copy(topology, instance, name) for instance in topology.find_replica(name)[0].instances]
+
+
+async def check_rescue(deployment: Deployment, name: str, at: datetime) -> list[str]:
+    """Refuse a time that the replica has evidently passed, and return what the rescue can't bring back."""
+    machine, losses = deployment.machine(name), list[str]()
     if at > datetime.now(UTC):
         raise InputError(f"{format_target(at)} is in the future", hint="check the time zone", code="target-in-future")
     begun = await keepers.read_mark(machine, files.RESCUE)
+    renew = f"'tuchanka restore {name} --force' makes it a delayed replica again"
     if begun not in {"", format_target(at)}:
-        hint = f"'tuchanka restore {name} --force' makes it a delayed replica again"
-        raise DeploymentError(f"is already recovered to {begun}", where=name, hint=hint)
-    for instance in () if begun else deployment.topology.find_replica(name)[0].instances:
-        earliest = datetime.fromtimestamp(float((await psql(machine, instance.port, EARLIEST)).stdout), UTC)
-        if at < earliest:
-            what = f"{instance.name} has already replayed up to {earliest:%Y-%m-%d %H:%M:%S} UTC"
-            hint = f"run 'tuchanka archive restore {instance.name} --at' for an earlier time"
-            raise InputError(what, where=name, hint=hint, code="target-passed")
+        raise DeploymentError(f"is already recovered to {begun}", where=name, hint=renew)
+    for kept in () if begun else _list_copies(deployment, name):
+        seen = await observe_server(machine, kept)
+        if not seen.in_recovery:
+            what, hint = f"{kept.name} does not answer as a standby", "run 'tuchanka replicas' for the cause"
+            raise DeploymentError(what, where=name, hint=hint, code="state-unknown")
+        if seen.committed_at and seen.committed_at > at.timestamp():
+            raise explain_passed(name, kept.name, f"up to {datetime.fromtimestamp(seen.committed_at, UTC):%F %T} UTC")
+        losses += (
+            f"{kept.name}: the replica has already replayed the DROP DATABASE of {database}; "
+            f"only 'tuchanka archive restore {kept.name} --aside --at' brings that database back"
+            for database in (await psql(machine, kept.port, HALF_DROPPED)).stdout.splitlines()
+        )
+    return losses
 
 
-async def rescue_replica(deployment: Deployment, name: str, at: datetime, progress: Progress) -> None:
-    """Have the keepers recover to the time, and wait for the isolated copies."""
-    topology, machine = deployment.topology, deployment.machine(name)
-    cluster = topology.find_replica(name)[0]
+async def rescue_replica(deployment: Deployment, name: str, at: datetime, progress: Progress) -> dict[str, Recovered]:
+    """Recover each copy that is not rescued yet, and wait until the keepers serve the isolated copies."""
+    machine, copies = deployment.machine(name), _list_copies(deployment, name)
+    instances = deployment.topology.find_replica(name)[0].instances
     with progress.step("rescue", name) as note:
-        # If the replay passes the target before its stop, the recovery fails, since its data is then newer.
-        await check_rescue(deployment, name, at)
-        if not await keepers.read_mark(machine, files.RESCUE):
-            await keepers.write_mark(machine, files.RESCUE, format_target(at))
-            for instance in cluster.instances:
-                await stop_server(machine, describe_copy(topology, instance, name))
-        state = await stack_of(cluster).observe(deployment, cluster)
-        for instance in cluster.instances:
+        await machine.run(["systemctl", "stop", *(files.KEEPER.format(kept.name) for kept in copies)])
+        await keepers.write_mark(machine, files.RESCUE, format_target(at))
+        await machine.run(["rm", "-f", *(files.REQUEST.format(kept.name) for kept in copies)])
+        begun = [kept for kept in copies if await _has_file(machine, kept, files.UNVERIFIED)]
+        untouched = [
+            kept for kept in copies if kept not in begun and await _has_file(machine, kept, "standby.signal")
+        ]
+        for kept in untouched:  # the delay must not run out during the search
+            await stop_server(machine, kept)
+        try:
+            points = [(kept, await _find_point(deployment, machine, kept, at, note)) for kept in begun + untouched]
+        except TuchankaError:
+            if untouched == copies:
+                await machine.run(["rm", files.RESCUE])
+                for instance in instances:
+                    await keepers.restart_keeper(machine, instance)
+            raise
+        results = {kept.name: await rescue_copy(machine, kept, point, note) for kept, point in points}
+        for instance in instances:
             await keepers.restart_keeper(machine, instance)
-            if primary := state.instance(instance.name).primary:
-                await psql(deployment.machine(primary), instance.port, WRITE)  # a recovery ends at a later commit
-                await push_all(deployment.machine(primary), primary, instance.name, instance.port)
             await keepers.wait_for_keeper(machine, instance, note)
+    return results
+
+
+async def _has_file(machine: Node, kept: KeptInstance, name: str) -> bool:
+    return name in (await machine.run(["ls", kept.paths.data], user="postgres")).stdout.splitlines()
+
+
+async def _find_point(
+    deployment: Deployment, machine: Node, kept: KeptInstance, at: datetime, note: Note
+) -> RecoveryPoint:
+    """Only a later commit proves that no WAL is missing, so the primary archives one if the archive has none."""
+    target, cluster = Target("time", at=at), deployment.topology.find_replica(machine.name)[0]
+    try:
+        return await resolve_rescue(machine, kept, target, note)
+    except TuchankaError as error:
+        if error.code not in {"target-after-archive", "archive-gap"}:
+            raise
+        primary = (await stack_of(cluster).observe(deployment, cluster)).instance(kept.name).primary
+        if primary is None:
+            raise
+    await psql(deployment.machine(primary), kept.port, WRITE)
+    await push_all(deployment.machine(primary), primary, kept.name, kept.port)
+    return await resolve_rescue(machine, kept, target, note)

@@ -30,7 +30,7 @@ from tuchanka.node.archive.outage import outlast_outage
 from tuchanka.node.archive.pgbackrest import Backup, Info, Unavailable
 from tuchanka.node.archive.tail import find_end
 from tuchanka.node.archive.target import Commit, RecoveryPoint, Target, check_target
-from tuchanka.node.postgres.controldata import lsn, position_text
+from tuchanka.node.postgres.controldata import ControlData, lsn, position_text
 from tuchanka.node.postgres.long_work import PYTHON, run_long
 from tuchanka.node.postgres.wal import Segment, segment_name
 from tuchanka.node.postgres.work_state import Note, ignore_note
@@ -131,25 +131,34 @@ async def check_archive(machine: Runner, instance: str, target: Target) -> Backu
 
 
 async def resolve_target(
-    machine: Runner, paths: InstancePaths, target: Target, note: Note = ignore_note
+    machine: Runner, paths: InstancePaths, target: Target, note: Note = ignore_note, copy: ControlData | None = None
 ) -> RecoveryPoint:
     """Return the point that the target stands for; nothing is changed, and an outage of the archive is waited out.
+
+    With ``copy``, the recovery continues the data of that stopped standby instead of a backup.
 
     Raises:
         InputError: the target is before the first backup, or after the end of the archive.
         DeploymentError: the archive can't be read, or lacks WAL that the target needs.
     """
     try:
-        return await outlast_outage(machine, paths.instance, lambda: _resolve(machine, paths, target, note), note)
+        return await outlast_outage(
+            machine, paths.instance, lambda: _resolve(machine, paths, target, note, copy), note
+        )
     except Unavailable as error:
         raise cannot_ask(machine.name, paths.instance, error) from error
 
 
-async def _resolve(machine: Runner, paths: InstancePaths, target: Target, note: Note) -> RecoveryPoint:
+async def _resolve(
+    machine: Runner, paths: InstancePaths, target: Target, note: Note, copy: ControlData | None
+) -> RecoveryPoint:
     """Try the newest lineage. A time that an earlier recovery has cut out is on the lineage that it has abandoned."""
     found = await info(machine, paths.instance)
     timelines = await list_timelines(machine, paths.instance, found)
     newest = find_newest_timeline(found, timelines)
+    if copy:
+        earlier = (backup for backup in found.backups if lsn(backup.stop or "0/0") <= lsn(copy.position))
+        found = replace(found, backups=tuple(earlier))
     refusals: list[TuchankaError] = []
     timeline: int | None = target.timeline or newest
     while timeline:
@@ -166,7 +175,8 @@ async def _resolve(machine: Runner, paths: InstancePaths, target: Target, note: 
         if shortfall := _find_shortfall(wal, backup, reading, target, is_newest=way.timeline == newest):
             refusals.append(shortfall)
         elif not timeline:
-            return _make_point(wal, backup, reading, target, newest)
+            point = _make_point(wal, backup, reading, target, newest)
+            return _continue_copy(point, wal, copy) if copy else point
     raise min(reversed(refusals), key=lambda refusal: TELLING.get(refusal.code, len(TELLING)))
 
 
@@ -269,6 +279,17 @@ def _find_shortfall(
     last = f", whose last commit is at {reading.kept.time} UTC" if reading.kept else ""
     hint = f"pass '--latest{timeline}' to restore to the end of the archive"
     return InputError(f"{target} is after the end of the archive{last}", hint=hint, code="target-after-archive")
+
+
+def _continue_copy(point: RecoveryPoint, wal: ArchivedWal, copy: ControlData) -> RecoveryPoint:
+    """Put the copy in the backup's place. PostgreSQL reads one record past an immediate stop, so all WAL is kept."""
+    reached, size = lsn(copy.position), point.segment_bytes
+    first = segment_name(Segment(copy.timeline, reached // size), size)
+    backup = replace(point.backup, first=first, stop=copy.position)
+    if not (wal.way.has(backup) and point.discarded and reached <= point.discarded.begin):
+        raise InputError(f"the copy has replayed WAL after {point.target}", code="target-passed")
+    files = wal.files[reached // size - wal.first : point.discarded.find_last_segment(size) + 1 - wal.first]
+    return replace(point, backup=backup, segments=tuple(file.segment for file in files))
 
 
 def _make_point(wal: ArchivedWal, backup: Backup, reading: Reading, target: Target, newest: int) -> RecoveryPoint:

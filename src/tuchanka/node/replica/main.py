@@ -4,7 +4,6 @@ import asyncio
 import json
 import os
 import sys
-from pathlib import Path
 
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.runner import Runner
@@ -16,6 +15,7 @@ from tuchanka.node.rejoin.limits import MAX_RATE
 from tuchanka.node.rejoin.state import read_text
 from tuchanka.node.replica import files
 from tuchanka.node.replica.keeper import Keeper
+from tuchanka.node.replica.observer import classify_data
 from tuchanka.node.replica.restorer import ReplicaRestorer
 from tuchanka.node.replica.rules import choose_options
 from tuchanka.node.replica.server import read_control_file
@@ -23,17 +23,15 @@ from tuchanka.node.restore.node_state import KeptInstance
 
 
 def serve(machine: Runner, settings: files.ReplicaSettings, kept: KeptInstance) -> None:
-    """Become the server. Only a rescued copy may start as a primary."""
-    rescue, is_standby = read_text(files.RESCUE), Path(kept.paths.data, "standby.signal").exists()
-    if not (rescue or is_standby) or Path(kept.paths.rewinding).exists():
-        raise DeploymentError(
-            f"{kept.paths.data} is not a standby's data", hint=f"run 'tuchanka restore {machine.name}'"
-        )
+    """Become the server. Only a rescued copy may start as a primary, and no copy starts during its rescue."""
+    rescue = read_text(files.RESCUE)
+    if classify_data(kept.paths) != ("other" if rescue else "standby"):
+        what = f"{kept.paths.data} is not " + ("rescued yet" if rescue else "a standby's data")
+        raise DeploymentError(what, hint="run 'tuchanka replicas' for the remedy")
     # A copy brings the primary's ALTER SYSTEM along, and an interrupted detach leaves its own.
     forget = ["sed", "-i", "/^ *primary_\\(conninfo\\|slot_name\\)/d", f"{kept.paths.data}/postgresql.auto.conf"]
     asyncio.run(machine.run(forget))
     options = choose_options(settings, least_settings(asyncio.run(read_control_file(machine, kept))), rescue)
-    options |= {"listen_addresses": ""} if rescue and is_standby else {}
     program = f"{kept.paths.programs}/postgres"
     words = (word for name, value in options.items() for word in ("-c", f"{name}={value}"))
     os.execv(program, [program, "-D", kept.paths.config, *words])  # noqa: S606 - the instance's own server

@@ -2,15 +2,15 @@
 
 import json
 from dataclasses import replace
-from pathlib import Path
 
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive.lineage import read_lineage
 from tuchanka.node.postgres.work_state import Note
 from tuchanka.node.rejoin.state import read_text
 from tuchanka.node.replica import files
+from tuchanka.node.replica.observer import is_present
 from tuchanka.node.replica.remote import select_file
-from tuchanka.node.replica.rules import refuse_loss
+from tuchanka.node.replica.rules import refuse_loss, refuse_unreadable
 from tuchanka.node.replica.server import observe_server, start_server, stop_server
 from tuchanka.node.restore.facts import NodeSeen, Seen, ServerSeen
 from tuchanka.node.restore.local import LocalRestorer
@@ -46,11 +46,12 @@ class ReplicaRestorer(LocalRestorer):
         seen = await super().inspect(kept, server)
         seen = replace(seen, copy=replace(seen.copy, marks=None, stray=False), takes_writes=False)
         if seen.primary and not seen.streaming and self.request != "force":
+            refuse_unreadable(seen, has_control_file=is_present(f"{kept.paths.data}/global/pg_control"))
             names = f"'pg_wal/{seen.source.timeline:08X}.history'", f"'{files.FORCED}'"
             query = f"select json_build_array({', '.join(map(select_file, names))})"
             history, forced = json.loads(await query_primary(self.machine, kept, seen.primary, query))
             record = files.FOLLOWED.format(kept.name)
-            followed = read_text(record) if Path(record).exists() else None
+            followed = read_text(record) if is_present(record) else None
             refuse_loss(seen, read_lineage(seen.source.timeline, history), followed, forced)
         return seen
 
@@ -65,6 +66,8 @@ class ReplicaRestorer(LocalRestorer):
 
     async def change_data(self, kept: KeptInstance, step: RestoreStep, note: Note) -> None:
         """A rewound copy may need the primary's next WAL record to be consistent, and an idle primary writes none."""
+        if step.action == "drop-old":
+            return  # the keeper waits for the primary's confirmation
         await super().change_data(kept, step, note)
         if step.action == "rewind":
             await query_primary(self.machine, kept, await self.locate_primary(kept), WRITE)

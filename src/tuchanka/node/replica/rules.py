@@ -18,17 +18,22 @@ from tuchanka.node.restore.plan import check
 def choose_options(settings: ReplicaSettings, limits: Mapping[str, int], rescue: str) -> dict[str, str]:
     """Return the parameters of the command line, which no ALTER SYSTEM of the primary can override.
 
-    ``limits`` are the primary's, as the WAL has told them. ``rescue`` is a recovery target: a promotion without a
-    target would ignore the delay, and a pause at the target would keep the locks of the next transaction.
+    ``limits`` are the primary's, as the WAL has told them. ``rescue`` is the time of a rescued copy.
     """
     options = {PARAMETER: settings.name, "archive_mode": "off", "synchronous_standby_names": ""}
     options |= {name: str(max(value, settings.limits.get(name, 0))) for name, value in limits.items()}
     if rescue:
-        target = {"recovery_target_time": rescue, "recovery_target_action": "promote"}
-        return options | ALONE | target | {"hot_standby": "off", "log_destination": "stderr"}
+        return options | ALONE
     if settings.delay_s:
         return options | {"recovery_min_apply_delay": f"{settings.delay_s}s", "primary_conninfo": ""}
     return options
+
+
+def refuse_unreadable(seen: Seen, *, has_control_file: bool) -> None:
+    """Raise ``RestoreRefused`` for a copy that only seems to be missing, because pg_controldata has failed."""
+    if has_control_file and seen.copy.data is None and not seen.copy.half_rewound:
+        what = f"the control file of {seen.instance} can't be read, so the copy can't be compared with the primary"
+        raise RestoreRefused(what, where=seen.node, hint="save what you need, then use --force", code="only-copy")
 
 
 def refuse_loss(seen: Seen, way: Lineage, followed: str | None, forced: str) -> None:

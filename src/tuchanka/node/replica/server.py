@@ -1,8 +1,10 @@
 """Starts, stops and observes the server of a replica, on its machine or by SSH."""
 
 import json
+from contextlib import suppress
 from dataclasses import dataclass, field
 
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres.controldata import least_settings
 from tuchanka.node.postgres.long_work import wait_for_servers
@@ -24,6 +26,7 @@ select json_build_object(
  'limits', (select json_object_agg(name, setting::int) from pg_settings where name ~ '^max_' and vartype = 'integer'),
  'needs_restart', exists (select from pg_settings where pending_restart and source <> 'command line'))
 """  # noqa: S608 - constants
+RUNNING, STOPPED = frozenset({"active", "activating", "deactivating", "reloading"}), frozenset({"inactive", "failed"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,13 +45,20 @@ class ReplicaSeen:
 
 
 async def observe_server(machine: Runner, kept: KeptInstance) -> ReplicaSeen:
-    """Ask the server, and if it gives no answer, systemd."""
-    done = await psql(machine, kept.port, STATE, programs=kept.paths.programs, check=False)
-    if not done.status:
-        return ReplicaSeen(runs=True, **json.loads(skip_to_json(done.stdout)))
-    active = await machine.run(["systemctl", "is-active", "--quiet", *_list_units(kept)], check=False)
+    """Ask the server, and if it gives no answer, systemd. Raise ``DeploymentError`` if neither answers."""
+    with suppress(DeadlineExceeded):
+        done = await psql(machine, kept.port, STATE, programs=kept.paths.programs, check=False)
+        if not done.status and (answer := skip_to_json(done.stdout)):
+            return ReplicaSeen(runs=True, **json.loads(answer))
+    units = _list_units(kept)
+    states = (await machine.run(["systemctl", "is-active", *units], check=False)).stdout.split()
+    if len(states) != len(units) or not {*states} <= RUNNING | STOPPED:
+        what, hint = f"systemd does not tell whether {kept.name} runs", f"check 'systemctl status {units[0]}'"
+        raise DeploymentError(what, where=machine.name, hint=hint, code="state-unknown")
+    if STOPPED.issuperset(states):
+        return ReplicaSeen(runs=False)
     title = await machine.run(["sh", "-c", TITLE.format(data=kept.paths.data)], user="postgres", check=False)
-    return ReplicaSeen(runs=not active.status, streams=not (active.status or title.status))
+    return ReplicaSeen(runs=True, streams=not title.status)
 
 
 async def read_control_file(machine: Runner, kept: KeptInstance) -> str:
@@ -57,9 +67,9 @@ async def read_control_file(machine: Runner, kept: KeptInstance) -> str:
     return (await machine.run(argv, user="postgres")).stdout
 
 
-async def is_outdated(machine: Runner, kept: KeptInstance, seen: ReplicaSeen) -> bool:
+def is_outdated(seen: ReplicaSeen, control: str) -> bool:
     """Say whether the server needs a restart: for a new setting, or because the primary has raised a limit."""
-    needed = least_settings(await read_control_file(machine, kept))
+    needed = least_settings(control)
     return seen.needs_restart or any(value > seen.limits.get(name, value) for name, value in needed.items())
 
 

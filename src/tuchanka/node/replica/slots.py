@@ -18,13 +18,20 @@ select pg_create_physical_replication_slot('{slot}', true) where current_setting
  and not exists (select from pg_replication_slots where slot_name = '{slot}');
 select pg_replication_slot_advance(slot_name, '{received}') from pg_replication_slots where slot_name = '{slot}'
  and restart_lsn < '{received}';
-select 'forced:' || {forced} from pg_stat_replication
+select 'forced:' || {forced} """
+ACCEPTED = """from pg_stat_replication
  where application_name = '{slot}' and flush_lsn is not null and state = 'streaming' and not pg_is_in_recovery()"""
+
+
+async def is_streaming_confirmed(machine: Runner, kept: KeptInstance) -> bool:
+    """Say whether a primary says that it streams to the copy."""
+    query = "select true " + ACCEPTED.format(slot=name_replica(machine.name))
+    return "t" in await together(*(query_server(machine, kept, address, query) for address in kept.others.values()))
 
 
 async def advance_slots(machine: Runner, kept: KeptInstance, received: str) -> str | None:
     """Advance the slots on the nodes that answer; return the mark ``FORCED`` of a primary that the copy follows."""
     forced = select_file(f"'{files.FORCED}'")
-    query = MAINTAIN.format(slot=name_replica(machine.name), received=received, forced=forced)
+    query = (MAINTAIN + ACCEPTED).format(slot=name_replica(machine.name), received=received, forced=forced)
     answers = await together(*(query_server(machine, kept, address, query) for address in kept.others.values()))
     return next((answer.rpartition("forced:")[2] for answer in answers if answer and "forced:" in answer), None)

@@ -1,0 +1,90 @@
+"""Recovers a delayed replica's stopped copy to a time, by a PITR in which that copy takes the place of a backup.
+
+The command line runs this by SSH, so a rescue needs no ``apply`` first.
+"""
+
+import shlex
+
+from tuchanka.base.errors import DeploymentError, InputError
+from tuchanka.base.runner import Runner
+from tuchanka.node.archive import apart
+from tuchanka.node.archive.contents import must_answer
+from tuchanka.node.archive.resolve import resolve_target
+from tuchanka.node.archive.restore import FETCHER, UNATTENDED, Recovered, Recovery
+from tuchanka.node.archive.target import RecoveryPoint, Target
+from tuchanka.node.postgres import pg_ctl
+from tuchanka.node.postgres.controldata import parse_controldata
+from tuchanka.node.postgres.work_state import Note
+from tuchanka.node.postgres.work_unit import Command
+from tuchanka.node.replica import files
+from tuchanka.node.replica.server import read_control_file
+from tuchanka.node.restore.node_state import KeptInstance
+
+PASSED = frozenset({"target-passed", "target-before-backup", "timeline-unreachable"})
+OWN_WAL = "pg_wal"
+"""The label of a copy whose recovery needs no archive."""
+# The first run keeps the control data, because a repeated run may find the recovery ended.
+MARK = '[ -e "$0" ] || { LC_ALL=C "$1/pg_controldata" "${0%/*}" > "$0.new"; sync "$0.new"; mv "$0.new" "$0"; }'
+FLUSH = 'sync "${0%/*}"'
+
+
+def explain_passed(replica: str, instance: str, reached: str) -> InputError:
+    """Return the refusal of a time that the copy has left behind."""
+    hint = f"run 'tuchanka archive restore {instance} --aside --at' for an earlier time"
+    return InputError(f"{instance} has already replayed {reached}", where=replica, hint=hint, code="target-passed")
+
+
+async def resolve_rescue(machine: Runner, kept: KeptInstance, target: Target, note: Note) -> RecoveryPoint:
+    """Find the last commit up to the target: in the archive, or without the archive in the copy's own WAL.
+
+    Raises:
+        InputError: the copy has passed the target, or no commit follows the target.
+        DeploymentError: the WAL up to the target can't be had.
+    """
+    read = ["sh", "-c", '[ ! -e "$0" ] || cat "$0"', f"{kept.paths.data}/{files.UNVERIFIED}"]
+    control = (await machine.run(read, user="postgres")).stdout or await read_control_file(machine, kept)
+    data = parse_controldata(control, where=machine.name)
+    try:
+        await must_answer(machine, machine.name, kept.name)
+    except DeploymentError as error:
+        error.hint = "repeat the command when the archive is back, or read the replica as it is"
+        raise
+    try:
+        return await resolve_target(machine, kept.paths, target, note, copy=data)
+    except (InputError, DeploymentError) as error:
+        if error.code in PASSED:
+            raise explain_passed(machine.name, kept.name, f"WAL after {target}") from error
+        if error.code in {"target-after-archive", "archive-gap"}:
+            error.hint = "choose an earlier time"
+        if error.code == "no-backup":
+            error.what += " that is as old as the replica's copy"
+        raise
+
+
+def choose_recovery_settings(point: RecoveryPoint) -> dict[str, str]:
+    """Return the parameters of the replaying server. Pure."""
+    stop = {"recovery_target": "immediate"} if point.is_end_of_backup else {"recovery_target_lsn": point.position}
+    return {
+        **apart.ALONE,
+        **UNATTENDED,
+        **stop,
+        "restore_command": "false" if point.backup.label == OWN_WAL else f"sh {FETCHER} %f %p",
+        "recovery_min_apply_delay": "0",
+        "recovery_target_timeline": str(point.timeline),
+        "recovery_target_inclusive": "on",
+        "recovery_target_action": "promote",
+    }
+
+
+async def rescue_copy(machine: Runner, kept: KeptInstance, point: RecoveryPoint, note: Note) -> Recovered:
+    """Replay up to the point, verify the result, and stop the server; an interrupted call is continued."""
+    paths, mark = kept.paths, f"{kept.paths.data}/{files.UNVERIFIED}"
+    await machine.run(["sh", "-ec", f"{MARK}; {FLUSH}", mark, paths.programs], user="postgres")
+    recovery = Recovery(machine, paths, kept.name, kept.port, point, paths.log, note)
+    settings = shlex.join(f"--{name}={value}" for name, value in choose_recovery_settings(point).items())
+    async with recovery.resumable():
+        await recovery.replay_with_tablespaces(lambda _: Command(pg_ctl.start_command(paths, settings)))
+        recovered = await recovery.verify()
+        await pg_ctl.stop(machine, paths)
+    await machine.run(["sh", "-ec", f'rm "$0"; {FLUSH}', mark], user="postgres")
+    return recovered
