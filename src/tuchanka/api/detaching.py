@@ -9,7 +9,7 @@ from tuchanka.api.running import run
 from tuchanka.base.errors import InputError
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.manage.operations.up import stop_cluster
-from tuchanka.manage.replicas import handover, promotion, rescue
+from tuchanka.manage.replicas import disaster, handover, promotion, rescue
 from tuchanka.manage.replicas.keepers import read_mark, write_mark
 from tuchanka.manage.replicas.marks import OLD_AUTHORITY
 from tuchanka.node.archive.target import make_target
@@ -30,23 +30,26 @@ Review = Callable[[Detachment], bool]
 """Shows a plan, and says whether it is carried out."""
 
 
-def detach_replica(call: Call, name: str, review: Review, *, is_disaster: bool) -> Detachment:
-    """Move the service to a promotable replica, which becomes a single server."""
+def detach_replica(call: Call, name: str, review: Review, *, is_disaster: bool, force: bool = False) -> Detachment:
+    """Move the service to a replica, which becomes a single server."""
     topology, _ = load_topology(call)
     cluster, replica = topology.find_replica(name)
-    if not (replica.promotable and topology.on_servers):
-        hint = "pass --at for a rescue" if replica.delay_s else "set promotable = true, and run 'tuchanka apply'"
-        raise InputError(
-            "only a promotable replica on servers can take over", where=name, hint=hint, code="unsupported"
-        )
-    servers = run(promotion.open_replica(topology, name))
+    if not topology.on_servers:
+        hint = "a lab supports only --at, for a delayed replica"
+        raise InputError("only a replica on servers can take over", where=name, hint=hint, code="unsupported")
+    disaster.check_successor(replica, is_disaster=is_disaster, force=force)
+    servers = run(promotion.open_replica(topology, name, force=force))
     if servers is None:
         return Detachment(cluster.name, detached=True)
     plan = Detachment(cluster.name, [f"{name}: promote the replica, and leave it as a plain PostgreSQL service"])
     if run(read_mark(servers.machine(name), OLD_AUTHORITY)):
         plan = replace(plan, detached=review(plan))
+    elif is_disaster:
+        with call.frontend.show_progress() as progress, progress.step("inspect", name) as note:
+            plan = replace(plan, losses=run(disaster.check_disaster(servers, name, note, force=force)))
+        plan = _abandon(call, servers, name, plan, review)
     else:
-        plan = _abandon(call, servers, name, plan, review) if is_disaster else _hand_over(call, name, plan, review)
+        plan = _hand_over(call, name, plan, review)
     if plan.detached:
         with call.frontend.show_progress() as progress:
             run(promotion.finish_detach(servers, name, progress))
@@ -67,13 +70,11 @@ def _hand_over(call: Call, name: str, plan: Detachment, review: Review) -> Detac
 
 def _abandon(call: Call, servers: Servers, name: str, plan: Detachment, review: Review) -> Detachment:
     """The lock is on the nodes, so a disaster has none. The nodes may have returned while the question was open."""
-    with call.frontend.show_progress() as progress, progress.step("inspect", name) as note:
-        plan = replace(plan, losses=run(handover.check_disaster(servers, name, note)))
     if not review(plan):
         return plan
     with call.frontend.show_progress() as progress:
         with progress.step("inspect", plan.cluster):
-            nodes = run(handover.refuse_primaries(servers, name))
+            nodes, _ = run(disaster.refuse_primaries(servers, name))
         run(promotion.commit_detach(servers, name, calls_nodes=True))
         for node in nodes:
             run(write_mark(node, SUPERSEDED, name))

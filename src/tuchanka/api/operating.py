@@ -162,7 +162,7 @@ def _run_standalone(
     if not dry_run:
         steps = "; ".join(step.text for step in plan.steps)
         call.frontend.confirm(f"{steps}. The other nodes must be off, or there are two primaries")
-        run(marks.mark_forced_start(deployment, cluster))
+        run(marks.mark_forced_start(deployment, cluster, {other.name for other in cluster.nodes} - {node}))
         with call.frontend.show_progress() as progress:
             run(plan.carry_out(progress))
         call.frontend.inform(
@@ -200,7 +200,7 @@ def confirm_cold_start(call: Call, deployment: Deployment, cluster: Cluster, col
             call.frontend.warn(line)
         loss = "commits that only other nodes have are lost"
         call.frontend.confirm(f"start {cluster.name}, which has no primary, with {cold.choice}: {loss}")
-        run(marks.mark_forced_start(deployment, cluster))
+        run(marks.mark_forced_start(deployment, cluster, cold.away))
 
 
 def report_absent_nodes(call: Call, cluster: Cluster, cold: ColdStart | None) -> None:

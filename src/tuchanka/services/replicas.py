@@ -108,8 +108,9 @@ def render_watch(topology: Topology, node: str, units: Mapping[str, str]) -> dic
         files.WATCH_SETTINGS: json.dumps(asdict(settings), indent=2) + "\n",
         f"{UNITS}/{files.WATCH_UNIT}": WATCH,
     }
-    for unit in units if any(replica.promotable for replica in cluster.replicas) else ():
-        texts[f"{UNITS}/{unit}.d/{DROP_IN}"] = UNLESS_SUPERSEDED + ASK_AT_BOOT * cluster.traits.always_starts_on_boot
+    asks = cluster.traits.always_starts_on_boot and any(replica.promotable for replica in cluster.replicas)
+    for unit in units if any(not replica.delay_s for replica in cluster.replicas) else ():
+        texts[f"{UNITS}/{unit}.d/{DROP_IN}"] = UNLESS_SUPERSEDED + ASK_AT_BOOT * asks
     return {path: File(text) for path, text in texts.items()} | render_program("replica-watch", files.WATCH)
 
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, RestoreRefused
+from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.waiting import paced, wait_until
 from tuchanka.cluster.contract.restore import PlannedStep
 from tuchanka.cluster.contract.stack import find_primary_node
@@ -55,6 +56,11 @@ async def find_silence(machine: Node) -> str:
 async def read_mark(machine: Node, path: str, user: str | None = None) -> str:
     """Return the text of a file without secrets; a missing file is empty."""
     return (await machine.run(["sh", "-c", '[ ! -e "$0" ] || cat "$0"', path], user=user)).stdout.strip()
+
+
+async def has_data_file(machine: Node, paths: InstancePaths, name: str) -> bool:
+    """Say whether the data directory has a file; a directory that can't be listed is an error."""
+    return name in (await machine.run(["ls", paths.data], user="postgres")).stdout.splitlines()
 
 
 async def write_mark(machine: Node, path: str, text: str, user: str | None = None) -> None:

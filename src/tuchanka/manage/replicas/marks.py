@@ -1,6 +1,7 @@
 """The marks that keep a cluster and its replicas from both serving, and a replica from discarding the only copy."""
 
 import uuid
+from collections.abc import Collection
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.waiting import together
@@ -30,20 +31,25 @@ async def list_answering(machines: tuple[Node, ...]) -> list[Node]:
     return [machine for machine, silence in zip(machines, silences, strict=True) if not silence]
 
 
+def list_successors(deployment: Deployment, cluster: Cluster) -> tuple[Node, ...]:
+    """Return the replicas that may take the cluster's place; after a disaster, they need not be promotable."""
+    return tuple(deployment.machine(replica.name) for replica in cluster.replicas if not replica.delay_s)
+
+
 async def permit_start(deployment: Deployment, cluster: Cluster) -> list[str]:
     """Refuse an administrator's start beside a detached replica, and cancel a detach that has not promoted yet.
 
     Return the promotable replicas that do not answer.
     """
-    promotable = tuple(deployment.machine(replica.name) for replica in cluster.replicas if replica.promotable)
-    if not (promotable and deployment.topology.environment.shares_state):
+    successors = list_successors(deployment, cluster)
+    if not (successors and deployment.topology.environment.shares_state):
         return []
     state = await stack_of(cluster).observe(deployment, cluster)
     nodes = [deployment.machine(node.name) for node in state.nodes if not node.silent]
     marked = {*await together(*(read_mark(node, files.SUPERSEDED) for node in nodes))} - {""}
     if not marked and all(instance.writable_primary for instance in state.instances):
         return []
-    answering, own = await list_answering(promotable), authority(deployment.folder, deployment.topology).read_text()
+    answering, own = await list_answering(successors), authority(deployment.folder, deployment.topology).read_text()
     for replica in answering:
         is_detached = await read_mark(replica, OLD_AUTHORITY) == own.strip()
         if is_detached or (replica.name in marked and not await read_mark(replica, files.DETACHING)):
@@ -56,14 +62,21 @@ async def permit_start(deployment: Deployment, cluster: Cluster) -> list[str]:
         raise DeploymentError(what, where=cluster.name, hint=hint, code="superseded")
     for machine in (*nodes, *answering):  # the replica's mark goes last, since it proves that it is not promoted
         await machine.run(["rm", "-f", files.SUPERSEDED, files.DETACHING])
-    return [replica.name for replica in promotable if replica not in answering]
+    silent = {replica.name for replica in successors if replica not in answering}
+    return [replica.name for replica in cluster.replicas if replica.promotable and replica.name in silent]
 
 
-async def mark_forced_start(deployment: Deployment, cluster: Cluster) -> None:
-    """Tell the replicas, also those that return later, that the next timeline may lack acknowledged commits."""
-    token = uuid.uuid4().hex
-    for node in await list_answering(deployment.nodes(cluster)) if cluster.replicas else ():
-        for data in (instance.paths.data for instance in cluster.instances):
+async def mark_forced_start(deployment: Deployment, cluster: Cluster, away: Collection[str]) -> None:
+    """Tell the replicas, also those that return later, that the next timeline may lack acknowledged commits.
+
+    Only the nodes that stay ``away`` may miss the mark. Data that a recovery has set aside may be put back.
+    """
+    if not cluster.replicas:
+        return
+    token, nodes = uuid.uuid4().hex, deployment.nodes(cluster)
+    starting = [node for node in nodes if node.name not in away]
+    for node in starting + await list_answering(tuple(node for node in nodes if node.name in away)):
+        for data in (path for instance in cluster.instances for path in (instance.paths.data, instance.paths.old)):
             if await read_mark(node, f"{data}/PG_VERSION", user="postgres"):
                 await write_mark(node, f"{data}/{files.FORCED}", token, user="postgres")
 

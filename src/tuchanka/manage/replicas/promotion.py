@@ -13,11 +13,10 @@ from tuchanka.machines.systems.releases import read_release
 from tuchanka.machines.systems.system import UNITS
 from tuchanka.manage.leave import removal
 from tuchanka.manage.leave.plain_server import make_plain_server
-from tuchanka.manage.replicas.keepers import read_mark, write_mark
+from tuchanka.manage.replicas.keepers import has_data_file, read_mark, write_mark
 from tuchanka.manage.replicas.marks import DETACHED, HERALD_UNIT, OLD_AUTHORITY
 from tuchanka.node.postgres.long_work import wait_for_servers
 from tuchanka.node.postgres.pg_ctl import WAIT
-from tuchanka.node.postgres.recover import is_standby
 from tuchanka.node.postgres.replicator import WIDEN, trust_file
 from tuchanka.node.replica import files
 from tuchanka.node.replica.server import start_server, stop_server
@@ -52,10 +51,10 @@ sync {DETACHED}/* {UNITS}/multi-user.target.wants
 PROMOTE = 'until "$0" status -s -D "$1" > /dev/null; do sleep 0.2; done; data=$1; shift; "$0" promote -D "$data" "$@"'
 
 
-async def open_replica(topology: Topology, name: str) -> Servers | None:
+async def open_replica(topology: Topology, name: str, *, force: bool = False) -> Servers | None:
     """Return the servers with what the replica knows of its deployment, or ``None`` if its detach is complete.
 
-    No node is asked, since none may be left.
+    No node is asked, since none may be left. With ``force``, the replica need not be promotable.
     """
     cluster, machine = topology.find_replica(name)[0], Servers(topology).machine(name)
     text = await read_mark(machine, UNFINISHED)
@@ -63,12 +62,16 @@ async def open_replica(topology: Topology, name: str) -> Servers | None:
         return None
     text = text or await read_mark(machine, files.SETTINGS)
     settings = files.parse_replica_settings(text) if text else None
-    copies = {kept.name: kept for kept in settings.instances} if settings and settings.is_promotable else {}
+    copies = {kept.name: kept for kept in settings.instances} if settings and not settings.delay_s else {}
     followed = {(kept.name, address) for kept in copies.values() for address in kept.others.values()}
     if not all(any((own.name, str(node.address)) in followed for node in cluster.nodes) for own in cluster.instances):
+        what, hint = "is not installed as a streaming replica of these nodes", "use the topology that it has last got"
+        raise DeploymentError(what, where=name, hint=hint, code="topology-differs")
+    is_promotable = bool(settings and settings.is_promotable)
+    if not (is_promotable or force):
         what, hint = (
-            "is not installed as a promotable replica of these nodes",
-            "use the topology that it has last got",
+            "was installed without promotable = true",
+            "run 'tuchanka apply', or remove that key if the nodes are lost",
         )
         raise DeploymentError(what, where=name, hint=hint, code="topology-differs")
 
@@ -83,7 +86,8 @@ async def open_replica(topology: Topology, name: str) -> Servers | None:
             wal_directory=kept.directories.get("wal"),
         )
 
-    cluster = replace(cluster, instances=tuple(map(locate, cluster.instances)))
+    replicas = (replace(own, promotable=is_promotable) if own.name == name else own for own in cluster.replicas)
+    cluster = replace(cluster, instances=tuple(map(locate, cluster.instances)), replicas=tuple(replicas))
     family = (await read_release(machine)).family or topology.family
     return Servers(replace(topology, clusters=(cluster,), family=family))
 
@@ -132,7 +136,7 @@ async def finish_detach(servers: Servers, name: str, progress: Progress) -> None
 async def _promote(topology: Topology, machine: Node, instance: Instance) -> None:
     paths, kept = instance.paths, describe_copy(topology, instance, machine.name)
     await machine.run(["systemctl", "stop", files.KEEPER.format("*")])
-    if await is_standby(machine, paths):
+    if await has_data_file(machine, paths, "standby.signal"):
         await start_server(machine, kept)
         promote = ["sh", "-c", PROMOTE, f"{paths.programs}/pg_ctl", paths.data, *WAIT]
         await wait_for_servers(machine, promote, [paths.data], what=f"the promotion of {kept.name}", user="postgres")

@@ -62,10 +62,9 @@ async def rescue_replica(deployment: Deployment, name: str, at: datetime, progre
         await machine.run(["systemctl", "stop", *(files.KEEPER.format(kept.name) for kept in copies)])
         await keepers.write_mark(machine, files.RESCUE, format_target(at))
         await machine.run(["rm", "-f", *(files.REQUEST.format(kept.name) for kept in copies)])
-        begun = [kept for kept in copies if await _has_file(machine, kept, files.UNVERIFIED)]
-        untouched = [
-            kept for kept in copies if kept not in begun and await _has_file(machine, kept, "standby.signal")
-        ]
+        begun = [kept for kept in copies if await keepers.has_data_file(machine, kept.paths, files.UNVERIFIED)]
+        standbys = [kept for kept in copies if await keepers.has_data_file(machine, kept.paths, "standby.signal")]
+        untouched = [kept for kept in standbys if kept not in begun]
         for kept in untouched:  # the delay must not run out during the search
             await stop_server(machine, kept)
         try:
@@ -81,10 +80,6 @@ async def rescue_replica(deployment: Deployment, name: str, at: datetime, progre
             await keepers.restart_keeper(machine, instance)
             await keepers.wait_for_keeper(machine, instance, note)
     return results
-
-
-async def _has_file(machine: Node, kept: KeptInstance, name: str) -> bool:
-    return name in (await machine.run(["ls", kept.paths.data], user="postgres")).stdout.splitlines()
 
 
 async def _find_point(

@@ -69,7 +69,7 @@ async def watch_instance(machine: Runner, settings: files.WatchSettings, kept: K
     while True:
         if row := session.ask(POSITION.format(kept.paths.replicator), seconds=EVERY_S):
             for replica in settings.replicas:
-                if replica.is_promotable and f"{replica.address}={files.HERALD}" in row[2].split():
+                if not replica.is_delayed and f"{replica.address}={files.HERALD}" in row[2].split():
                     await step_down(machine, settings, replica.name)
             findings = "".join(await together(*(own.judge(machine, kept, row) for own in watched)))
             with as_postgres():

@@ -28,6 +28,12 @@ def detach(
         str | None,
         typer.Option(metavar="TIME", help="Recover a delayed replica to this time instead.", show_default="none"),
     ] = None,
+    force: Annotated[
+        bool,
+        typer.Option(
+            "--force", help="With --disaster: accept a replica that is not promotable, or is behind the archive."
+        ),
+    ] = False,
     yes: Agreed = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the steps and the loss.")] = False,
 ) -> None:
@@ -40,6 +46,8 @@ def detach(
     call, as_json = call_of(context), settings(context).json
     if disaster and at is not None:
         raise InputError("--disaster and --at exclude each other", hint="omit either", code="conflicting-options")
+    if force and not disaster:
+        raise InputError("--force needs --disaster", hint="omit --force", code="conflicting-options")
 
     def review(plan: Detachment) -> bool:
         for line in (*(f"{number}. {step}" for number, step in enumerate(plan.steps, 1)), *plan.losses):
@@ -51,7 +59,7 @@ def detach(
         return not dry_run
 
     if at is None:
-        done = detach_replica(call, replica, review, is_disaster=disaster)
+        done = detach_replica(call, replica, review, is_disaster=disaster, force=force)
     else:
         done = rescue_replica(call, replica, at, review)
     address = str(load_topology(call)[0].machine(replica).address)

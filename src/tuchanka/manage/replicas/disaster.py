@@ -1,0 +1,179 @@
+"""Before a detach after a disaster: looks for any sign of a primary, and finds out what the promotion loses."""
+
+import asyncio
+import time
+from datetime import UTC, datetime
+
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, InputError
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together, wait_until
+from tuchanka.cluster.deployment.progress import Note
+from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.machines.base import Node
+from tuchanka.manage.replicas.handover import REPLAY_S, wait_for_replay
+from tuchanka.manage.replicas.keepers import read_mark
+from tuchanka.manage.replicas.marks import OLD_AUTHORITY, list_answering, list_successors
+from tuchanka.node.archive import contents
+from tuchanka.node.archive.pgbackrest import Unavailable
+from tuchanka.node.archive.resolve import resolve_target
+from tuchanka.node.archive.target import LATEST
+from tuchanka.node.postgres.controldata import lsn, parse_controldata
+from tuchanka.node.postgres.long_work import psql_long
+from tuchanka.node.postgres.psql import psql
+from tuchanka.node.replica.delayed import read_archive
+from tuchanka.node.replica.rules import has_left
+from tuchanka.node.replica.server import ReplicaSeen, observe_server, read_control_file
+from tuchanka.node.restore.node_state import KeptInstance, ask
+from tuchanka.services.replicas import describe_copy
+from tuchanka.topology.replicas import Replica
+
+SETTLE_S, PUSH_S = 5.0, 10.0
+ROLE = "SHOW in_hot_standby"
+NO_RESPONSE = 2
+"""The status of pg_isready without a server."""
+UNGUARDED = "the old nodes do not wait for this replica, so they start a second primary if they return"
+FROM_ARCHIVE = "recover from the archive (docs/how-to/disaster.md)"
+
+
+def check_successor(replica: Replica, *, is_disaster: bool, force: bool) -> None:
+    """Refuse a replica that may not take over. Pure."""
+    if replica.promotable:
+        return
+    if replica.delay_s:
+        what, hint = "a delayed replica can't take over", f"pass --at for a rescue, or {FROM_ARCHIVE}"
+    elif not is_disaster:
+        what = "is not installed as a promotable replica"
+        hint = "set promotable = true and run 'tuchanka apply'; if the nodes are lost, pass --disaster"
+    elif not force:
+        what, hint = f"is not promotable: {UNGUARDED}", "make sure that they stay off, then add --force"
+    else:
+        return
+    raise InputError(what, where=replica.name, hint=hint, code="unsupported")
+
+
+def _refuse_running(name: str, what: str) -> DeploymentError:
+    hint = "omit --disaster for a detach without a loss, or switch the old nodes off"
+    return DeploymentError(f"the cluster still runs: {what}", where=name, hint=hint, code="primary-running")
+
+
+async def rule_out_primary(machine: Runner, kept: KeptInstance, node: str) -> None:
+    """Raise unless a node has a standby or no server, as seen from a machine. A rejected login shows neither."""
+    if machine.name == node:
+        host, role = kept.paths.sockets, (await psql(machine, kept.port, ROLE, check=False)).stdout.strip()
+    else:
+        host, role = kept.others[node], await ask(machine, kept, node, ROLE)
+    if role == "on":
+        return
+    if role == "off":
+        raise _refuse_running(node, f"a primary of {kept.name} answers")
+    ping = [f"{kept.paths.programs}/pg_isready", f"--host={host}", f"--port={kept.port}"]
+    if (await machine.run(ping, user="postgres", check=False)).status != NO_RESPONSE:
+        what = f"its server of {kept.name} does not tell whether it is a primary"
+        raise DeploymentError(what, where=node, hint="switch that node off", code="state-unknown")
+
+
+async def refuse_primaries(servers: Servers, name: str) -> tuple[list[Node], list[str]]:
+    """Refuse if a primary answers; return the nodes that answer by SSH, and the other replicas that do not."""
+    cluster, replica = servers.topology.find_replica(name)[0], servers.machine(name)
+    others = tuple(other for other in list_successors(servers, cluster) if other.name != name)
+    nodes, rivals = await together(list_answering(servers.nodes(cluster)), list_answering(others))
+    for rival in rivals:
+        if await read_mark(rival, OLD_AUTHORITY):
+            what = f"the detached replica {rival.name} has already taken the cluster's place"
+            raise DeploymentError(what, where=name, hint=f"use {rival.name}", code="superseded")
+    for instance in cluster.instances:
+        kept = describe_copy(servers.topology, instance, name)
+        await together(*(rule_out_primary(node, kept, node.name) for node in nodes if node.name in kept.others))
+        await together(*(rule_out_primary(replica, kept, node) for node in kept.others))
+    return nodes, [other.name for other in others if other not in rivals]
+
+
+async def check_disaster(servers: Servers, name: str, note: Note, *, force: bool) -> list[str]:
+    """Refuse while there is any sign of a primary, and return what the detach loses, or may lose."""
+    topology, replica = servers.topology, servers.machine(name)
+    nodes, silent = await refuse_primaries(servers, name)
+    losses = [f"{node.name} answers, and may have later commits than {name}" for node in nodes]
+    losses += (f"the replica {other} does not answer; make sure that it was not detached" for other in silent)
+    if not topology.find_replica(name)[1].promotable:
+        losses.append(f"{name}: {UNGUARDED}; keep them off")
+    for instance in topology.find_replica(name)[0].instances:
+        kept = describe_copy(topology, instance, name)
+        if topology.archive and instance.archive:
+            doubt = await drain_archive(replica, kept, topology.archive.timeout_s, note, force=force)
+            losses += [f"{kept.name}: {doubt}"] if doubt else []
+        losses.append(describe_loss(kept.name, await _replay_received_wal(replica, kept, note)))
+    return losses
+
+
+async def drain_archive(replica: Runner, kept: KeptInstance, timeout_s: float, note: Note, *, force: bool) -> str:
+    """Replay the archive to its end, and return any doubt. A primary that is cut off archives within ``timeout_s``."""
+    try:
+        newest = (await contents.info(replica, kept.name)).newest
+    except Unavailable as error:
+        return f"the archive can't be read ({error}); it may have later commits, or a primary that still writes"
+    doubt = await _replay_archived_wal(replica, kept, note, force=force)
+    committed_at = (await observe_server(replica, kept)).committed_at
+    quiet_s = max(time.time() - committed_at, 0) if committed_at and not doubt else 0
+    note("waiting to see whether the archive still grows")
+    await asyncio.sleep(timeout_s + PUSH_S - quiet_s)
+    if (await contents.must_answer(replica, replica.name, kept.name)).newest > newest:
+        raise _refuse_running(replica.name, f"the archive of {kept.name} grows")
+    return doubt
+
+
+async def _replay_archived_wal(replica: Runner, kept: KeptInstance, note: Note, *, force: bool) -> str:
+    """Wait until the replica has the archive's last commit. Return a doubt unless that is proven."""
+    try:
+        point = await resolve_target(replica, kept.paths, LATEST, note)
+    except (InputError, DeploymentError) as error:
+        if error.code not in {"no-backup", "timeline-unreachable", "archive-gap"} and not force:
+            error.hint = "repeat the command, or pass --force to give the archived commits up"
+            raise
+        return f"the archive may have later commits, because its end is unknown: {error.what}"
+    note("the replica replays the archived WAL")
+    try:
+        await wait_for_replay(replica, kept, lsn(point.position) + (not point.is_end_of_backup), REPLAY_S)
+    except DeadlineExceeded:
+        cause = f"its replay has stalled ('journalctl -t postgres-{kept.name}')"
+    else:
+        if not await _has_left_archive(replica, kept):
+            return ""
+        cause = "it has replayed WAL that the cluster has abandoned"
+    last = f"{point.kept.time} UTC" if point.kept else f"the backup {point.backup.label}"
+    what = f"the replica lacks archived commits up to {last}, because {cause}"
+    if force:
+        return what
+    hint = f"{FROM_ARCHIVE}, or pass --force to give those commits up"
+    raise DeploymentError(f"{kept.name}: {what}", where=replica.name, hint=hint, code="behind-archive")
+
+
+async def _has_left_archive(replica: Runner, kept: KeptInstance) -> bool:
+    _, way = await read_archive(replica, kept.name)
+    # Only a restartpoint that finds no new checkpoint writes the replay's position to the control file.
+    await psql_long(replica, kept.port, "checkpoint; checkpoint", what=f"the restartpoint of {kept.name}")
+    data = parse_controldata(await read_control_file(replica, kept), where=replica.name)
+    return data.timeline < way.timeline and has_left(way, data.timeline, data.position)
+
+
+async def _replay_received_wal(replica: Runner, kept: KeptInstance, note: Note) -> ReplicaSeen:
+    seen, moved_at = ReplicaSeen(runs=False), time.monotonic()
+
+    async def has_ended() -> bool:
+        nonlocal seen, moved_at
+        before, seen = seen, await observe_server(replica, kept)
+        if seen.replayed != before.replayed:
+            moved_at = time.monotonic()
+        return bool(seen.in_recovery and seen.lacks_wal) and time.monotonic() > moved_at + SETTLE_S
+
+    note("the replica replays its last WAL")
+    what, hint = f"the end of the replay of {kept.name} on {replica.name}", "run 'tuchanka replicas' for the cause"
+    await wait_until(
+        has_ended, deadline_s=REPLAY_S, what=what, remaining=lambda: {kept.name: -lsn(seen.replayed)}, hint=hint
+    )
+    return seen
+
+
+def describe_loss(instance: str, seen: ReplicaSeen) -> str:
+    """Say which commits a promotion loses. Pure."""
+    when = seen.committed_at and f"{datetime.fromtimestamp(seen.committed_at, UTC):%Y-%m-%d %H:%M:%S.%f} UTC, "
+    return f"{instance}: all commits after {when or ''}LSN {seen.replayed} are lost, and so are its logical slots"
