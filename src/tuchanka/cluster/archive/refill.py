@@ -77,9 +77,12 @@ async def plan_total_loss(
                 hint=f"run 'tuchanka restore {cluster.name}' to start from that data, or pass --force to discard it",
                 code="newer-than-archive",
             )
-        point = await resolve_in(deployment, instance, (sources or {}).get(instance.name), LATEST, progress)
+        source = (sources or {}).get(instance.name)
+        point = await resolve_in(deployment, instance, source, LATEST, progress)
         discards = f"the data on {', '.join(left)}" if left else ""
-        planned.append(await _plan(deployment, instance, LATEST, point, point.backup.size, discards))
+        planned.append(
+            await _plan(deployment, instance, LATEST, point, point.backup.size, discards, is_foreign=bool(source))
+        )
     return tuple(planned)
 
 
@@ -272,7 +275,9 @@ async def _plan(
             if not is_alone:
                 newest = max(final.newest_timeline, await _find_newest_timeline(deployment, instance))
                 final = replace(final, newest_timeline=newest)
-            return await refill(machine, paths, instance.port, final, note, keeps_old=is_only and has_space)
+            return await refill(
+                machine, paths, instance.port, final, note, keeps_old=is_only and has_space, is_foreign=is_foreign
+            )
         except TuchankaError as error:
             if discards and not is_at_risk:
                 back = f"to go on with the old data instead, run 'tuchanka restore {cluster.name}'"

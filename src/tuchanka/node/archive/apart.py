@@ -80,6 +80,18 @@ CUT_OFF = """
 set allow_system_table_mods = on;
 update pg_subscription set subenabled = false, subslotname = null;
 """
+# A recovery that may replace production keeps the slots' names. A repeated run finds none enabled, and lists all.
+DISABLE = """
+set default_transaction_read_only = off;
+select string_agg(format('%I in %I', subname, datname), ', ' order by datname, subname)
+  from pg_subscription join pg_database on pg_database.oid = subdbid
+ where subenabled or not exists (select from pg_subscription where subenabled);
+update pg_subscription set subenabled = false where subenabled;
+"""
+DISABLED = (
+    "the subscriptions {} are disabled, because their slots are another deployment's; "
+    "if that deployment is lost, run ALTER SUBSCRIPTION … ENABLE"
+)
 
 # --- The replay: a server whose own folders are all that it can write to
 

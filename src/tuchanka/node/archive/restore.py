@@ -186,12 +186,20 @@ class Recovery:
 
 
 async def refill(
-    machine: Runner, paths: InstancePaths, port: int, point: RecoveryPoint, note: Note, *, keeps_old: bool = False
+    machine: Runner,
+    paths: InstancePaths,
+    port: int,
+    point: RecoveryPoint,
+    note: Note,
+    *,
+    keeps_old: bool = False,
+    is_foreign: bool = False,
 ) -> Recovered:
     """Recover the stopped instance's data to the point, as a stopped standby; an interrupted call is continued.
 
     Until the verification, the data is marked as half changed, so that no cluster starts it. With ``keeps_old``, the
-    old data is set aside instead of overwritten, and is put back if the recovery fails.
+    old data is set aside instead of overwritten, and is put back if the recovery fails. Data that ``is_foreign``
+    is another deployment's, which may still use the slots of its subscriptions, so those subscriptions are disabled.
 
     Raises:
         DeploymentError: the archive can't be read, or the recovery has not ended at the point.
@@ -204,7 +212,7 @@ async def refill(
         await handle(machine, paths, "put-aside")
     is_set_aside = await has_old_data(machine, paths)
     try:
-        recovered = await _recover(machine, paths, port, point, note)
+        recovered = await _recover(machine, paths, port, point, note, is_foreign=is_foreign)
     except (DeploymentError, CommandFailed, DeadlineExceeded):
         if is_set_aside:
             note("putting the old data back")
@@ -245,7 +253,9 @@ async def _stop(machine: Runner, paths: InstancePaths) -> None:
     await pg_ctl.stop(machine, paths, check=False)
 
 
-async def _recover(machine: Runner, paths: InstancePaths, port: int, point: RecoveryPoint, note: Note) -> Recovered:
+async def _recover(
+    machine: Runner, paths: InstancePaths, port: int, point: RecoveryPoint, note: Note, *, is_foreign: bool
+) -> Recovered:
     options = list_options(point)
     if not await resume_restore(machine, paths, options, note):
         await _stop(machine, paths)
@@ -259,8 +269,10 @@ async def _recover(machine: Runner, paths: InstancePaths, port: int, point: Reco
         await recovery.replay_with_tablespaces(lambda _: Command(pg_ctl.start_command(paths, settings)))
         if stale := await mark_stale_tablespaces(machine, paths):
             note(f"{', '.join(stale)} had files of the lost data; repeating the recovery without them")
-            return await _recover(machine, paths, port, point, note)
+            return await _recover(machine, paths, port, point, note, is_foreign=is_foreign)
         recovered = await recovery.verify()
+        if is_foreign and (names := (await psql.psql(machine, port, apart.DISABLE)).stdout.strip()):
+            recovered = Recovered(point, (*recovered.warnings, apart.DISABLED.format(names)))
         await pg_ctl.stop(machine, paths)
     await machine.run(strip_command(paths).argv, stdin=STRIP.encode(), user="postgres")
     return recovered
