@@ -106,7 +106,7 @@ async def check_disaster(servers: Servers, name: str, note: Note, *, force: bool
 
 
 async def drain_archive(replica: Runner, kept: KeptInstance, timeout_s: float, note: Note, *, force: bool) -> str:
-    """Replay the archive to its end, and return any doubt. A primary that is cut off archives within ``timeout_s``."""
+    """Replay the archive to its end, and return any doubt. An isolated primary archives within ``timeout_s``."""
     try:
         newest = (await contents.info(replica, kept.name)).newest
     except Unavailable as error:
