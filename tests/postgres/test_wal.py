@@ -9,11 +9,10 @@ from tuchanka.node.postgres.wal import (
     SEGMENT_BYTES,
     Segment,
     common_redo,
-    end_of_run,
     holds,
     newest_run,
+    parse_checkpoints,
     parse_segment,
-    parse_waldump,
     segment_name,
     segments,
 )
@@ -26,28 +25,26 @@ rmgr: XLOG        len (rec/tot):     30/    30, tx:          0, lsn: 0/03055F38,
 desc: CHECKPOINT_REDO wal_level replica
 rmgr: XLOG        len (rec/tot):    114/   114, tx:          0, lsn: 0/03055F90, prev 0/03055F58, \
 desc: CHECKPOINT_ONLINE redo 0/3055F38; tli 2; prev tli 2; fpw true
-pg_waldump: error: error in WAL record at 0/3056020: invalid record length at 0/3056058: expected at least 24, got 0
 """
 
 
-def test_a_dump_says_the_last_record_and_the_checkpoints():
-    log = parse_waldump(DUMP)
-    assert log.last == "0/3056020"
+def test_a_dump_says_the_checkpoints():
+    log = parse_checkpoints(DUMP)
     assert log.checkpoints == (("0/03000028", "0/3000028"), ("0/03055F90", "0/3055F38"))
-    assert parse_waldump("pg_waldump: error: could not find file") == NO_LOG
+    assert parse_checkpoints("") == NO_LOG
 
 
 def test_a_log_that_begins_with_nothing_before_it():
     record = "lsn: 0/06000028, prev 0/00000000, desc: CHECKPOINT_SHUTDOWN redo 0/6000028; tli 2; prev tli 2"
     assert (
-        parse_waldump(f"rmgr: XLOG        len (rec/tot):    114/   114, tx:          0, {record}").first
+        parse_checkpoints(f"rmgr: XLOG        len (rec/tot):    114/   114, tx:          0, {record}").first
         == "0/06000028"
     )
-    assert not parse_waldump(DUMP).first
+    assert not parse_checkpoints(DUMP).first
 
 
 def test_the_checkpoint_before_the_parting():
-    log = parse_waldump(DUMP)
+    log = parse_checkpoints(DUMP)
     assert common_redo(log, 0x3055F91, 0x3000000) == "0/3055F38"
     assert common_redo(log, 0x3055F90, 0x3000000) == "0/3000028"
     assert common_redo(log, 0x3000028, 0x3000000) is None
@@ -79,11 +76,6 @@ def test_the_run_that_holds_a_position():
 def test_a_quiet_server_s_log_ends_where_the_next_file_would_begin():
     assert holds([Segment(1, 3)], {1}, 3 * 16, 4 * 16, 16)
     assert not holds([Segment(1, 3)], {1}, 3 * 16, 4 * 16 + 1, 16)
-
-
-def test_where_a_run_ends():
-    assert end_of_run([2, 3, 5], 2) == 4
-    assert end_of_run([2, 3, 5], 5) == 6
 
 
 @given(st.sets(st.integers(0, 6)), st.integers(0, 6), st.integers(0, 6))

@@ -20,7 +20,6 @@ def line(rmgr: str, tx: int, said: str) -> str:
 COMMIT = "COMMIT 2026-12-20 20:25:{:02}.803486 UTC"
 STOP = line("XLOG", 0, "CHECKPOINT_SHUTDOWN redo 0/3000028; tli 1; prev tli 1; fpw true")
 INSERT = "INSERT off 12 flags 0x00, blkref #0: rel 1663/5/{} blk 14"
-END = "pg_waldump: error: error in WAL record at 0/3027FC0: invalid record length at 0/3027FE8"
 # Two rows of a table and one of a catalogue, a row that was rolled back, one of a subtransaction.
 WORK = [
     line("Heap", 7, INSERT.format(24576)),
@@ -33,9 +32,9 @@ WORK = [
 ]
 
 
-def count(lines: list[str], *, stopped: int = 0, since: str = "9", end: str = END) -> Tail:
+def count(lines: list[str], *, stopped: int = 0, since: str = "9") -> Tail:
     argv = ["awk", "-v", f"stopped={stopped}", "-v", f"since={since}", COUNT]
-    done = subprocess.run(argv, input="\n".join([*lines, end]), capture_output=True, text=True, check=True)
+    done = subprocess.run(argv, input="\n".join(lines), capture_output=True, text=True, check=True)
     return replace(parse_count(done.stdout), since="" if since == "9" else since)
 
 
@@ -47,19 +46,7 @@ def test_rows_of_committed_transactions_are_counted():
     assert count([]) == NO_TAIL
 
 
-@pytest.mark.parametrize(
-    ("end", "is_cut"),
-    [
-        ("pg_waldump: error: could not find a valid record after 0/3027FE8", False),
-        ('pg_waldump: error: could not find file "000000010000000000000004": No such file or directory', False),
-        ('pg_waldump: error: could not read from file "000000010000000000000003": Input/output error', True),
-        (f'pg_waldump: error: could not open file "000000010000000000000004": Permission denied\n{END}', True),
-        ("sh: 1: pg_waldump: not found", True),
-        ("", True),
-    ],
-)
-def test_a_count_is_complete_only_at_the_end_of_the_wal(end: str, is_cut: bool):
-    assert count(WORK, end=end).cut == is_cut
+def test_no_answer_is_no_count():
     assert parse_count("").cut
 
 
@@ -107,3 +94,9 @@ def test_a_subscription_that_waits_for_the_standby_is_at_most_one_commit_ahead(
 ):
     origins = [{"id": 1, "name": "x", "is_asynchronous": is_asynchronous}]
     assert Tail(origins={1: commits}).describe_confirmed(origins) == text
+
+
+@pytest.mark.parametrize(("is_asynchronous", "is_named"), [(True, True), (None, True), (False, False)])
+def test_unread_wal_may_have_confirmed_commits(is_asynchronous: bool | None, is_named: bool):
+    origins = [{"id": 1, "name": "x", "is_asynchronous": is_asynchronous}]
+    assert bool(Tail(cut=True).describe_confirmed(origins)) == is_named

@@ -9,20 +9,15 @@ from tuchanka.base.runner import Runner
 from tuchanka.base.sizes import size
 from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.discarded_wal import SAVED
+from tuchanka.node.postgres.wal_reader import VERDICT, WalReading, read_wal
 
 READ_S = 3
 """``status`` has to answer soon, so a longer WAL is counted only in part."""
 ACKNOWLEDGED = "COMMIT|PREPARE|ABORT_PREPARED"
 """The WAL records for which a client waits as for a commit."""
-# Arguments: pg_waldump, the directory, the timeline, the position.
-COMMITS = f"""\
-export TZ=UTC LC_ALL=C
-{{ timeout {READ_S} "$1" --path="$2" --timeline="$3" --start="$4" --rmgr=Transaction; echo "end $?"; }} |
-    awk '/desc: ({ACKNOWLEDGED})/ {{ if (!count++) print; last = $0 }}
-        /^end / {{ print last; print count + 0, $2 }}'
-"""
+COUNT = f"""awk '/desc: ({ACKNOWLEDGED})/ {{ if (!count++) print; last = $0 }} /{VERDICT}/ {{ verdict = $0 }}
+    END {{ print last; print count + 0; print verdict }}'"""
 COMMIT = re.compile(rf"lsn: (\w+/\w+),.*desc: (?:{ACKNOWLEDGED}).*? (\d{{4}}-\d\d-\d\d [\d:.]+) UTC")
-TIMED_OUT = "124"
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,20 +42,30 @@ class Loss:
         return f"{least}{self.commits} commit{plural} in {size(self.bytes)} of WAL and {self.seconds:.1f} s"
 
 
-def read_loss(text: str, node: str, directory: str, begin: str) -> Loss | None:
-    """Read what ``COMMITS`` wrote; ``None`` where no commit follows the position ``begin``. Pure."""
-    found = COMMIT.findall(text)
+def read_loss(wal: WalReading, node: str, directory: str, begin: str) -> Loss | None:
+    """Read what ``COUNT`` wrote; ``None`` where no commit follows the position ``begin``. Pure."""
+    found = COMMIT.findall(wal.records)
     if not found:
         return None
-    (_, first), (position, last), (count, status) = found[0], found[-1], text.split()[-2:]
+    (_, first), (position, last), count = found[0], found[-1], wal.records.split()[-1]
     seconds = (datetime.fromisoformat(last) - datetime.fromisoformat(first)).total_seconds()
-    return Loss(node, directory, int(count), lsn(position) - lsn(begin), max(seconds, 0), status != TIMED_OUT)
+    return Loss(node, directory, int(count), lsn(position) - lsn(begin), max(seconds, 0), wal.is_complete)
 
 
 async def count_loss(machine: Runner, paths: InstancePaths, directory: str, timeline: int, begin: str) -> Loss | None:
     """Count the commits of a timeline after a position, in the WAL segments of a directory."""
-    argv = ["sh", "-c", COMMITS, "pg_waldump", f"{paths.programs}/pg_waldump", directory, str(timeline), begin]
-    return read_loss((await machine.run(argv, user="postgres", check=False)).stdout, machine.name, directory, begin)
+    wal = await read_wal(
+        machine,
+        paths,
+        timeline,
+        lsn(begin),
+        "--rmgr=Transaction",
+        through=COUNT,
+        directory=directory,
+        limit_s=READ_S,
+        user="postgres",
+    )
+    return read_loss(wal, machine.name, directory, begin)
 
 
 async def count_saved_losses(machine: Runner, paths: InstancePaths, since: float) -> list[Loss]:

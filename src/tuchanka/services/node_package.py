@@ -17,6 +17,7 @@ HOME = "/usr/lib/tuchanka"
 LINK = f"{HOME}/node/"
 OLD_BUNDLES = tuple(f"{HOME}/{name}/tuchanka/" for name in PROGRAMS)
 SCRIPT_BESIDE = re.compile(r'Path\(__file__\)\.with_name\("([\w.]+)"\)')
+SCRIPT_OF_SIBLING = re.compile(r'Path\(__file__\)\.parents\[1\] / "([\w/]+\.pl)"')
 # Imports are read as text: parsing the monitor's modules would slow down every command that renders files.
 IMPORT = re.compile(r"^ *(?:from (tuchanka[\w.]*) import (\([^)]*\)|.+)|import (tuchanka[\w.]*))", re.MULTILINE)
 FOR_TYPE_CHECKER = re.compile(r"^if TYPE_CHECKING:.*\n(?: .*\n|\n)*", re.MULTILINE)
@@ -41,8 +42,10 @@ def read_node_file(name: str) -> str:
 
 
 def read_module(module: Path) -> dict[str, str]:
-    """Return path → text of a module, and of the scripts that the module reads from beside itself."""
-    scripts = map(module.with_name, SCRIPT_BESIDE.findall(module.read_text(encoding="utf-8")))
+    """Return path → text of a module, and of the scripts that the module reads."""
+    text = module.read_text(encoding="utf-8")
+    scripts = [module.with_name(name) for name in SCRIPT_BESIDE.findall(text)]
+    scripts += [module.parents[1] / path for path in SCRIPT_OF_SIBLING.findall(text)]
     return {str(file.relative_to(SOURCE.parent)): file.read_text(encoding="utf-8") for file in (module, *scripts)}
 
 

@@ -38,6 +38,12 @@ def binaries() -> Path | None:
     return Path(on_path).parent if on_path else None
 
 
+def list_versions() -> list[Path]:
+    """Return ``binaries``, and the directories of further versions that ``MORE_POSTGRESQL`` lists like ``PATH``."""
+    newest, more = binaries(), os.environ.get("MORE_POSTGRESQL", "").split(":")
+    return [newest, *map(Path, filter(None, more))] if newest else []
+
+
 class Server:
     """One server. ``freeze``, ``thaw`` and ``crash`` touch only processes that it started."""
 

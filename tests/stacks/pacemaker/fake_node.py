@@ -65,6 +65,10 @@ class Copy:
         )
 
     @property
+    def verdict(self) -> str:
+        return f"read_wal: end {position_text(self.reached)} {position_text(self.reached + 120)}\n"
+
+    @property
     def files(self) -> str:
         """What ``copy_facts.script`` shows."""
         control = (
@@ -134,9 +138,8 @@ class Copy:
 
     def answer(self, step: Step) -> Answer | None:
         """How the commands end that only look."""
-        if "pg_waldump" in step.what:
-            end = f"error in WAL record at {position_text(self.reached)}: invalid\n"
-            return Completed(0, NO_COMMITS if "awk" in step.what else end, "")
+        if "read-wal" in step.what:
+            return Completed(0, NO_COMMITS * ("awk" in step.what) + self.verdict, "")
         if "pg_controldata" in step.stdin:
             return Completed(0, self.files, "")
         if "crm_mon" in step.stdin:
@@ -381,9 +384,8 @@ class FakeNode:
             "quorumtool -l": f" 2 1 NR {NODE} (local)\n" + is_member * f" 1 1 A,V,NMW {PRIMARY}\n",
             "cpgtool": "sbd:cluster\\x00,5,1\n" + (self.peer in {"primary", "standby"}) * "crmd\\x00,7,1\n",
             "sha256sum": "same  -",
-            "awk -v stopped": NO_COMMITS,
-            "--rmgr=XLOG": "lsn: 0/4000028, CHECKPOINT_ONLINE redo 0/4000028\n"
-            f"error in WAL record at {position_text(self.copy.reached)}: invalid",
+            "awk -v stopped": NO_COMMITS + self.copy.verdict,
+            "--rmgr=XLOG": "lsn: 0/4000028, CHECKPOINT_ONLINE redo 0/4000028\n" + self.copy.verdict,
             "pg_ls_waldir": self.copy.as_superuser,
         }
         return next((output for word, output in outputs.items() if word in command), "")

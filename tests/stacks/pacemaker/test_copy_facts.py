@@ -61,25 +61,23 @@ def test_a_copy_on_a_missing_disk_is_not_taken_for_lost():
 @pytest.mark.parametrize(
     ("own", "earlier", "checkpoints", "scans"),
     [
-        ((2, 5, 6), (3, 4), 2, [(2, 5, 7)]),
-        ((2, 5, 6), (3, 4), 1, [(2, 5, 7), (1, 3, 5)]),
-        ((5,), (), 1, [(2, 5, 6)]),
-        ((8,), (7,), 1, [(2, 8, 9)]),
+        ((2, 5, 6), (3, 4), 2, [(2, 5)]),
+        ((2, 5, 6), (3, 4), 1, [(2, 5), (1, 3)]),
+        ((5,), (), 1, [(2, 5)]),
+        ((8,), (7,), 1, [(2, 8)]),
         ((), (3, 4), 1, []),
     ],
     ids=["two checkpoints", "one checkpoint", "no earlier WAL", "long after the promotion", "no WAL"],
 )
 def test_the_scan_of_the_wal_goes_back_to_a_checkpoint_before_the_promotion(
-    own: tuple[int, ...], earlier: tuple[int, ...], checkpoints: int, scans: list[tuple[int, int, int]]
+    own: tuple[int, ...], earlier: tuple[int, ...], checkpoints: int, scans: list[tuple[int, int]]
 ):
-    """``own`` and ``earlier`` are segments of the timelines 2 and 1; a scan has a timeline and two segments."""
+    """``own`` and ``earlier`` are segments of the timelines 2 and 1; a scan has a timeline and a first segment."""
     machine = answer_with(checkpoints * "lsn: 0/5000100, CHECKPOINT_ONLINE redo 0/5000100\n")
     segments = (*(Segment(2, number) for number in own), *(Segment(1, number) for number in earlier))
     copy = CopySeen(replace(DATA, timeline=2), segments, history={1: FORK})
     log = clock.run(copy_facts.scan_wal(machine, PATHS, copy))
-    found = re.findall(
-        r"--timeline=(\d) --start=0/(\d)0+ --end=0/(\d)0+ --rmgr", " ".join(machine.provider.commands())
-    )
+    found = re.findall(r"pg_wal (\d) 0/(\d)0+ --rmgr", " ".join(machine.provider.commands()))
     assert ([tuple(map(int, scan)) for scan in found], len(log.checkpoints)) == (scans, checkpoints * len(scans))
 
 
@@ -116,7 +114,11 @@ def test_a_former_primarys_wal_is_compared_only_up_to_the_failover():
     ids=["diverged", "behind", "removed WAL", "pg_resetwal", "no data"],
 )
 def test_commits_are_counted_from_the_failover(changes: dict[str, Any], commits: int, since: str, is_cut: bool):
-    tail = clock.run(copy_facts.count_own_commits(answer_with("3|9|0||||"), PATHS, replace(COPY, **changes), PRIMARY))
+    tail = clock.run(
+        copy_facts.count_own_commits(
+            answer_with("3|9|0||||\nread_wal: end 0/1 0/2"), PATHS, replace(COPY, **changes), PRIMARY
+        )
+    )
     assert (tail.commits, tail.since, tail.cut) == (commits, since, is_cut)
 
 
@@ -172,11 +174,22 @@ def test_only_the_datas_disk_needs_a_reserve(location: str, fits: bool):
 
 
 @pytest.mark.parametrize(
-    ("output", "starts"), [("", "4764"), ("error in WAL record at 0/7000028", "4"), ("pg_waldump was killed", "4")]
+    ("verdict", "is_proven"),
+    [
+        ("end 0/5000028 0/5000048", True),
+        ("broken 0/4000028 0/40000A0 0/5000028", True),
+        ("broken 0/4000028 0/40000A0 0/5000048", False),
+        ("end 0/3000028 0/4000000", False),
+        ("empty", False),
+        ("unknown a new error", False),
+        ("", False),
+    ],
 )
-def test_a_last_record_that_pg_waldump_has_not_named_is_sought_from_the_end(output: str, starts: str):
-    machine = answer_with(output)
-    clock.run(
-        copy_facts.scan_wal(machine, PATHS, CopySeen(DATA, tuple(Segment(1, number) for number in range(4, 8))))
+def test_only_proof_lets_a_crashed_primary_pass_for_lagging(verdict: str, is_proven: bool):
+    machine, copy = (
+        answer_with(f"read_wal: {verdict}\n"),
+        replace(COPY, data=replace(DATA, position="0/4000028", redo="0/4000028")),
     )
-    assert "".join(re.findall(r"--start=0/(\d)", " ".join(machine.provider.commands()))) == starts
+    copy = replace(copy, log=clock.run(copy_facts.scan_wal(machine, PATHS, copy)))
+    tail = clock.run(copy_facts.count_own_commits(machine, PATHS, copy, PRIMARY))
+    assert (Seen("shop", "pg1", copy, "pg2", PRIMARY).ends_before(FORK), tail.cut) == (is_proven, not is_proven)

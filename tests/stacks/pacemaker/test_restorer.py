@@ -147,7 +147,7 @@ def test_a_failed_copy_is_explained_and_the_old_data_stays(
 def test_old_data_waits_for_a_standby_that_has_stopped_streaming(node: FakeNode):
     node.join_cluster()
     node.copy = replace(LAGGING, kept=True)
-    node.when("pg_waldump", cure="never")
+    node.when("read-wal", cure="never")
     node.when(5, cure="")
     assert (node.restore(), node.times["drop-old"] >= 5) == (0, True)
 

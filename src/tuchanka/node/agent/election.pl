@@ -81,16 +81,13 @@ sub find_position {
     return $lsn ? ( $timeline, $lsn ) : ();
 }
 
-# Returns the LSN at which pg_waldump(1) finds no more records. Gigabytes of WAL may follow the checkpoint, so the search covers
-# only the last files. Without an end, pg_waldump would wait for the file after a full file.
+# Returns the LSN at which a replay would stop, or nothing. Gigabytes of WAL may follow the checkpoint, so only the last segment
+# is read. Records after a hole do not count, because no promotion would replay them.
 sub find_end_of_wal {
-    my ($timeline) = @_;
-    my ( $start, $limit ) = Server::locate_last_segments($timeline) or return 0;    # the timeline has just begun
-    my @range = ( '--path', $WAL, '--timeline', $timeline, '--start', format_lsn($start), '--end', format_lsn($limit), '--quiet' );
-    my $output = Server::run_program( 5, 'pg_waldump', @range ) =~ s/^.*first record is after.*\n//mr;
-    return $limit if $output eq '';
-    return        if $output =~ /was killed|could not (?:open|read)/;
-    return $output =~ m{.* (?:at|after) ([0-9A-F]+/[0-9A-F]+)}s ? parse_lsn($1) : ();
+    my $wal = Server::read_wal( 5, $_[0], 'last', '--quiet' );
+    return 0           if $wal->{verdict} eq 'empty';    # the timeline has just begun
+    return $wal->{end} if $wal->{verdict} eq 'end' || $wal->{last};
+    return;
 }
 
 1;

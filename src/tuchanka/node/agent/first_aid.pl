@@ -239,9 +239,9 @@ sub find_caught_up_standby {
         last if measure_remaining() < 5;    # the next monitor tries again
         my $conninfo = "$login host=$standby target_session_attrs=any connect_timeout=2";
         my ( undef, $timeline, $lsn ) = split /\|/, Server::query_other_node( $conninfo, 3, 'IDENTIFY_SYSTEM' );
-        next if !$lsn;
-        my $records = Server::run_program( 3, 'pg_waldump', '--path', $WAL, '--timeline', $timeline, '--start', $lsn, '--rmgr', 'Transaction' );
-        return $standby if $records !~ /desc: (?:COMMIT|PREPARE|ABORT_PREPARED)|could not (?:find|open|read) file|was killed/;
+        next if !$lsn || $timeline ne find_newest_timeline();
+        my $wal = Server::read_wal( 3, $timeline, $lsn, '--rmgr=Transaction' );
+        return $standby if $wal->{verdict} eq 'end' && $wal->{records} !~ /desc: (?:COMMIT|PREPARE|ABORT_PREPARED)/;
     }
     return;
 }

@@ -86,8 +86,8 @@ sub is_missing {
     return 0 if ( read_control()->{system} // '' ) ne $system || find_newest_timeline() > $timeline;
     my ($row) = Server::fetch_rows("SELECT $POSITION");
     return 0 if $row && $row->[0] > $checkpoint;
-    my @record = ( '--path', $WAL, '--timeline', $timeline, '--start', format_lsn($checkpoint), '--limit', 1 );
-    return Server::run_program( 3, 'pg_waldump', @record ) !~ /CHECKPOINT_SHUTDOWN/;
+    my ($found) = Server::read_wal( 3, $timeline, format_lsn($checkpoint), '--limit=1' )->{records} =~ /lsn: (\S+),.* CHECKPOINT_SHUTDOWN /;
+    return !$found || parse_lsn($found) != $checkpoint;
 }
 
 1;

@@ -121,13 +121,28 @@ sub read_bytes {
 # The program runs as the server's user, who controls the files and the connection strings that the program reads.
 sub run_program {
     my ( $timeout_s, $name, @arguments ) = @_;
+    return run_command( $timeout_s, '/dev/null', "$BINDIR/$name", @arguments );
+}
+
+sub run_command {
+    my ( $timeout_s, $input, @command ) = @_;
     my ( $uid, $gid, $home ) = ( getpwnam $USER )[ 2, 3, 7 ];
     return "was killed\n" if !defined $uid;
     local @ENV{qw(HOME PGOPTIONS)} = ( $home, $OPTIONS );
     my @as_owner = $> == 0 ? ( 'setpriv', "--reuid=$uid", "--regid=$gid", '--init-groups' ) : ();
-    my $script = 'cd /; timeout --signal=KILL "$@" 2>&1 || [ $? -lt 124 ] || echo was killed';
-    open my $output, '-|', 'sh', '-c', $script, 'sh', $timeout_s, @as_owner, "$BINDIR/$name", @arguments or return "was killed\n";
+    my $script = 'exec < "$0"; cd /; timeout --signal=KILL "$@" 2>&1 || [ $? -lt 124 ] || echo was killed';
+    open my $output, '-|', 'sh', '-c', $script, $input, $timeout_s, @as_owner, @command or return "was killed\n";
     return join '', readline $output;
+}
+
+# Runs read_wal.pl, which describes the other arguments. Returns its records, its verdict, and the LSNs last, end and later.
+sub read_wal {
+    my ( $timeout_s, @arguments ) = @_;
+    my $output = run_command( $timeout_s, find_parent(__FILE__) . '/read_wal.pl', $^X, '-', $BINDIR, $WAL, @arguments );
+    my ( $verdict, $lsns ) = $output =~ m{^read_wal: (end|broken|empty)((?: \w+/\w+)*)\n\z}m;
+    my %reading = ( records => $output, verdict => $verdict // 'unknown' );
+    @reading{qw(last end later)} = map { parse_lsn($_) } split ' ', $lsns // '';
+    return \%reading;
 }
 
 # Returns a setting as the next start would read it, after any messages of postgres(1).

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 FETCHERS = 4
-NO_RECORD = "could not find a valid record after"
+ENDED, UNKNOWN = re.compile(r"read_wal: end (?P<high>\w+)/(?P<low>\w+) "), "read_wal: unknown "
 COMMIT = re.compile(
     r"rmgr: Transaction +len \(rec/tot\): +\d+/ *(?P<length>\d+), tx: +(?P<transaction>\d+), "
     r"lsn: (?P<high>\w+)/(?P<low>\w+), prev \S+ desc: (?P<kind>COMMIT|PREPARE|COMMIT_PREPARED|ABORT_PREPARED) "
@@ -34,10 +34,11 @@ class Request(NamedTuple):
     """Consecutive segments from number ``first`` on, each with its name in the archive and the command that gets it.
 
     The WAL counts up to the LSN ``end``. A commit is wanted unless it is later than ``time`` or ``position``.
+    ``reader`` runs ``read_wal.pl`` with its first argument.
     """
 
     directory: str
-    waldump: str
+    reader: "list[str]"
     segment_bytes: int
     first: int
     files: "list[tuple[str, list[str]]]"
@@ -114,21 +115,11 @@ def fetch_segments(request: Request) -> "tuple[int, str]":
     return numbers.stop, ""
 
 
-def start_waldump(request: Request, number: int, end: int, *options: str) -> "subprocess.Popen[str]":
-    """Start pg_waldump at the first record that begins in a segment; its errors come with its output."""
-    begin = number * request.segment_bytes
-    span = [f"--start={begin >> 32:X}/{begin & 0xFFFFFFFF:X}", f"--end={end >> 32:X}/{end & 0xFFFFFFFF:X}"]
-    return subprocess.Popen(
-        [request.waldump, f"--path={request.directory}", "--timeline=1", *span, *options],
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        encoding="latin-1",
-        env={**os.environ, "TZ": "UTC", "LC_ALL": "C"},
-    )
-
-
 def read_commits(request: Request, end: int) -> "dict[str, Any]":
-    """Return the commits around the limit, and pg_waldump's complaint if the WAL breaks off before either."""
+    """Return the commits around the limit, and the damage if the WAL breaks off before either.
+
+    The next search resumes at the segment of the last whole record, because a record may be cut off at ``end``.
+    """
     last_line = ""
 
     def remember(line: str) -> str:
@@ -136,20 +127,18 @@ def read_commits(request: Request, end: int) -> "dict[str, Any]":
         last_line = line
         return line
 
-    with start_waldump(request, request.first, end, "--rmgr=Transaction") as waldump:
-        found = split_commits(map(remember, waldump.stdout or ()), request.time, request.position)
+    start, bound = (f"{lsn >> 32:X}/{lsn & 0xFFFFFFFF:X}" for lsn in (request.first * request.segment_bytes, end))
+    command = [*request.reader, request.directory, "1", start, f"--end={bound}", "--rmgr=Transaction"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, encoding="latin-1") as reader:
+        found = split_commits(map(remember, reader.stdout or ()), request.time, request.position)
         if found["discarded"]:
-            waldump.kill()
-    is_broken = waldump.returncode and not found["discarded"] and NO_RECORD not in last_line
-    return {**found, "damage": last_line.strip() or "pg_waldump has failed" if is_broken else ""}
-
-
-def find_resumption(request: Request, unread: int, end: int) -> int:
-    """Return the last segment in which a whole record begins; a record that is cut off at ``end`` comes later."""
-    for number in range(unread - 1, request.first, -1):
-        if start_waldump(request, number, end, "--limit=1").communicate()[0].startswith("rmgr:"):
-            return number
-    return request.first
+            reader.kill()
+            return found
+    ended = ENDED.match(last_line)
+    if ended is None:
+        return {**found, "damage": last_line.replace(UNKNOWN, "").strip() or "the reader was interrupted"}
+    last = (int(ended["high"], 16) << 32) + int(ended["low"], 16)
+    return {**found, "resume": max(last // request.segment_bytes, request.first)}
 
 
 def search(request: Request) -> "dict[str, Any]":
@@ -161,13 +150,7 @@ def search(request: Request) -> "dict[str, Any]":
         unread, failure = fetch_segments(request)
         end = min(request.end, unread * request.segment_bytes)
         found = read_commits(request, end) if unread > request.first else {"kept": None, "discarded": None}
-        return {
-            "damage": "",
-            **found,
-            "failure": failure,
-            "unread": unread,
-            "resume": find_resumption(request, unread, end),
-        }
+        return {"damage": "", "resume": request.first, **found, "failure": failure, "unread": unread}
     finally:
         for file in directory.iterdir():
             file.unlink()

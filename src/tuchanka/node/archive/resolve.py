@@ -33,6 +33,7 @@ from tuchanka.node.archive.target import Commit, RecoveryPoint, Target, check_ta
 from tuchanka.node.postgres.controldata import ControlData, lsn, position_text
 from tuchanka.node.postgres.long_work import PYTHON, run_long
 from tuchanka.node.postgres.wal import Segment, segment_name
+from tuchanka.node.postgres.wal_reader import READER
 from tuchanka.node.postgres.work_state import Note, ignore_note
 
 SEARCH = Path(__file__).with_name("commits.py").read_text(encoding="utf-8")
@@ -236,7 +237,7 @@ async def _search_files(wal: ArchivedWal, files: list[ArchivedFile], target: Tar
     instance, archive_id = wal.paths.instance, wal.found.archive_id
     request = commits.Request(
         directory=DIRECTORY,
-        waldump=f"{wal.paths.programs}/pg_waldump",
+        reader=["perl", "-e", READER, wal.paths.programs],
         segment_bytes=wal.found.segment_bytes,
         first=files[0].segment.number,
         files=[(file.name, pgbackrest.segment_command(instance, archive_id, file.name)) for file in files],

@@ -65,14 +65,6 @@ def inherit_segments(found: Iterable[Segment], data: ControlData, history: Mappi
     return [Segment(data.timeline, segment.number) for segment in own]
 
 
-def end_of_run(found: Iterable[int], first: int) -> int:
-    """Return the number of the first segment that is missing from ``first`` on."""
-    numbers = {*found}
-    while first in numbers:
-        first += 1
-    return first
-
-
 def holds(found: Iterable[Segment], lineage: set[int], begin: int, end: int, segment_bytes: int) -> bool:
     """Whether every segment from position ``begin`` to ``end`` (in bytes) is there, on timelines of the lineage.
 
@@ -85,7 +77,7 @@ def holds(found: Iterable[Segment], lineage: set[int], begin: int, end: int, seg
 
 @dataclass(frozen=True, slots=True)
 class Log:
-    """What pg_waldump found: the start of the last readable record (``""``: not known) and the checkpoints.
+    """A copy's WAL: the start of its last valid record (``""``: none was read), and the checkpoints.
 
     ``checkpoints`` are pairs of positions: of the checkpoint's record, and from where its recovery begins. ``first``
     is a record without one before it: initdb writes such a one, and pg_resetwal.
@@ -95,28 +87,25 @@ class Log:
     checkpoints: tuple[tuple[str, str], ...] = ()
     first: str = ""
     is_unread: bool = False
-    """pg_waldump has failed, so the WAL may go further than ``last``."""
+    """The reader has failed, so the WAL may go further than ``last``."""
+    is_gone: bool = False
+    """The WAL of a crashed primary lacks even its last checkpoint, so its pages may have any number of commits."""
+    later: str = ""
+    """A record that follows an invalid record: damage, or writes that a power loss has reordered."""
+
+    def may_hide(self, position: str) -> bool:
+        """Say whether records that were not read may begin at an LSN or later."""
+        return self.is_unread or self.is_gone or (bool(self.later) and lsn(self.later) >= lsn(position))
 
 
 NO_LOG = Log()
-WALDUMP_FAILED = "could not (read from|open) file|pg_waldump was killed"
-# An option of pg_waldump, and the filter that leaves the input of ``parse_waldump``.
-CHECKPOINTS = "--rmgr=XLOG", f"grep -E 'CHECKPOINT_|error in WAL|{WALDUMP_FAILED}'"
-FIRST_RECORD = "--limit=1", "grep CHECKPOINT_"
-LAST_RECORD = "", f"sed -nE '/{WALDUMP_FAILED}/p; /^rmgr/h; ${{x; s/, prev .*//; s/.* lsn: /last record at /p}}'"
 
 
-def parse_waldump(text: str) -> Log:
-    """Read the checkpoint records and the last line of pg_waldump's output and errors.
-
-    It names the last good record when it comes to the end of the log, as an error. That record's start is all that
-    is needed: records begin where others end, so it is either before a parting of timelines or behind it.
-    """
-    end = re.search(r"(?:error in WAL|last) record at ([0-9A-F]+/[0-9A-F]+)", text)
-    found = re.findall(r"lsn: ([0-9A-F]+/[0-9A-F]+).*CHECKPOINT_(?:ONLINE|SHUTDOWN) redo ([0-9A-F]+/[0-9A-F]+)", text)
-    first = re.search(r"lsn: ([0-9A-F]+/[0-9A-F]+), prev 0/0+,", text)
-    checkpoints, is_unread = tuple((record, redo) for record, redo in found), bool(re.search(WALDUMP_FAILED, text))
-    return Log(end[1] if end else "", checkpoints, first[1] if first else "", is_unread)
+def parse_checkpoints(records: str) -> Log:
+    """Return the checkpoints among pg_waldump's lines."""
+    found = re.findall(r"lsn: (\w+/\w+).*CHECKPOINT_(?:ONLINE|SHUTDOWN) redo (\w+/\w+)", records)
+    first = re.search(r"lsn: (\w+/\w+), prev 0/0+,", records)
+    return Log(checkpoints=tuple(found), first=first[1] if first else "")
 
 
 def common_redo(log: Log, diverged: int, oldest: int) -> str | None:

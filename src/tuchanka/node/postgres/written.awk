@@ -1,11 +1,10 @@
-# Counts the commits in the output of pg_waldump, and the rows that they changed. Variables: stopped (0 or 1), since.
+# Counts the commits in the output of read_wal.pl, and the rows that they changed. Variables: stopped (0 or 1), since.
 # PREPARE and ROLLBACK PREPARED are acknowledged like commits, and count as such. The last field has the number of
 # commits of each replication origin, such as a subscription.
 # Rows count when their transaction commits. Relations below OID 16384 are catalogs, and do not count.
-# pg_waldump reports the end of the WAL as an invalid record, or as a missing file; the messages are those of xlogreader.c.
-/error in WAL record at|could not find (a valid record after|file)/ { has_ended = 1 }
-/could not (read|open)/ && !/No such file/ { has_failed = 1 }
+# The verdict of the reader stays the last line.
 {
+    verdict = $0
     at = index($0, "desc: "); if (!at) next
     said = substr($0, at + 6); split(said, word, " "); did = word[1]; sub(/[+].*/, "", did)
     match($0, /tx: *[0-9]+/); tx = substr($0, RSTART + 3, RLENGTH - 3) + 0
@@ -33,7 +32,7 @@ did ~ /^(COMMIT|PREPARE|ABORT_PREPARED)/ && match(said, /[0-9][0-9][0-9][0-9]-[0
     last = time
 }
 END {
-    if (has_failed || !has_ended) print "the end of the WAL was not reached"
     for (origin in origins) counts = counts " " origin ":" origins[origin]
     printf "%d|%d|%d|%s|%s|%s|%s\n", commits, changed, again, restarted, after, last, counts
+    print verdict
 }

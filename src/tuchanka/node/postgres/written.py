@@ -9,7 +9,8 @@ from typing import Any
 
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
-from tuchanka.node.postgres.long_work import run_long
+from tuchanka.node.postgres.controldata import lsn
+from tuchanka.node.postgres.wal_reader import read_wal
 
 WENT_ON_S = 60.0
 """A lost primary takes writes until it is fenced. One that does for so long after the failover is a second one."""
@@ -18,7 +19,6 @@ BRIEF_S = 10.0
 # what is written beside it: no commit fits in between.
 STOPPED_BYTES = 200
 COUNT = Path(__file__).with_name("written.awk").read_text(encoding="utf-8")
-UNREAD = "the end of the WAL was not reached"
 OWN_SUBSCRIPTION = "^tuchanka_move(_[0-9]+)?$"
 """A move's subscriptions. A move copies again after a failover, and its cutover waits for the standby."""
 ORIGINS = f"""(select coalesce(json_agg(json_build_object('id', roident::bigint,
@@ -55,6 +55,9 @@ class Tail:
         A worker that waits for the standby is at most one commit ahead of it. More commits prove that the worker
         did not wait, even if the subscription has been corrected since.
         """
+        unsafe = [origin["name"] for origin in origins if origin["is_asynchronous"] is not False]
+        if self.cut and unsafe:
+            return f"an unknown number of commits of {' and '.join(unsafe)}"
         counts = ((self.origins.get(origin["id"], 0), origin) for origin in origins)
         return " and ".join(
             f"{count} commit{'s' * (count != 1)} of {origin['name']}"
@@ -94,14 +97,12 @@ def _seconds(begin: str, end: str) -> float:
 
 
 def parse_count(text: str) -> Tail:
-    """Read what ``COUNT`` prints. Unless pg_waldump has come to the end of the WAL, the count is incomplete."""
+    """Read the count that ``COUNT`` prints."""
     found = re.search(r"^(\d+)\|(\d+)\|(\d+)\|([^|\n]*)\|([^|\n]*)\|([^|\n]*)\|(.*)$", text, re.MULTILINE)
     if not found:
         return Tail(cut=True)
     origins = {int(origin): int(count) for origin, count in re.findall(r"(\d+):(\d+)", found[7])}
-    return Tail(
-        int(found[1]), int(found[2]), int(found[3]), found[4], found[5], found[6], "", UNREAD in text, origins
-    )
+    return Tail(int(found[1]), int(found[2]), int(found[3]), found[4], found[5], found[6], origins=origins)
 
 
 async def written_after(
@@ -113,12 +114,7 @@ async def written_after(
     known.
     """
     # A logical message is dumped in one line, and mawk takes seconds for a line of some megabytes.
-    script = (
-        f"TZ=UTC LC_ALL=C {paths.programs}/pg_waldump --path={paths.data}/pg_wal --timeline={timeline} "
-        f"--start={position} 2>&1 | LC_ALL=C sed -E '/^rmgr: LogicalMessage/ {{/pg_waldump: /!d}}' | "
-        f"LC_ALL=C awk -v stopped={int(stopped)} -v since='{since or 9}' '{COUNT}'"
-    )
-    done = await run_long(
-        machine, ["sh", "-c", script, "count"], what="the count of the commits in the WAL", check=False
-    )
-    return replace(parse_count(done.stdout), since=since)
+    count = f"sed '/^rmgr: LogicalMessage/d' | awk -v stopped={int(stopped)} -v since='{since or 9}' '{COUNT}'"
+    wal = await read_wal(machine, paths, timeline, lsn(position), through=count)
+    tail = parse_count(wal.records)
+    return replace(tail, since=since, cut=tail.cut or not wal.is_complete)

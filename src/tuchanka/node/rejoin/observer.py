@@ -142,7 +142,7 @@ class Observer:
                 self._stamps[kept.name] = stamp
             if self.copies[kept.name].log.is_unread:
                 del self.copies[kept.name]
-                raise TuchankaError(f"pg_waldump can't read the WAL of {kept.name}")
+                raise TuchankaError(f"the WAL of {kept.name} can't be read")
         usable = {
             name: copy for name, copy in self.copies.items() if copy.data and not (copy.half_rewound or copy.stray)
         }

@@ -17,19 +17,16 @@ from tuchanka.node.postgres.copy_space import estimate_wal
 from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.pg_ctl import runs
 from tuchanka.node.postgres.wal import (
-    CHECKPOINTS,
-    FIRST_RECORD,
-    LAST_RECORD,
     NO_LOG,
     Log,
     Segment,
     common_redo,
-    end_of_run,
     newest_run,
-    parse_waldump,
+    parse_checkpoints,
     segment_name,
     segments,
 )
+from tuchanka.node.postgres.wal_reader import VERDICT, read_wal
 from tuchanka.node.postgres.written import NO_TAIL, STOPPED_BYTES, Tail, written_after
 from tuchanka.node.restore.facts import Capabilities, CopySeen, PrimarySeen, Room, Seen
 from tuchanka.node.restore.pair_marks import KEEPER, parse_marks
@@ -134,33 +131,31 @@ async def inspect_copy(machine: Runner, paths: InstancePaths) -> CopySeen:
 
 
 async def scan_wal(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log:
-    """Read the newest timeline's records from the last checkpoint on; an empty WAL where that isn't possible.
+    """Read the newest timeline's records from the last checkpoint on.
 
     The first checkpoint after a promotion takes minutes. Until then, pg_rewind begins on an earlier timeline.
     """
     data = seen.data
     ours = sorted(segment.number for segment in seen.segments if data and segment.timeline == data.timeline)
-    if data is None or not ours:
+    if data is None:
         return NO_LOG
+    if not ours:
+        return Log(is_gone=data.crashed)
     size = data.segment_bytes
-    run = newest_run(seen.segments, data.timeline, lsn(data.position), size)
+    run = newest_run(seen.segments, data.timeline, lsn(data.position) - 1, size)
     oldest = run.number if run else ours[0]
     first = max(oldest, lsn(data.redo) // size) if run else oldest
-    # Without an end pg_waldump waits for the next file, for 5 s, where the last one is full.
-    begin, end = first * size, end_of_run(ours, first) * size
-    log, span = await _dump_wal(machine, paths, data.timeline, begin, end), size
-    # pg_waldump names the last record only in its complaint about what follows, so not if the last file is full.
-    while not (log.last or log.is_unread) and span < 2 * (end - begin):
-        tail = await _dump_wal(machine, paths, data.timeline, max(end - span, begin), end, LAST_RECORD)
-        log, span = replace(log, last=tail.last, is_unread=tail.is_unread), 2 * span
+    log = await _read_checkpoints(machine, paths, data.timeline, first * size, "--rmgr=XLOG")
+    log = replace(log, is_gone=data.crashed and lsn(log.last or "0/0") < lsn(data.redo))
     if oldest < first:
-        head = await _dump_wal(machine, paths, data.timeline, oldest * size, first * size, FIRST_RECORD)
+        head = await _read_checkpoints(machine, paths, data.timeline, oldest * size, "--limit=1")
         return replace(log, first=head.first)
     for timeline, left in sorted(seen.history.items(), reverse=True):
         if len(log.checkpoints) > 1 or lsn(left) // size < first:  # the last checkpoint may have diverged
             break
         if run := newest_run(seen.segments, timeline, first * size - 1, size):
-            earlier = await _dump_wal(machine, paths, timeline, run.number * size, first * size)
+            end = f"--end={position_text(first * size)}"
+            earlier = await _read_checkpoints(machine, paths, timeline, run.number * size, "--rmgr=XLOG", end)
             log, first = replace(log, checkpoints=earlier.checkpoints + log.checkpoints), run.number
     return log
 
@@ -179,17 +174,10 @@ def _find_fork(copy: CopySeen, primary: PrimarySeen) -> str | None:
     return primary.history.get(copy.data.timeline, copy.history.get(primary.timeline)) if copy.data else None
 
 
-async def _dump_wal(
-    machine: Runner, paths: InstancePaths, timeline: int, begin: int, end: int, wanted: tuple[str, str] = CHECKPOINTS
-) -> Log:
-    option, selection = wanted
-    command = (
-        f"{{ LC_ALL=C {paths.programs}/pg_waldump --path={paths.data}/pg_wal --timeline={timeline} "
-        f"--start={position_text(begin)} --end={position_text(end)} {option} 2>&1; "
-        f"[ $? -le 1 ] || echo pg_waldump was killed; }} | LC_ALL=C {selection}"
-    )
-    done = await run_long(machine, ["sh", "-c", command], what="the scan of the WAL", check=False)
-    return parse_waldump(done.stdout)
+async def _read_checkpoints(machine: Runner, paths: InstancePaths, timeline: int, start: int, *options: str) -> Log:
+    wal = await read_wal(machine, paths, timeline, start, *options, through=f"grep -aE 'CHECKPOINT_|{VERDICT}'")
+    last, later = (position_text(position) if position else "" for position in (wal.last, wal.later))
+    return replace(parse_checkpoints(wal.records), last=last, later=later, is_unread=bool(wal.failure))
 
 
 async def has_other_wal(
@@ -238,8 +226,10 @@ async def count_own_commits(machine: Runner, paths: InstancePaths, copy: CopySee
         return Tail(cut=True)
     left = _find_fork(copy, primary)
     reached = max(lsn(data.position) if data else 0, lsn(copy.log.last or "0/0"))
-    if data is None or left is None or reached < lsn(left):
+    if data is None or left is None:
         return NO_TAIL
+    if reached < lsn(left):
+        return Tail(cut=copy.log.may_hide(left))
     # Who was given a new WAL by pg_resetwal was stopped for that, and had no failover to explain what came later.
     reset = lsn(copy.log.first or "0/0") > lsn(left)
     stops = (lsn(record) for record, redo in copy.log.checkpoints if lsn(record) == lsn(redo))
@@ -248,7 +238,7 @@ async def count_own_commits(machine: Runner, paths: InstancePaths, copy: CopySee
     since = later[0] if later and not reset else ""
     begin = find_readable_start(copy.segments, data, lsn(left), reached)
     tail = await written_after(machine, paths, data.timeline, position_text(begin), stopped=stopped, since=since)
-    return replace(tail, cut=tail.cut or (begin > lsn(left) and not reset))
+    return replace(tail, cut=tail.cut or copy.log.is_gone or (begin > lsn(left) and not reset))
 
 
 def find_readable_start(found: Iterable[Segment], data: ControlData, position: int, reached: int) -> int:

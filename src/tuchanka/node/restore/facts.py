@@ -159,7 +159,9 @@ class Seen:
         return self.copy.data is not None and len({self.copy.data.system, self.source.system} - {""}) > 1
 
     def ends_before(self, position: str) -> bool:
-        """Say whether the copy has no record from an LSN on; ``log.last`` is the start of its last record."""
+        """Say whether the copy is proven to have no record from an LSN on."""
+        if self.copy.log.may_hide(position):
+            return False
         return lsn(self.reached) <= lsn(position) and lsn(self.copy.log.last or "0/0") < lsn(position)
 
 

@@ -34,8 +34,10 @@ def choose(seen: Seen, capabilities: Capabilities = ALL_CAPABILITIES) -> MethodC
         return _choose_for_unrelated(seen, data, capabilities)
     if seen.ends_before(diverged):
         return _choose_for_lagging(seen, data, diverged, capabilities)
-    if data.timeline == seen.source.timeline:
-        return _choose_source(seen, data, f"its WAL ends at {seen.reached}, which the primary has not reached")
+    is_hidden = seen.copy.log.may_hide(diverged) and lsn(seen.reached) <= lsn(diverged)
+    if is_hidden or data.timeline == seen.source.timeline:
+        rest = "as far as it can be read" if is_hidden else "which the primary has not reached"
+        return _choose_source(seen, data, f"its WAL ends at {seen.reached}, {rest}")
     return _choose_for_diverged(seen, data, diverged, capabilities)
 
 
@@ -290,6 +292,8 @@ def check_unattended(seen: Seen, choice: MethodChoice, capabilities: Capabilitie
         what = f"has {confirmed} that the primary lacks, and that the publisher may not send again"
     elif has_commits and (needed is None or seen.source.standbys < needed):
         what = f"has {seen.tail.words} that the primary lacks, and that may have been acknowledged"
+    elif copy.log.is_unread and not copy.half_rewound:
+        what = "has WAL that can't be read"
     elif choice.method == "base-backup" and copy.room.too_small_for_both:
         what = "needs a new copy, which does not fit beside the old data"
     else:

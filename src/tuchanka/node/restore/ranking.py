@@ -48,6 +48,16 @@ class Found:
         """Orders copies by their WAL: a standby's last record ends where its primary's next record begins."""
         return (*self.reached, lsn(self.log.last or "0/0"))
 
+    def may_be_ahead_of(self, other: "Found") -> bool:
+        """Say whether WAL that can't be read may go beyond the other copy's.
+
+        A hole within the last segment does not count: a power loss leaves such holes in WAL that was never flushed.
+        """
+        if self.data is None or not self.log.later:
+            return self.log.is_unread
+        later, last, segment_bytes = lsn(self.log.later), lsn(self.log.last or "0/0"), self.data.segment_bytes
+        return later // segment_bytes > last // segment_bytes and (self.data.timeline, later) > other.reached
+
     def is_reset_past(self, other: "Found") -> bool:
         """Say whether pg_resetwal has moved this copy past the end of the other copy's WAL."""
         timeline, end = other.reached
@@ -146,7 +156,7 @@ def rank_copies(instance: str, copies: Mapping[str, Found], home: str, *, is_pai
 
     best = max(copies, key=weigh)
     first = copies[best]
-    is_unread = not first.marks.must_lead and any(copy.log.is_unread for copy in copies.values())
+    is_unread = not first.marks.must_lead and any(copy.may_be_ahead_of(first) for copy in copies.values())
     if disputes:
         why = "it was in service last"
     elif first.marks.must_lead:
@@ -208,7 +218,7 @@ def _compare(copy: Found, first: Found) -> str:
     (timeline, position), (best_timeline, best_position) = copy.reached, first.reached
     if copy.away:
         return f"can't be reached, and may have taken over{first.written and f' since {first.written}'}"
-    if copy.data is None or copy.log.is_unread:
+    if copy.data is None or copy.may_be_ahead_of(first):
         return "has WAL that can't be read, and may be ahead" if copy.data else "has no data that can be trusted"
     if copy.is_reset_past(first):
         return f"had its WAL reset to {copy.log.first} by pg_resetwal, and was last written at {copy.written}"

@@ -17,8 +17,7 @@ from tests.patience import HANGS_S
 SOURCES = Path(tuchanka.node.__file__).with_name("agent")
 SHUT_DOWN, IN_RECOVERY, IN_PRODUCTION = 1, 5, 6
 PROGRAMS = {
-    **dict.fromkeys(("logger", "journalctl", "pg_isready", "ip"), ""),
-    "pg_waldump": "echo invalid record length at 0/64",
+    **dict.fromkeys(("logger", "journalctl", "pg_isready", "pg_waldump", "ip"), ""),
     "pg_ctl": "case $* in promote*) cp promoted data/global/pg_control; rm data/standby.signal;; esac",
     "crm_attribute": "case $* in *--query*) cat score;; *--update=*) for w; do :; done; echo ${w#*=} > score;; esac",
     "attrd_updater": 'echo "value=\\"$(cat peer-lsn)\\""',
@@ -45,6 +44,7 @@ class Node:
     def __init__(self, home: Path) -> None:
         self.home, self.folder = home, home / "resource.d/tuchanka"
         install_agent(self.folder)
+        (self.folder / "read_wal.pl").write_text(r'print "read_wal: end 0/28 0/64\n";')
         for name, script in PROGRAMS.items():
             self.imitate(name, script)
         texts = {"data/PG_VERSION": "17\n", "data/standby.signal": "", "score": "0\n", "peer-lsn": "1#100"}

@@ -280,16 +280,14 @@ def test_a_write_that_ends_in_time_is_not_called_late(server: Server):
 
 
 COMMIT = "rmgr: Transaction len (rec/tot): 46/46, tx: 725, lsn: 0/40, prev 0/30, desc: COMMIT 2026-12-20"
-GONE = 'pg_waldump: error: could not find file "000000010000000000000001": No such file or directory'
+ENDS, GONE = "read_wal: end 0/0 0/30", "read_wal: unknown 000000010000000000000001 is missing"
 
 
 @pytest.mark.parametrize(
     ("standbys", "log", "role", "status"),
     [
-        pytest.param(
-            "192.0.2.1\n", "pg_waldump: error: could not find a valid record after 0/30", "", 4, id="has all"
-        ),
-        pytest.param("192.0.2.1\n", COMMIT, "", GOES_ON, id="lacks a commit"),
+        pytest.param("192.0.2.1\n", ENDS, "", 4, id="has all"),
+        pytest.param("192.0.2.1\n", f"{COMMIT}\n{ENDS}", "", GOES_ON, id="lacks a commit"),
         pytest.param("192.0.2.1\n", GONE, "", GOES_ON, id="lacks whole files"),
         pytest.param("", "", "", GOES_ON, id="no standby"),
         pytest.param("192.0.2.1\n", "", "standby", GOES_ON, id="a standby itself"),
@@ -301,8 +299,9 @@ def test_a_primary_that_recovers_for_long_makes_way_for_a_standby_that_has_every
     server.is_("starting", "in production")
     (server.home / "krogan.successors").write_text(standbys)
     (server.home / "silence").write_text("7721485648324258665|1|0/30|\n")  # what psql says: IDENTIFY_SYSTEM
-    (server.home / "pg_waldump").write_text(f"#!/bin/sh\necho '{log}'\nexit 1\n")
-    (server.home / "pg_waldump").chmod(0o755)
+    (server.home / "read_wal.pl").write_text(f"print '{log}\n';")
+    (server.data / "pg_wal").mkdir()
+    (server.data / "pg_wal/000000010000000000000001").touch()
     if role:
         (server.data / "standby.signal").touch()
     with subprocess.Popen([server.sleeper, "100"], cwd=server.data) as postmaster:

@@ -33,18 +33,13 @@ table clear_position => { acts => 'system()' },
     [ 'no position needs no process',       '=',                      read_attribute => '' ];
 
 sub has { return ( 'Server::fetch_rows' => list( @_ ? [@_] : () ) ) }
-sub segment { return ( "data/pg_wal/00000002000000000000000$_[0]" => pack 'x8 Q', 16 * ( $_[1] // $_[0] ) ) }
-my %files = ( control( 5, 40 ), ( map { segment($_) } 2 .. 4 ), 'Server::run_program' => 'invalid record at 0/40' );
-$files{'Server::run_as_owner'} = sub { $_[0]->() };
-table find_position => { %files, acts => 'Server::run_program()' },
+sub reads { return ( 'Server::run_command' => "read_wal: $_[0]\n" ) }
+table find_position => { control( 5, 40 ), 'data/pg_wal/000000020000000000000004' => '', reads('end 0/28 0/40'), acts => 'Server::run_command' },
     [ 'received WAL counts',                  '= 2 60', has( 60, 50 ) ],
     [ 'and so does WAL from the archive',     '= 2 50', has( 48, 50 ) ],
     [ 'and WAL that is still to be replayed', '*, = 2 64', has( '', 50 ) ],
-    [ 'only the last two files are read',     '*--start 0/30 --end 0/50*, = 2 64', has() ],
-    [ 'a recycled file is not among them',    '*--start 0/30 --end 0/50*, = 2 64', has(), segment( 5, 1 ) ],
-    [ 'nor is a file before a gap',           '*--start 0/60 --end 0/70*, = 2 64', has(), segment(6) ],
-    [ 'the last file may be full',            '*, = 2 80', has(), 'Server::run_program' => "first record is after 0/30, at 0/38\n" ],
-    [ 'a new timeline may have no WAL yet',   '= 3 50', has( '', 50 ), 'data/pg_wal/000000030000000000000004' => "\0" x 16 ],
-    [ 'unread WAL is unknown',                '*, =', has(), 'Server::run_program' => 'was killed' ],
-    [ 'even if some of it has been replayed', '*, =', has( '', 50 ), 'Server::run_program' => 'was killed' ],
+    [ 'WAL after a hole does not count',      '*, = 2 64', has(), reads('broken 0/28 0/40 0/80') ],
+    [ 'a new timeline may have no WAL yet',   '*, = 2 50', has( '', 50 ), reads('empty') ],
+    [ 'unread WAL is unknown',                '*, =', has(), reads('broken 0/0 0/28 0/80') ],
+    [ 'even if some of it has been replayed', '*, =', has( '', 50 ), reads('unknown an error at 0/40') ],
     [ 'a rival needs the shutdown checkpoint', '= 1 41', control( 1, 40 ) ];

@@ -93,10 +93,13 @@ table give_way => { find_caught_up_standby => 'b', ping_server => 1, kill_server
     [ 'not while its processes survive',  'kill_server, = 0', kill_server => 0 ],
     [ 'not after its recovery',           '= 0', ping_server => 0 ];
 
-table find_caught_up_standby => { before => \&begin, 'run/db.successors' => "b\n", 'Server::read_setting' => '', 'Server::run_program' => [ '7|1|0/A|', '' ] },
+my %asked = ( 'run/db.successors' => "b\n", 'Server::read_setting' => '', 'Server::run_program' => '7|1|0/A|', find_newest_timeline => 1 );
+table find_caught_up_standby => { before => \&begin, %asked, 'Server::run_command' => "read_wal: end 0/0 0/A\n" },
     [ 'the standby has every commit',     '= b' ],
-    [ 'the standby lacks a commit',       '=', 'Server::run_program' => [ '7|1|0/A|', 'desc: COMMIT' ] ],
-    [ 'the WAL is not read in time',      '=', 'Server::run_program' => [ '7|1|0/A|', 'was killed' ] ],
+    [ 'the standby lacks a commit',       '=', 'Server::run_command' => "desc: COMMIT\nread_wal: end 0/A 0/B\n" ],
+    [ 'the standby lacks a timeline',     '=', find_newest_timeline  => 2 ],
+    [ 'the WAL is damaged',               '=', 'Server::run_command' => "read_wal: broken 0/0 0/A 0/F\n" ],
+    [ 'the WAL is not read in time',      '=', 'Server::run_command' => 'was killed' ],
     [ 'the standby does not answer',      '=', 'Server::run_program' => '' ],
     [ 'the monitor has no time left',     '=', meta_timeout => 3000 ];
 

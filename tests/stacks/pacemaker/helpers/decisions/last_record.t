@@ -25,10 +25,11 @@ table check_promotion => { query_announced_record => '7-1-200', is_missing => 1,
     [ 'a standby with the record agrees',     '=, -last_records/db', @noted, is_missing => 0 ],
     [ 'an administrator overrides',           '=, -last_records/db', @noted, read_score => 100_000 ];
 
-table is_missing => { args => ['7-1-200'], 'Server::fetch_rows' => list( [200] ), 'Server::run_program' => '' },
+table is_missing => { args => ['7-1-200'], 'Server::fetch_rows' => list( [200] ), 'Server::run_command' => '' },
     [ 'the WAL ends before the record',   '= 1' ],
     [ 'the record was received',          '= 0', 'Server::fetch_rows' => list( [320] ) ],
-    [ 'the files have the record',        '=',   'Server::fetch_rows' => list(), 'Server::run_program' => 'CHECKPOINT_SHUTDOWN' ],
+    [ 'the files have the record',        '=',   'Server::fetch_rows' => list(), 'Server::run_command' => 'lsn: 0/C8, CHECKPOINT_SHUTDOWN redo' ],
+    [ 'another checkpoint does not count', '= 1', 'Server::run_command' => 'lsn: 0/A0, CHECKPOINT_SHUTDOWN redo' ],
     [ 'the record is of another system',  '= 0', args => ['8-1-200'] ],
     [ 'the record is of an old timeline', '= 0', 'data/pg_wal/000000020000000000000001' => '' ];
 
