@@ -16,6 +16,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+from tests.long.lane import LogKeeper
 from tests.long.record import Recorder
 from tests.patience import HANGS_S
 
@@ -32,7 +33,9 @@ gc.disable()  # what the collection of the tests makes stays to the end
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "alone: needs the whole host; the runner starts no other test beside it")
     config.pluginmanager.register(Recorder(ROOT))
+    config.pluginmanager.register(LogKeeper())
 
 
 def pytest_sessionstart() -> None:

@@ -9,7 +9,7 @@ stamp=.venv/.tuchanka-stamp # "hash groups checkout": what .venv was last made f
 give_back() {
     [ "$(id -u)" = 0 ] && [ "$(owner)" != 0 ] || return 0
     # shellcheck disable=SC2046 # no name in the checkout has a space
-    for made in .venv site .mypy_cache .ruff_cache .hypothesis $(find benchmarks src tests -name __pycache__ -prune); do
+    for made in .venv out site .mypy_cache .ruff_cache .hypothesis $(find benchmarks src tests -name __pycache__ -prune); do
         [ ! -e "$made" ] || chown -hR "$(stat -c %u:%g "$root")" "$made"
     done
 }

@@ -1,1 +1,1 @@
-"""The long tests: the record of their runs, their shards, and the command that runs a shard."""
+"""The long tests: the record of their runs, when a pass expires, and the runner."""

@@ -6,7 +6,7 @@ import re
 import shutil
 import subprocess
 import time
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from dataclasses import astuple, dataclass, fields
 from datetime import UTC, datetime
 from enum import StrEnum
@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.long.fingerprints import Sources
 from tests.patience import HANGS_S
 
 RECORD = Path("tests/long/record.tsv")
@@ -48,27 +49,39 @@ class Result:
     ended: str
     own_s: int
     shared_s: int
+    fingerprint: str = ""
+    """The hash of the files that the test depended on."""
 
 
 HEADER = "\t".join(field.name for field in fields(Result))
 
 
-def read_record(root: Path) -> dict[str, Result]:
-    """Return each test's newest result; a merge may have left several."""
-    rows = (line.split("\t") for line in (root / RECORD).read_text().splitlines() if line != HEADER)
-    results = (
-        Result(test, Outcome(outcome), commit, ended, int(own_s), int(shared_s))
-        for test, outcome, commit, ended, own_s, shared_s in rows
-    )
+def parse_results(text: str) -> list[Result]:
+    rows = (line.split("\t") for line in text.splitlines() if not line.startswith("test\t"))
+    return [
+        Result(test, Outcome(outcome), commit, ended, int(own_s), int(shared_s), *fingerprint)
+        for test, outcome, commit, ended, own_s, shared_s, *fingerprint in rows
+    ]
+
+
+def keep_newest(results: Iterable[Result]) -> dict[str, Result]:
     return {result.test: result for result in sorted(results, key=lambda result: result.ended)}
 
 
-def record_result(root: Path, result: Result) -> None:
-    """Replace a test's result. The file is written in place, so that it keeps its owner under sudo."""
+def read_record(root: Path) -> dict[str, Result]:
+    """Return each test's newest result; a merge may have left several."""
+    with (root / RECORD).open() as file:
+        fcntl.flock(file, fcntl.LOCK_SH)
+        return keep_newest(parse_results(file.read()))
+
+
+def record_results(root: Path, *new: Result) -> None:
+    """Replace the tests' results. The file is written in place, so that it keeps its owner under sudo."""
     with (root / RECORD).open("r+") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
-        results = read_record(root) | {result.test: result}
-        lines = ("\t".join(map(str, astuple(results[test]))) for test in sorted(results))
+        results = keep_newest(parse_results(file.read())) | keep_newest(new)
+        lines = ("\t".join(map(str, astuple(results[test]))).rstrip() for test in sorted(results))
+        file.seek(0)
         file.write("\n".join([HEADER, *lines, ""]))
         file.truncate()
 
@@ -81,6 +94,21 @@ def ask_git(root: Path, *words: str) -> str:
     return subprocess.run(
         command, cwd=root, capture_output=True, text=True, timeout=HANGS_S, check=False
     ).stdout.strip()
+
+
+def list_files(root: Path) -> list[str]:
+    """Return the files that git tracks, and the new ones that tests may use."""
+    new = ask_git(root, "ls-files", "-z", "--others", "--exclude-standard", "src", "tests", "examples", "docs")
+    return sorted({path for path in (ask_git(root, "ls-files", "-z") + new).split("\0") if (root / path).is_file()})
+
+
+def read_sources(root: Path) -> Sources:
+    return Sources({path: (root / path).read_bytes() for path in list_files(root)})
+
+
+def compute_fingerprints(root: Path, files: Iterable[str]) -> dict[str, str]:
+    sources = read_sources(root)
+    return {file: sources.compute_fingerprint(file) for file in set(files)}
 
 
 def name_commit(root: Path) -> str:
@@ -108,6 +136,7 @@ class Recorder:
     def __init__(self, root: Path) -> None:
         self.root = root
         self.commit = ""
+        self.sources = Sources({})
         self.files: set[Path] = set()
         self.file = root
         self.outcomes: list[Outcome] = []
@@ -117,7 +146,7 @@ class Recorder:
         if not session.config.getoption("setuponly"):
             self.files = {item.path for item in session.items if item.get_closest_marker("long")}
         if self.files:
-            self.commit = name_commit(self.root)
+            self.commit, self.sources = name_commit(self.root), read_sources(self.root)
 
     def restart(self, file: Path) -> None:
         self.file, self.outcomes, self.began, self.shared_s = file, [], time.monotonic(), 0.0
@@ -132,7 +161,9 @@ class Recorder:
             own_s, shared_s = round(time.monotonic() - self.began - self.shared_s), round(self.shared_s)
             ended = datetime.now(UTC).isoformat(timespec="milliseconds")
             if outcome is not Outcome.SKIPPED or os.geteuid() == 0:  # a skip for lack of root says nothing
-                record_result(self.root, Result(item.nodeid, outcome, self.commit, ended, own_s, shared_s))
+                fingerprint = self.sources.compute_fingerprint(item.nodeid.partition("::")[0])
+                result = Result(item.nodeid, outcome, self.commit, ended, own_s, shared_s, fingerprint)
+                record_results(self.root, result)
             self.restart(item.path)
         return handled
 

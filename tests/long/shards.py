@@ -3,7 +3,7 @@
 import tomllib
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from itertools import filterfalse
 from pathlib import Path
@@ -14,7 +14,7 @@ SHARD_S = 15 * 60
 CORE, CORE_S = "core", 90 * 60
 """The tests that decide on a release, and the time that they may take."""
 VMS = "vms"
-"""The group of emulated virtual machines, which has no time limit and is not in the rotation."""
+"""The group of emulated virtual machines, which has no time limit and is in no numbered shard."""
 SETTINGS = tomllib.loads(Path(__file__).with_name("shards.toml").read_text())
 
 Record = Mapping[str, Result]
@@ -28,7 +28,8 @@ class Case:
     setup: str = ""
     is_long: bool = True
     builds_on_earlier: bool = False
-    uses_session_lab: bool = False
+    is_alone: bool = False
+    position: int = 0
 
     @property
     def file(self) -> str:
@@ -45,13 +46,22 @@ def find_pattern(test: str, patterns: Iterable[str]) -> str | None:
     return next((pattern for pattern in patterns if fnmatchcase(test, f"tests/{pattern}*")), None)
 
 
-def form_series(cases: Iterable[Case]) -> list[Series]:
-    """Group the long tests with the earlier tests that they build on, long or not."""
+def is_named(case: Case, name: str) -> bool:
+    """Return whether a name is the test's id, its function, its file or one of its directories."""
+    return case.test == name or case.test.startswith((f"{name}[", f"{name}::", f"{name.rstrip('/')}/"))
+
+
+def form_series(cases: Iterable[Case], names: Sequence[str] = ()) -> list[Series]:
+    """Group the named tests, or else the long tests, with the earlier tests that they build on."""
+
+    def is_wanted(case: Case) -> bool:
+        return any(is_named(case, name) for name in names) if names else case.is_long
+
     groups: dict[str, list[Case]] = {}
     for case in cases:
         groups.setdefault(case.setup if case.builds_on_earlier else case.test, []).append(case)
     for group in groups.values():
-        while group and not group[-1].is_long:
+        while group and not is_wanted(group[-1]):
             group.pop()
     return [tuple(group) for group in groups.values() if group]
 
@@ -70,11 +80,13 @@ def sum_seconds(shard: Shard, record: Record) -> int:
     total_s, setups = 0, dict[str, int]()
     for case in list_long(shard):
         shared_s, own_s = SETTINGS["estimates"][find_pattern(case.test, SETTINGS["estimates"])]
-        if is_done(case, record):
+        if is_done(case, record) and record[case.test].outcome is not Outcome.SKIPPED:
             own_s = record[case.test].own_s
             # Only the first user of a setup has waited for it.
             waits = (result.shared_s for test, result in record.items() if test.startswith(case.file))
             shared_s = max(waits) or shared_s
+        elif case.test in record:
+            own_s = max(own_s, record[case.test].own_s)
         total_s += own_s
         if case.setup:
             setups[case.setup] = max(setups.get(case.setup, 0), shared_s)
@@ -97,43 +109,44 @@ def pack(every: Iterable[Series], record: Record, limit_s: float = SHARD_S) -> l
                 break
         else:
             shards.append(part)
-    # The session's lab runs until pytest ends, and would take processors from the labs of later tests.
-    return [sorted(shard, key=lambda series: (series[0].uses_session_lab, series[0].file)) for shard in shards]
+    return shards
+
+
+def needs_vms(series: Series) -> bool:
+    return series[0].test.startswith(f"tests/real/{VMS}/")
 
 
 def is_core(series: Series) -> bool:
     return any(find_pattern(case.test, SETTINGS[CORE]) for case in series)
 
 
-def list_rotating(every: Sequence[Series]) -> list[Series]:
+def list_numbered(every: Sequence[Series]) -> list[Series]:
     """Return the series without virtual machines, those about data first."""
     order = [*SETTINGS["data"], None]
-    rotating = (series for series in every if not find_pattern(series[0].test, [f"real/{VMS}/"]))
-    return sorted(rotating, key=lambda series: order.index(find_pattern(series[0].test, SETTINGS["data"])))
+    ordinary = filterfalse(needs_vms, every)
+    return sorted(ordinary, key=lambda series: order.index(find_pattern(series[0].test, SETTINGS["data"])))
 
 
 def make_shards(every: Sequence[Series], record: Record) -> dict[str, Shard]:
     """Return the shards by their numbers, those of the core first, followed by the virtual machines."""
-    rotating = list_rotating(every)
-    packed = pack(filter(is_core, rotating), record) + pack(filterfalse(is_core, rotating), record)
+    ordinary = list_numbered(every)
+    packed = pack(filter(is_core, ordinary), record) + pack(filterfalse(is_core, ordinary), record)
     numbered = {str(number): shard for number, shard in enumerate(packed, 1)}
-    return numbered | {VMS: [series for series in every if series not in rotating]}
+    return numbered | {VMS: list(filter(needs_vms, every))}
 
 
-def choose_next(every: Sequence[Series], record: Record, limit_s: float) -> Shard:
-    """Return tests that have never run, or else tests that have failed, for at most so long."""
-    fitting = [series for series in list_rotating(every) if sum_seconds([series], record) <= limit_s]
-    pending = [series for series in fitting if not all(is_done(case, record) for case in list_long([series]))]
-    new = [series for series in pending if any(case.test not in record for case in list_long([series]))]
-    return next(iter(pack(new or pending, record, limit_s)), [])
+def explains_failure(shard: Shard, results: Record) -> bool:
+    """Return whether the results cover all of a shard's tests, and have a failure among them."""
+    if not all(series[-1].test in results for series in shard):
+        return False
+    return any(results[case.test].outcome.is_failure for case in list_long(shard) if case.test in results)
 
 
-def choose_by_commit(shards: Mapping[str, Shard], commit: str) -> str:
-    """Give half of all commits a shard of the core, and the others one of the remaining shards."""
-    number, wants_core = divmod(int(commit, 16), 2)
-    numbered = [name for name in shards if name != VMS]
-    choices = [name for name in numbered if is_core(shards[name][0]) == bool(wants_core)] or numbered
-    return choices[number % len(choices)]
+def combine_tries(first: Result | None, last: Result) -> Result:
+    """Return what to record for a test that may have failed earlier in the same run."""
+    if first is None or not first.outcome.is_failure or last.outcome.is_failure:
+        return last
+    return replace(last, outcome=Outcome.FLAKY) if last.outcome is Outcome.PASSED else first
 
 
 def list_retries(shard: Shard, results: Record) -> list[Series]:
@@ -162,11 +175,11 @@ def format_table(shards: Mapping[str, Shard], record: Record) -> str:
             case.file.replace("/test_", "/").removeprefix("tests/").removesuffix(".py") for case in cases
         )
         lines.append(f"| {name} | {minutes} | {tests} | {commits} | {', '.join(files)} |")
-    rotating = [shard for name, shard in shards.items() if name != VMS]
-    done = [is_done(case, record) for shard in rotating for case in list_long(shard)]
-    hours = f"{sum(sum_seconds(shard, record) for shard in rotating) / 3600:.1f} hours"
+    ordinary = [shard for name, shard in shards.items() if name != VMS]
+    done = [is_done(case, record) for shard in ordinary for case in list_long(shard)]
+    hours = f"{sum(sum_seconds(shard, record) for shard in ordinary) / 3600:.1f} hours"
     if not all(done):
         hours += f" (estimated); {done.count(False)} of their {len(done)} tests have yet to pass"
-    core_s = sum_seconds([series for shard in rotating for series in shard if is_core(series)], record)
+    core_s = sum_seconds([series for shard in ordinary for series in shard if is_core(series)], record)
     core = f"The core takes {core_s / 60:.0f} of at most {CORE_S // 60} minutes."
     return "\n".join([*lines, "", f"The numbered shards take {hours}.", core])

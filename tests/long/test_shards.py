@@ -1,70 +1,24 @@
-"""Shards, the record and the second try, on made-up tests."""
+"""Shards, the order of expired tests, and lanes, on made-up tests."""
 
-import shutil
-import sys
-from pathlib import Path
+from dataclasses import replace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.conftest import ROOT, run
-from tests.long import shards
-from tests.long.__main__ import run_shard
-from tests.long.record import HEADER, RECORD, Outcome, Result, name_commit, read_record
+from tests.conftest import ROOT
+from tests.long import schedule, shards
+from tests.long.record import Outcome, Result
+from tests.long.schedule import Job
 from tests.long.shards import SETTINGS, SHARD_S, Case
 
-CONFTEST = """
-from tests.long.record import Recorder
-def pytest_configure(config):
-    config.addinivalue_line("markers", "long")
-    config.pluginmanager.register(Recorder(config.rootpath))
-"""
-SAMPLES = """
-from pathlib import Path
-import pytest
-long = pytest.mark.long
 
-def count_runs(name):
-    with open(name, "a") as file:
-        file.write("x")
-    return len(Path(name).read_text())
-
-@pytest.fixture(scope="module", params="ab")
-def bed(): pass
-def test_first(bed): pass
-@long
-def test_second(bed): pass
-def test_third(bed): pass
-@long
-def test_flaky(): assert count_runs("flaky") == 2
-@long
-def test_broken(): assert not count_runs("broken")
-@long
-def test_data():
-    lost = 2 - count_runs("data")
-    assert lost == 0
-@long
-def test_split(): assert count_runs("split") == 2, "two primaries"
-def test_short(): assert not count_runs("short")
-"""
+def make_result(test: str, own_s: int = 60, shared_s: int = 0, **changes: object) -> dict[str, Result]:
+    return {test: replace(Result(test, Outcome.PASSED, "abc", "2026-01-31", own_s, shared_s, "old"), **changes)}
 
 
-def make_result(
-    test: str, own_s: int = 60, shared_s: int = 0, outcome: Outcome = Outcome.PASSED
-) -> dict[str, Result]:
-    return {test: Result(test, outcome, "abc", "2026", own_s, shared_s)}
-
-
-@pytest.fixture
-def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    shutil.copytree(ROOT / "tests/long", tmp_path / "tests/long", ignore=shutil.ignore_patterns("test_*"))
-    shutil.copy(ROOT / "tests/patience.py", tmp_path / "tests")
-    files = {"pytest.ini": "", "tests/__init__.py": "", "tests/conftest.py": CONFTEST, "tests/test_it.py": SAMPLES}
-    for name, text in (files | {str(RECORD): f"{HEADER}\n"}).items():
-        (tmp_path / name).write_text(text)
-    return tmp_path
+def make_job(seconds: int, *, is_alone: bool = False) -> Job:
+    return Job([(Case("tests/a", is_alone=is_alone),)], seconds)
 
 
 @given(st.lists(st.tuples(st.sampled_from(["", "a", "b"]), st.integers(0, SHARD_S - 300)), max_size=30))
@@ -84,27 +38,61 @@ def test_a_shared_setup_counts_once_in_each_shard_that_needs_it():
     assert (shards.sum_seconds([first, second], record), shards.sum_seconds([second], record)) == (330, 320)
 
 
-def test_data_comes_first_and_virtual_machines_never_rotate():
+def test_data_comes_first_and_virtual_machines_are_in_no_numbered_shard():
     tests = ["tests/real/vms/test_a.py", "tests/real/test_admin.py", "tests/real/test_restore.py"]
     vms, other, data = every = shards.form_series(map(Case, tests))
     made = shards.make_shards(every, make_result(tests[2], SHARD_S))
     assert made == {"1": [data], "2": [other], "vms": [vms]}
-    assert {shards.choose_by_commit(made, f"{commit:x}") for commit in range(20)} == {"1", "2"}
 
 
-def test_the_core_has_the_first_shards_and_half_of_all_commits():
+def test_the_core_has_the_first_shards():
     tests = [*(f"tests/real/test_{name}.py" for name in "abc"), "tests/real/test_pair.py"]
     record = {test: make_result(test, SHARD_S)[test] for test in tests}
     made = shards.make_shards(shards.form_series(map(Case, tests)), record)
     assert made["1"] == [(Case(tests[3]),)]
-    assert sorted(shards.choose_by_commit(made, f"{commit:x}") for commit in range(6)) == [*"111234"]
 
 
-def test_a_run_resumes_with_new_tests_and_then_with_failed_tests():
-    _, failed, new = every = shards.form_series(Case(f"tests/{name}") for name in "abc")
-    record = make_result("tests/a") | make_result("tests/b", outcome=Outcome.FAILED)
-    assert shards.choose_next(every, record, SHARD_S) == [new]
-    assert shards.choose_next(every, record | make_result("tests/c"), SHARD_S) == [failed]
+def test_tests_are_due_by_their_standing_and_then_by_age_and_danger():
+    expected = {
+        "tests/repaired": {"outcome": Outcome.UNSAFE},
+        "tests/new": None,
+        "tests/ancient": {"ended": "2026-01-01", "fingerprint": ""},
+        "tests/real/test_pair.py": {"ended": "2026-01-29"},
+        "tests/real/test_restore.py": {"ended": "2026-01-28"},
+        "tests/harmless": {"ended": "2026-01-27"},
+        "tests/broken": {"outcome": Outcome.FAILED, "fingerprint": "now"},
+        "tests/skipped": {"outcome": Outcome.SKIPPED, "fingerprint": "now"},
+    }
+    tests = expected | {"tests/current": {"fingerprint": "now"}}
+    record = {test: make_result(test, **changes)[test] for test, changes in tests.items() if changes}
+    due = schedule.list_due(shards.form_series(map(Case, sorted(tests))), record, dict.fromkeys(tests, "now"))
+    assert [case.test for (case,) in due] == list(expected)
+
+
+def test_a_job_shares_one_setup_and_keeps_the_order_of_its_file():
+    first, second, apart = ((Case(f"tests/a::{n}", setup, position=n),) for n, setup in enumerate("aab"))
+    assert [job.shard for job in schedule.form_jobs([second, apart, first], {})] == [[first, second], [apart]]
+
+
+@pytest.mark.parametrize(
+    ("lanes", "longest_s", "taken"), [(1, 0, [9, 5]), (2, 0, [9, 8, 5]), (1, 30, [30]), (2, 30, [30, 20, 9])]
+)
+def test_only_the_most_urgent_job_extends_the_time(lanes: int, longest_s: int, taken: list[int]):
+    jobs = schedule.fit_jobs(map(make_job, [99, 30, 20, 9, 8, 5]), lanes, 15, longest_s)
+    assert [job.seconds for job in jobs] == taken
+
+
+def test_nothing_runs_beside_a_job_that_needs_the_host():
+    usual, alone = make_job(10), make_job(5, is_alone=True)
+    others = [], [usual], [usual, usual], [alone]
+    assert [schedule.can_start(usual, running, 2) for running in others] == [True, True, False, False]
+    assert [schedule.can_start(alone, running, 2) for running in others] == [True, False, False, False]
+    assert schedule.predict_seconds([usual, alone, usual], 2) == 15
+
+
+def test_a_skipped_second_try_does_not_replace_a_failure():
+    failed = make_result("a", outcome=Outcome.FAILED)["a"]
+    assert shards.combine_tries(failed, replace(failed, outcome=Outcome.SKIPPED)) == failed
 
 
 def test_the_table_marks_estimates_and_names_a_commit_only_for_a_whole_shard():
@@ -122,44 +110,3 @@ def test_each_pattern_names_a_file():
         for pattern in SETTINGS[key]
     }
     assert {start for start in patterns if all(shards.find_pattern(file, [start]) is None for file in files)} == set()
-
-
-def test_the_newest_result_counts_after_a_merge(project: Path):
-    (project / RECORD).write_text(f"{HEADER}\na\tfailed\tc\t2027\t1\t0\na\tpassed\tb\t2026\t1\t0\n")
-    assert read_record(project)["a"].outcome is Outcome.FAILED
-
-
-@pytest.mark.skipif(not shutil.which("git"), reason="needs git")
-def test_changed_code_is_not_recorded_as_its_commit(project: Path):
-    for words in ("init -b main", "add .", "-c user.name=a -c user.email=a@example.com commit --no-gpg-sign -m a"):
-        run("git", *words.split(), cwd=project)
-    commit = run("git", "rev-parse", "HEAD", cwd=project)[:8]
-    (project / RECORD).write_text("")
-    assert name_commit(project) == commit
-    (project / "tests/test_it.py").write_text("")
-    assert name_commit(project) == f"{commit}+"
-
-
-@pytest.mark.slow
-def test_a_long_test_follows_the_tests_that_it_builds_on(project: Path):
-    heading, *tests = run(sys.executable, "-m", "tests.long", "list", "1", cwd=project).splitlines()
-    assert heading.startswith("shard 1 of 1: 6 long tests")
-    names = " ".join(test.partition("::test_")[2] for test in tests)
-    assert names == "first[a] second[a] first[b] second[b] flaky broken data split"
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("name", "runs", "outcome"),
-    [("flaky", 2, "flaky"), ("broken", 2, "failed"), ("data", 1, "unsafe"), ("split", 1, "unsafe")],
-)
-def test_only_a_harmless_failure_gets_a_second_try(project: Path, name: str, runs: int, outcome: str):
-    test = f"tests/test_it.py::test_{name}"
-    assert run_shard(project, [(Case(test),)]) == (outcome == "flaky")
-    assert (len((project / name).read_text()), read_record(project)[test].outcome) == (runs, outcome)
-
-
-@pytest.mark.slow
-def test_a_flaky_test_does_not_hide_the_failure_of_a_short_test(project: Path):
-    short, second, flaky = (f"tests/test_it.py::test_{name}" for name in ("short", "second[a]", "flaky"))
-    assert not run_shard(project, [(Case(short, is_long=False), Case(second)), (Case(flaky),)])

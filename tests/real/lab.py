@@ -15,6 +15,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
+from tests.long.lane import keep_logs_if_failing, make_lab_folder
 from tests.patience import HANGS_S
 from tests.real import forks
 from tests.real.leftovers import leftovers, pids
@@ -294,6 +295,7 @@ class RealLab:
     def destroy(self) -> None:
         """Take the lab away; nothing of it may be left."""
         self.stop_commands()
+        keep_logs_if_failing(self.folder)
         self.run("destroy", "--yes")
         left = leftovers(self.folder)
         assert left == [], left
@@ -323,8 +325,7 @@ L = TypeVar("L", bound=RealLab)
 @contextmanager
 def new_lab(kind: type[L] = RealLab) -> Iterator[L]:  # type: ignore[assignment]
     """Give a lab with an empty folder; it is destroyed at the end, whatever happened."""
-    DEFAULT_ROOT.mkdir(parents=True, exist_ok=True)
-    lab = kind(Path(tempfile.mkdtemp(prefix="test-", dir=DEFAULT_ROOT)))
+    lab = kind(make_lab_folder())
     try:
         yield lab
     finally:

@@ -34,7 +34,7 @@ def leftovers(folder: Path) -> list[str]:
 
 def _loops(folder: Path) -> list[str]:
     """Return the files of the lab that a loop device still holds."""
-    held = [file.read_text().strip() for file in Path("/sys/block").glob("loop*/loop/backing_file")]
+    held = [read(device / "loop/backing_file").strip() for device in Path("/sys/block").glob("loop*")]
     return [file for file in held if file.startswith(f"{folder}/")]
 
 
@@ -61,7 +61,7 @@ def pids() -> Iterator[Path]:
 def read(file: Path) -> str:
     try:
         return file.read_text(errors="replace")
-    except OSError:  # the process has just ended
+    except OSError:  # the process or the device has just gone
         return ""
 
 

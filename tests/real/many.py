@@ -3,12 +3,12 @@
 import contextlib
 import json
 import sys
-import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from tests.long.lane import make_lab_folder
 from tests.real.lab import RealLab, wait_for
 from tuchanka.cluster.deployment.folder import DEFAULT_ROOT
 from tuchanka.services.heartbeat import DATABASE, USER
@@ -126,8 +126,7 @@ class ManyLab(RealLab):
 @contextmanager
 def many_lab(topology: Path | None = None, *chosen: str) -> Iterator[ManyLab]:
     """Give a lab with an empty folder; it is destroyed at the end, whatever happened."""
-    DEFAULT_ROOT.mkdir(parents=True, exist_ok=True)
-    lab = ManyLab(Path(tempfile.mkdtemp(prefix="test-", dir=DEFAULT_ROOT)), topology, *chosen)
+    lab = ManyLab(make_lab_folder(), topology, *chosen)
     try:
         yield lab
     finally:

@@ -20,7 +20,7 @@ from tuchanka.measure.load.habits import draw_mix
 from tuchanka.trials.campaign.loaded import TrialHabits, loaded
 
 MINUTES = os.environ.get("MINUTES")
-pytestmark = [pytest.mark.lab, pytest.mark.apart, *([] if MINUTES else [pytest.mark.long])]
+pytestmark = [pytest.mark.lab, pytest.mark.apart, *([] if MINUTES else [pytest.mark.long, pytest.mark.alone])]
 
 
 async def run_workload(lab: Lab, seconds: float) -> None:

@@ -13,7 +13,7 @@ from tests.real.pairs import LARGE_AND_DISTANT, read_pair, run_trial, start_pair
 from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.node.pair.settings import PairFiles
 
-pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long, pytest.mark.alone]
 
 PSQL = (*AS_POSTGRES, "psql", "-XAtq")
 SESSIONS = 20

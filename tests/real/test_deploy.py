@@ -77,7 +77,6 @@ def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
     made.file.write_text(text.replace("[network]", f'{top}ssh.config = "{made.config}"\n[network]'))
     try:
         made.run(*BED, "up", *servers.split())
-        made.config.write_text(f"{made.config.read_text()}  ConnectTimeout 20\n")
         yield made
     finally:
         made.run(*BED, "down")

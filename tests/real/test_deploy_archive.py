@@ -14,7 +14,7 @@ from functools import partial
 import pytest
 
 from tests.conftest import ROOT
-from tests.real.bed.__main__ import KEPT
+from tests.long.lane import locate_bed
 from tests.real.bed.driver import BED, Bed
 from tests.real.lab import wait_for
 from tests.real.test_deploy import APPLY, node_with
@@ -37,10 +37,9 @@ def bed(request: pytest.FixtureRequest) -> Iterator[Bed]:
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
     name, has_host = f"archive-{request.param}", request.param == "host"
-    made = Bed(name, KEPT.with_name(name) / "owner/my.toml", "pacemaker")
+    made = Bed(name, locate_bed(name) / "owner/my.toml", "pacemaker")
     try:
         made.run(*BED, "up", *NODES, "qw", *(["vault"] if has_host else []))
-        made.config.write_text(f"{made.config.read_text()}  ConnectTimeout 10\n")
         if not made.file.exists():
             made.file.parent.mkdir(exist_ok=True)
             (made.file.parent / "passphrase").write_text("only the owner knows it\n")

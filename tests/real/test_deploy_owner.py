@@ -50,7 +50,7 @@ def test_a_rehearsal_only_reads_the_archive_of_an_earlier_release(tmp_path: Path
     released = install(WITHOUT_IDS, tmp_path)
     with new_bed("pacemaker", "owner", tmp_path) as production:
         production.run(*BED, "up", "pg3", "pg4", "qw2")
-        production.config.write_text(f"{production.config.read_text()}  ConnectTimeout 40\n")
+        production.config.write_text(f"ConnectTimeout 40\n{production.config.read_text()}")
         add_archive(production, IN_DIRECTORY)
         spare, text = replace(production, file=tmp_path / "spare.toml"), production.file.read_text()
         for old, new in ADDRESSES.items():
@@ -88,7 +88,7 @@ def test_a_rehearsal_only_reads_the_archive_of_an_earlier_release(tmp_path: Path
 def test_new_servers_recover_from_the_repository_host_and_have_an_archive_again(tmp_path: Path) -> None:
     with new_bed("patroni", "heir", tmp_path) as bed:
         bed.run(*BED, "up", "vault")
-        bed.config.write_text(f"{bed.config.read_text()}  ConnectTimeout 40\n")
+        bed.config.write_text(f"ConnectTimeout 40\n{bed.config.read_text()}")
         add_archive(bed, ON_HOST)
         bed.tuchanka(*APPLY)
         archive_row(bed, "one")

@@ -44,7 +44,6 @@ def new_pair_bed(name: str, folder: Path, *more: str, stock: bool = False, stack
     made.file.write_text(example.replace("[network]", f'ssh.config = "{made.config}"\n[network]'))
     try:
         made.run(*BED, "up", "pg1", "pg2", "qw", *more)
-        made.config.write_text(f"{made.config.read_text()}  ConnectTimeout 20\n")
         yield made
     finally:
         made.run(*BED, "down")

@@ -51,7 +51,6 @@ def bed(tmp_path: Path) -> Iterator[Bed]:
     made.file.write_text((ROOT / "examples/servers.toml").read_text().replace("[network]", keys))
     try:
         made.run(*BED, "up", *(f"{name}:12" for name in MACHINES))
-        made.config.write_text(f"{made.config.read_text()}  ConnectTimeout 20\n")
         yield made
     finally:
         made.run(*BED, "down")

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.real.bed.__main__ import KEPT
+from tests.long.lane import locate_bed
 from tests.real.bed.driver import BED, Bed, roles
 from tests.real.lab import wait_for
 from tests.real.test_deploy import APPLY
@@ -45,11 +45,10 @@ def bed() -> Iterator[Bed]:
     """With KEEP_BEDS=1 a bed that is there is used as it is, and stays."""
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
-    made = Bed("routed", KEPT.with_name("routed") / "owner/my.toml", "pacemaker")
+    made = Bed("routed", locate_bed("routed") / "owner/my.toml", "pacemaker")
     try:
         made.run(*BED, "up", "pg1", "px1", "qw")
         made.run(*BED, "up", "--routed", "pg2", "px2")
-        made.config.write_text(f"{made.config.read_text()}  ConnectTimeout 10\n")
         made.file.parent.mkdir(exist_ok=True)
         made.file.write_text(TOPOLOGY.replace("CONFIG", str(made.config)))
         made.tuchanka(*APPLY)

@@ -66,7 +66,6 @@ def new_bed(kind: str, name: str, folder: Path, *, stock: bool = False) -> Itera
     made.file.write_text(text.replace("[network]", f'ssh.config = "{made.config}"\n[network]'))
     try:
         made.run(*BED, "up", "pg1", "pg2", "qw")
-        made.config.write_text(f"{made.config.read_text()}  ConnectTimeout 20\n")
         yield made
     finally:
         if not os.environ.get("KEEP_BEDS"):

@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ROOT
+from tests.long.lane import locate_bed
 from tests.patience import HANGS_S
-from tests.real.bed.__main__ import KEPT
 from tests.real.bed.driver import BED, Bed
 from tests.real.lab import PROGRAM, wait_for
 from tests.real.test_deploy import APPLY, node_with
@@ -118,10 +118,9 @@ async def make_depot(bed: Bed) -> None:
 def bed() -> Iterator[Bed]:
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
-    made = Bed("deployed", KEPT.with_name("deployed") / "owner/my.toml", "pacemaker")
+    made = Bed("deployed", locate_bed("deployed") / "owner/my.toml", "pacemaker")
     try:
         made.run(*BED, "up", "pg1", "pg2", "qw", "depot")
-        made.config.write_text(f"{made.config.read_text()}  ConnectTimeout 20\n")
         if not made.file.exists():
             made.file.parent.mkdir(exist_ok=True)
             made.file.write_text(SERVERS.replace("[network]", f'ssh.config = "{made.config}"\n[network]'))

@@ -4,20 +4,20 @@ import os
 import shutil
 import subprocess
 import sys
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.conftest import ROOT
+from tests.long.lane import make_lab_folder
 from tests.real.first_hour import Reader, first_pages
 from tests.real.lab import PROGRAM, UP_S
 from tests.real.leftovers import leftovers
 from tests.real.network import confine
 from tuchanka.cluster.deployment.folder import DEFAULT_ROOT
 
-pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long, pytest.mark.alone]
 
 LAB = DEFAULT_ROOT / "pair"
 HOSTS = "127.0.0.1 localhost pg1\n127.0.0.2 pg2\n"
@@ -54,8 +54,7 @@ def reader(clone: Path) -> Iterator[Reader]:
         pytest.skip(f"needs root, and a host without the lab {LAB}")
     subprocess.run([PROGRAM, "--topology", ROOT / "examples/pair.toml", "image"], check=True, timeout=UP_S)
     (clone / "hosts").write_text(HOSTS)
-    DEFAULT_ROOT.mkdir(exist_ok=True)
-    labs = Path(tempfile.mkdtemp(prefix="test-", dir=DEFAULT_ROOT))
+    labs = make_lab_folder()
     hold = f"mount --bind {labs} {DEFAULT_ROOT}; mount --bind hosts /etc/hosts; echo; exec cat"
     argv = confine(None, "unshare", "--mount", "--propagation=slave", "sh", "-ec", hold)
     with subprocess.Popen(argv, cwd=clone, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:

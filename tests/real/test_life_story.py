@@ -17,10 +17,10 @@ from functools import partial
 import pytest
 
 from tests.conftest import ROOT
+from tests.long.lane import locate_bed
 from tests.manage.apply.single_topology import complete_topology
 from tests.measure.heartbeat.server import binaries
 from tests.patience import until
-from tests.real.bed.__main__ import KEPT
 from tests.real.bed.driver import BED, Bed, roles
 from tests.real.test_deploy import APPLY
 from tests.real.test_proxies import LEFTOVERS as PROXY_LEFTOVERS
@@ -64,7 +64,7 @@ def bed(request: pytest.FixtureRequest) -> Iterator[Bed]:
     if os.geteuid() != 0 or not shutil.which("socat") or not binaries():
         pytest.skip("the servers need root and socat, and the consumer needs PostgreSQL's programs")
     name = f"story-{request.param}"
-    made = Bed(name, KEPT.with_name(name) / "owner/my.toml", installed=request.param)
+    made = Bed(name, locate_bed(name) / "owner/my.toml", installed=request.param)
     try:
         if not FIRST_CHAPTER:
             made.run(*BED, "down")

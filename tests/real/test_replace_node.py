@@ -55,7 +55,6 @@ def deploy(shape: str, folder: Path, *spares: str) -> Iterator[Bed]:
     (folder / "passphrase").write_text(secrets.token_hex(24))
     try:
         bed.run(*BED, "up", "pg1", "pg2", "pg9" if "three" in shape else "qw", *spares)
-        bed.config.write_text(f"{bed.config.read_text()}  ConnectTimeout 20\n")
         bed.tuchanka(*APPLY)
         bed.tuchanka("psql", "shop", "--", "-c", SCHEMA)
         yield bed

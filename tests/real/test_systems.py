@@ -11,8 +11,8 @@ from contextlib import contextmanager
 import pytest
 
 from tests.conftest import ROOT
+from tests.long.lane import locate_bed
 from tests.manage.apply.single_topology import complete_topology
-from tests.real.bed.__main__ import KEPT
 from tests.real.bed.driver import BED, Bed
 from tests.real.lab import wait_for
 from tests.real.test_deploy import APPLY
@@ -51,7 +51,7 @@ def say(text: str) -> None:
 def new_bed(name: str, variant: str) -> Iterator[Bed]:
     if os.geteuid() != 0 or not shutil.which("socat") or (variant == "el9" and not shutil.which("micromamba")):
         pytest.skip("the servers need root and socat, and Red Hat's shape needs micromamba")
-    bed = Bed(name, KEPT.with_name(name) / "owner/my.toml")
+    bed = Bed(name, locate_bed(name) / "owner/my.toml")
     try:
         bed.run(*BED, "down")
         bed.run(*BED, "up", *(f"{server}:{variant}" for server in SERVERS))

@@ -184,6 +184,8 @@ def test_the_quick_tests_need_root_only_for_their_own_missing_packages(program: 
         ("--core", "test", 1, "tests.long run core", []),
         ("--shard", "test", 1, "tests.long run commit", []),
         ("--shard --labs", "test", 6, "tests.long run commit", ["--long"]),
+        ("--shard next --lanes 3 --minutes 9", "test", 1, "tests.long run next --minutes=9 --lanes=3", []),
+        ("--expired", "quick", 1, "tests.long status", []),
         ("--shards", "quick", 1, "tests.long table", []),
         ("--long -k word", "test", 1, "pytest -k word", []),
         ("-k word", "quick" if os.geteuid() else "test", 1, "pytest -k word", []),

@@ -40,8 +40,9 @@ newer releases. All versions are Debian 13's, so ubuntu24 resembles a server wit
 sudo-rs and uutils, both older than Ubuntu's.
 """
 
-# ruff: noqa: T201, S108, ASYNC221
+# ruff: noqa: T201, ASYNC221
 import asyncio
+import fcntl
 import json
 import logging
 import os
@@ -54,6 +55,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
+from tests.long.lane import BEDS, locate_bed
 from tests.real.bed import snapshots
 from tests.real.bed.variants import VARIANTS
 from tests.real.network import confine
@@ -67,8 +69,8 @@ from tuchanka.machines.providers.paths import DATA, LabPaths
 from tuchanka.topology.failover import BMC_USER
 from tuchanka.topology.machines import Limits
 
-KEPT = Path("/var/tmp/tuchanka-servers/kept")
-BED = KEPT.with_name(os.environ.get("BED", "bed"))
+KEPT = BEDS / "kept"
+BED = locate_bed(os.environ.get("BED", "bed"))
 LIST, SSH_CONFIG, BASTION = BED / "servers.json", BED / "ssh_config", BED / "bastion"
 
 
@@ -92,11 +94,18 @@ async def finish_first_boot(server: NspawnMachine) -> None:
         await server.run(["sync", "--file-system", "/", DATA], timeout=900)
 
 
+def add_huge_pages(count: int) -> None:
+    """Change the host's limit, of which other beds have their shares."""
+    with (KEPT / "huge-pages.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        HUGE_PAGES.write_text(str(max(0, int(HUGE_PAGES.read_text()) + count)))
+
+
 def allow_huge_pages() -> None:
     """Let the servers, which share this kernel, take huge pages on demand; `down` takes that back."""
-    if not HUGE_PAGES_BEFORE.exists() and int(HUGE_PAGES.read_text()) < MOST_HUGE_PAGES:
-        HUGE_PAGES_BEFORE.write_text(HUGE_PAGES.read_text())
-        HUGE_PAGES.write_text(str(MOST_HUGE_PAGES))
+    if not HUGE_PAGES_ADDED.exists():
+        add_huge_pages(MOST_HUGE_PAGES)
+        HUGE_PAGES_ADDED.touch()
 
 
 POWER: dict[str, Callable[[NspawnMachine], Awaitable[object]]] = {
@@ -126,7 +135,7 @@ NET, ROUTED_NET, GATE = "10.77.0", "10.77.1", "10.77.0.254"
 APT_PORT = 3142
 BMC_PASSWORD = "calvin"
 INOTIFY = Path("/proc/sys/fs/inotify/max_user_instances")
-HUGE_PAGES, HUGE_PAGES_BEFORE = Path("/proc/sys/vm/nr_overcommit_hugepages"), BED / "huge-pages"
+HUGE_PAGES, HUGE_PAGES_ADDED = Path("/proc/sys/vm/nr_overcommit_hugepages"), PATHS.run / "huge-pages"
 MOST_HUGE_PAGES = LIMITS.memory_bytes // (2 << 20)
 """Enough for three nodes, each of which gives a quarter of its memory to shared buffers, and needs a little more."""
 LIVED_IN, ROUTED = "--lived-in", "--routed"
@@ -151,8 +160,10 @@ def machine(name: str) -> NspawnMachine:
 
 
 def make_key(file: Path, comment: str) -> None:
-    if not file.exists():
-        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", comment, "-f", file], check=True)
+    with (KEPT / "keys.lock").open("w") as lock:  # all beds share the user's key
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not file.exists():
+            subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", comment, "-f", file], check=True)
 
 
 def seed(name: str) -> dict[str, File]:
@@ -184,7 +195,7 @@ def write_ssh_config() -> None:
         f"Host {name}\n  HostName {address(name)}\n  HostKeyAlias {name}\n  {way}\n" for name, way in ways.items()
     ]
     who = f"User admin\n  IdentityFile {BED}/id\n  IdentitiesOnly yes\n  UserKnownHostsFile {BED}/known_hosts\n"
-    SSH_CONFIG.write_text("".join([*hosts, f"Host {' '.join(SERVERS)}\n  {who}"]))
+    SSH_CONFIG.write_text("".join([*hosts, f"Host {' '.join(SERVERS)}\n  {who}  ConnectTimeout 20\n"]))
     shutil.copy(KEPT / "id", BED / "id")
     os.chown(BED / "id", int(os.environ.get("SUDO_UID", "0")), -1)
 
@@ -306,8 +317,8 @@ async def down() -> None:
     await disks.released(PATHS.folder / "machines")
     await bridge.remove_network(PATHS.namespace)
     await cgroups.remove(PATHS.group)
-    if HUGE_PAGES_BEFORE.exists():
-        HUGE_PAGES.write_text(HUGE_PAGES_BEFORE.read_text())
+    if HUGE_PAGES_ADDED.exists():
+        add_huge_pages(-MOST_HUGE_PAGES)
     for folder in (PATHS.run, BED):
         shutil.rmtree(folder, ignore_errors=True)
 

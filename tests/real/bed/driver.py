@@ -13,8 +13,8 @@ from typing import Any
 import pexpect
 
 from tests.conftest import ROOT
+from tests.long.lane import keep_logs_if_failing, locate_bed
 from tests.patience import HANGS_S
-from tests.real.bed.__main__ import KEPT
 from tests.real.lab import PROGRAM
 from tests.real.network import confine, is_client
 from tests.refusals import check_json_error
@@ -39,7 +39,7 @@ class Bed:
 
     @property
     def config(self) -> Path:
-        return KEPT.with_name(self.name) / "ssh_config"
+        return locate_bed(self.name) / "ssh_config"
 
     @property
     def own_programs(self) -> Path:
@@ -72,6 +72,8 @@ class Bed:
         return pexpect.spawn(self.argv(*command)[0], self.argv(*command)[1:], **options)
 
     def run(self, *argv: str | Path, check: bool = True, inside: bool = True) -> subprocess.CompletedProcess[str]:
+        if argv == (*BED, "down"):
+            keep_logs_if_failing(self.config.parent)
         done = subprocess.run(
             self.argv(*argv, inside=inside),
             env=self.environment,

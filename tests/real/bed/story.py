@@ -15,8 +15,8 @@ from contextlib import contextmanager
 import pytest
 
 from tests.conftest import ROOT
+from tests.long.lane import locate_bed
 from tests.patience import HANGS_S
-from tests.real.bed.__main__ import KEPT
 from tests.real.bed.driver import BED, Bed
 from tests.real.lab import wait_for
 
@@ -38,7 +38,7 @@ def render_pair(bed: Bed) -> str:
 def open_story(name: str, stack: str) -> Iterator[Bed]:
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
-    bed = Bed(f"{name}-{stack}", KEPT.with_name(f"{name}-{stack}") / "owner/my.toml", installed=stack)
+    bed = Bed(f"{name}-{stack}", locate_bed(f"{name}-{stack}") / "owner/my.toml", installed=stack)
     running = bed.file.with_name("running")
     try:
         if FIRST_CHAPTER:

@@ -9,7 +9,7 @@ from tests.real.conftest import Watched
 from tests.real.lab import NODES, new_lab
 from tests.real.vms.lab import UP_S, VirtualLab
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.alone]
 
 TRIAL_S = 900.0
 

@@ -9,7 +9,7 @@ from tests.real.conftest import Watched
 from tests.real.lab import AS_POSTGRES, NODES, RealLab, new_lab, wait_for
 from tests.real.vms.lab import EXAMPLE, UP_S
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.alone]
 
 # No watchdog level: only the agent can allow a promotion. An emulated machine needs long to log in.
 DEVICE = '{ agent = "fence_virsh", parameters = { login_timeout = 60, shell_timeout = 30 } }'

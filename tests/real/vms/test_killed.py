@@ -11,7 +11,7 @@ from tests.real.lab import CLUSTER, RealLab, Running, new_lab
 from tests.real.leftovers import leftovers
 from tests.real.vms.lab import UP_S, VirtualLab
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.alone]
 
 
 def booted(lab: RealLab, _: Running) -> bool:

@@ -10,7 +10,7 @@ from tests.real.pairs import COMMIT_FENCE, HEALING, SYNCHRONOUS
 from tests.real.vms.lab import EXAMPLE, UP_S
 from tuchanka.node.pair.settings import PairFiles
 
-pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long, pytest.mark.alone]
 
 # Emulation needs the example's timeouts, and leaves no CPU time for an archive or for notifications.
 TOPOLOGY = EXAMPLE.read_text().replace("witness = true\n", f"witness = true\n{COMMIT_FENCE}{HEALING}")

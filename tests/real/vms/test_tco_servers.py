@@ -27,7 +27,7 @@ from tuchanka.machines.providers import powerlog
 from tuchanka.machines.providers.libvirt.provider import EMULATED_PACE
 from tuchanka.machines.providers.paths import LabPaths
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.alone]
 
 CLUSTER, PRIMARY, STANDBY = "tuchanka2", "tuchanka2a", "tuchanka2b"
 SCORE = ("crm_attribute", "--quiet", "--query", "--lifetime=forever", f"--node={STANDBY}", "--name=master-krogan2")
