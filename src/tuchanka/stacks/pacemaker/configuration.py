@@ -43,6 +43,7 @@ from tuchanka.stacks.pacemaker.render.files import (
     COROSYNC_KEY,
     QDEVICE_PRIORITY,
     QNETD_PRIORITY,
+    QNETD_RESTART,
 )
 from tuchanka.stacks.pacemaker.render.pairs import PAIR_PATHS, RESTART_KEEPERS
 from tuchanka.stacks.pacemaker.render.pcs import scripts
@@ -83,6 +84,7 @@ USAGES = {
     ),
     **dict.fromkeys((*list_environments("corosync-qnetd"), QNETD_PRIORITY), RESTART_QNETD),
     **dict.fromkeys((*list_environments("corosync-qdevice"), QDEVICE_PRIORITY), RESTART_QDEVICE),
+    QNETD_RESTART: ChangeImpact("nothing", activation="systemctl daemon-reload"),
     "/etc/corosync/": ChangeImpact("stack"),
     # sbd can't be restarted without corosync.
     **dict.fromkeys(list_environments("sbd"), ChangeImpact("stack", activation="", while_away=True, fences=True)),

@@ -19,6 +19,7 @@ from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.events.rules import EventRule
 from tuchanka.services.monitor import has_monitor
 from tuchanka.stacks.common import audit, on_duty
+from tuchanka.stacks.common.daemons import render_daemons_files
 from tuchanka.stacks.common.monitor_files import render_monitor_files
 from tuchanka.stacks.common.proxy_files import render_proxy_files
 from tuchanka.stacks.patroni import audit_facts, from_archive, journal, operate, planned_work, render, settings
@@ -56,7 +57,8 @@ class Patroni:
                 files |= render_monitor_files(
                     topology, machine, "tuchanka.stacks.patroni.monitor", script, EVENT_RULES, units
                 )
-            return files
+            vip_manager = ["vip-manager@%i.service"]
+            return files | render_daemons_files(topology, machine, "patroni@.service", files, vip_manager)
         return render.etcd_files(topology, machine)
 
     def render_scripts(self, topology: Topology, cluster: Cluster) -> Mapping[str, str]:

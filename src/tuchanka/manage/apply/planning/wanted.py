@@ -17,7 +17,7 @@ from tuchanka.services import monitor, replicas
 from tuchanka.services.node_package import LINK
 from tuchanka.services.proxy import service as proxy
 from tuchanka.services.zabbix.monitored import MONITORED
-from tuchanka.stacks.common import slot_guard
+from tuchanka.stacks.common import daemons, slot_guard
 from tuchanka.stacks.common.storage import is_storage_file
 from tuchanka.topology.types import Instance, Topology
 from tuchanka.topology.values import SECRET_NAME
@@ -82,6 +82,7 @@ def find_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:
         return ChangeImpact("nothing", activation=f"systemctl daemon-reload; {NOTE_DRIVER}")
     for belongs, activation in (
         (is_storage_file, "systemctl daemon-reload"),
+        (daemons.is_daemons_file, daemons.ACTIVATION),
         (slot_guard.is_guard_file, slot_guard.ACTIVATION),
         (replicas.is_watch_file, replicas.ACTIVATION),
     ):

@@ -21,6 +21,8 @@ corosync-quorumtool -s | awk '$1 == "Nodes:" {{ nodes = $2 }} $1 == "Quorum:" {{
     END {{ exit !(quorum && nodes >= quorum) }}' || exit {NEEDS_VOTE}
 systemctl stop {QDEVICE}
 """
+# The node may have started the device meanwhile, which fails at the old witness and uses up its attempts.
+RESTART = f"systemctl reset-failed {QDEVICE} 2> /dev/null; systemctl restart {QDEVICE}"
 
 
 def is_connected(status: str, address: str) -> bool:
@@ -49,7 +51,7 @@ async def move_vote(
     await together(*map(_stop_device, nodes))
     await write_voters()
     await nodes[0].run(RELOAD.split())
-    _, failures = await apart(*(node.run(["systemctl", "restart", QDEVICE], timeout=START_S) for node in nodes))
+    _, failures = await apart(*(node.run(["sh", "-c", RESTART, QDEVICE], timeout=START_S) for node in nodes))
     if failures:
         raise failures[0]
     what, hint = f"the vote of {witness.name}", f"see 'journalctl -u {QDEVICE}' on the nodes, and run apply again"

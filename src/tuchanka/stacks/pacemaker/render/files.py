@@ -25,6 +25,7 @@ from tuchanka.services.replicas import render_watch
 from tuchanka.services.templating import fill
 from tuchanka.services.zabbix.names import jobs_section
 from tuchanka.services.zabbix.service import LOOK_PROGRAM, ZabbixAgents
+from tuchanka.stacks.common.daemons import render_daemons_files
 from tuchanka.stacks.common.monitor_files import JOBS_S, render_monitor_files, render_service_checks
 from tuchanka.stacks.common.slot_guard import guard_files
 from tuchanka.stacks.common.storage import storage_files
@@ -47,6 +48,16 @@ COROSYNC_KEY = "/etc/corosync/authkey"
 COROSYNC_STATE = "/run/corosync"
 QDEVICE_PRIORITY = f"{UNITS}/corosync-qdevice.service.d/realtime.conf"
 QNETD_PRIORITY = f"{UNITS}/corosync-qnetd.service.d/realtime.conf"
+QNETD_RESTART = f"{UNITS}/corosync-qnetd.service.d/restart.conf"
+ALWAYS_RESTART = """\
+# The package's unit stays stopped after an error or a plain kill.
+[Unit]
+StartLimitIntervalSec=0
+
+[Service]
+Restart=always
+RestartSec=0.5
+"""
 WATCHDOG = "/dev/watchdog"
 AROUND_POSTGRESQL = """\
 # PAF's own agent leaves PostgreSQL inside this unit. A backend that the kernel kills for lack of memory must not stop
@@ -196,7 +207,8 @@ def witness_files(topology: Topology) -> dict[str, File]:
     files = {
         locate_environment(topology.family, "corosync-qnetd"): File(
             fill("tuchanka.stacks.pacemaker.render", "qnetd.j2", **options)
-        )
+        ),
+        QNETD_RESTART: File(ALWAYS_RESTART),
     }
     if topology.environment.owns_machines:
         files[QNETD_PRIORITY] = File(fill("tuchanka.stacks.pacemaker.render", "realtime.j2"))
@@ -271,4 +283,5 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
             )
             units = ["pacemaker.service", *([ON_BOOT] if has_boot_unit(cluster) else [])]
             files |= storage_files(topology, instance, units)
-    return files
+    device = ["corosync-qdevice.service"] if cluster.witness else []
+    return files | render_daemons_files(topology, machine, "pacemaker.service", files, device)
