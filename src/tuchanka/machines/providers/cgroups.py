@@ -114,14 +114,19 @@ def entering(group: str, argv: Sequence[str], root: Path = ROOT) -> list[str]:
     return ["sh", "-c", move, "enter", *(str(folder) for folder in folders(group, root)), "--", *argv]
 
 
+def _list_groups(top: Path) -> list[Path]:
+    """Return a group's folder and those below it, children first. Unlike ``rglob``, skip groups that vanish."""
+    return [Path(folder) for folder, _, _ in os.walk(top, topdown=False)]
+
+
 def processes(group: str, root: Path = ROOT) -> set[int]:
     """Return the PIDs in the group and below it, without the caller's."""
     found: set[int] = set()
     for folder in folders(group, root):
-        for file in (folder / "cgroup.procs", *folder.rglob("cgroup.procs")):
+        for below in _list_groups(folder):
             try:
-                found |= {int(line) for line in file.read_text().split()}
-            except (FileNotFoundError, OSError):  # the group went while it was read
+                found |= {int(line) for line in (below / "cgroup.procs").read_text().split()}
+            except OSError:  # the group went while it was read
                 continue
     return found - {os.getpid(), 0}
 
@@ -146,8 +151,7 @@ async def remove(group: str, root: Path = ROOT) -> None:
 
     async def removed() -> bool:
         for top in folders(group, root):
-            below = sorted((path for path in top.rglob("*") if path.is_dir()), reverse=True) if top.exists() else []
-            for folder in (*below, top):
+            for folder in _list_groups(top):
                 try:
                     folder.rmdir()
                 except FileNotFoundError:
@@ -168,9 +172,7 @@ def remove_if_empty(group: str, root: Path = ROOT) -> None:
 
 async def kill_abandoned(group: str, root: Path = ROOT) -> None:
     """End what commands of dead processes have left running; each has a group called PID.NUMBER after its owner."""
-    names = {
-        folder.name for top in folders(group, root) if top.exists() for folder in top.iterdir() if folder.is_dir()
-    }
+    names = {folder.name for top in folders(group, root) for folder in _list_groups(top) if folder.parent == top}
     for name in sorted(names):
         owner = name.partition(".")[0]
         if owner.isdigit() and not Path(f"/proc/{owner}").exists():
