@@ -18,8 +18,10 @@ from tuchanka.base.files import File
 from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.base.sections import read_sections, side_by_side
 from tuchanka.base.waiting import together
+from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.machines.servers import Server, server
+from tuchanka.machines.slowness import wait_for_slow_machines
 from tuchanka.manage.apply.acting.directories import find_repairs
 from tuchanka.topology.load import load
 
@@ -118,3 +120,29 @@ def test_directories_of_a_strict_umask_are_opened_and_those_of_secrets_stay_clos
         asyncio.run(migration.run(lab, AsyncMock(), Silent()))
         assert running.console(f"stat --format=%a {closed}").split() == ["755", "755", "700"]
         assert not asyncio.run(find_repairs(lab, lab.topology.clusters[0]))
+
+
+def test_a_slow_server_is_waited_for_and_a_lost_server_is_not(tmp_path: Path) -> None:
+    """The login and the check each end only after the command has said that it waits."""
+    gate = "until [ -e /run/{} ]; do sleep 0.1; done"
+    told: list[str] = []
+    with reached(tmp_path, f"echo '{gate.format('login')}' > /home/admin/.bashrc") as (node, running):
+
+        def open_gate(line: str) -> None:
+            told.append(line.rsplit(maxsplit=1)[-1])
+            running.console(f"touch /run/{told[-1]}")
+
+        stretches, node._login_s = [int(HANGS_S)], 1
+        asyncio.run(node._connection.master().ready())
+        with wait_for_slow_machines(stretches, open_gate):
+            asyncio.run(node.log_in())
+        with wait_for_slow_machines(stretches, open_gate):
+            assert asyncio.run(ask(node, f"{gate.format('checks')}; echo done", timeout=1)).stdout == "done\n"
+        running.console("kill -STOP $(pgrep '^sshd')")
+        with wait_for_slow_machines(stretches, open_gate):
+            with pytest.raises(MachineError, match="connection was lost"):
+                asyncio.run(ask(node, "true", timeout=HANGS_S))
+            running.power_off()
+            with pytest.raises(MachineError, match="can't be reached"):
+                asyncio.run(ask(node, "true", timeout=1))
+    assert told == ["login", "checks"]

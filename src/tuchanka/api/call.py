@@ -8,6 +8,11 @@ from pathlib import Path
 from tuchanka.base.errors import NotConfirmed
 from tuchanka.cluster.deployment.progress import Progress, Silent
 
+LIVE_VIEWS = frozenset({"mon", "metrics", "serve"})
+"""The commands that look again and again, and so wait for no slow machine."""
+REPORTS = frozenset({"status", "alarms", "diagram", "events", "explain"})
+"""The commands that wait only briefly, because they are used during an outage and can report "unknown"."""
+
 
 class Frontend:
     """Receives progress, warnings and questions. This base class shows nothing and refuses every question."""
@@ -56,6 +61,14 @@ class Call:
     adopted: bool = False
     managed: bool = True
     warned: bool = False
+
+    def allow_slow_machines(self) -> None:
+        """Wait for slow machines until the call ends, for as long as suits the command."""
+        from tuchanka.machines.slowness import STRETCHES, wait_for_slow_machines  # noqa: PLC0415 - help starts sooner
+
+        if self.command not in LIVE_VIEWS:
+            stretches = STRETCHES[:1] if self.command in REPORTS else STRETCHES
+            self.resources.enter_context(wait_for_slow_machines(stretches, self.frontend.inform))
 
     @property
     def topology_folder(self) -> Path | None:

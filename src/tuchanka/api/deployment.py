@@ -125,6 +125,7 @@ class Deployment:
 
         def work_with_log() -> T:
             with _log_call(command), call.resources:
+                call.allow_slow_machines()
                 if max_rate is not None:
                     call.resources.enter_context(limit_rate(parse_rate(max_rate)))
                 return work(call)

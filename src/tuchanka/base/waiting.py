@@ -24,6 +24,7 @@ UNLIMITED_S = 30 * 86400.0
 """The timeout of a command that ``while_progressing`` watches."""
 LOOK_EVERY_S = 2.0
 PACE: ContextVar[float] = ContextVar("pace", default=1.0)
+_EXCUSES: ContextVar[tuple[asyncio.Event, ...]] = ContextVar("excuses of the enclosing waits", default=())
 
 
 def _correct_timeouts() -> None:
@@ -69,6 +70,12 @@ def paced(seconds: float) -> float:
     return seconds * PACE.get()
 
 
+def excuse_delay() -> None:
+    """Keep the running predicates of ``wait_until`` from using up their deadlines: they wait for a slow machine."""
+    for excuse in _EXCUSES.get():
+        excuse.set()
+
+
 async def wait_until(
     predicate: Callable[[], Awaitable[T | None]],
     *,
@@ -88,7 +95,7 @@ async def wait_until(
 
     What may take any time as long as it goes on has ``reached``: how far it has come, as the last look showed it. The
     deadline counts from when that was last something new, ``AT_MOST`` times its length altogether. Going to and fro
-    between the same things is no progress.
+    between the same things is no progress. The same limit holds for calls that use ``excuse_delay``.
 
     Work that grows with the data has ``remaining``: what is left of each of its parts. Whenever a part is at a new
     low the deadline begins again, without a limit.
@@ -101,11 +108,17 @@ async def wait_until(
     last, seen = time.monotonic() + AT_MOST * deadline_s, set[Hashable]()
     least: dict[str, int] = {}
     while True:
-        asked = time.monotonic()
-        result = await predicate()
+        asked, excuse = time.monotonic(), asyncio.Event()
+        outer = _EXCUSES.set((*_EXCUSES.get(), excuse))
+        try:
+            result = await predicate()
+        finally:
+            _EXCUSES.reset(outer)
         if result:
             return result
         answered = time.monotonic()
+        if excuse.is_set():
+            end = min(end + answered - asked, last)
         if reached is not None and (now := reached()) not in seen:
             seen.add(now)
             end = min(answered + deadline_s, last)

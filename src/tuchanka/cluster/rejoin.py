@@ -1,11 +1,11 @@
 """Keeps nodes from beginning an automatic rejoin while a command works on their cluster."""
 
-import asyncio
 import shlex
-from contextlib import suppress
 
-from tuchanka.base.waiting import apart, paced
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.machines.slowness import await_answer, sum_timeouts
 from tuchanka.node.rejoin.files import CLEAR, PAUSE, RESUME
 from tuchanka.services.monitor import has_monitor
 from tuchanka.topology.types import Cluster
@@ -42,6 +42,10 @@ async def _tell_nodes(deployment: Deployment, script: str, only: Cluster | None)
         or has_monitor(deployment.topology, node.name)
     ]
     machines = [deployment.machine(name) for name in nodes if deployment.made(name)]
-    with suppress(TimeoutError):
-        async with asyncio.timeout(paced(ANSWER_S)):
-            await apart(*(machine.run(["sh", "-c", script, "rejoin"]) for machine in machines))
+    argv = ["sh", "-c", script, "rejoin"]
+
+    async def tell(machine: Runner) -> None:
+        work = machine.run(argv, timeout=sum_timeouts(2 * ANSWER_S))
+        await await_answer(machine, work, subject="a command", timeout_s=ANSWER_S)
+
+    await apart(*map(tell, machines))

@@ -113,6 +113,14 @@ class Login(Protocol):
 
 
 @runtime_checkable
+class Liveness(Protocol):
+    """A machine that can be told from a lost one without running a command on it."""
+
+    async def is_alive(self) -> bool:
+        """Say at once whether the machine is running and within reach, however slow it is."""
+
+
+@runtime_checkable
 class Power(Protocol):
     """Switches the machine; each verb is safe to repeat, and returns when it took effect."""
 

@@ -17,9 +17,10 @@ from ipaddress import IPv4Address
 from pathlib import Path
 
 from tuchanka.base.errors import HostError, InputError, MachineError, NoRoot, NoWay
-from tuchanka.base.waiting import within
+from tuchanka.base.waiting import UNLIMITED_S, within
 from tuchanka.machines.login_shell import BECOME, NEEDS_TERMINAL
 from tuchanka.machines.programs import run_now
+from tuchanka.machines.slowness import await_answer, can_wait_for
 from tuchanka.machines.ssh import Destination, Master, SshNode
 
 LOGIN_S = 7
@@ -103,7 +104,7 @@ class Server(SshNode):
             raise self._explain_failure()
         again = time.monotonic() - self._failed < JUST_S
         master = self._connection.master()
-        if master is self._admitted or await master.end((), seconds=AGAIN_S if again else self._login_s):
+        if master is self._admitted or await self._wait_for_keeper(master, again=again):
             self._admitted, self._failed = master, -math.inf
             return
         if not (again and master.lives() and time.monotonic() - master.began < self._login_s):
@@ -119,6 +120,13 @@ class Server(SshNode):
         if given_up is not None:
             given_up.add(self)
         raise self._explain_failure()
+
+    async def _wait_for_keeper(self, master: Master, *, again: bool) -> bool:
+        """Return whether the keeper has answered; on a busy server, the shell and sudo take long to start it."""
+        if again and not await can_wait_for(self):
+            return await master.end((), seconds=AGAIN_S)
+        answer = master.end((), seconds=UNLIMITED_S)
+        return bool(await await_answer(self, answer, subject="the login", timeout_s=self._login_s))
 
     def _explain_failure(self) -> MachineError:
         return login_error(self.name, " ".join((*self.destination.ssh, self.destination.host)), self._failure)

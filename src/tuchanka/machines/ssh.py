@@ -33,6 +33,7 @@ from tuchanka.machines.login_shell import (
     unframe,
 )
 from tuchanka.machines.providers.machine import Executor, not_ended
+from tuchanka.machines.slowness import sum_timeouts
 
 
 @dataclass(frozen=True, slots=True)
@@ -352,7 +353,7 @@ class Connection:
         master = self.master()
         await master.ready()
         if left := set(self._unended):
-            if not await master.end(left, seconds=END_S):
+            if not await master.end(left, seconds=sum_timeouts(END_S)):
                 raise MachineError(
                     "does not terminate the commands of an earlier connection", where=self.destination.name
                 )
@@ -425,6 +426,11 @@ class Connection:
             spare.close()
             raise
         self._spares.append(spare)
+
+    def is_established(self) -> bool:
+        """Say whether sshd has accepted the login, and still answers ssh's keepalive messages."""
+        master = self._master
+        return master is not None and master.lives() and master.socket.exists()
 
     def is_current(self, master: Master) -> bool:
         """Say whether ``master`` is still the connection, without making a new connection."""
@@ -543,6 +549,10 @@ class SshNode(Executor):
             options = ssh_options(*UNATTENDED, *to.limits, "ControlPath=none")
             command = ["env", *own, *to.ssh, *options, mode, to.host, line]
         return [sys.executable, "-IS", str(UNFRAME), mark, *command] if framed else command
+
+    async def is_alive(self) -> bool:
+        """Say whether its sshd responds."""
+        return self._connection.is_established()
 
     async def wait_ready(self) -> None:
         """Wait until its systemd has reached multi-user.target."""

@@ -5,7 +5,7 @@ import json
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -171,12 +171,6 @@ def test_maintenance_pauses_the_instances_that_are_not(tmp_path: Path, monkeypat
         (command,) = provider.commands()
         assert f"17-{name}.yml {'pause' if wanted == 'on' else 'resume'} 17-{name}" in command
         provider.steps.clear()
-
-
-def test_a_cluster_that_answers_too_late_is_asked_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    late, timely = Mock(late=True), Mock(late=False)
-    monkeypatch.setattr(planned_work, "observe", AsyncMock(side_effect=[late, timely, late, late, late]))
-    assert [asyncio.run(planned_work.observe_patiently(Mock(), CLUSTER)) for _ in range(2)] == [timely, late]
 
 
 def test_a_leader_that_is_still_in_recovery_is_not_promoted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -412,6 +412,10 @@ class GuardedServer(Executor):
         await self._hold.publish()
         return await self._server.command(argv)
 
+    async def is_alive(self) -> bool:
+        """Say whether its sshd responds."""
+        return await self._server.is_alive()
+
     async def wait_ready(self) -> None:
         """Wait until its system is up."""
         await self._server.wait_ready()

@@ -1,19 +1,19 @@
 """Gives orders to the keepers on a replica, and follows their reports. The work goes on if the command is killed."""
 
-import asyncio
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, RestoreRefused
 from tuchanka.base.instance_paths import InstancePaths
-from tuchanka.base.waiting import paced, wait_until
+from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.contract.restore import PlannedStep
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.machines.base import Node
 from tuchanka.machines.servers import without_login_retries
+from tuchanka.machines.slowness import await_answer, sum_timeouts
 from tuchanka.node.postgres.long_work import Meter, run_long
 from tuchanka.node.postgres.work_unit import find_work, wait_for_work
 from tuchanka.node.replica import files
@@ -44,13 +44,11 @@ async def find_silence(machine: Node) -> str:
     """Return why a machine does not answer soon; empty if it answers."""
     try:
         with without_login_retries():
-            async with asyncio.timeout(paced(LOGIN_S)):
-                await machine.run(["true"])
-    except TimeoutError:
-        return f"no answer within {LOGIN_S:g} s"
+            work = machine.run(["true"], timeout=sum_timeouts(2 * LOGIN_S))
+            done = await await_answer(machine, work, subject="a command", timeout_s=LOGIN_S)
     except (MachineError, DeadlineExceeded) as error:
         return error.what
-    return ""
+    return "" if done else f"no answer within {LOGIN_S:g} s"
 
 
 async def read_mark(machine: Node, path: str, user: str | None = None) -> str:

@@ -34,7 +34,7 @@ from tuchanka.postgres.readiness import (
     read_facts,
 )
 from tuchanka.services.base import TLS_CERTIFICATE
-from tuchanka.stacks.common.copies import streams
+from tuchanka.stacks.common.copies import Answer, streams
 from tuchanka.stacks.common.hazards import Hazards, read_hazards, render_hazards_probe
 from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
 from tuchanka.stacks.common.slot_guard import RESERVE_PERCENT
@@ -265,6 +265,13 @@ def of_server(copy: Copy, facts: Facts | None, primary: Facts | None) -> Iterato
             f"has a replay lag of {copy.lag_s:.0f} s",
             "check the standby's disk I/O and long-running queries",
         )
+
+
+def has_late_server(answers: Mapping[str, Answer], inspected: Mapping[str, Inspected]) -> bool:
+    """Say whether a query has timed out on one of a node's servers; both arguments are by instance."""
+    return any(answer.get("silent") for answer in answers.values()) or any(
+        found.timed_out for found in inspected.values()
+    )
 
 
 def list_unchecked(inspected: Mapping[str, Inspected]) -> tuple[Reason, ...]:

@@ -6,6 +6,7 @@ by itself. A cluster that is stopped stays so.
 
 import re
 from collections.abc import Hashable, Iterable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Literal
 
@@ -13,7 +14,7 @@ from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentErro
 from tuchanka.base.runner import Completed
 from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.archive.refill import abandon_recoveries
-from tuchanka.cluster.deployment.asking import ask, why_silent
+from tuchanka.cluster.deployment.asking import collect_reports, run_probes, why_silent
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Bare
@@ -41,7 +42,14 @@ from tuchanka.stacks.patroni.names import (
     units,
 )
 from tuchanka.stacks.patroni.render import REWIND
-from tuchanka.stacks.patroni.reports import NodeReport, PatroniState, join_reports, read_report, report_script
+from tuchanka.stacks.patroni.reports import (
+    NodeReport,
+    PatroniState,
+    find_incomplete,
+    join_reports,
+    read_report,
+    report_script,
+)
 from tuchanka.topology.types import Cluster, Instance
 
 REPORT_S = 8.0
@@ -127,21 +135,21 @@ async def observe(deployment: Deployment, cluster: Cluster, *, thorough: bool = 
 
     ``thorough``: find out as well whether each copy would take over, which costs the nodes some time.
     """
-    reports = await together(
-        *(_ask(deployment, machine, cluster, thorough=thorough) for machine in deployment.nodes(cluster))
-    )
-    return join_reports(
-        deployment.topology, cluster, dict(zip((node.name for node in cluster.nodes), reports, strict=True))
-    )
+    read = partial(_ask, deployment, cluster, thorough=thorough)
+    judge = partial(find_incomplete, deployment.topology, cluster)
+    reports = await collect_reports(deployment.nodes(cluster), read, judge, timeout=REPORT_S)
+    return join_reports(deployment.topology, cluster, reports)
 
 
-async def _ask(deployment: Deployment, machine: Node, cluster: Cluster, *, thorough: bool) -> NodeReport:
+async def _ask(
+    deployment: Deployment, cluster: Cluster, machine: Node, stretch: int, *, thorough: bool
+) -> NodeReport:
     try:
         power = await machine.power_state() if isinstance(machine, Power) else "on"
         if power == "off":
             return NodeReport(power)
-        script = report_script(deployment.topology, cluster, machine.name, thorough=thorough)
-        done = await ask(machine, script, timeout=REPORT_S)
+        render = partial(report_script, deployment.topology, cluster, machine.name, thorough=thorough)
+        done = await run_probes(machine, render, stretch, timeout=REPORT_S)
     except (MachineError, DeadlineExceeded) as error:
         return NodeReport("on", silent=True, why_silent=why_silent(machine, error))
     return read_report(done.stdout, power)

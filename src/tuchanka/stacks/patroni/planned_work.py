@@ -26,7 +26,6 @@ from tuchanka.topology.types import Cluster, Instance
 
 MOVED_S = 60.0
 """Without progress of a server."""
-LOOKS = 3
 UNKNOWN = "status unknown"
 """Patroni's answer to a switchover that takes longer than two of its loops, and goes on."""
 
@@ -152,22 +151,13 @@ async def wait_for_promotion(
     )
 
 
-async def observe_patiently(deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PatroniState:
-    """Look at the cluster, and again if etcd or a server answered too late: a busy primary looks like none."""
-    for _ in range(LOOKS):
-        state = await observe(deployment, cluster, thorough=thorough)
-        if not state.late:
-            break
-    return state
-
-
 async def running(deployment: Deployment, cluster: Cluster) -> PatroniState:
     """Look at the cluster.
 
     Raises:
         DeploymentError: Patroni runs on no node, or no node answers.
     """
-    state = await observe_patiently(deployment, cluster)
+    state = await observe(deployment, cluster)
     if state.unseen:
         hint = "run 'tuchanka status' for details, then repeat the command"
         what = "no node reported its state in time"

@@ -183,6 +183,7 @@ class NodeReport:
     why_silent: str = ""
     work: tuple[WorkState, ...] = ()
     leaderless: bool = False
+    is_api_late: bool = False
 
     def may_run(self, unit: str) -> bool:
         """Say whether a unit is active, or its state is unknown."""
@@ -234,6 +235,7 @@ def read_report(text: str, power: PowerState = "on") -> NodeReport:
         silent=bool(late & {"units", "addresses"}) or (is_api_needed and (not views or "api" in late)),
         leaderless=any("etcdserver: no leader" in status for status in statuses),
         views=views,
+        is_api_late="api" in late,
         units=_units(shown.get("units", "")),
         keys=read_keys(shown.get("keys", "")),
         etcds={at: leads for status in statuses for at, leads in _etcds(status).items()},
@@ -350,6 +352,19 @@ def join_reports(topology: HasWitness, cluster: Cluster, reports: Mapping[str, N
         full=full,
         leaderless=any(report.leaderless for report in reports.values()),
     )
+
+
+def find_incomplete(topology: HasWitness, cluster: Cluster, reports: Mapping[str, NodeReport]) -> Iterator[str]:
+    """Yield the nodes that owe an answer. A node that is cut off from etcd's majority can't read the keys."""
+    is_known = _keys(cluster, reports) is not None
+    etcds = {} if cluster.found else voters(topology, cluster)  # an adopted etcd may refuse us
+    answering = {address for report in reports.values() for address in report.etcds}
+    for name, report in reports.items():
+        runs_etcd = report.units.get(ETCD) == "active" and etcds.get(name) in report.addresses
+        owes_status = runs_etcd and etcds[name] not in answering
+        owes_keys = not is_known and (report.is_api_late or 0 < len(etcds) < 2 * len(report.etcds))
+        if report.silent or owes_status or owes_keys or readiness.has_late_server(report.answers, report.inspected):
+            yield name
 
 
 def _keys(cluster: Cluster, reports: Mapping[str, NodeReport]) -> Mapping[str, str] | None:

@@ -112,7 +112,7 @@ class Patroni:
         is_repeatable: bool = False,
     ) -> Switch:
         """Choose the new primary from the cluster's current state."""
-        state = await planned_work.observe_patiently(deployment, cluster, thorough=True)
+        state = await operate.observe(deployment, cluster, thorough=True)
         return planned_work.choose(state, instance, to)
 
     async def catch_up(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:

@@ -15,6 +15,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.rejoin import pause_rejoin, reset_rejoin
 from tuchanka.machines.base import Node, OwnClock, Pause
+from tuchanka.machines.slowness import wait_for_slow_machines
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.operations.outage import ServiceWatch, are_stable, are_steady, count_commits, describe_missing
 from tuchanka.manage.operations.up import bring_up
@@ -254,7 +255,9 @@ async def _break_and_repair(
             with progress.step("heartbeat", cluster.name):
                 await wait_until(truth(lambda: are_steady(watches)), deadline_s=STEADY_S, what="a steady heartbeat")
             await habits.start()
-            with progress.step(trial.fault.name, trial.target.name) as note:
+            # To wait for what the fault has frozen would prolong the fault.
+            waiting = nullcontext() if trial.fault.family == "operations" else wait_for_slow_machines(())
+            with waiting, progress.step(trial.fault.name, trial.target.name) as note:
                 returned = await _break(deployment, trial, state, watches, history, note)
                 if returned:
                     try:

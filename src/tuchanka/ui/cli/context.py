@@ -61,6 +61,7 @@ def call_of(context: typer.Context, *, yes: bool = False) -> Call:
     if is_first:
         from tuchanka.ui.cli.lab_choice import choose_lab  # noqa: PLC0415 - measure needs nothing of labs
 
+        call.allow_slow_machines()
         choose_lab(call, context.params)
     return call
 

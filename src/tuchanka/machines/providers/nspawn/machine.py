@@ -348,6 +348,14 @@ class NspawnMachine(LabMachine, Executor):
         status = await ask_supervisor(self.paths, "status")
         return bool(status and status["frozen"])
 
+    async def is_alive(self) -> bool:
+        """Say whether the machine has its first process, and is not frozen."""
+        try:
+            status = await ask_supervisor(self.paths, "status")
+        except MachineError:  # nothing is known, and no command can enter the machine
+            return False
+        return bool(status and status["leader"] and not status["frozen"])
+
     async def stall(self) -> float:
         """Have the supervisor freeze the machine's control groups; the watchdog is its own, and goes on."""
         return self._moment(await ask_supervisor(self.paths, "freeze", watchdog_runs=True), "frozen")

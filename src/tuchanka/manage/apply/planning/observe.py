@@ -1,13 +1,13 @@
 """Looks at a machine with one script: its files by their hashes, and its servers. Only what differs is fetched."""
 
 import shlex
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from tuchanka.base.errors import MachineError
+from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.files import LARGEST_BYTES, File
-from tuchanka.base.sections import limited, read_sections, side_by_side
-from tuchanka.cluster.deployment.asking import ask
+from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections, side_by_side
+from tuchanka.cluster.deployment.asking import collect_reports, run_probes
 from tuchanka.cluster.deployment.record import RECORD, STAMP, digest, read_digests
 from tuchanka.cluster.deployment.revision import Stamp, parse_stamp
 from tuchanka.machines.base import Node
@@ -63,11 +63,7 @@ async def observe_machine(machine: Node, wanted: Wanted, instances: Sequence[Ins
     Raises:
         MachineError, DeadlineExceeded: the machine doesn't answer.
     """
-    sections = _file_sections(wanted) | _server_sections(instances, wanted.hidden)
-    done = await ask(machine, side_by_side(sections), timeout=LOOK_S, check=True)
-    shown = read_sections(done.stdout)
-    if shown.keys() != sections.keys():
-        raise MachineError("can't be inspected", where=machine.name, hint="check the free disk space in its /tmp")
+    shown = await _read_machine(machine, lambda: _file_sections(wanted) | _server_sections(instances, wanted.hidden))
     files = _read_files(wanted, shown)
     going = {path: File("") for path, usage in wanted.usages.items() if usage.own_lines}
     for path, file in {**going, **wanted.files}.items():
@@ -85,6 +81,33 @@ async def observe_machine(machine: Node, wanted: Wanted, instances: Sequence[Ins
     own_leftovers = tuple(path for path in leftovers if not path.startswith(OLD_BUNDLES)) if instances else ()
     empty = tuple(name for name in names if shown[f"empty {name}"])
     return Observed(files, record, {name: told for name, told in servers.items() if told}, own_leftovers, empty)
+
+
+async def _read_machine(machine: Node, list_sections: Callable[[], dict[str, str]]) -> dict[str, str]:
+    """Return section → output; a slow machine, or its slow server, gets more time."""
+
+    async def read(_: Node, stretch: int) -> dict[str, str] | DeadlineExceeded:
+        try:
+            done = await run_probes(
+                machine, lambda: side_by_side(list_sections()), stretch, timeout=LOOK_S, check=True
+            )
+        except DeadlineExceeded as error:
+            return error
+        return read_sections(done.stdout)
+
+    def find_incomplete(reports: Mapping[str, dict[str, str] | DeadlineExceeded]) -> Iterator[str]:
+        for name, report in reports.items():
+            if isinstance(report, DeadlineExceeded) or any(text.endswith(TIMED_OUT) for text in report.values()):
+                yield name
+
+    (shown,) = (
+        await collect_reports([machine], read, find_incomplete, timeout=LOOK_S, subject="its settings")
+    ).values()
+    if isinstance(shown, DeadlineExceeded):
+        raise shown
+    if shown.keys() != list_sections().keys():
+        raise MachineError("can't be inspected", where=machine.name, hint="check the free disk space in its /tmp")
+    return {section: "" if text.endswith(TIMED_OUT) else text for section, text in shown.items()}
 
 
 def _render_check(secrets: Mapping[str, File]) -> str:
@@ -110,7 +133,9 @@ def _server_sections(instances: Iterable[Instance], hidden: str) -> dict[str, st
     sections, query = {}, QUERY.format(hidden=hidden)
     for instance in instances:
         psql = shlex.join(command(instance.port, programs=instance.paths.programs, sockets=instance.paths.sockets))
-        sections[f"server {instance.name}"] = limited(SQL_S, f"{as_owner(instance.paths)} {psql} <<'END'{query}END")
+        sections[f"server {instance.name}"] = limited(
+            SQL_S, f"{as_owner(instance.paths)} {psql} <<'END'{query}END\n{MARK_TIMEOUT}"
+        )
         version = shlex.quote(f"{instance.paths.data}/PG_VERSION")
         sections[f"empty {instance.name}"] = f"{limited(SQL_S, f'test ! -e {version}')} && echo empty"
         # ALTER SYSTEM puts every value in quotes, first aid none.

@@ -1,17 +1,17 @@
 """Looks at a live cluster: one script on every node, all at once, each with a deadline of its own."""
 
 import shlex
+from functools import partial
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.sections import limited, side_by_side
-from tuchanka.base.waiting import together
-from tuchanka.cluster.deployment.asking import ask, why_silent
+from tuchanka.cluster.deployment.asking import collect_reports, run_probes, why_silent
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node, Power, Watchdog, WatchdogState
 from tuchanka.node.rejoin.files import REPORT
 from tuchanka.stacks.common import copies
 from tuchanka.stacks.pacemaker.observe import pairs, readiness
-from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports, read_report
+from tuchanka.stacks.pacemaker.observe.reports import NodeReport, find_incomplete, join_reports, read_report
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.render.fencing import agent_names
 from tuchanka.topology.types import Cluster
@@ -63,7 +63,7 @@ def _fencings(cluster: Cluster) -> str:
 LOOK_S = 8.0
 
 
-async def ask_node(machine: Node, cluster: Cluster, *, thorough: bool = False) -> NodeReport:
+async def ask_node(cluster: Cluster, machine: Node, stretch: int, *, thorough: bool = False) -> NodeReport:
     """Look at one node; one that is off, or doesn't answer, shows nothing else."""
     try:
         power = await machine.power_state() if isinstance(machine, Power) else "on"
@@ -73,8 +73,8 @@ async def ask_node(machine: Node, cluster: Cluster, *, thorough: bool = False) -
     if power == "off":
         return NodeReport(power, watchdog)
     try:
-        script = report_script(cluster, machine.name, watchdog, thorough=thorough)
-        done = await ask(machine, script, timeout=LOOK_S)
+        render = partial(report_script, cluster, machine.name, watchdog, thorough=thorough)
+        done = await run_probes(machine, render, stretch, timeout=LOOK_S)
     except (MachineError, DeadlineExceeded) as error:
         return NodeReport(power, watchdog, silent=True, why_silent=why_silent(machine, error))
     return read_report(done.stdout, power, watchdog, cluster.node_names)
@@ -97,5 +97,8 @@ async def observe(deployment: Deployment, cluster: Cluster, *, thorough: bool = 
         what = f"this operation is not supported on a {cluster.stack.capitalize()} cluster"
         hint = "see docs/reference/patroni.md for the supported operations"
         raise DeploymentError(what, where=cluster.name, hint=hint, code="unsupported")
-    looks = await together(*(ask_node(machine, cluster, thorough=thorough) for machine in deployment.nodes(cluster)))
-    return join_reports(cluster, dict(zip((node.name for node in cluster.nodes), looks, strict=True)))
+    read = partial(ask_node, cluster, thorough=thorough)
+    reports = await collect_reports(
+        deployment.nodes(cluster), read, partial(find_incomplete, cluster), timeout=LOOK_S
+    )
+    return join_reports(cluster, reports)

@@ -1,7 +1,7 @@
 """What the nodes of a cluster report, read and joined to one state of it. Pure."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from tuchanka.base.quorum import QuorumState
@@ -20,6 +20,7 @@ from tuchanka.stacks.common.copies import Answer, copies, read_answers
 from tuchanka.stacks.common.readiness import (
     check_drift,
     check_durability,
+    has_late_server,
     list_slots,
     list_unchecked,
     pending,
@@ -136,6 +137,22 @@ def join_reports(cluster: Cluster, looks: dict[str, NodeReport]) -> PacemakerSta
         last_write=max(look.written for look in looks.values()) or None,
         unmanaged=() if view.maintenance else tuple(sorted(view.unmanaged)),
     )
+
+
+def find_incomplete(cluster: Cluster, reports: dict[str, NodeReport]) -> Iterator[str]:
+    """Yield the nodes that owe an answer, except those that a partition with quorum is about to fence."""
+    state = join_reports(cluster, reports)
+    members = {node.name for node in state.nodes if node.online and not node.unclean}
+    answering = {name for name in members if reports[name].stack_running}
+    for name, report in reports.items():
+        if state.quorum.quorate and state.node(name).unclean:
+            continue
+        lacks_view = report.stack_running and report.crm is None
+        if report.silent or lacks_view or has_late_server(report.sql, report.inspected):
+            yield name
+        logins = (login for found in report.inspected.values() for login in found.logins.items())
+        if name in members and any(peer in answering and "timeout" in said for peer, said in logins):
+            yield name
 
 
 def _in_our_names(journal: str, cluster: Cluster) -> str:

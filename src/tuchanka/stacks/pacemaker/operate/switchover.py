@@ -358,7 +358,8 @@ async def _taken_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
         await stopping.measure()
         primary = state.instance(switch.instance).primary
         note(f"primary: {primary or 'none'}")
-        if taken:  # Pacemaker may learn of it a moment later
+        target = state.instance(switch.instance).copy(switch.target)
+        if taken or (target and target.in_recovery is False):  # Pacemaker may learn of it a moment later
             return "moved" if primary == switch.target else None
         return "stayed" if primary == switch.source else None
 
