@@ -1,6 +1,7 @@
 """Files: those that are put on machines, what people typed or saved, and the one way to write what others read."""
 
 import codecs
+import glob
 import os
 import select
 import stat
@@ -85,6 +86,11 @@ def read_bytes(path: Path, *, hint: str) -> bytes:
     if len(content) > LARGEST_BYTES:
         raise InputError("is larger than 1 MiB", where=name, hint=hint)
     return content
+
+
+def find_paths(folder: Path, pattern: str) -> list[Path]:
+    """Return the matches in a tree that changes; ``Path.glob`` raises if a directory vanishes under it."""
+    return [folder / name for name in glob.glob(pattern, root_dir=folder, include_hidden=True)]  # noqa: PTH207
 
 
 def _read_limited(path: Path) -> bytes | None:

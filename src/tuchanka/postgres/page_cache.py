@@ -8,6 +8,7 @@ shared buffers come first, and then those in the page cache. A physical standby 
 """
 
 import ctypes
+import glob
 import mmap
 import os
 import re
@@ -33,7 +34,8 @@ LIBC.mmap.restype = ctypes.c_void_p
 def find_relation_files(data: Path) -> Iterator[Path]:
     """Yield the files of tables and indexes, in all tablespaces."""
     for pattern in ("base/*/[0-9]*", "pg_tblspc/*/*/*/[0-9]*"):
-        yield from data.glob(pattern)
+        # Path.glob raises if a database is dropped under it.
+        yield from map(Path, glob.iglob(f"{glob.escape(str(data))}/{pattern}"))  # noqa: PTH207
 
 
 def find_cached_blocks(descriptor: int) -> int:

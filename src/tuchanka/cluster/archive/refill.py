@@ -38,7 +38,7 @@ USABLE = BEGUN + ' || test -z "$(ls -A "$1" 2>/dev/null)"'
 ROOM = """
 folder=$1; while [ ! -e "$folder" ]; do folder=${folder%/*}; done
 df -B1 --output=avail "$folder" | tail -n 1
-du -sB1 "$1" 2>/dev/null || echo 0
+du -scB1 "$1" 2>/dev/null | tail -n 1
 """
 
 

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from tuchanka.base.files import find_paths
 from tuchanka.base.system_paths import PATHS
 from tuchanka.machines.providers.bridge import namespace_file
 
@@ -150,7 +151,7 @@ def folders_of(asked: Path) -> tuple[Path, ...]:
 
 def _started_for() -> Iterator[Path]:
     """Yield the folders of labs with machines on this host, as the program that started them wrote them."""
-    for file in RUN.glob("*/*/spec.json"):
+    for file in find_paths(RUN, "*/*/spec.json"):
         with contextlib.suppress(OSError, ValueError):  # it is just being written, or taken away
             spec = json.loads(file.read_text())
             if "lab" in spec:  # of the lab's libvirt
@@ -162,4 +163,4 @@ def _started_for() -> Iterator[Path]:
 def _idle(folder: Path) -> tuple[bool, bool]:
     """Say whether no machine runs under the folder's names, and whether nothing is there under them."""
     run = LabPaths(folder).run
-    return not any(run.glob("*/control")), not run.exists()
+    return not any(find_paths(run, "*/control")), not run.exists()

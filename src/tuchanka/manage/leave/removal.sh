@@ -16,7 +16,7 @@ fi
     rm -f $files
     rm -rf $patterns
 }
-find /run -maxdepth 1 -type d -name 'tuchanka-*' ! -path "$logins" -exec rm -rf {} +
+find /run -ignore_readdir_race -maxdepth 1 -type d -name 'tuchanka-*' ! -path "$logins" -exec rm -rf {} +
 for file in $packaged; do
     for original in "$replaced$file.~1~" "$replaced$file"; do
         [ ! -e "$original" ] || { cp -p "$original" "$file"; break; }

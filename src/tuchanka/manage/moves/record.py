@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Literal, TypeAlias
@@ -90,7 +91,11 @@ def forget_all(lab: Path) -> None:
 
 def read_all(lab: Path) -> tuple[Move, ...]:
     """Return every move that is under way, by name."""
-    return tuple(_read(file) for file in sorted(_folder(lab).glob("*.json")))
+    moves = []
+    for file in sorted(_folder(lab).glob("*.json")):
+        with suppress(FileNotFoundError):  # another command has just ended the move
+            moves.append(_read(file))
+    return tuple(moves)
 
 
 def _read(file: Path) -> Move:

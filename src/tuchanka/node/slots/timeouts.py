@@ -139,10 +139,10 @@ class TimeoutKeeper:
             if time.time() < (data / "postmaster.pid").stat().st_mtime + self._settings.sender_timeout_ms / 1000:
                 return
             for child in Path(f"/proc/{postmaster}/task/{postmaster}/children").read_text(encoding="ascii").split():
-                if is_logical_consumer(
-                    os.fsdecode(Path(f"/proc/{child}/cmdline").read_bytes()), self._settings.peers
-                ):
-                    send_signal(int(child), data, signal.SIGTERM)
+                with suppress(FileNotFoundError, ProcessLookupError):  # this child has ended
+                    title = os.fsdecode(Path(f"/proc/{child}/cmdline").read_bytes())
+                    if is_logical_consumer(title, self._settings.peers):
+                        send_signal(int(child), data, signal.SIGTERM)
 
 
 def _read_postmaster(data: Path) -> tuple[int, str]:

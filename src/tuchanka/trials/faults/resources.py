@@ -26,14 +26,13 @@ NEEDS = (Runner, Power)
 def confine(processors: str) -> str:
     """Return the program that puts everything in the machine on these processors (an expression of Python)."""
     return f"""\
-import os
+import glob, os
 processors = {processors}
-for pid in filter(str.isdigit, os.listdir("/proc")):
-    for thread in os.listdir(f"/proc/{{pid}}/task") if os.path.exists(f"/proc/{{pid}}/task") else ():
-        try:
-            os.sched_setaffinity(int(thread), processors)
-        except (ProcessLookupError, PermissionError):
-            pass
+for thread in glob.glob("/proc/[0-9]*/task/*"):
+    try:
+        os.sched_setaffinity(int(os.path.basename(thread)), processors)
+    except (ProcessLookupError, PermissionError):
+        pass
 """
 
 

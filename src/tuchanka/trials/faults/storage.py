@@ -264,7 +264,8 @@ FAULTS = (
         does="makes every file and directory in the data directory immutable",
         expect="PostgreSQL's writes and the monitor's test write fail, and the primary moves to another node",
         proves="Read-only storage is detected, even if the server can still answer queries.",
-        apply=on_data('chattr -R +i "$@" && sync "$@"'),
+        # The first pass fails if a file vanishes under it. After that pass, no file can.
+        apply=on_data('{ chattr -Rf +i "$@" || chattr -R +i "$@"; } && sync "$@"'),
         heal=heal,
         heal_rank=HealRank.DATA,
         predicts="move",

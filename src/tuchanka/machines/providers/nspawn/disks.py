@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tuchanka.base.errors import DeadlineExceeded, HostError
-from tuchanka.base.files import File, write_atomically
+from tuchanka.base.files import File, find_paths, write_atomically
 from tuchanka.base.waiting import wait_until
 from tuchanka.machines import programs
 from tuchanka.machines.providers import linux
@@ -189,7 +189,7 @@ def _run(argv: list[str], timeout: float) -> None:
 def in_use(folder: Path, loops: Path = LOOPS) -> list[str]:
     """Return the loop devices that still hold a file below the folder, by that file's name when they got it."""
     found, real = [], folder.resolve()
-    for backing in loops.glob("loop*/loop/backing_file"):
+    for backing in find_paths(loops, "loop*/loop/backing_file"):
         with contextlib.suppress(OSError):  # the device has just let go of it
             if backing.read_text().startswith(f"{real}/"):
                 found.append(backing.parent.parent.name)

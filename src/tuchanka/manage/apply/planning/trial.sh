@@ -6,7 +6,8 @@
 programs=$1 data=$2
 create_trial_server "$programs" "$3" 10
 tar --extract --touch --directory="$trial"
-find "$data" -maxdepth 1 -type f '(' -name '*.crt' -o -name '*.key' -o -name '*.pem' -o -name '*.crl' ')' \
+find "$data" -ignore_readdir_race -maxdepth 1 -type f \
+    '(' -name '*.crt' -o -name '*.key' -o -name '*.pem' -o -name '*.crl' ')' \
     -exec ln -s -t "$trial" {} +
 options="$options -c hba_file=$trial/pg_hba.conf -c ident_file=$trial/pg_ident.conf"
 # shellcheck disable=SC2086 # a list of words

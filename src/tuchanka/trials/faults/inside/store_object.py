@@ -6,6 +6,7 @@ the object's name, if there is one. Status 3: there is nothing to damage. Status
 """
 
 import contextlib
+import glob
 import http.client
 import json
 import os
@@ -46,7 +47,7 @@ def ask(settings: dict[str, Any], method: str, name: str) -> int:
 
 def files(bucket: str) -> Iterator[tuple[str, str, Path]]:
     """Yield the files of the log in the bucket: without their folder, as objects, and on the disk."""
-    for path in OBJECTS.glob("*/*/*/*.data"):
+    for path in map(Path, glob.glob(f"{OBJECTS}/*/*/*/*.data")):  # noqa: PTH207 - skips directories that vanish
         with contextlib.suppress(OSError):
             name: str = pickle.loads(os.getxattr(path, "user.swift.metadata"))[b"name"].decode()  # noqa: S301 - its own
             _, _, own, key = name.split("/", 3)
