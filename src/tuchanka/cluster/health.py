@@ -71,7 +71,7 @@ def _find_problems(state: ClusterState, cluster: Cluster) -> Iterator[Finding]:
         yield from (Finding(text, OF_ABSENCE) for text in texts)
     elif not state.known:
         yield from (Finding(node.silence, OF_ABSENCE) for node in state.nodes if node.why_silent)
-        yield Finding(f"{state.SOFTWARE} does not answer on any node", OF_ABSENCE)
+        yield from (Finding(text, OF_ABSENCE) for text in state.explain_unknown())
     else:
         yield from _of_nodes(state, cluster)
         yield from _of_quorum(state)

@@ -353,6 +353,10 @@ class ClusterState:
             reason.kind == "network" for copy in copies for reason in copy.found
         )
 
+    def explain_unknown(self) -> Iterator[str]:
+        """Yield why the state is not ``known`` although the stack runs."""
+        yield f"{self.SOFTWARE} does not answer on any node"
+
     def complaints(self) -> Iterator[Finding]:
         """Yield what keeps the cluster from being healthy and only the stack knows of, with the remedy."""
         yield from ()

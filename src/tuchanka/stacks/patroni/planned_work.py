@@ -18,6 +18,7 @@ from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.checkpoint import checkpoint
 from tuchanka.services.proxy.service import is_pooled
 from tuchanka.stacks.common.server_progress import ServerProgress, watch_servers
+from tuchanka.stacks.patroni.api import CHECK_DCS
 from tuchanka.stacks.patroni.operate import observe, patronictl, start_on, stop, wait_healthy
 from tuchanka.stacks.patroni.reports import PatroniState
 from tuchanka.stacks.patroni.restarting import restart_patroni
@@ -39,6 +40,8 @@ def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
     """
     if to is not None and to not in instance.nodes:
         raise UnknownName("node with this instance", to, list(instance.nodes))
+    if state.disagreement:
+        raise SwitchoverRefused(state.disagreement, where=state.name, hint=CHECK_DCS, code="state-unknown")
     seen = state.instance(instance.name)
     source = seen.copy(seen.primary or "")
     if source is None or source.lsn is None:
@@ -151,13 +154,19 @@ async def wait_for_promotion(
     )
 
 
+def _refuse_disagreement(state: PatroniState) -> None:
+    if state.disagreement:
+        raise DeploymentError(state.disagreement, where=state.name, hint=CHECK_DCS, code="state-unknown")
+
+
 async def running(deployment: Deployment, cluster: Cluster) -> PatroniState:
     """Look at the cluster.
 
     Raises:
-        DeploymentError: Patroni runs on no node, or no node answers.
+        DeploymentError: Patroni runs on no node, no node answers, or the nodes disagree.
     """
     state = await observe(deployment, cluster)
+    _refuse_disagreement(state)
     if state.unseen:
         hint = "run 'tuchanka status' for details, then repeat the command"
         what = "no node reported its state in time"
@@ -263,6 +272,7 @@ async def reinitialise(deployment: Deployment, cluster: Cluster, instance: Insta
 async def take_back(deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
     """End the standby of ``node``, or the pause; false if Patroni runs on no node."""
     state = await observe(deployment, cluster)
+    _refuse_disagreement(state)
     if not any(member.online for member in state.nodes):
         return False
     if work == "standby":

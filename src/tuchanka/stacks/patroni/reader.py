@@ -14,7 +14,7 @@ from tuchanka.node.guard.values import is_on
 from tuchanka.stacks.common import survey
 from tuchanka.stacks.common.survey import ASK_S, Account, Host, Risk, Table, plain_name
 from tuchanka.stacks.patroni.adopt import judging, summary
-from tuchanka.stacks.patroni.api import ask_api, read_api
+from tuchanka.stacks.patroni.api import CHECK_DCS, ask_api, describe_disagreement, read_api
 from tuchanka.stacks.patroni.names import InstanceNames
 from tuchanka.stacks.patroni.settings import KEYS, Settings
 from tuchanka.topology.types import Instance
@@ -101,7 +101,7 @@ def account_of(hosts: Sequence[Host]) -> Account:
     """Return the cluster in the words of a topology.
 
     Raises:
-        DeploymentError: Patroni doesn't tell its members.
+        DeploymentError: Patroni doesn't tell its members, or its nodes disagree.
     """
     scopes = _scopes(hosts)
     for scope, patroni in scopes.items():
@@ -111,6 +111,13 @@ def account_of(hosts: Sequence[Host]) -> Account:
                 what, where=scope, hint="check that the DCS answers, and that the API needs no client certificate"
             )
         judging.refuse_unsupported(patroni, _view(hosts, scope))
+        views = {
+            host.ssh: read_api(host[f"api {scope}"])
+            for host in hosts
+            if scope in _patronis(host) and not host[survey.FILES]
+        }
+        if disagreement := describe_disagreement(views):
+            raise DeploymentError(disagreement, where=scope, hint=CHECK_DCS, code="state-unknown")
     places, ports = _places(hosts)
     account = survey.begin_account(places, hosts)
     instances: Table = {}

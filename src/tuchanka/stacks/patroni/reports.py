@@ -25,7 +25,7 @@ from tuchanka.postgres.readiness import Reason
 from tuchanka.stacks.common import readiness
 from tuchanka.stacks.common.copies import Answer, copies, find_base_backups, read_answers
 from tuchanka.stacks.common.copies import sections as of_copies
-from tuchanka.stacks.patroni.api import as_keys, ask_api, read_api
+from tuchanka.stacks.patroni.api import CHECK_DCS, as_keys, ask_api, describe_disagreement, read_api
 from tuchanka.stacks.patroni.names import (
     AS_ETCD_CLIENT,
     CLIENT_PORT,
@@ -91,6 +91,7 @@ class PatroniState(ClusterState):
     some seconds after their start. ``paused`` are those for which it reacts to nothing; if it does so for all, the
     cluster is in maintenance; ``unaware`` are the nodes whose Patroni hasn't heard of it yet. ``full`` says why etcd
     takes no writes, or soon won't. ``leaderless``: a member of etcd reports that it has no leader.
+    ``disagreement`` says how the nodes' views contradict each other; the state is then not ``known``.
     """
 
     SOFTWARE: ClassVar[str] = "etcd"
@@ -101,11 +102,12 @@ class PatroniState(ClusterState):
     unaware: tuple[str, ...] = ()
     full: str = ""
     leaderless: bool = False
+    disagreement: str = ""
 
     @property
     def is_undetermined(self) -> bool:
         """Without quorum etcd answers no read either, but its members then say so."""
-        return super(PatroniState, self).is_undetermined and not self.leaderless
+        return bool(self.disagreement) or (super(PatroniState, self).is_undetermined and not self.leaderless)
 
     @property
     def counts(self) -> Mapping[str, int]:
@@ -139,6 +141,17 @@ class PatroniState(ClusterState):
             yield Finding(text, ("NoPrimary",), name)
         for name in self.unsynchronised:
             yield Finding(f"{name} has no synchronous standby: Patroni would not fail over")
+        yield from self._find_second_primaries()
+
+    def explain_unknown(self) -> Iterator[str]:
+        """Yield the disagreement, if there is one, and what the servers themselves prove."""
+        if self.disagreement:
+            yield f"{self.disagreement}: {CHECK_DCS}"
+            yield from (finding.text for finding in self._find_second_primaries())
+        else:
+            yield from super(PatroniState, self).explain_unknown()
+
+    def _find_second_primaries(self) -> Iterator[Finding]:
         for instance in self.instances:
             writable = [copy.node for copy in instance.copies if copy.in_recovery is False]
             if len(writable) > 1:
@@ -310,7 +323,8 @@ def fullness(stores: Mapping[str, Store], quota: int) -> str:
 
 def join_reports(topology: HasWitness, cluster: Cluster, reports: Mapping[str, NodeReport]) -> PatroniState:
     """Make one state of what the nodes showed."""
-    known = _keys(cluster, reports)
+    disagreement = _find_disagreement(cluster, reports)
+    known = None if disagreement else _keys(cluster, reports)
     keys, etcds = known or {}, voters(topology, cluster)
     unseen = cluster.found.dcs if cluster.found and known and not etcds else None
     leads = {at: leader for report in reports.values() for at, leader in report.etcds.items()}
@@ -350,6 +364,7 @@ def join_reports(topology: HasWitness, cluster: Cluster, reports: Mapping[str, N
             if said and race.paused != bool(said.get("pause"))
         ),
         full=full,
+        disagreement=disagreement,
         leaderless=any(report.leaderless for report in reports.values()),
     )
 
@@ -365,6 +380,14 @@ def find_incomplete(topology: HasWitness, cluster: Cluster, reports: Mapping[str
         owes_keys = not is_known and (report.is_api_late or 0 < len(etcds) < 2 * len(report.etcds))
         if report.silent or owes_status or owes_keys or readiness.has_late_server(report.answers, report.inspected):
             yield name
+
+
+def _find_disagreement(cluster: Cluster, reports: Mapping[str, NodeReport]) -> str:
+    for instance in cluster.instances:
+        views = {node: report.views.get(instance.name, {}) for node, report in reports.items()}
+        if disagreement := describe_disagreement(views):
+            return f"{instance.name}: {disagreement}"
+    return ""
 
 
 def _keys(cluster: Cluster, reports: Mapping[str, NodeReport]) -> Mapping[str, str] | None:
@@ -446,7 +469,7 @@ def _instance(
     doing = {name: str(race.members.get(name, {}).get("state", "")) for name in instance.nodes}
 
     def role(name: str) -> str:
-        if keys is None and reports[name].may_run(names.patroni):
+        if keys is None and (reports[name].may_run(names.patroni) or reports[name].views.get(instance.name)):
             return "unknown"
         if doing[name] and name == leader:
             return "primary"
