@@ -18,7 +18,7 @@ from tests.stacks.patroni import test_reports
 from tuchanka.api.call import Call
 from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.runner import Completed
-from tuchanka.base.sections import TIMED_OUT
+from tuchanka.base.sections import TIMED_OUT, limited
 from tuchanka.base.waiting import AT_MOST, excuse_delay, wait_until
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.asking import ask
@@ -28,6 +28,7 @@ from tuchanka.machines.providers.guest import GuestMachine
 from tuchanka.machines.providers.nspawn.machine import NspawnMachine
 from tuchanka.machines.servers import Server
 from tuchanka.machines.slowness import GIVEN_UP_S, STRETCHES, sum_timeouts, wait_for_slow_machines
+from tuchanka.manage.apply.planning.observe import _read_machine
 from tuchanka.manage.replicas.keepers import find_silence
 from tuchanka.stacks.pacemaker.observe import reports as pacemaker
 from tuchanka.stacks.pacemaker.observe.readiness import Inspected
@@ -144,6 +145,13 @@ def test_a_check_gets_more_time_up_to_a_limit(told: list[str]) -> None:
     machine.start_s = 1000
     with pytest.raises(DeadlineExceeded, match="within 130 s"):
         clock.run(ask(machine, "show", timeout=10))
+
+
+@pytest.mark.usefixtures("told")
+@pytest.mark.parametrize(("start_s", "query_s", "shown"), [(0, 10, "settings"), (100, 0, "settings"), (0, 100, "")])
+def test_a_plan_waits_for_the_settings(start_s: float, query_s: float, shown: str) -> None:
+    machine: Any = Machine(A, "@@sql krogan2\nsettings", start_s, query_s)
+    assert clock.run(_read_machine(machine, lambda: {"sql krogan2": limited(6, "psql")})) == {"sql krogan2": shown}
 
 
 def test_waiting_for_a_slow_node_uses_no_deadline_up_to_a_limit() -> None:
