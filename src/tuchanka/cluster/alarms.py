@@ -113,11 +113,12 @@ def figures_of(
         found.append(_explain(unread_figure, list_findings(state, cluster)))
         ours = {node.name: services[node.name] for node in cluster.nodes if node.name in services}
         shown = ours | ({} if unseen else shut) | ({} if number else elsewhere)
-        measured = figures(cluster, state, shown, has_other_problems=any(elsewhere.values()))
+        measured = [*figures(cluster, state, shown, has_other_problems=any(elsewhere.values()))]
         if unseen:
             silent = {node.name for node in state.nodes if node.silent}
             proven = (figure for figure in measured if figure.value and ALARM_OF.get(figure.name) in OF_ONE_NODE)
             found += (figure for figure in proven if figure.about not in silent)
+            found += (figure for figure in measured if ALARM_OF.get(figure.name) == "NoPrimary" and figure.value > 1)
             continue
         found += measured
         found += [
