@@ -14,7 +14,15 @@ from tuchanka.cli.entry import main
 from tuchanka.ui.cli.main import COMMANDS
 
 _forks = multiprocessing.get_context("forkserver")
-set_forkserver_preload(["__main__", *(f"tuchanka.ui.cli.{one}" for modules in COMMANDS.values() for one in modules)])
+
+
+def preload(*further: str) -> None:
+    """Have the forks begin with these modules, too; this has no effect after the first command."""
+    commands = (f"tuchanka.ui.cli.{name}" for modules in COMMANDS.values() for name in modules)
+    set_forkserver_preload(["__main__", *commands, *further])
+
+
+preload()
 
 
 def run(

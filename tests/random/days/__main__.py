@@ -1,0 +1,44 @@
+"""Searches for bad days, as root: two or three faults and a mishap, after which tuchanka's advice has to work."""
+
+import argparse
+import os
+import signal
+import sys
+from collections import Counter
+from contextlib import closing
+from pathlib import Path
+
+from tests.random.days.search import search_lab, search_plain_servers
+
+
+def parse_seeds(text: str) -> range:
+    first, _, last = text.partition("-")
+    return range(int(first), int(last or first) + 1)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.random.days", description=__doc__)
+    parser.add_argument("seeds", nargs="+", type=parse_seeds, help="numbers, or ranges such as 1-300")
+    parser.add_argument("--lab", action="store_true", help="in a lab instead of on plain servers")
+    parser.add_argument("--jobs", type=int, default=2 * (os.cpu_count() or 1), help="days at a time on plain servers")
+    parser.add_argument("--logs", type=Path, metavar="DIRECTORY", help="keep each day's commands and journals")
+    given = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    seeds, failed, counts = [seed for part in given.seeds for seed in part], [], Counter[str]()
+    with closing(search_lab(seeds) if given.lab else search_plain_servers(seeds, given.jobs)) as results:
+        for result in results:
+            print(result, flush=True)
+            failed += [result.seed] * bool(result.wrong)
+            counts += result.counts
+            if given.logs:
+                given.logs.mkdir(parents=True, exist_ok=True)
+                (given.logs / f"{result.seed}.log").write_text(result.log)
+    print(*(f"{count:5} {name}" for name, count in sorted(counts.items())), sep="\n")
+    print(
+        f"{len(seeds) - len(failed)} of {len(seeds)} days passed", *(["; failed:", *sorted(failed)] if failed else ())
+    )
+    return int(bool(failed))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

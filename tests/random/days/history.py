@@ -1,0 +1,87 @@
+"""Draws what goes wrong on a day. Pure."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from random import Random
+
+from tests.random.days.commands import Interruption
+
+FAULTS = {
+    "power-cut primary": 2,
+    "power-cut standby": 4,
+    "power-cut both": 2,
+    "power-cut replica": 1,
+    "breakdown primary": 5,
+    "breakdown standby": 1,
+    "data-loss primary": 3,
+    "data-loss standby": 1,
+    "data-loss both": 1,
+    "reset primary": 1,
+    "reset both": 1,
+    "crash primary": 1,
+    "promotion standby": 2,
+    "outage archive": 1,
+    "mistake at": 3,
+    "mistake latest": 1,
+}
+"""The weight of each kind and target. After a power cut, a command can boot the machine; after a breakdown, none."""
+REACTIONS = {"none": 3, "wait": 2, "restore": 1}
+PROBES = {"pg_waldump": 5, "pg_controldata": 2, "pg_receivewal": 1, "pg_rewind": 1, "pgbackrest": 1, "df": 1}
+FAILURES = ('echo "${0##*/}: error: an unforeseen failure" >&2; exit 1', "exit 2", "kill -KILL $$")
+
+
+@dataclass(frozen=True)
+class Fault:
+    """``is_archived``: the last commits have reached the archive. ``has_tail``: a primary has unsent WAL."""
+
+    kind: str
+    target: str
+    reaction: str = "none"
+    is_archived: bool = False
+    has_checkpoint: bool = False
+    has_tail: bool = False
+
+
+@dataclass(frozen=True)
+class FailingProbe:
+    """From the fault with the number ``begin`` on, the ``program`` runs this ``script`` on each database server."""
+
+    program: str
+    script: str
+    begin: int
+
+
+@dataclass(frozen=True)
+class History:
+    """The ``interruption`` hits the first command that gets so far; the flags are the administrator's habits."""
+
+    faults: tuple[Fault, ...]
+    interruption: Interruption | None = None
+    probe: FailingProbe | None = None
+    repeats_command: bool = False
+    names_node: bool = False
+    uses_standalone: bool = False
+
+
+def draw_history(seed: int) -> History:
+    random = Random(seed)
+
+    def choose(weights: Mapping[str, int]) -> str:
+        return random.choices([*weights], [*weights.values()])[0]
+
+    def toss(chance: float = 0.5) -> bool:
+        return random.random() < chance
+
+    faults: list[Fault] = []
+    for _ in range(random.randint(2, 3)):
+        used = {f"{fault.kind} {fault.target}" for fault in faults}
+        kind, target = choose({name: weight for name, weight in FAULTS.items() if name not in used}).split()
+        faults.append(Fault(kind, target, choose(REACTIONS), toss(), toss(), toss()))
+    history = History(tuple(faults), repeats_command=toss(), names_node=toss(), uses_standalone=toss(0.3))
+    if toss():
+        probe = FailingProbe(choose(PROBES), random.choice(FAILURES), random.randint(0, len(faults)))
+        return replace(history, probe=probe)
+    lines = random.randint(1, 14 if any(fault.kind == "mistake" for fault in faults) else 5)
+    return replace(
+        history, interruption=Interruption(lines, random.randint(1, 8), choose({"SIGINT": 1, "SIGKILL": 1}))
+    )
