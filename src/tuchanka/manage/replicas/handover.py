@@ -89,7 +89,7 @@ async def _find_end(node: Node, instance: Instance) -> tuple[int, int, str]:
     """Stop a copy, and return its timeline, an LSN within its last record, and its node."""
     await pg_ctl.stop(node, instance.paths, check=False)
     copy = await inspect_copy(node, instance.paths)
-    if copy.server_runs or copy.data is None or copy.log.is_unread or not copy.log.last:
+    if copy.server_runs or copy.data is None or not copy.log.last or copy.log.may_hide(copy.log.last):
         what, hint = f"the end of the WAL of {instance.name} is unknown", "run 'tuchanka up' to cancel the detach"
         raise DeploymentError(what, where=node.name, hint=hint, code="state-unknown")
     return copy.data.timeline, lsn(copy.log.last) + 1, node.name

@@ -8,12 +8,16 @@ import shlex
 from tuchanka.base.errors import DeploymentError, InputError
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import apart
+from tuchanka.node.archive.commits import split_commits
 from tuchanka.node.archive.contents import must_answer
-from tuchanka.node.archive.resolve import resolve_target
+from tuchanka.node.archive.pgbackrest import Backup
+from tuchanka.node.archive.resolve import UNLIMITED, resolve_target
 from tuchanka.node.archive.restore import FETCHER, UNATTENDED, Recovered, Recovery
-from tuchanka.node.archive.target import RecoveryPoint, Target
+from tuchanka.node.archive.target import Commit, RecoveryPoint, Target
 from tuchanka.node.postgres import pg_ctl
-from tuchanka.node.postgres.controldata import parse_controldata
+from tuchanka.node.postgres.controldata import ControlData, lsn, parse_controldata
+from tuchanka.node.postgres.wal import Segment
+from tuchanka.node.postgres.wal_reader import read_wal
 from tuchanka.node.postgres.work_state import Note
 from tuchanka.node.postgres.work_unit import Command
 from tuchanka.node.replica import files
@@ -47,6 +51,8 @@ async def resolve_rescue(machine: Runner, kept: KeptInstance, target: Target, no
     try:
         await must_answer(machine, machine.name, kept.name)
     except DeploymentError as error:
+        if point := await _resolve_in_own_wal(machine, kept, data, target):
+            return point
         error.hint = "repeat the command when the archive is back, or read the replica as it is"
         raise
     try:
@@ -59,6 +65,25 @@ async def resolve_rescue(machine: Runner, kept: KeptInstance, target: Target, no
         if error.code == "no-backup":
             error.what += " that is as old as the replica's copy"
         raise
+
+
+async def _resolve_in_own_wal(
+    machine: Runner, kept: KeptInstance, data: ControlData, target: Target
+) -> RecoveryPoint | None:
+    """A commit on each side of the target proves the point, however the WAL ends."""
+    reached, size = lsn(data.position), data.segment_bytes
+    start = max(lsn(data.redo), (reached // size - 1) * size)
+    reading = await read_wal(machine, kept.paths, data.timeline, start, "--rmgr=Transaction", user="postgres")
+    found = split_commits(reading.records.splitlines(), f"{target.at:%F %T.%f}", UNLIMITED)
+    if not (found["kept"] and found["discarded"]):
+        return None
+    last, later = Commit(**found["kept"]), Commit(**found["discarded"])
+    if later.begin < reached:
+        raise explain_passed(machine.name, kept.name, f"WAL after {target}")
+    numbers = range(reached // size, later.find_last_segment(size) + 1)
+    segments = tuple(Segment(data.timeline, number) for number in numbers)
+    copy = Backup(OWN_WAL, "full", 0, 0, "", "", data.redo, data.position, 0, 0, failed=False)
+    return RecoveryPoint(target, copy, segments, size, last, later, data.timeline)
 
 
 def choose_recovery_settings(point: RecoveryPoint) -> dict[str, str]:
