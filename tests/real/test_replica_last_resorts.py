@@ -34,7 +34,6 @@ def archive_wal(bed: Bed) -> None:
 
 def deploy(bed: Bed) -> None:
     add_far_servers(bed, REPLICA)
-    bed.config.write_text(f"{bed.config.read_text()}  ConnectTimeout 40\n")
     edit(bed, "witness = true\n", f"witness = true\n{TABLE}")
     edit(bed, "[archive]\n", '[archive]\narchive_timeout = "10s"\n')
     bed.tuchanka(*APPLY)

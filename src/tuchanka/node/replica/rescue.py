@@ -3,7 +3,9 @@
 The command line runs this by SSH, so a rescue needs no ``apply`` first.
 """
 
+import json
 import shlex
+from dataclasses import asdict
 
 from tuchanka.base.errors import DeploymentError, InputError
 from tuchanka.base.runner import Runner
@@ -27,8 +29,7 @@ from tuchanka.node.restore.node_state import KeptInstance
 PASSED = frozenset({"target-passed", "target-before-backup", "timeline-unreachable"})
 OWN_WAL = "pg_wal"
 """The label of a copy whose recovery needs no archive."""
-# The first run keeps the control data, because a repeated run may find the recovery ended.
-MARK = '[ -e "$0" ] || { LC_ALL=C "$1/pg_controldata" "${0%/*}" > "$0.new"; sync "$0.new"; mv "$0.new" "$0"; }'
+MARK = 'cat > "$0.new"; sync "$0.new"; mv "$0.new" "$0"'
 FLUSH = 'sync "${0%/*}"'
 
 
@@ -36,6 +37,18 @@ def explain_passed(replica: str, instance: str, reached: str) -> InputError:
     """Return the refusal of a time that the copy has left behind."""
     hint = f"run 'tuchanka archive restore {instance} --aside --at' for an earlier time"
     return InputError(f"{instance} has already replayed {reached}", where=replica, hint=hint, code="target-passed")
+
+
+def format_point(point: RecoveryPoint) -> str:
+    """Return the text of ``UNVERIFIED``. A repeated rescue may find the replay ended, or the archive changed."""
+    return json.dumps(asdict(point) | {"target": None})
+
+
+def _parse_point(text: str, target: Target) -> RecoveryPoint:
+    fields = json.loads(text)
+    fields |= {name: fields[name] and Commit(**fields[name]) for name in ("kept", "discarded")}
+    fields["segments"] = tuple(Segment(**segment) for segment in fields["segments"])
+    return RecoveryPoint(**fields | {"target": target, "backup": Backup(**fields["backup"])})
 
 
 async def resolve_rescue(machine: Runner, kept: KeptInstance, target: Target, note: Note) -> RecoveryPoint:
@@ -46,8 +59,9 @@ async def resolve_rescue(machine: Runner, kept: KeptInstance, target: Target, no
         DeploymentError: the WAL up to the target can't be had.
     """
     read = ["sh", "-c", '[ ! -e "$0" ] || cat "$0"', f"{kept.paths.data}/{files.UNVERIFIED}"]
-    control = (await machine.run(read, user="postgres")).stdout or await read_control_file(machine, kept)
-    data = parse_controldata(control, where=machine.name)
+    if begun := (await machine.run(read, user="postgres")).stdout:
+        return _parse_point(begun, target)
+    data = parse_controldata(await read_control_file(machine, kept), where=machine.name)
     try:
         await must_answer(machine, machine.name, kept.name)
     except DeploymentError as error:
@@ -104,7 +118,7 @@ def choose_recovery_settings(point: RecoveryPoint) -> dict[str, str]:
 async def rescue_copy(machine: Runner, kept: KeptInstance, point: RecoveryPoint, note: Note) -> Recovered:
     """Replay up to the point, verify the result, and stop the server; an interrupted call is continued."""
     paths, mark = kept.paths, f"{kept.paths.data}/{files.UNVERIFIED}"
-    await machine.run(["sh", "-ec", f"{MARK}; {FLUSH}", mark, paths.programs], user="postgres")
+    await machine.run(["sh", "-ec", f"{MARK}; {FLUSH}", mark], stdin=format_point(point).encode(), user="postgres")
     recovery = Recovery(machine, paths, kept.name, kept.port, point, paths.log, note)
     settings = shlex.join(f"--{name}={value}" for name, value in choose_recovery_settings(point).items())
     async with recovery.resumable():
