@@ -7,7 +7,7 @@ becomes known only after the verification, so a failed recovery leaves no trace 
 import contextlib
 import shlex
 from collections.abc import AsyncIterator, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import groupby
 from pathlib import Path
 
@@ -272,7 +272,7 @@ async def _recover(
             return await _recover(machine, paths, port, point, note, is_foreign=is_foreign)
         recovered = await recovery.verify()
         if is_foreign and (names := (await psql.psql(machine, port, apart.DISABLE)).stdout.strip()):
-            recovered = Recovered(point, (*recovered.warnings, apart.DISABLED.format(names)))
+            recovered = replace(recovered, warnings=(*recovered.warnings, apart.DISABLED.format(names)))
         await pg_ctl.stop(machine, paths)
     await machine.run(strip_command(paths).argv, stdin=STRIP.encode(), user="postgres")
     return recovered
