@@ -25,6 +25,10 @@ def locate_pgpass(role_prefix: str) -> str:
     return f"{PATHS.home}/.{role_prefix}pgpass"
 
 
+ARCHIVE_PERMIT, STANDBY_MARK = "tuchanka.archive-permit", "tuchanka.standby"
+"""In a data directory: the timeline that may be archived, and the mark that suspends this permit on a standby."""
+
+
 def for_version(directory: str | Mapping[str, str], version: int) -> str:
     """Return the path that ``data_directory`` or ``wal_directory`` gives a major version.
 
@@ -143,11 +147,6 @@ class InstancePaths:
     def stray(self) -> str:
         """The mark of data that was promoted by hand beside the primary (``server.pl``); a copy or rewind ends it."""
         return f"{self.data}/tuchanka.promoted-by-hand"
-
-    @property
-    def standby_mark(self) -> str:
-        """The resource agent's mark of a copy that the cluster runs as a standby; such a copy archives no WAL."""
-        return f"{self.data}/tuchanka.standby"
 
     @property
     def rewinder(self) -> str:

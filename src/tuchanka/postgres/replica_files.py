@@ -71,10 +71,12 @@ def render_replica_files(topology: Topology, name: str) -> dict[str, File]:
     """Return path → file of a machine; none unless it is a replica."""
     if not topology.is_replica(name):
         return {}
-    cluster, view = topology.find_replica(name)[0], view_as_node(topology, name)
+    (cluster, replica), view = topology.find_replica(name), view_as_node(topology, name)
     rendered = {path: file for path, file in ArchiveService().files(view, name).items() if path in OF_READER}
     if topology.archive:
-        rendered[archive.SETTINGS] = File(programs_conf(topology.archive, push_s=PUSH_S, fetch_s=FETCH_S))
+        rendered[archive.SETTINGS] = File(
+            programs_conf(topology.archive, push_s=PUSH_S, fetch_s=FETCH_S, is_delayed=bool(replica.delay_s))
+        )
     for instance, copy in zip(cluster.instances, view.clusters[0].instances, strict=True):
         own = {"primary_conninfo": render_conninfo(topology, instance, name)}
         own |= {"archive_mode": "off", "archive_command": ""}

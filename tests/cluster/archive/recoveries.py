@@ -48,11 +48,10 @@ EFFECTS = {
     "write fetcher": r"^sh -c cat .*tuchanka\.fetch",
     "remove fetcher": r"^rm -f \S+tuchanka\.fetch",
     "strip": "^sh -s -- ",
-    "push history": "archive-push",
+    "push history": "archive-push /",
     "standby": r"^touch \S+standby\.signal",
-    "label old": r"^touch \S+set-aside",
-    "unlabel old": r"^rm \S+set-aside",
-    **{verb: f"sh -s {verb} " for verb in ("put-aside", "put-back", "drop-old", "prepare", "link-wal")},
+    "permit": r"^rm -f \S+archive-permit",
+    **{verb: f"sh -s {verb} " for verb in ("put-aside-marked", "put-back", "drop-old", "prepare", "link-wal")},
 }
 STOP = ["stop unit", "stop server"]
 COPY = ["own data", "chmod", "forget", "restore"]

@@ -15,12 +15,13 @@ from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.archive.backup import IN_PG_WAL, make_backup, push_all
 from tuchanka.node.archive.aside import Aside, check_aside, discard_aside, make_aside
-from tuchanka.node.archive.contents import WRITTEN, info, look_at_archive, push_histories
+from tuchanka.node.archive.contents import WRITTEN, info, look_at_archive
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.owner import IDENTIFIER
 from tuchanka.node.archive.pgbackrest import Unavailable, parse_info
 from tuchanka.node.archive.recovery import delta_restore
 from tuchanka.node.archive.restore import refill
+from tuchanka.node.archive.timelines import publish_timeline
 from tuchanka.node.archive.verify import verify_files
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
 
@@ -115,7 +116,9 @@ def recovering(result: str, *script: tuple[str, Answer], invalid: str = "") -> F
     return made
 
 
-NOT_SET_ASIDE = ("test -e /var/lib/postgresql/17/krogan2.old", Completed(1, "", ""))
+NOT_SET_ASIDE = ("set-aside", says(""))
+LOG = {"segment": SEGMENT_BYTES, "current": "000000010000000000000005", "history": "", "waiting": []}
+LOG |= {"archived": "", "age": None, "failing": False}
 
 
 def test_a_refill_becomes_a_stopped_standby_only_after_its_verification():
@@ -140,6 +143,8 @@ def test_a_server_that_accepts_writes_elsewhere_than_at_the_target_is_a_failure(
 def test_a_failed_replay_is_reported_by_its_first_cause_and_the_old_data_is_put_back():
     log = "FATAL:  000000020000000000000004 can't be fetched: refused\nFATAL:  could not restore file\n"
     made = recovering("", ("wait_for_replay", Completed(1, "", "")), ("tail -n 200", says(log)))
+    answer, marks = made.provider.script, [says("old"), says("")]
+    made.provider.script = lambda step: marks.pop() if "echo old" in step.what else answer(step)
     with raises_code(
         DeploymentError, "target-not-reached", "the end of the archive: 0+20+4 can't be fetched: refused; "
     ):
@@ -236,6 +241,8 @@ def test_log_is_archived_when_nothing_of_it_waits_any_more(last: str):
     def answer(step: Step) -> Completed:
         if "pg_switch_wal" in step.stdin:
             return says(f"{last}.ready\n")
+        if step.stdin == WRITTEN:
+            return says(json.dumps(LOG))
         if "repo-ls" in step.what:
             return says("{}")
         return says(left.pop(0) if f"{last}.ready" in step.stdin else INFO if " info" in step.what else "")
@@ -243,7 +250,7 @@ def test_log_is_archived_when_nothing_of_it_waits_any_more(last: str):
     made.provider.script = answer
     clock.run(push_all(made, "a", "krogan2", 5432))
     assert not left
-    assert "last_archived_wal" not in "".join(step.stdin for step in made.provider.steps)
+    assert "last_archived_wal" not in "".join(step.stdin for step in made.provider.steps if step.stdin != WRITTEN)
 
 
 def test_the_last_segment_of_a_former_primary_is_archived_by_the_new_primary():
@@ -262,14 +269,14 @@ def test_the_last_segment_of_a_former_primary_is_archived_by_the_new_primary():
     made = machine()
     made.provider.script = answer
     clock.run(push_all(made, "a", "krogan2", 5432))
-    assert [step.what[-24:] for step in made.provider.steps if "archive-push" in step.what] == [skipped]
+    assert [step.what[-24:] for step in made.provider.steps if "archive-push /" in step.what] == [skipped]
 
 
 def test_a_history_that_the_archive_lacks_is_pushed_first():
     made = machine((" info", says(INFO)), ("repo-ls", says('{"00000002.history":{}}')))
     made.provider.script = [*made.provider.script, ("ls ", says("00000002.history\n00000003.history\n"))]
-    clock.run(push_histories(made, "krogan2", "/data"))
-    pushed = [step.what.split()[-1] for step in made.provider.steps if "archive-push" in step.what]
+    clock.run(publish_timeline(made, "krogan2", "/data", Lineage(3)))
+    pushed = [step.what.split()[-1] for step in made.provider.steps if "archive-push /" in step.what]
     assert pushed == ["/data/pg_wal/00000003.history"]
 
 
@@ -299,7 +306,12 @@ def test_a_store_that_refuses_is_asked_for_no_backup():
 
 def test_log_that_does_not_get_to_the_archive_has_a_deadline(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("tuchanka.cluster.archive.backup.PUSH_S", 0.3)
-    made = machine(*STORE, ("psql", says("1\n")))
+    made, answers = machine(), (*STORE, ("psql", says("1\n")), ("", says("")))
+    made.provider.script = lambda step: (
+        says(json.dumps(LOG))
+        if step.stdin == WRITTEN
+        else next(reply for word, reply in answers if word in step.what)
+    )
     with pytest.raises(DeadlineExceeded, match="the archiving of the WAL of krogan2 from a"):
         clock.run(push_all(made, "a", "krogan2", 5432))
 

@@ -13,6 +13,7 @@ from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.node.archive import contents
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.pgbackrest import NOTHING, Unavailable
+from tuchanka.node.archive.timelines import publish_timeline, read_timelines
 from tuchanka.node.archive.verify import verify_files
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
 
@@ -32,16 +33,17 @@ def test_an_empty_mount_point_is_no_empty_archive():
 
 def test_an_archive_that_has_not_begun_is_neither_listed_nor_written():
     node = RecordingNode(EMPTY)
-    assert clock.run(contents.list_timelines(node, "shop", NOTHING)) == {1}
+    assert clock.run(read_timelines(node, "shop", NOTHING)).own == {1}
     assert clock.run(contents.look_at_archive(node, "shop", Lineage(1), 3, 9, size=16)) == contents.ArchiveSeen()
     assert clock.run(verify_files(node, "a", "shop")) == ()
-    clock.run(contents.push_histories(node, "shop", "/data"))
+    clock.run(publish_timeline(node, "shop", "/data", Lineage(2)))
     assert node.find_all("repo-ls|archive-push") == []
 
 
 def test_a_timeline_is_in_use_if_the_archive_has_its_history_or_its_wal():
-    assert contents.find_newest_timeline(NOTHING, {1, 2}) == 2
-    assert contents.find_newest_timeline(replace(FOUND, newest="000000030000000000000009"), {1, 2}) == 3
+    node = RecordingNode({"repo-ls": '{"00000002.history":{}}'})
+    assert clock.run(read_timelines(node, "shop", FOUND)).highest == 2
+    assert clock.run(read_timelines(node, "shop", replace(FOUND, newest="000000030000000000000009"))).highest == 3
     node = RecordingNode({"repo-get": REFUSED})
     assert clock.run(contents.read_way(node, "shop", FOUND, 3, {1, 2})) == Lineage(3)
 
@@ -52,13 +54,19 @@ def test_a_timeline_is_in_use_if_the_archive_has_its_history_or_its_wal():
 def test_a_history_that_cannot_be_pushed_says_why(push: Reply, why: str):
     node = RecordingNode({"archive-push": push}, ARCHIVE, EMPTY)
     with raises_code(DeploymentError, "archive-unreadable", why):
-        clock.run(contents.push_histories(node, "shop", "/data"))
+        clock.run(publish_timeline(node, "shop", "/data", Lineage(2)))
 
 
 def test_a_directory_without_a_complete_file_is_not_the_end_of_the_archive():
     folders = '{"0000000100000000":{},"0000000100000001":{}}'
     node = RecordingNode({"--filter": folders, "0000000100000001$": "{}", "repo-ls": list_files(3, 4)})
     assert clock.run(contents.find_last_segment(node, "shop", FOUND, 1)) == Segment(1, 4)
+
+
+def test_each_directory_of_a_long_lineage_is_listed_once():
+    node, way = RecordingNode(ARCHIVE), Lineage(20, dict.fromkeys(range(1, 20), "0/3000000"))
+    clock.run(contents.look_at_archive(node, "shop", way, 2, 100 * 256 - 1, size=SEGMENT_BYTES))
+    assert (len(node.find_all(r"/\w{16}$")), len(node.find_all(r"/00000014\w{8}$"))) == (101, 100)
 
 
 def test_a_node_without_data_is_offered_the_newest_backup():

@@ -106,6 +106,7 @@ class Node:
         self.info = json.loads(json.dumps(INFO))
         self.identifier = str(INFO[0]["db"][0]["system-id"])
         self.asked: list[str] = []
+        self.choice = self.missing_permit = ""
         # The newest backup is of now, so that none is due by its age.
         for backup in self.info[0]["backup"]:
             backup["timestamp"] = {"start": int(time.time()) - 2, "stop": int(time.time()) - 1}
@@ -115,6 +116,15 @@ class Node:
         asyncio.run(self.machine.power_on())
 
     def answer(self, step: Step) -> str:
+        if pgbackrest.CHOICE in step.what and "repo-ls" not in step.what:
+            self.histories.add(pgbackrest.CHOICE)
+            self.choice = step.stdin or self.choice
+            return self.choice
+        if " histories " in step.what:
+            return "\n".join(file.name for file in self.wal.glob("*.history"))
+        return self.missing_permit if "--permit" in step.what else self._answer_others(step)
+
+    def _answer_others(self, step: Step) -> str:
         words = step.what.split()
         if words[-1] == "info":
             return json.dumps(self.info)
@@ -216,7 +226,7 @@ def test_a_timeline_that_was_given_up_asks_for_a_backup(node: Node):
     answer, window, said = node.answer, node.sockets / "k.archive-window", list[str]()
 
     def backed_up(step: Step) -> str:
-        said.extend([window.read_text()] if "backup" in step.what else [])
+        said.extend([window.read_text()] if " backup" in step.what else [])
         return answer(step)
 
     node.answer = backed_up  # type: ignore[method-assign]
@@ -232,9 +242,24 @@ def test_a_history_that_is_missing_is_pushed(node: Node):
     (node.wal / "00000003.history").write_text("1\t0/7000000\tx\n2\t0/7000000\tx\n")
     node.histories = {"00000003.history"}
     assert node.keep() == [f"archive-push {node.wal}/00000002.history"]
-    # What was whole is remembered, and is not looked at again on this timeline.
-    (node.sockets / "k.archive-whole").write_text(f"{node.info[0]['backup'][-1]['label']} 00000003{NAMES[3][8:]}\n")
+    node.histories.add("00000002.history")
+    assert (node.keep(), node.choice) == ([], "chosen 3\n")
+
+
+def test_a_server_without_the_permit_writes_nothing(node: Node):
+    node.info, node.missing_permit = [], "the cluster has not promoted this copy"
     assert node.keep() == []
+
+
+def test_a_timeline_above_the_primary_is_recorded_as_foreign(node: Node):
+    node.histories = {"00000002.history"}
+    assert (node.keep(), node.choice) == ([], "chosen 1\nforeign 2\n")
+
+
+def test_a_former_primary_reports_its_successor_and_leaves_the_record(node: Node):
+    node.histories, node.choice = {"00000002.history", pgbackrest.CHOICE}, "chosen 2\n"
+    assert (node.keep(), node.choice) == ([], "chosen 2\n")
+    assert "timeline 2" in (node.sockets / "k.archive-window").read_text()
 
 
 def test_what_failed_while_the_store_was_away_is_tried_at_once(node: Node):
@@ -262,7 +287,7 @@ def test_a_backup_that_fails_says_why(node: Node):
     node.archived -= {NAMES[1]}
     failure = CommandFailed("", "pgbackrest", 25, "2026 P00  ERROR: [025]: unable to open\n")
     answer = node.answer
-    node.machine.provider.script = lambda step: failure if "backup" in step.what else Completed(0, answer(step), "")
+    node.machine.provider.script = lambda step: failure if " backup" in step.what else Completed(0, answer(step), "")
     with raises_code(DeploymentError, "backup-failed", r"'pgbackrest backup'.*unable to open$"):
         node.keep()
 

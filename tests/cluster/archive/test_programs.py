@@ -96,6 +96,19 @@ def test_a_standby_that_was_promoted_by_hand_archives_nothing(bench: Bench, chos
     assert bench.push() == 0
 
 
+@pytest.mark.parametrize(("permit", "status"), [("2\n", 0), ("1\n", 1), ("", 1)])
+def test_a_permit_covers_no_later_timeline(bench: Bench, permit: str, status: int):
+    bench.settings(CHOSEN_ONLY="yes")
+    (bench.data / "tuchanka.archive-permit").write_text(permit)
+    (bench.data / "pg_wal/000000020000000000000007").touch()
+    assert (bench.push(), len(bench.calls)) == (status, 1 - status)
+
+
+def test_an_unverified_recovery_archives_nothing_under_any_stack(bench: Bench):
+    bench.data.with_suffix(".rewinding").touch()
+    assert (bench.push(), bench.calls) == (1, [])
+
+
 def test_a_push_that_fails_is_not_repeated_at_once(bench: Bench):
     bench.answers("exit 99")
     assert [bench.push(), bench.push()] == [1, 1]

@@ -189,6 +189,14 @@ def test_commits_that_a_failover_has_lost_stay_lost():
     assert archive.find_commits(LATEST) == (10, None, 1)
 
 
+def test_an_unconfirmed_timeline_is_followed_unless_its_parent_went_on_after_it():
+    history = {2: "1\t0/5000180\tno recovery target specified\n"}
+    archive = Archive({(1, 5): [10, 20], (1, 6): [50], (2, 5): [10, 40]}, history)
+    assert (archive.find_commits(LATEST), archive.resolve(LATEST).newest_timeline) == ((50, None, 1), 2)
+    del archive.files[2, 5]
+    assert "pass --timeline 1" in archive.resolve(LATEST).describe()
+
+
 def test_a_time_is_that_of_the_timeline_that_the_instance_was_on():
     """At 45 the instance was recovered to 10 (timeline 2), and at 75 to 50 (timeline 3)."""
     first = "1\t0/5000128\tafter LSN 0/5000100\n\n"

@@ -12,11 +12,11 @@ from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, MachineError
 from tuchanka.node.archive.restore import refill
 
-HAS_OLD = {"^test -e .*set-aside": ""}
-SET_ASIDE = [*STOP, "drop-old", "label old", "make parents", "put-aside"]
+HAS_OLD = {"set-aside.* echo old": "old"}
+SET_ASIDE = [*STOP, "drop-old", "make parents", "put-aside-marked"]
 RESTORE = ["await unit", *STOP, "make parents", "mark", "tell", *COPY, "prune tablespaces", "remember"]
-FINISH = ["verify", "stop server", *FORGET, "strip", "push history", "standby", "unmark"]
-PUT_BACK = ["tell", *STOP, "put-back", "unlabel old"]
+FINISH = ["verify", "stop server", *FORGET, "strip", "standby", "permit", "unmark", "push history"]
+PUT_BACK = ["tell", *STOP, "put-back"]
 ELSEWHERE = {"pg_walfile_name": "00000004|2\t0/4000128\tno recovery target specified\n"}
 
 
@@ -26,7 +26,8 @@ ELSEWHERE = {"pg_walfile_name": "00000004|2\t0/4000128\tno recovery target speci
         ({}, False, [*RESTORE, *REPLAY, *FINISH]),
         (IS_RESTORED, False, ["await unit", *REPLAY, *FINISH]),
         ({"^cat ": "the key of another target"}, False, [*RESTORE, *REPLAY, *FINISH]),
-        (HAS_OLD, True, [*SET_ASIDE, *RESTORE, *REPLAY, *FINISH, "drop-old"]),
+        (HAS_OLD, True, [*RESTORE, *REPLAY, *FINISH, "drop-old"]),
+        ({}, True, [*SET_ASIDE, *RESTORE, *REPLAY, *FINISH, "drop-old"]),
         (HAS_OLD | IS_RESTORED, False, ["await unit", *REPLAY, *FINISH, "drop-old"]),
     ],
 )

@@ -40,7 +40,14 @@ def test_the_archive_of_a_lost_primary_ends_before_a_push_that_was_under_way(
     node = machine(
         ("ASYNC", says(processes)), ("--filter=", says('{"0000000100000000":{}}')), ("repo-ls", says(files))
     )
-    assert clock.run(find_end(node, "krogan2", parse_info(INFO), 1, is_target=is_target)) == Segment(1, end)
+    hole = "000000010000000000000007" if end == 6 else ""
+    assert clock.run(find_end(node, "krogan2", parse_info(INFO), 1, is_target=is_target)) == (Segment(1, end), hole)
+
+
+def test_the_times_of_a_copied_archive_do_not_make_a_gap_its_end():
+    files = json.dumps({f"00000001{number:016X}-aa.zst": {"time": 5} for number in (3, 4, 6, 7, 8)})
+    node = RecordingNode({"ASYNC": "2", "--filter=": '{"0000000100000000":{}}', "repo-ls": files})
+    assert clock.run(find_end(node, "krogan2", parse_info(INFO), 1, is_target=True)) == (Segment(1, 8), "")
 
 
 @pytest.mark.parametrize(
@@ -49,5 +56,5 @@ def test_the_archive_of_a_lost_primary_ends_before_a_push_that_was_under_way(
 def test_pushes_under_way_are_waited_for(listings: list[tuple[int, ...]], is_target: bool):
     files = [json.dumps({f"00000001{number:016X}-aa.zst": {} for number in numbers}) for numbers in listings]
     node = RecordingNode({"ASYNC": "2", "--filter=": '{"0000000100000000":{}}', "repo-ls": [*files]})
-    end = clock.run(find_end(node, "krogan2", parse_info(INFO), 1, is_target=is_target))
+    end, _ = clock.run(find_end(node, "krogan2", parse_info(INFO), 1, is_target=is_target))
     assert (end, len(node.find_all("/0000000100000000$"))) == (Segment(1, listings[-1][-1]), len(listings))

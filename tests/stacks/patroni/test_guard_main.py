@@ -25,6 +25,7 @@ class Node:
         self.role, self.trouble, self.lags = "primary", "", ['{"b": 0}']
         self.is_roomy = self.has_patroni = self.has_vip = self.is_ours = True
         self.effects, self.queries = list[str](), list[str]()
+        self.permits = list[bool]()
         self.peers, self.time = FakePeers(monkeypatch), SteppedTime(monkeypatch, main)
         self.peers.keys = {
             "/shop/leader": "a",
@@ -58,6 +59,12 @@ class Node:
     def find_trouble(self, _data: str) -> str:
         return self.trouble
 
+    def permit_archiving(self, _data: str) -> None:
+        self.permits.append(True)
+
+    def suspend_archiving(self, _data: str) -> None:
+        self.permits.append(False)
+
     def has_room(self, _data: str) -> bool:
         return self.is_roomy
 
@@ -77,6 +84,17 @@ class Node:
 @pytest.fixture
 def node(monkeypatch: pytest.MonkeyPatch) -> Node:
     return Node(monkeypatch)
+
+
+def test_only_the_leader_gets_the_permit_to_archive(node: Node):
+    node.role, node.peers.keys["/shop/leader"] = "standby", "b"
+    node.watch(2)
+    node.role = "primary"
+    node.watch(2)
+    assert node.permits == [False]
+    node.peers.keys["/shop/leader"] = "a"
+    node.watch(2)
+    assert node.permits == [False, True]
 
 
 @pytest.mark.parametrize("before", [{}, {"role": "standby", "trouble": FULL}, {"role": "stopped"}])

@@ -12,14 +12,14 @@ from tuchanka.node.archive.contents import (
     find_missing_wal,
     must_answer,
     push_file,
-    push_histories,
     read_written_wal,
 )
-from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.owner import refuse_foreign_write
 from tuchanka.node.archive.paths import keeper_unit
+from tuchanka.node.archive.permit import refuse_without_permit
 from tuchanka.node.archive.pgbackrest import Backup, Kind
 from tuchanka.node.archive.recovery import REPORTING
+from tuchanka.node.archive.timelines import publish_timeline
 from tuchanka.node.postgres.long_work import STILL_S, Meter, psql_long
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.wal import parse_segment, segment_name
@@ -98,6 +98,7 @@ async def make_backup(
     # pgBackRest tries for long where the store refuses, and says less of why.
     found = await must_answer(machine, node, instance)
     await refuse_foreign_write(machine, instance, port, postgresql, found)
+    await refuse_without_permit(machine, instance, (await psql(machine, port, DATA)).stdout.strip())
     for _ in range(2):  # the first start may merely join a run that still asks the archive's former host
         if found.version == str(postgresql):
             break
@@ -133,7 +134,7 @@ async def list_skipped_wal(machine: Runner, instance: str, port: int) -> list[st
         return []
     found = await must_answer(machine, machine.name, instance)
     log = await read_written_wal(machine, port)
-    backup = Lineage(log.current.timeline, log.history).last(found)
+    backup = log.way.last(found)
     first = parse_segment(backup.first, log.segment_bytes) if backup else None
     if first is None:
         return []
@@ -153,7 +154,7 @@ async def push_all(machine: Runner, node: str, instance: str, port: int, still_s
     """
     waiting = (await psql(machine, port, SWITCH)).stdout.split()
     data = (await psql(machine, port, DATA)).stdout.strip()
-    await push_histories(machine, instance, data)
+    await publish_timeline(machine, instance, data, (await read_written_wal(machine, port)).way)
     for name in await list_skipped_wal(machine, instance, port):
         await push_file(machine, instance, f"{data}/pg_wal/{name}", PUSH_S)
     if not waiting:

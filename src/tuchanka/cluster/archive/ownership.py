@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from tuchanka.base.errors import DeadlineExceeded, DeploymentError, InputError, RestoreRefused, TuchankaError
+from tuchanka.base.errors import DeadlineExceeded, InputError, RestoreRefused, TuchankaError
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.waiting import together
@@ -13,11 +13,11 @@ from tuchanka.cluster.deployment.archive_ids import make_archive_id, read_archiv
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
-from tuchanka.node.archive.contents import cannot_ask, info, push_histories
+from tuchanka.node.archive.contents import cannot_ask, info
 from tuchanka.node.archive.owner import StoredArchive, create_stanza, list_archives
 from tuchanka.node.archive.paths import keeper_unit, locate_archive, source_conf
 from tuchanka.node.archive.pgbackrest import Unavailable
-from tuchanka.node.archive.restore import Recovered
+from tuchanka.node.archive.restore import Recovered, publish_recovery
 from tuchanka.services.archive.service import archive_of, archived_here, render_own_conf, render_source_conf
 from tuchanka.topology.types import Instance
 
@@ -178,8 +178,5 @@ async def fill_from(
     if problem := await create_archive(machine, instance.name, is_running=False):
         warning = f"nothing is archived, because the new archive can't be created: {problem}"
         return replace(recovered, warnings=(*recovered.warnings, warning))
-    try:
-        await push_histories(machine, instance.name, instance.paths.data)
-    except DeploymentError as error:
-        note(f"the new timeline will be archived later, because {error.what}")
+    await publish_recovery(machine, instance.paths, recovered, note)
     return recovered

@@ -18,12 +18,19 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.state import ClusterState, InstanceState
 from tuchanka.machines.base import Node, make_ready
-from tuchanka.node.archive.contents import list_histories
 from tuchanka.node.archive.owner import ArchiveReader, StoredArchive
 from tuchanka.node.archive.recovery import BEGUN, RESTORED
 from tuchanka.node.archive.resolve import check_archive, resolve_target
-from tuchanka.node.archive.restore import RESERVE_BYTES, Recovered, abandon_recovery, has_old_data, refill
+from tuchanka.node.archive.restore import (
+    RESERVE_BYTES,
+    Recovered,
+    abandon_recovery,
+    has_old_data,
+    locate_copy,
+    refill,
+)
 from tuchanka.node.archive.target import LATEST, RecoveryPoint, Target
+from tuchanka.node.archive.timelines import list_histories
 from tuchanka.node.postgres import storage, trial_start
 from tuchanka.node.postgres.controldata import ControlData, lsn, parse_controldata
 from tuchanka.node.postgres.data_files import handle
@@ -31,8 +38,12 @@ from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.psql import psql
 from tuchanka.topology.types import Cluster, Instance
 
-# A copy that was half changed when a restore was killed is none.
-CONTROL = '[ -e "$1" ] || LC_ALL=C "$2/pg_controldata" -D "$3" 2>/dev/null'
+# Only a copy that is half changed, or lacks a whole control file, is none. Any other failure leaves that unknown.
+CONTROL = """
+[ ! -e "$1" ] && [ -s "$3/global/pg_control" ] || exit 0
+bytes=$(stat -c %s "$3/global/pg_control") || exit
+[ "$bytes" -lt 512 ] || LC_ALL=C "$2/pg_controldata" -D "$3"
+"""
 USABLE = BEGUN + ' || test -z "$(ls -A "$1" 2>/dev/null)"'
 # What is free there, and what the data has that is changed.
 ROOM = """
@@ -305,10 +316,13 @@ async def abandon_recoveries(deployment: Deployment, cluster: Cluster, node: str
     machine = deployment.machine(node)
     for instance in cluster.instances:
         paths = instance.paths
-        if node not in instance.nodes or (await machine.run(["test", "-e", paths.rewinding], check=False)).status:
+        if node not in instance.nodes:
+            continue
+        is_marked = (await machine.run(["test", "-e", paths.rewinding], check=False)).status == 0
+        if not (is_marked or await has_old_data(machine, paths)):
             continue
         reachable = _list_reachable(await stack_of(cluster).observe(deployment, cluster), instance, node)
-        if not (await has_old_data(machine, paths) or await read_copies(deployment, instance, reachable)):
+        if not await read_copies(deployment, instance, reachable):
             what = f"the recovery of {instance.name} has not finished, and no other node that answers has a copy"
             raise DeploymentError(what, where=node, hint="repeat the recovery", code="no-usable-data")
         note(f"removing the unfinished recovery of {instance.name} from {node}")
@@ -319,27 +333,25 @@ async def _find_newest_timeline(deployment: Deployment, instance: Instance) -> i
     """Return the highest timeline that a node knows, which an archive that can't be written may lack."""
     data = instance.paths.data
 
-    async def list_known(machine: Runner) -> list[str]:
+    async def list_known(machine: Runner) -> list[int]:
         # An interrupted recovery may have ended its replay unattended, and its own timeline is still new.
         is_recovering = (await machine.run(["test", "-e", f"{data}/{RESTORED}"], check=False)).status == 0
         return [] if is_recovering else await list_histories(machine, data)
 
     histories = await together(*(list_known(deployment.machine(node)) for node in instance.nodes))
-    return max((int(name[:8], 16) for names in histories for name in names), default=1)
+    return max((timeline for timelines in histories for timeline in timelines), default=1)
 
 
 async def read_copies(deployment: Deployment, instance: Instance, nodes: Sequence[str]) -> dict[str, ControlData]:
-    """Return node → the control data of the copy there, for the copies that could be started."""
-    paths = instance.paths
-    command = ["sh", "-c", CONTROL, "control", paths.rewinding, paths.programs, paths.data]
-    # A copy on a disk that is not mounted is not lost.
-    await together(*(storage.run_as_root(deployment.machine(node), "mount", paths.storage) for node in nodes))
-    shown = await together(*(deployment.machine(node).run(command, user="postgres", check=False) for node in nodes))
-    return {
-        node: parse_controldata(done.stdout, where=node)
-        for node, done in zip(nodes, shown, strict=True)
-        if done.stdout.strip()
-    }
+    """Return node → control data, for the copies that could be started, or that a recovery has set aside."""
+
+    async def show(machine: Node) -> str:
+        paths = await locate_copy(machine, instance.paths)
+        command = ["sh", "-c", CONTROL, "control", paths.rewinding, paths.programs, paths.data]
+        return (await machine.run(command, user="postgres")).stdout.strip()
+
+    shown = zip(nodes, await together(*(show(deployment.machine(node)) for node in nodes)), strict=True)
+    return {node: parse_controldata(text, where=node) for node, text in shown if text}
 
 
 async def put_others_aside(deployment: Deployment, instance: Instance, filled: str, paths: InstancePaths) -> None:

@@ -74,9 +74,9 @@ sub promote {
     prepare_server(qw(postmaster election last_record));
     my $refusal = load_first_aid() && FirstAid::check_promotion($lock);
     return $refusal if $refusal;
-    Server::unmark_standby();
     my $status = supervise( sub { promote_server($has_all_wal) } );
     return $status if $status != $OK;
+    Server::permit_archiving();
     Switchover::note_promotion() if $has_all_wal;
     checkpoint_in_background();
     return $OK;
@@ -181,7 +181,7 @@ sub monitor {
     my $permit = join '', map { "$_=$ENV{$_}\n" } grep { /^OCF_/ && $ENV{$_} !~ /\n/ } sort keys %ENV;
     replace_file( $PERMIT, $permit ) if $has_watch;
     Server::mark_standby()           if $status == $OK;
-    Server::unmark_standby()         if $status == $RUNNING_PRIMARY && is_promoted_role();
+    Server::permit_archiving()       if $status == $RUNNING_PRIMARY && is_promoted_role();
     Server::note_successors()        if $status == $RUNNING_PRIMARY;
     WalSlots::maintain_in_background( $lock, %ADDRESSES{ grep { $_ ne $NODE } keys %ADDRESSES } ) if %ADDRESSES && load_parts('wal_slots');
     return $status;

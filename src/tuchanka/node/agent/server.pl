@@ -309,10 +309,20 @@ sub mark_stray {
     return sync_file( $file, $DATA );
 }
 
-# A copy with this mark archives nothing, so the timeline of a promotion by hand never reaches the archive. Only the cluster's
-# own promotion removes the mark.
+# --- The permit to write the archive, which pgbackrest-push checks
+
+# The mark suspends the permit, because a start without standby.signal would keep the timeline.
 sub mark_standby { return -e $STANDBY_SIGNAL && !-e $STANDBY_MARK && open_as_owner( '>', $STANDBY_MARK ) }
 
-sub unmark_standby { return -e $STANDBY_MARK && run_as_owner( sub { unlink $STANDBY_MARK } ) }
+# Backups and standbys get a copy of the permit, but it does not cover a timeline that they begin. The monitor repairs the file.
+sub permit_archiving {
+    my $permit = ( find_newest_timeline() || return ) . "\n";
+    return run_as_owner(
+        sub {
+            replace_file( $ARCHIVE_PERMIT, $permit, 0600 ) if read_file($ARCHIVE_PERMIT) ne $permit;
+            return -e $STANDBY_MARK && unlink $STANDBY_MARK;
+        }
+    );
+}
 
 1;

@@ -25,6 +25,7 @@ from tuchanka.node.archive.contents import info
 from tuchanka.node.archive.outcomes import CHECKS, WEEK_S, Check, Outcome, read_outcomes, store_outcome
 from tuchanka.node.archive.owner import find_write_obstacle
 from tuchanka.node.archive.paths import KEPT, KeptInstance
+from tuchanka.node.archive.permit import explain_missing_permit
 from tuchanka.node.archive.pgbackrest import Info, Unavailable
 from tuchanka.node.archive.resolve import resolve_target
 from tuchanka.node.archive.schedule import DAY_S
@@ -142,6 +143,8 @@ async def run_due_checks(
     own = ROLES.get((await psql(machine, kept.port, "select pg_is_in_recovery()", check=False)).stdout.strip())
     if own and await find_write_obstacle(machine, kept.instance, kept.port, kept.postgresql, found):
         return  # the keeper reports it
+    if own == "verify" and await explain_missing_permit(machine, kept.instance, kept.paths.data):
+        return
     outcomes, now = await read_outcomes(machine, kept.instance), time.time()
     for check, interval_s in intervals.items():
         path = f"{PG_SOCKETS}/{kept.instance}.archive-{check}"

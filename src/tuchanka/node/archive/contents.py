@@ -37,8 +37,6 @@ class ArchiveSeen:
 # --- Asks an archive what it has, from a node that may use it; a store that hangs costs a few seconds and no more
 
 ASK_S = 15.0
-MOST_FOLDERS = 64
-"""Of 256 files each, so 256 GiB of WAL: more isn't looked for."""
 
 
 async def info(machine: Runner, instance: str) -> Info:
@@ -87,53 +85,17 @@ async def list_segments(
     return found
 
 
-async def list_timelines(machine: Runner, instance: str, found: Info) -> set[int]:
-    """Return the timelines whose history is in the archive, and the first timeline, which has no history."""
-    if not found.archive_id:
-        return {1}
-    listed = await list_folder(machine, pgbackrest.histories_command(instance, found.archive_id))
-    return {1, *(int(name[:8], 16) for name in listed)}
+async def _has_history(machine: Runner, instance: str, found: Info, timeline: int) -> bool:
+    command = pgbackrest.histories_command(instance, found.archive_id)
+    return timeline == 1 or f"{timeline:08X}.history" in await list_folder(machine, command)
 
 
 async def read_way(machine: Runner, instance: str, found: Info, timeline: int, timelines: Collection[int]) -> Lineage:
-    """Return the lineage of a timeline; ``timelines`` is the result of ``list_timelines``."""
+    """Return the lineage of a timeline; ``timelines`` are those whose history the archive has."""
     if timeline == 1 or timeline not in timelines:
         return Lineage(timeline)
     command = pgbackrest.history_command(instance, found.archive_id, timeline)
     return read_lineage(timeline, await ask(machine, command))
-
-
-def find_newest_timeline(found: Info, timelines: Collection[int]) -> int:
-    """Return the highest timeline of which the archive has a history or a segment."""
-    written = parse_segment(found.newest)
-    return max([*timelines, written.timeline if written else 1])
-
-
-HISTORIES = 'ls "$1/pg_wal" | grep -xE "[0-9A-F]{8}[.]history"'
-
-
-async def list_histories(machine: Runner, data: str) -> list[str]:
-    """Return the names of the timeline history files in a data directory, which need not exist."""
-    return (
-        await machine.run(["sh", "-c", HISTORIES, "histories", data], user="postgres", check=False)
-    ).stdout.split()
-
-
-async def push_histories(machine: Runner, instance: str, data: str) -> None:
-    """Push the missing timeline histories from a data directory; a failure raises ``DeploymentError``.
-
-    Without them the next restore would end on an old timeline, or reuse a timeline's number.
-    """
-    found = await must_answer(machine, machine.name, instance)
-    if not found.archive_id:
-        return
-    try:
-        there = await list_folder(machine, pgbackrest.histories_command(instance, found.archive_id))
-    except Unavailable as error:
-        raise cannot_ask(machine.name, instance, error) from error
-    for name in await list_histories(machine, data):
-        if name not in there:
-            await push_file(machine, instance, f"{data}/pg_wal/{name}")
 
 
 async def push_file(machine: Runner, instance: str, path: str, timeout: float = ASK_S) -> None:
@@ -188,15 +150,17 @@ async def look_at_archive(
     try:
         found = await info(machine, instance)
         # Without the history of the primary's timeline, a backup would be recovered along an abandoned timeline.
-        backup = way.last(found) if way.timeline in await list_timelines(machine, instance, found) else None
+        backup = (
+            way.last(found)
+            if found.archive_id and await _has_history(machine, instance, found, way.timeline)
+            else None
+        )
         begins = parse_segment(backup.first, size) if backup else None
         numbers = [number for number in (reached, begins.number if begins else None) if number is not None]
         if not found.archive_id or not numbers:
             return ArchiveSeen()
-        files = [
-            Segment(timeline, at) for timeline in (*way.left, way.timeline) for at in range(min(numbers), last + 1)
-        ]
-        folders = pgbackrest.folders(segment_name(segment, size) for segment in files)[:MOST_FOLDERS]
+        files = list_expected_segments(Segment(0, min(numbers)), Segment(way.timeline, last + 1), way.left, size)
+        folders = pgbackrest.folders(segment_name(segment, size) for segment in files)
         there = await list_segments(machine, instance, found.archive_id, folders, size)
     except Unavailable as error:
         return ArchiveSeen(problem=str(error))
@@ -273,6 +237,11 @@ class WrittenLog:
     archived: str
     age_s: float | None
     failing: bool
+
+    @property
+    def way(self) -> Lineage:
+        """The primary's lineage."""
+        return Lineage(self.current.timeline, self.history)
 
 
 async def read_written_wal(machine: Runner, port: int) -> WrittenLog:
@@ -377,7 +346,7 @@ async def archive_status(
     log = await read_written_wal(machine, port)
     found, problem = NOTHING, ""
     missing: tuple[Gap, ...] = ()
-    way = Lineage(log.current.timeline, log.history)
+    way = log.way
     try:
         found = await info(machine, instance)
         served = replace(found, backups=tuple(filter(way.has, found.backups)))

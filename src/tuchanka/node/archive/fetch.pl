@@ -2,46 +2,249 @@
 # SPDX-License-Identifier: MIT
 # Copyright (c) 2026 The tuchanka authors
 #
-# restore_command: gets one file of the log from the archive, within a deadline.
+# restore_command: gets one file of the WAL from the archive, within a deadline.
 #
 #   pgbackrest-fetch STANZA NAME TARGET
 #
-# A standby asks for log and for timelines whenever its primary is away, several times a second, and once more while it is
-# promoted: an archive that hangs must cost a failover nothing. So a failure is remembered for BREAKER_S seconds, and for
-# a second what the archive hasn't.
+# A standby asks for WAL and for timelines whenever its primary is away, several times a second, and once more while it is
+# promoted: an archive that hangs must cost a failover nothing. So a failure is remembered for BREAKER_S seconds, and an
+# absent file for a second. A standby reads a segment from pg_wal if it is complete there.
+#
+# PostgreSQL follows the highest timeline whose history this program returns, and numbers its own next timeline above that.
+# docs/internals/timelines.md says which histories a standby gets, and why.
 #
 # With ARCHIVE_FETCH=patient in the environment (pg_rewind, a restore) nothing is remembered, and the deadline is long.
 #
 # Exit status: 0 it is there, 1 it isn't. Never another one: PostgreSQL ends its recovery for one above 125.
 #
-# Settings, NAME=value in /etc/tuchanka/archive.conf: FETCH_TIMEOUT_S, BREAKER_S.
+# Settings, NAME=value in /etc/tuchanka/archive.conf: FETCH_TIMEOUT_S, BREAKER_S, and DELAYED for a delayed replica.
 use strict;
 use warnings;
 
 eval { require( __FILE__ =~ s{[^/]*$}{}r . 'pgbackrest-bounded.pl' ) } or exit 1;
 
-use constant { ABSENT_S => 1, ABSENT_MOST => 16, PATIENT_S => 120 };
+use constant { ABSENT_S => 1, ABSENT_MOST => 16, PATIENT_S => 120, FOUND => 0, ABSENT => 1, UNKNOWN => 2 };
+use constant { PAGE_BYTES => 8192, PAGE_HEADER_BYTES => 24, SEGMENT_HEADER_BYTES => 40 };
+use constant { CHOICE => 'tuchanka.timelines', TAKEN => 'tuchanka.taken-timeline' };
+use constant PLACEHOLDER => "# This number is reserved for a timeline that the cluster does not follow.\n";
 
-my ( $stanza, $name, $target ) = @ARGV;
+my ( $stanza, $wanted, $target ) = @ARGV;
 if ( @ARGV != 3 ) {
     print STDERR "usage: pgbackrest-fetch STANZA NAME TARGET\n";
     exit 1;
 }
 my %settings = ( FETCH_TIMEOUT_S => 5, BREAKER_S => 10, Bounded::settings() );
 my $patient  = ( $ENV{ARCHIVE_FETCH} // '' ) eq 'patient';
-my ( $breaker, $absent, $pushed ) = map { Bounded::until_boot("$stanza.$_") } qw(fetch-failed fetch-absent push-failed);
+my ( $breaker, $absent, $pushed, $last_answer ) =
+    map { Bounded::until_boot("$stanza.$_") } qw(fetch-failed fetch-absent push-failed fetch-last);
 
-exit 0 if have_history();
-my %absent = $patient ? () : recently_absent();
-# What a push has found out counts as well: a primary that becomes a standby asks at once.
-exit 1 if !$patient && ( exists $absent{$name} || Bounded::failed_just_now( $settings{BREAKER_S}, $breaker, $pushed ) );
-exit fetch();
+# PostgreSQL's startup process leads the process group of its restore_command.
+my $startup = '/proc/' . getpgrp;
+my ($programs) = -e 'standby.signal' ? ( readlink("$startup/exe") // '' ) =~ m{^(.*)/postgres(?: \(deleted\))?$} : ();
+
+my $is_found = eval { $wanted =~ /^([0-9A-F]{8})\.history$/ ? get_history( hex $1 ) : get_segment() };
+Bounded::note( $stanza, "$wanted is not fetched: $@" ) if $@;
+exit( $is_found ? 0 : 1 );
+
+# --- Segments
+
+sub get_segment {
+    if ($programs) {
+        record_answer('segment');
+        drop_placeholders();
+        return 0 if has_whole_segment();
+    }
+    return fetch($wanted) == FOUND;
+}
+
+# The archive replaces a damaged segment. pg_waldump cannot check a record that goes on in the next segment, so the server
+# must also have finished the file. After a power loss, the file's status may be missing.
+sub has_whole_segment {
+    my $bytes = -s "pg_wal/$wanted" or return 0;
+    my ( $timeline, $high, $low ) = map { hex } $wanted =~ /^(\w{8})(\w{8})(\w{8})$/ or return 0;
+    my $has_status = grep { -e "pg_wal/archive_status/$wanted.$_" } qw(done ready);
+    return 0 if !$has_status && !read_page( $timeline, ( $high << 32 ) + ( $low + 1 ) * $bytes, $bytes );
+    my ($status) = Bounded::run( PATIENT_S, '/dev/null', sub { 0 }, "$programs/pg_waldump", '--quiet', "pg_wal/$wanted" );
+    return ( $status // 1 ) == 0;
+}
+
+# Returns the page of pg_wal that begins at an LSN, or nothing. A recycled page has another address (xlog_internal.h).
+sub read_page {
+    my ( $timeline, $lsn, $segment_bytes ) = @_;
+    my $path = sprintf 'pg_wal/%08X%08X%08X', $timeline, $lsn >> 32, ( $lsn & 0xFFFFFFFF ) / $segment_bytes;
+    open my $file, '<:raw', $path or return $!{ENOENT} ? () : die "$path: $!\n";
+    sysseek $file, $lsn % $segment_bytes, 0;
+    my $length = sysread( $file, my $page, PAGE_BYTES ) // die "$path: $!\n";
+    return $length == PAGE_BYTES && unpack( 'x8 Q', $page ) == $lsn ? $page : ();
+}
+
+# --- Timelines
+
+sub get_history {
+    my ($timeline) = @_;
+    return copy_history() || fetch($wanted) == FOUND if !$programs;
+    my $previous = read_last_answer();
+    drop_dead_ends() if !$previous && find_highest_history() >= $timeline;    # the server is starting
+    if ( !-e "pg_wal/$wanted" ) {
+        fetch_histories($timeline);
+
+        # A placeholder would stop a server that is starting, and hide the timeline that a server is about to follow.
+        my $can_reserve = $previous && find_highest_history() < $timeline && $timeline <= read_taken();
+        $can_reserve &&= $previous eq 'segment' || !is_reachable( $timeline - 1 );
+        write_durably( locate_history($_), PLACEHOLDER ) for $can_reserve ? reverse $timeline .. read_taken() : ();
+    }
+    copy_history() or return 0;
+    record_answer('history') if $previous;
+    return 1;
+}
 
 # A history never changes, and a server asks the archive for it even if it has it: at each start and promotion.
-sub have_history {
-    return 0 unless $name =~ /^[0-9A-F]{8}\.history$/ && -f "pg_wal/$name";
-    require File::Copy;
-    return File::Copy::copy( "pg_wal/$name", $target );
+sub copy_history { return -f "pg_wal/$wanted" && require File::Copy && File::Copy::copy( "pg_wal/$wanted", $target ) }
+
+# Puts the archive's histories into pg_wal, from this timeline up to the highest timeline that the copy should follow.
+sub fetch_histories {
+    my ($first) = @_;
+    my %histories = ( $first => fetch_text($wanted) || return );
+    my $last      = $first;
+    if ( $first > find_highest_history() && $first > read_control()->{timeline} ) {
+        while ( my $history = fetch_text( name_history( $last + 1 ) ) ) { $histories{ ++$last } = $history }
+        record_taken($last);
+        my @candidates = grep { keeps_data( $histories{$_} ) && keeps_wal( $histories{$_} ) } reverse $first .. $last or return;
+        my $choice     = fetch_text(CHOICE) // return;
+        ($last) = grep { $choice !~ /^foreign $_$/m } @candidates or return;
+    }
+    write_durably( locate_history($_), $histories{$_} ) for reverse $first .. $last;
+    return;
+}
+
+# Removes the later timelines that the copy cannot follow without a rewind. The copy has replayed none of their WAL.
+sub drop_dead_ends {
+    while ( ( my $timeline = find_highest_history() ) > find_own_timeline() ) {
+        last if is_reachable($timeline) && keeps_wal( read_history($timeline) );
+        record_taken($timeline);
+        unlink list_segments($timeline), glob sprintf 'pg_wal/archive_status/%08X*', $timeline;
+        unlink locate_history($timeline) or die locate_history($timeline) . ": $!\n";
+    }
+    return;
+}
+
+# The WAL receiver starts after a request for a segment, and does not ask its primary for a history that is in pg_wal.
+sub drop_placeholders {
+    my $timeline = read_taken() && find_highest_history();
+    unlink locate_history( $timeline-- ) while $timeline && read_history($timeline) eq PLACEHOLDER;
+    return;
+}
+
+# pg_control has a standby's timeline only some time after the standby has received its first WAL.
+sub find_own_timeline {
+    my $recorded = read_control()->{timeline};
+    my ($received) = grep { list_segments($_) && is_reachable($_) } reverse $recorded + 1 .. find_highest_history();
+    return $received // $recorded;
+}
+
+sub is_reachable { return keeps_data( read_history( $_[0] ) ) }
+
+# Whether a history has all WAL that the data files are known to need.
+sub keeps_data { return find_fork( $_[0], read_control()->{timeline} ) >= read_control()->{position} }
+
+# Whether a history has all WAL of the copy. A delayed replica's unreplayed WAL is only a copy of the archive's.
+sub keeps_wal {
+    return 1 if $settings{DELAYED};
+    my ( $timeline, $bytes ) = ( find_own_timeline(), read_control()->{segment_bytes} );
+    my $fork   = find_fork( $_[0], $timeline ) or return 0;
+    my $page   = read_page( $timeline, $fork - $fork % PAGE_BYTES, $bytes ) or return 1;
+    my $offset = $fork % PAGE_BYTES || ( $fork % $bytes ? PAGE_HEADER_BYTES : SEGMENT_HEADER_BYTES );
+
+    # A record begins with its length and the LSN of the record before it (xlogrecord.h). In doubt, there is a record.
+    my ( $length, $before ) = unpack 'L x4 Q', substr $page, $offset;
+    return !$length || defined $before && ( !$before || $before >= $fork || $before % 8 );
+}
+
+# Returns the LSN at which a history leaves a timeline, or 0.
+sub find_fork { return $_[0] =~ m{^$_[1]\t(\w+/\w+)}m ? parse_lsn("$1") : 0 }
+
+sub parse_lsn { my ( $high, $low ) = map { hex } split m{/}, $_[0]; return $high << 32 | $low }
+
+sub read_control {
+    CORE::state $control;
+    return $control if $control;
+    local $ENV{LC_ALL} = 'C';
+    open my $output, '-|', "$programs/pg_controldata", '.' or die "pg_controldata: $!\n";
+    my %fields = map { /^(.*?): +(.*)/ } readline $output;
+    die "pg_controldata has failed\n" if !close $output || !$fields{'Bytes per WAL segment'};
+    my ($timeline) = sort { $b <=> $a } @fields{ "Latest checkpoint's TimeLineID", "Min recovery ending loc's timeline" };
+    my ( $checkpoint, $least ) = map { parse_lsn($_) } @fields{ 'Latest checkpoint location', 'Minimum recovery ending location' };
+    my $position = $least > $checkpoint ? $least : $checkpoint + 1;
+    return $control = { timeline => $timeline, position => $position, segment_bytes => $fields{'Bytes per WAL segment'} };
+}
+
+sub name_history   { return sprintf '%08X.history', $_[0] }
+sub locate_history { return 'pg_wal/' . name_history(@_) }
+sub read_history   { return read_file( locate_history(@_) ) }
+sub list_segments  { return my @paths = glob sprintf 'pg_wal/%08X%s', $_[0], '?' x 16 }
+
+sub find_highest_history {
+    opendir my $files, 'pg_wal' or die "pg_wal: $!\n";
+    return ( sort { $b <=> $a } 0, map { /^([0-9A-F]{8})\.history$/ ? hex $1 : () } readdir $files )[0];
+}
+
+sub read_taken   { return read_file(TAKEN) =~ /^(\d{1,6})$/ ? 0 + $1 : 0 }
+sub record_taken { return $_[0] > read_taken() && write_durably( TAKEN, "$_[0]\n" ) }
+
+# The startup process asks for no segment before it has chosen its timeline. Its PID and its start time identify it.
+sub name_startup     { return join '-', read_file("$startup/stat") =~ /^(\d+) .*\)(?: \S+){19} (\d+)/s }
+sub record_answer    { return Bounded::keep( $last_answer, name_startup() . " $_[0]\n" ) }
+sub read_last_answer { return { split ' ', read_file($last_answer) }->{ name_startup() } // '' }
+
+# Only a file that does not exist counts as empty.
+sub read_file {
+    open my $file, '<', $_[0] or return $!{ENOENT} ? '' : die "$_[0]: $!\n";
+    local $/;
+    return readline($file) // die "$_[0]: $!\n";
+}
+
+sub write_durably {
+    my ( $path, $text ) = @_;
+    require IO::File;
+    my $file = IO::File->new( "$path.new", 'w' );
+    return $file && $file->print($text) && $file->flush && $file->sync && rename( "$path.new", $path ) || die "$path: $!\n";
+}
+
+# --- The archive
+
+# Returns a small file's text: empty if the archive lacks the file, and undef if that is unknown.
+sub fetch_text {
+    my $result = fetch(@_);
+    my $text   = $result == FOUND ? read_file($target) : $result == ABSENT ? '' : undef;
+    unlink $target;
+    return $text;
+}
+
+sub fetch {
+    my ($name) = @_;
+    my %absent = $patient ? () : recently_absent();
+    return ABSENT if exists $absent{$name};
+
+    # What a push has found out counts as well: a primary that becomes a standby asks at once.
+    return UNKNOWN if !$patient && Bounded::failed_just_now( $settings{BREAKER_S}, $breaker, $pushed );
+    my $within  = $patient ? PATIENT_S : $settings{FETCH_TIMEOUT_S};
+    my $said    = $patient ? ''        : "$breaker.said";
+    my @command = ( 'pgbackrest', "--stanza=$stanza", 'archive-get', $name, $target );
+    my ( $status, $why ) = Bounded::run( $within, $said, sub { 0 }, @command );
+    if ( defined $status && $status == 0 ) {
+        unlink $breaker, "$breaker.said";
+        return FOUND;
+    }
+
+    # pgBackRest: 1 says that the archive hasn't the file.
+    if ( defined $status && $status == 1 ) {
+        remember_absent( $name, %absent );
+        return ABSENT;
+    }
+    $why //= $said ? Bounded::said($said) : 'failed';
+    Bounded::note( $stanza, "pgbackrest archive-get $name $why" );
+    Bounded::keep( $breaker, Bounded::now() . "\n" ) unless $patient;
+    return UNKNOWN;
 }
 
 sub recently_absent {
@@ -50,28 +253,8 @@ sub recently_absent {
     return map { $_ => $found{$_} } grep { Bounded::recent( $found{$_}, ABSENT_S ) } keys %found;
 }
 
-sub fetch {
-    my $within  = $patient ? PATIENT_S : $settings{FETCH_TIMEOUT_S};
-    my $said    = $patient ? ''        : "$breaker.said";
-    my @command = ( 'pgbackrest', "--stanza=$stanza", 'archive-get', $name, $target );
-    my ( $status, $why ) = Bounded::run( $within, $said, sub { 0 }, @command );
-    if ( defined $status && $status == 0 ) {
-        unlink $breaker, "$breaker.said";
-        return 0;
-    }
-
-    # pgBackRest: 1 says that the archive hasn't the file.
-    if ( defined $status && $status == 1 ) {
-        remember_absent();
-        return 1;
-    }
-    $why //= $said ? Bounded::said($said) : 'failed';
-    Bounded::note( $stanza, "pgbackrest archive-get $name $why" );
-    Bounded::keep( $breaker, Bounded::now() . "\n" ) unless $patient;
-    return 1;
-}
-
 sub remember_absent {
+    my ( $name, %absent ) = @_;
     return if $patient;
     my @names = sort { $absent{$b} <=> $absent{$a} } keys %absent;
     $#names = ABSENT_MOST - 2 if @names >= ABSENT_MOST;

@@ -6,11 +6,10 @@ is safe to kill.
 """
 
 import asyncio
-import json
 import os
 import sys
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -24,8 +23,10 @@ from tuchanka.node.archive.lineage import Lineage, since_set_back
 from tuchanka.node.archive.outcomes import find_faulty_backup, read_outcomes
 from tuchanka.node.archive.owner import create_stanza, find_write_obstacle, read_option
 from tuchanka.node.archive.paths import KEPT, KeptInstance
+from tuchanka.node.archive.permit import explain_missing_permit
 from tuchanka.node.archive.pgbackrest import Backup, Info, Kind, Unavailable
 from tuchanka.node.archive.schedule import ANY_TIME, DAY_S, Schedule
+from tuchanka.node.archive.timelines import record_timeline
 from tuchanka.node.postgres.link_share import ADJUST_EVERY_S, LinkShare
 from tuchanka.node.postgres.long_work import psql_long, run_long
 from tuchanka.node.postgres.psql import NOT_CONNECTED, psql
@@ -119,6 +120,9 @@ def _report_failure(instance: str, why: str) -> int:
 
 async def maintain_archive(machine: Runner, kept: KeptInstance) -> None:
     """Create or upgrade the archive, expire old backups, push missing WAL, and take the backup that is due."""
+    if why := await explain_missing_permit(machine, kept.instance, kept.paths.data):
+        _note(f"{kept.instance}: nothing is archived, because {why}")
+        return
     found = await info(machine, kept.instance)
     if obstacle := await find_write_obstacle(machine, kept.instance, kept.port, kept.postgresql, found):
         _publish(kept.instance, "window", f"{kept.instance}: {obstacle}")
@@ -133,7 +137,7 @@ async def maintain_archive(machine: Runner, kept: KeptInstance) -> None:
         found = await info(machine, kept.instance)
     _publish(kept.instance, "faulty", find_faulty_backup(found))
     log = await read_written_wal(machine, kept.port)
-    way = Lineage(log.current.timeline, log.history)
+    way = log.way
     try:
         await expire_old_backups(machine, kept.instance, found, way, time.time())
     finally:  # an archive that refuses deletions still gets its backups
@@ -156,6 +160,7 @@ async def expire_old_backups(machine: Runner, instance: str, found: Info, way: L
 async def complete_archive(machine: Runner, kept: KeptInstance, found: Info, log: WrittenLog, way: Lineage) -> None:
     """Push missing WAL, and take the backup that is due."""
     await wake_archiver(machine, kept)
+    superseded = await confirm_timeline(machine, kept, found, way)
     gap = await push_missing_wal(machine, kept, found, log, way)
     wanted = find_due_backup(
         found,
@@ -166,13 +171,26 @@ async def complete_archive(machine: Runner, kept: KeptInstance, found: Info, log
         way=way,
         schedule=kept.find_schedule("backup"),
     )
-    window = since_set_back(found, way)
+    window = superseded or since_set_back(found, way)
     _publish(kept.instance, "window", window and f"{kept.instance}: {window}")
     if wanted is not None:
         _note(f"{kept.instance}: a {wanted.kind} backup is due: {wanted.why}")
         await psql_long(machine, kept.port, pgbackrest.BEFORE, what="the checkpoint")
         await _back_up(machine, kept.instance, wanted.kind)
-        _publish(kept.instance, "window", "")
+        _publish(kept.instance, "window", superseded and f"{kept.instance}: {superseded}")
+
+
+async def confirm_timeline(machine: Runner, kept: KeptInstance, found: Info, way: Lineage) -> str:
+    """Make recoveries follow the primary's timeline; return why they would not, or an empty string."""
+    if not found.archive_id:
+        return ""
+    chosen = (await record_timeline(machine, kept.instance, found, kept.paths.data, way)).chosen
+    if chosen <= way.timeline:
+        return ""
+    return (
+        f"the primary is on timeline {way.timeline}, but a recovery follows another primary's timeline {chosen}; "
+        f"if that primary is gone, run 'tuchanka switchover {kept.instance}'"
+    )
 
 
 async def wake_archiver(machine: Runner, kept: KeptInstance) -> None:
@@ -189,9 +207,7 @@ async def push_missing_wal(machine: Runner, kept: KeptInstance, found: Info, log
     if last is None or not found.archive_id:
         return ""
     wal = Path(kept.paths.data, "pg_wal")
-    begin, known = _find_first_unchecked(kept.instance, last, log)
-    if not known:
-        await complete_histories(machine, kept.instance, found.archive_id, wal, (*log.history, log.current.timeline))
+    begin = _find_first_unchecked(kept.instance, last, log)
     missing, whole = await find_missing_wal(machine, kept.instance, found.archive_id, log, begin)
     lost = ""
     for pushed, segment in enumerate(missing):
@@ -203,18 +219,6 @@ async def push_missing_wal(machine: Runner, kept: KeptInstance, found: Info, log
     if whole is not None:
         _record_checked(kept.instance, last, segment_name(whole, log.segment_bytes))
     return lost
-
-
-async def complete_histories(
-    machine: Runner, instance: str, archive_id: str, wal: Path, timelines: Iterable[int]
-) -> None:
-    """Push the missing timeline histories. Recovery stops at the first missing history, on an old timeline."""
-    answer = await _run_pgbackrest(machine, pgbackrest.histories_command(instance, archive_id), ASK_S)
-    there = json.loads(answer)
-    for timeline in timelines:
-        name = f"{timeline:08X}.history"
-        if timeline > 1 and name not in there and (wal / name).exists():
-            await _push(machine, instance, wal / name)
 
 
 async def _back_up(machine: Runner, instance: str, kind: Kind) -> None:
@@ -253,19 +257,19 @@ async def _run_pgbackrest(machine: Runner, argv: Sequence[str], timeout: float) 
         raise DeploymentError(f"'{what}' failed: {pgbackrest.reason(error.output)}") from error
 
 
-def _find_first_unchecked(instance: str, last: Backup, log: WrittenLog) -> tuple[Segment, bool]:
-    """Return the first segment to check, and whether an earlier run on this timeline has checked those before it."""
+def _find_first_unchecked(instance: str, last: Backup, log: WrittenLog) -> Segment:
+    """Return the first segment that no earlier run on this timeline has checked."""
     first = parse_segment(last.first, log.segment_bytes)
     if first is None:
         raise DeploymentError(f"the backup {last.label} begins with a file that isn't a WAL segment: {last.first!r}")
     try:
         label, name = _find_checked_file(instance).read_text(encoding="utf-8").split()
     except (OSError, ValueError):
-        return first, False
+        return first
     known = parse_segment(name, log.segment_bytes)
     if known is None or label != last.label or known.timeline != log.current.timeline:
-        return first, False
-    return max(known, first, key=lambda segment: segment.number), True
+        return first
+    return max(known, first, key=lambda segment: segment.number)
 
 
 def _record_checked(instance: str, last: Backup, name: str) -> None:

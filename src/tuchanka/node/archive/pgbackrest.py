@@ -18,6 +18,10 @@ Kind: TypeAlias = Literal["full", "diff", "incr"]
 KINDS: dict[str, Kind] = {"full": "full", "diff": "diff", "incr": "incr"}
 NO_STANZA = (1, 3)
 """Codes of info: the stanza's path is missing, or its data."""
+CHOICE = "tuchanka.timelines"
+"""The record of ``timelines.Choice``, beside the histories; fetch.pl reads it, too."""
+UNDECIPHERABLE = 95
+"""The exit status for a file that can't be decrypted."""
 TEMPORARY = ".pgbackrest.tmp"
 LOCKED = "unable to acquire lock"
 OTHER = 99
@@ -86,8 +90,8 @@ NOTHING = Info(exists=False, archive_id="", newest="", backups=())
 
 
 def histories_command(stanza: str, archive_id: str) -> list[str]:
-    """Return the command that lists the histories of timelines that the archive has."""
-    only = "--filter=^[0-9A-F]{8}\\.history$"
+    """Return the command that lists the histories of timelines that the archive has, and ``CHOICE``."""
+    only = f"--filter=^([0-9A-F]{{8}}\\.history|{CHOICE})$"
     return command(stanza, "--output=json", "repo-ls", only, f"archive/{stanza}/{archive_id}")
 
 
@@ -100,6 +104,11 @@ def folders_command(stanza: str, archive_id: str, timeline: int) -> list[str]:
 def history_command(stanza: str, archive_id: str, timeline: int) -> list[str]:
     """Return the command that shows the history of a timeline."""
     return command(stanza, "repo-get", f"archive/{stanza}/{archive_id}/{timeline:08X}.history")
+
+
+def choice_command(stanza: str, archive_id: str) -> list[str]:
+    """Return the command that shows ``CHOICE``."""
+    return command(stanza, "repo-get", f"archive/{stanza}/{archive_id}/{CHOICE}")
 
 
 def segment_command(stanza: str, archive_id: str, name: str) -> list[str]:
@@ -145,12 +154,12 @@ def upgrade_command(stanza: str) -> list[str]:
     return command(stanza, "stanza-upgrade")
 
 
-def push_command(stanza: str, path: str) -> list[str]:
+def push_command(stanza: str, *path: str) -> list[str]:
     """Return the command that pushes a WAL file beside ``archive_command``; a file that is there is compared.
 
     On a repository host it takes another lock than ``archive_command``. Other archives ignore the variable.
     """
-    return ["env", f"PGBACKREST_REPO1_HOST_CONFIG={REPOSITORY_CONF}", *command(stanza, "archive-push", path)]
+    return ["env", f"PGBACKREST_REPO1_HOST_CONFIG={REPOSITORY_CONF}", *command(stanza, "archive-push", *path)]
 
 
 def list_command(stanza: str, archive_id: str, folder: str) -> list[str]:

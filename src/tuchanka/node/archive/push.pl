@@ -5,6 +5,7 @@
 # archive_command: gives one file of the log to the archive, however slow that is.
 #
 #   pgbackrest-push STANZA PATH      in the data directory, as PostgreSQL runs it
+#   pgbackrest-push STANZA --permit DATA      prints why that data may not be archived, for the other writers
 #
 # A push delays only the next push. It ends at once when the server is stopping, or its postmaster is gone:
 # PostgreSQL waits for its archiver before it stops, and before it starts again. What waits then is pushed by the next
@@ -18,8 +19,8 @@
 # only when it is in the archive. After a failure the pushes are synchronous for a while: pgBackRest gives up an
 # asynchronous push at its archive-timeout, however steadily a slow link carries it.
 #
-# With CHOSEN_ONLY, a copy that the resource agent has marked as a standby archives nothing. It was promoted by hand, and every
-# standby and every recovery would follow its timeline.
+# With CHOSEN_ONLY, a copy that a cluster manages needs the cluster's permit for its timeline. So a promotion by hand reaches
+# neither the archive nor the standbys and recoveries that read the archive. An unfinished recovery never has a permit.
 #
 # Exit status: 0 archived (or dropped), 1 to be tried again, 200 the server is stopping. PostgreSQL ends its archiver at
 # once for a status above 125 ("archive_command").
@@ -34,6 +35,7 @@ sub load { return require( __FILE__ =~ s{[^/]*$}{}r . "pgbackrest-$_[0].pl" ) }
 load('bounded');
 
 use constant { STOPPING => 200, SEGMENT_BYTES => 16 * 1024 * 1024, MOST_S => 3600, COUNT_S => 1, SYNC_BREAKERS => 3 };
+use constant { PERMIT_LOOKS => 60, PERMIT_LOOK_S => 0.05 };
 
 # Arguments: the marker, its complaint, and the push. The file system may also be unmounted during the push.
 use constant IN_DIRECTORY => <<'SCRIPT';
@@ -43,8 +45,8 @@ check() { test -e "$marker" || { echo "ERROR: $complaint"; exit 1; }; }
 check && "$@" && check
 SCRIPT
 
-my ( $stanza, $path ) = @ARGV;
-if ( @ARGV != 2 ) {
+my ( $stanza, $path, $data ) = @ARGV;
+if ( @ARGV != ( ( $path // '' ) eq '--permit' ? 3 : 2 ) ) {
     print STDERR "usage: pgbackrest-push STANZA PATH\n";
     exit 1;
 }
@@ -52,6 +54,11 @@ my ($file)   = $path =~ m{([^/]+)$};
 my %settings = ( PUSH_TIMEOUT_S => 60, BREAKER_S => 10, LIMIT => '25%', WHEN_STUCK => 'drop', Bounded::settings() );
 my $breaker  = Bounded::until_boot("$stanza.push-failed");
 my ( $spool, $async_failed ) = map { Bounded::until_boot("$stanza.$_") } qw(spool async-failed);
+if ( defined $data ) {
+    chdir $data or die "$data: $!\n";
+    print wait_for_permit();
+    exit 0;
+}
 load('spool') if $settings{ASYNC} || -d $spool;
 
 if ( stopping() ) {
@@ -65,8 +72,9 @@ if ( $limit && ( my $waiting = waiting_bytes() ) > $limit && ( -e $breaker || fr
     Bounded::note( $stanza, "dropped $file: $waiting bytes of log wait for the archive, the limit is $limit [event: discarded]" );
     exit 0;
 }
-if ( $settings{CHOSEN_ONLY} && -e 'tuchanka.standby' ) {
-    Bounded::note( $stanza, "$file is not archived: the cluster has not promoted this copy" );
+if ( my $why = wait_for_permit() ) {
+    exit STOPPING if stopping();
+    Bounded::note( $stanza, "$file is not archived: $why" );
     exit 1;
 }
 my $async = $settings{ASYNC} && !Bounded::failed_just_now( SYNC_BREAKERS * $settings{BREAKER_S}, $async_failed );
@@ -74,6 +82,26 @@ interrupt_async() if -d $spool && !( $async && Spool::is_current($spool) );
 # A store that is away is asked again only after a while: every push would cost its whole deadline.
 exit 1 if Bounded::failed_just_now( $settings{BREAKER_S}, $breaker );
 exit push_file();
+
+# Returns why there is no permit, or an empty string. The cluster gives the permit just after its promotion.
+sub wait_for_permit {
+    return 'its recovery has not been verified' if grep { -e "$_.rewinding" } $data // (), readlink '/proc/self/cwd';
+    for ( 1 .. PERMIT_LOOKS ) {
+        return '' if !$settings{CHOSEN_ONLY} || has_permit();
+        last      if stopping();
+        Time::HiRes::sleep(PERMIT_LOOK_S);
+    }
+    return 'the cluster has not promoted this copy';
+}
+
+# Data that no cluster has managed yet, as after initdb or pg_upgrade, has neither file.
+sub has_permit {
+    return 0 if -e 'tuchanka.standby';
+    open my $permit, '<', 'tuchanka.archive-permit' or return $!{ENOENT};
+    my ($timeline) = ( readline($permit) // '' ) =~ /^(\d+)$/ or return 0;
+    opendir my $files, 'pg_wal' or return 0;
+    return !grep { /^([0-9A-F]{8})[0-9A-F]{16}$/ && hex $1 > $timeline } readdir $files;
+}
 
 sub discard_spool { return -d $spool && Spool::discard($spool) }
 

@@ -11,9 +11,10 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.contents import cannot_ask, find_newest_timeline, info, list_timelines, read_way
+from tuchanka.node.archive.contents import cannot_ask, info
 from tuchanka.node.archive.outage import outlast_outage
 from tuchanka.node.archive.pgbackrest import Backup
+from tuchanka.node.archive.timelines import read_chosen_way
 from tuchanka.node.postgres import data_files, pg_ctl, storage
 from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.work_state import Note, ignore_note
@@ -77,9 +78,10 @@ async def mark_half_changed(machine: Runner, paths: InstancePaths) -> None:
     await run_long(machine, argv, user="postgres", what="the marking of the data directory as incomplete")
 
 
-def unmark_command(paths: InstancePaths) -> Command:
-    """Return the command that removes the mark, once all of the data is on the disk."""
-    return Command(["sh", "-c", f"sync -f {paths.data} && rm -f {paths.rewinding} && sync {paths.data}/.."])
+def unmark_command(paths: InstancePaths, *further: str) -> Command:
+    """Return the command that removes the mark, and ``further`` marks with it, once all data is on the disk."""
+    marks = " ".join((paths.rewinding, *further))
+    return Command(["sh", "-c", f"sync -f {paths.data} && rm -f {marks} && sync -f {paths.data}"])
 
 
 def strip_command(paths: InstancePaths) -> Command:
@@ -165,8 +167,7 @@ async def delta_restore(machine: Runner, paths: InstancePaths, note: Note = igno
     """
     try:
         found = await info(machine, paths.instance)
-        timelines = await list_timelines(machine, paths.instance, found)
-        way = await read_way(machine, paths.instance, found, find_newest_timeline(found, timelines), timelines)
+        way = await read_chosen_way(machine, paths.instance, found)
     except pgbackrest.Unavailable as error:
         raise cannot_ask(machine.name, paths.instance, error) from error
     # By itself, pgBackRest may choose a backup of an abandoned timeline.

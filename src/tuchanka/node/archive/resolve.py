@@ -18,10 +18,9 @@ from tuchanka.base.system_paths import PATHS
 from tuchanka.node.archive import commits, pgbackrest
 from tuchanka.node.archive.contents import (
     cannot_ask,
-    find_newest_timeline,
+    find_last_segment,
     info,
     list_folder,
-    list_timelines,
     must_answer,
     read_way,
 )
@@ -29,7 +28,8 @@ from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.outage import outlast_outage
 from tuchanka.node.archive.pgbackrest import Backup, Info, Unavailable
 from tuchanka.node.archive.tail import find_end
-from tuchanka.node.archive.target import Commit, RecoveryPoint, Target, check_target
+from tuchanka.node.archive.target import LATEST, Commit, RecoveryPoint, Target, check_target
+from tuchanka.node.archive.timelines import Timelines, read_timelines
 from tuchanka.node.postgres.controldata import ControlData, lsn, position_text
 from tuchanka.node.postgres.long_work import PYTHON, run_long
 from tuchanka.node.postgres.wal import Segment, segment_name
@@ -61,7 +61,8 @@ class ArchivedFile:
 class ArchivedWal:
     """The unbroken run of segments from a backup along a lineage, which is listed only as far as it is needed.
 
-    ``last`` is the number of the last segment that the lineage has in the archive.
+    ``last`` is the number of the last segment that the lineage has in the archive. ``open_hole`` names the next
+    segment, if parallel pushes have got ahead of it.
     """
 
     machine: Runner
@@ -70,6 +71,7 @@ class ArchivedWal:
     way: Lineage
     first: int
     last: int
+    open_hole: str = ""
     files: list[ArchivedFile] = field(default_factory=list)
     listings: dict[str, dict[Segment, Any]] = field(default_factory=dict)
 
@@ -155,16 +157,18 @@ async def _resolve(
 ) -> RecoveryPoint:
     """Try the newest lineage. A time that an earlier recovery has cut out is on the lineage that it has abandoned."""
     found = await info(machine, paths.instance)
-    timelines = await list_timelines(machine, paths.instance, found)
-    newest = find_newest_timeline(found, timelines)
+    timelines = await read_timelines(machine, paths.instance, found)
+    newest, unused = max(timelines.own), ""
+    if not target.timeline and newest > max(timelines.choice.chosen, 1):
+        newest, unused = await _find_last_written(machine, paths, found, timelines, note)
     if copy:
         earlier = (backup for backup in found.backups if lsn(backup.stop or "0/0") <= lsn(copy.position))
         found = replace(found, backups=tuple(earlier))
     refusals: list[TuchankaError] = []
     timeline: int | None = target.timeline or newest
     while timeline:
-        way = await read_way(machine, paths.instance, found, timeline, timelines)
-        timeline = way.find_abandoned(timelines) if target.at and not target.timeline else None
+        way = await read_way(machine, paths.instance, found, timeline, timelines.histories)
+        timeline = way.find_abandoned(timelines.own) if target.at and not target.timeline else None
         try:
             backup, wal, reading = await _search_lineage(machine, paths, found, way, target, note)
         except InputError as refusal:
@@ -176,9 +180,39 @@ async def _resolve(
         if shortfall := _find_shortfall(wal, backup, reading, target, is_newest=way.timeline == newest):
             refusals.append(shortfall)
         elif not timeline:
-            point = _make_point(wal, backup, reading, target, newest)
+            point = _make_point(wal, backup, reading, target, timelines.highest)
+            point = replace(point, unused=point.unused or unused) if target.kind == "latest" else point
             return _continue_copy(point, wal, copy) if copy else point
     raise min(reversed(refusals), key=lambda refusal: TELLING.get(refusal.code, len(TELLING)))
+
+
+async def _find_last_written(
+    machine: Runner, paths: InstancePaths, found: Info, timelines: Timelines, note: Note
+) -> tuple[int, str]:
+    """Choose a timeline where no primary has confirmed the newest; also say which timeline is left out.
+
+    The newest timeline is foreign if another timeline went on committing after it.
+    """
+    newest = await read_way(machine, paths.instance, found, max(timelines.own), timelines.histories)
+    rivals = []
+    for timeline in sorted(timelines.own, reverse=True)[1:]:
+        if timeline < max(timelines.choice.chosen, max(newest.left, default=newest.timeline)):
+            break
+        last = await find_last_segment(machine, paths.instance, found, timeline)
+        if last and last.number >= lsn(newest.left.get(timeline, "0/0")) // found.segment_bytes:
+            rivals.append(await read_way(machine, paths.instance, found, timeline, timelines.histories))
+    last_commits, last_used = {}, timelines.arrived + 1  # a file's time is known to the second
+    for way in (way for way in (newest, *rivals) if rivals and way.last(found)):
+        backup, _, reading = await _search_lineage(machine, paths, found, way, LATEST, note)
+        last_commits[way.timeline] = reading.kept.timestamp if reading.kept else backup.begun
+        if way is newest and reading.kept and reading.kept.begin >= max(map(lsn, way.left.values())):
+            last_used = reading.kept.timestamp
+    rival = max(last_commits, key=last_commits.__getitem__, default=newest.timeline)
+    if rival == newest.timeline:
+        return rival, ""
+    if last_commits[rival] > last_used:
+        return rival, f"none on this timeline, which was in use after timeline {newest.timeline}"
+    return newest.timeline, f"on the abandoned timeline {rival}; to keep it, pass --timeline {rival}"
 
 
 async def _search_lineage(
@@ -186,10 +220,10 @@ async def _search_lineage(
 ) -> tuple[Backup, ArchivedWal, Reading]:
     """Choose a backup, and read the WAL around the target; further back for as long as that has no wanted commit."""
     size, backup = found.segment_bytes, check_target(target, found, time.time(), paths.instance, way)
-    last = await find_end(machine, paths.instance, found, way.timeline, is_target=target.kind == "latest")
+    last, hole = await find_end(machine, paths.instance, found, way.timeline, is_target=target.kind == "latest")
     # A new timeline has no file yet, and its first segment was not complete on the earlier timeline.
     last_number = last.number if last else max(map(lsn, way.left.values()), default=0) // size - 1
-    wal = ArchivedWal(machine, paths, found, way, lsn(backup.start) // size, last_number)
+    wal = ArchivedWal(machine, paths, found, way, lsn(backup.start) // size, last_number, hole)
     start, step = await _find_first_to_read(wal, target), 1
     while (reading := await _read(wal, start, target, note)).kept is None and start > wal.first:
         start, step = max(start - step, wal.first), step * 4
@@ -297,7 +331,8 @@ def _make_point(wal: ArchivedWal, backup: Backup, reading: Reading, target: Targ
     size = wal.found.segment_bytes
     last = max((lsn(backup.stop) - 1) // size, reading.kept.find_last_segment(size) if reading.kept else 0)
     segments = tuple(file.segment for file in wal.files[: last + 1 - wal.first])
-    point = RecoveryPoint(target, backup, segments, size, reading.kept, reading.discarded, newest)
+    unused = wal.open_hole and f"unknown; {wal.open_hole} is missing before later WAL"
+    point = RecoveryPoint(target, backup, segments, size, reading.kept, reading.discarded, newest, unused)
     if point.is_end_of_backup:  # pgBackRest then stays on the backup's timeline, which has all of that backup's WAL
         own = (replace(segment, timeline=int(backup.first[:8], 16)) for segment in segments)
         return replace(point, segments=tuple(own))

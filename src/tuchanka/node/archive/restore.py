@@ -7,7 +7,7 @@ becomes known only after the verification, so a failed recovery leaves no trace 
 import contextlib
 import shlex
 from collections.abc import AsyncIterator, Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import groupby
 from pathlib import Path
 
@@ -17,7 +17,8 @@ from tuchanka.base.quoting import with_variables
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import paced
 from tuchanka.node.archive import apart, outage
-from tuchanka.node.archive.contents import push_histories
+from tuchanka.node.archive.lineage import Lineage, read_lineage
+from tuchanka.node.archive.permit import waive_permit
 from tuchanka.node.archive.recovery import (
     STRIP,
     forget_restore,
@@ -30,6 +31,7 @@ from tuchanka.node.archive.recovery import (
     unmark_command,
 )
 from tuchanka.node.archive.target import RecoveryPoint, find_deviation
+from tuchanka.node.archive.timelines import publish_timeline
 from tuchanka.node.postgres import pg_ctl, psql, storage
 from tuchanka.node.postgres.complaints import complaints
 from tuchanka.node.postgres.data_files import handle
@@ -44,7 +46,8 @@ WAIT_FOR_REPLAY = Path(__file__).with_name("wait_for_replay.sh").read_text(encod
 FETCHER = "tuchanka.fetch"
 """The recovery's restore_command, in the data directory."""
 SET_ASIDE = "tuchanka.set-aside"
-"""Marks old data that waits for the result of a recovery."""
+"""Marks old data that waits for the result of a recovery; data_files.sh sets and respects the mark."""
+HAS_OLD = f'if [ -e "$0.old/{SET_ASIDE}" ] && {{ [ -e "$0.rewinding" ] || [ ! -e "$0" ]; }}; then echo old; fi'
 UNATTENDED = {
     "listen_addresses": "",
     "hot_standby": "off",
@@ -62,10 +65,14 @@ HALF_DROPPED = "select quote_ident(datname) from pg_database where datconnlimit 
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """A recovery that has verifiably ended at its ``point``; ``warnings`` say what an administrator has to know."""
+    """A recovery that has verifiably ended at its ``point``; ``warnings`` say what an administrator has to know.
+
+    ``way`` is the lineage of the timeline that the recovery has begun.
+    """
 
     point: RecoveryPoint
     warnings: tuple[str, ...] = ()
+    way: Lineage = field(default=Lineage(1), compare=False)
 
     def __str__(self) -> str:
         return self.point.describe("has ended") + "".join(f"\n  warning: {warning}" for warning in self.warnings)
@@ -160,7 +167,7 @@ class Recovery:
             raise self._refuse(deviation)
         invalid = (await psql.psql(self.machine, self.port, HALF_DROPPED)).stdout.splitlines()
         warning = "the database {} is invalid, because DROP DATABASE had begun; choose an earlier target to keep it"
-        return Recovered(self.point, tuple(map(warning.format, invalid)))
+        return Recovered(self.point, tuple(map(warning.format, invalid)), read_lineage(int(timeline, 16), history))
 
     def _refuse(self, why: str) -> DeploymentError:
         return DeploymentError(
@@ -205,49 +212,67 @@ async def refill(
         DeploymentError: the archive can't be read, or the recovery has not ended at the point.
         CommandFailed, DeadlineExceeded: the restore failed; it can be repeated.
     """
-    if keeps_old:
-        await _stop(machine, paths)
-        await handle(machine, paths, "drop-old")
-        await machine.run(["touch", f"{paths.data}/{SET_ASIDE}"], user="postgres")
-        await handle(machine, paths, "put-aside")
     is_set_aside = await has_old_data(machine, paths)
+    if keeps_old and not is_set_aside:
+        await stop_recovery(machine, paths)
+        await handle(machine, paths, "drop-old")
+        await handle(machine, paths, "put-aside-marked")
+        is_set_aside = True
     try:
         recovered = await _recover(machine, paths, port, point, note, is_foreign=is_foreign)
     except (DeploymentError, CommandFailed, DeadlineExceeded):
         if is_set_aside:
             note("putting the old data back")
-            await abandon_recovery(machine, paths)
+            await put_old_data_back(machine, paths)
         raise
-    try:
-        await push_histories(machine, paths.instance, paths.data)
-    except DeploymentError as error:
-        note(f"the new timeline will be archived later, because {error.what}")
     await machine.run(["touch", f"{paths.data}/standby.signal"], user="postgres")
+    await waive_permit(machine, paths.data)
     # From here on, no later failure may put the old data back.
-    await machine.run(["rm", "-f", f"{paths.old}/{SET_ASIDE}"], user="postgres")
-    await run_long(machine, unmark_command(paths).argv, user="postgres", what="the sync of the data directory")
+    unmark = unmark_command(paths, f"{paths.old}/{SET_ASIDE}")
+    await run_long(machine, unmark.argv, user="postgres", what="the sync of the data directory")
+    await publish_recovery(machine, paths, recovered, note)
     if is_set_aside:
         await handle(machine, paths, "drop-old")
     return recovered
 
 
+async def publish_recovery(machine: Runner, paths: InstancePaths, recovered: Recovered, note: Note) -> None:
+    """Archive the timeline of a verified recovery. After a failure, the archive's keeper does that."""
+    try:
+        await publish_timeline(machine, paths.instance, paths.data, recovered.way)
+    except (DeploymentError, CommandFailed) as error:
+        note(f"the new timeline will be archived later, because {error.what}")
+
+
 async def has_old_data(machine: Runner, paths: InstancePaths) -> bool:
-    """Say whether a recovery has set the old data aside."""
-    return (await machine.run(["test", "-e", f"{paths.old}/{SET_ASIDE}"], check=False)).status == 0
+    """Say whether an unfinished recovery has set the old data aside."""
+    return (await machine.run(["sh", "-c", HAS_OLD, paths.data])).stdout.strip() == "old"
+
+
+async def locate_copy(machine: Runner, paths: InstancePaths) -> InstancePaths:
+    """Return the paths of the data that the node has after ``put_old_data_back``, to inspect that data."""
+    await storage.run_as_root(machine, "mount", paths.storage)
+    return replace(paths, found={**paths.found, "data": paths.old}) if await has_old_data(machine, paths) else paths
+
+
+async def put_old_data_back(machine: Runner, paths: InstancePaths) -> bool:
+    """Replace an unfinished recovery with the data that it has set aside; say whether there was such data."""
+    if not await has_old_data(machine, paths):
+        return False
+    await stop_recovery(machine, paths)
+    await handle(machine, paths, "put-back")
+    return True
 
 
 async def abandon_recovery(machine: Runner, paths: InstancePaths) -> None:
     """Delete the data of an unfinished recovery, and put the old data back if that was set aside."""
-    await _stop(machine, paths)
-    if await has_old_data(machine, paths):
-        await handle(machine, paths, "put-back")
-        await machine.run(["rm", f"{paths.data}/{SET_ASIDE}"], user="postgres")
-    else:
+    if not await put_old_data_back(machine, paths):
+        await stop_recovery(machine, paths)
         await handle(machine, paths, "delete")
         await machine.run(["rm", "-f", paths.rewinding], user="postgres")
 
 
-async def _stop(machine: Runner, paths: InstancePaths) -> None:
+async def stop_recovery(machine: Runner, paths: InstancePaths) -> None:
     """End the work and the server that an interrupted or failed run has left."""
     await stop_work(machine, paths)
     await pg_ctl.stop(machine, paths, check=False)
@@ -258,7 +283,7 @@ async def _recover(
 ) -> Recovered:
     options = list_options(point)
     if not await resume_restore(machine, paths, options, note):
-        await _stop(machine, paths)
+        await stop_recovery(machine, paths)
         await mark_half_changed(machine, paths)
         note(f"copying the backup {point.backup.label}")
         remember = [remember_command(paths, options)]

@@ -15,7 +15,7 @@ from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import find_last_segment, list_folder
 from tuchanka.node.archive.paths import SETTINGS
 from tuchanka.node.archive.pgbackrest import Info
-from tuchanka.node.postgres.wal import Segment, parse_segment
+from tuchanka.node.postgres.wal import Segment, parse_segment, segment_name
 
 AHEAD_S, AHEAD_FOLDERS = 180.0, 4
 """How far pushes can get ahead of a file that doesn't arrive; pgBackRest's archive-timeout ends them before."""
@@ -37,27 +37,30 @@ def find_open_hole(arrivals: Mapping[Segment, float], processes: int, floor: int
     return before if max(arrivals.values()) - arrivals[before] <= AHEAD_S else None
 
 
-async def find_end(machine: Runner, instance: str, found: Info, timeline: int, *, is_target: bool) -> Segment | None:
-    """Return the last WAL file of a timeline that a restore can count on.
+async def find_end(
+    machine: Runner, instance: str, found: Info, timeline: int, *, is_target: bool
+) -> tuple[Segment | None, str]:
+    """Return the last WAL file of a timeline that a restore can count on, and the name of an open hole after it.
 
-    If the end of the archive ``is_target`` of the restore, the archive ends at an open hole. Any other target may lie
-    behind the hole, so the missing files are waited for, and a restore that needs them is refused later.
+    If the end of the archive ``is_target`` of the restore, the archive ends at an open hole, unless more files have
+    passed the hole than are pushed at once: in a copy of the archive, the files' times make any gap look recent.
+    Otherwise the missing files are waited for, and a restore that needs them is refused later.
 
     Raises:
         Unavailable: the archive can't be asked; why.
     """
     processes = (await machine.run(["sed", "-n", "s/^ASYNC=//p", SETTINGS], check=False)).stdout.strip()
     if not processes.isdecimal():
-        return await find_last_segment(machine, instance, found, timeline)
+        return await find_last_segment(machine, instance, found, timeline), ""
     ends = (parse_segment(backup.last, found.segment_bytes) for backup in found.backups)
     floor = max((end.number for end in ends if end and end.timeline == timeline), default=0)
     arrivals = await _list_arrivals(machine, instance, found, timeline)
     last = max(arrivals, key=lambda file: file.number, default=None)
     before_hole = find_open_hole(arrivals, int(processes), floor)
     if last is None or before_hole is None:
-        return last
-    if is_target:
-        return before_hole
+        return last, ""
+    if is_target and sum(file.number > before_hole.number for file in arrivals) <= int(processes):
+        return before_hole, segment_name(Segment(timeline, before_hole.number + 1), found.segment_bytes)
 
     async def have_arrived() -> bool:
         numbers = {file.number for file in await _list_arrivals(machine, instance, found, timeline)}
@@ -67,7 +70,7 @@ async def find_end(machine: Runner, instance: str, found: Info, timeline: int, *
         await wait_until(
             have_arrived, deadline_s=ARRIVAL_S, interval_s=0.5, what="the archiving of the pending WAL files"
         )
-    return last
+    return last, ""
 
 
 async def _list_arrivals(machine: Runner, instance: str, found: Info, timeline: int) -> dict[Segment, float]:

@@ -52,17 +52,29 @@ def make_target(
     if [at is not None, position is not None, latest].count(True) != 1:
         raise InputError("no recovery target", hint="pass exactly one of --at TIME, --lsn POSITION and --latest")
     if at is not None:
-        try:
-            time = datetime.fromisoformat(at)
-            zoned = time if time.tzinfo else time.replace(tzinfo=ZoneInfo(timezone))
-            return Target("time", at=zoned.astimezone(UTC), timeline=timeline)
-        except (ValueError, OverflowError) as error:
-            raise InputError(f"{at!r} is not a valid time", hint=EXAMPLE, code="invalid-time") from error
+        return Target("time", at=parse_time(at, timezone), timeline=timeline)
     if position is not None:
         if not re.fullmatch(r"[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}", position):
             raise InputError(f"{position!r} is not an LSN", hint='use the form "0/3000060"')
         return Target("lsn", position=position.upper(), timeline=timeline)
     return replace(LATEST, timeline=timeline)
+
+
+def parse_time(text: str, timezone: str) -> datetime:
+    """Return a time in UTC; a time without a zone is in ``timezone``.
+
+    Raises:
+        InputError: the text is no time, or a change of the clocks has repeated or skipped that time.
+    """
+    try:
+        time = datetime.fromisoformat(re.sub(r"(?i)(:[\d.]+) ?(UTC|GMT)$", r"\1+00:00", text.strip()))
+        first, second = (time.replace(tzinfo=time.tzinfo or ZoneInfo(timezone), fold=fold) for fold in (0, 1))
+        if first.utcoffset() == second.utcoffset():
+            return first.astimezone(UTC)
+    except (ValueError, OverflowError) as error:
+        raise InputError(f"{text!r} is not a valid time", hint=EXAMPLE, code="invalid-time") from error
+    what = f"{text!r} is ambiguous, because the clocks of {timezone} changed then"
+    raise InputError(what, hint=f'pass "{first}" or "{second}"', code="ambiguous-time")
 
 
 def check_target(target: Target, info: Info, now: float, instance: str, way: Lineage | None = None) -> Backup:
@@ -116,6 +128,11 @@ class Commit:
         """The record's LSN."""
         return position_text(self.begin)
 
+    @property
+    def timestamp(self) -> float:
+        """The time in seconds since 1970."""
+        return datetime.fromisoformat(f"{self.time}+00:00").timestamp()
+
     def __str__(self) -> str:
         statement = f" ({KINDS[self.kind]})" if self.kind in KINDS else ""
         return f"{self.time} UTC, transaction {self.transaction}{statement}"
@@ -136,6 +153,7 @@ class RecoveryPoint:
     The recovery stops after the commit ``kept``, or at the end of the backup if no wanted commit comes later.
     ``kept`` is ``None`` if the last wanted commit is older than the backup, and ``discarded`` if the archive has no
     later commit that can be read. ``newest_timeline`` is the highest timeline number that is in use.
+    ``unused`` describes archived WAL that may have later commits, although the target is the end of the archive.
     """
 
     target: Target
@@ -145,6 +163,7 @@ class RecoveryPoint:
     kept: Commit | None
     discarded: Commit | None
     newest_timeline: int
+    unused: str = ""
 
     @property
     def timeline(self) -> int:
@@ -174,7 +193,7 @@ class RecoveryPoint:
         return (
             f"the recovery {verb} on timeline {self.timeline} at LSN {self.position}\n"
             f"  last commit kept:      {kept}\n"
-            f"  first commit not kept: {self.discarded or 'none in the archive'}"
+            f"  first commit not kept: {self.discarded or self.unused or 'none in the archive'}"
         )
 
     def summarize(self) -> dict[str, Any]:
@@ -192,6 +211,7 @@ class RecoveryPoint:
             "position": self.position,
             "last_kept": summarize_commit(self.kept),
             "first_discarded": summarize_commit(self.discarded),
+            **({"unused_wal": self.unused} if self.unused else {}),
         }
 
 

@@ -2,7 +2,7 @@
 
 The guard never promotes a server, and never changes Patroni's keys. It stops the primary and its Patroni, which gives
 up the leader key once the server is down. Patroni stays stopped: on a full disk pg_rewind would fail, and Patroni
-would then delete the data directory.
+would then delete the data directory. The guard also gives the leader its permit to write the archive.
 """
 
 import json
@@ -42,6 +42,7 @@ class Guard:
         self._well_at = time.monotonic()
         self._has_stopped_patroni = False
         self._said = ""
+        self._permit_for: list[str] = []
 
     def watch(self) -> NoReturn:
         """Look at the node until the unit is stopped."""
@@ -70,7 +71,21 @@ class Guard:
         if not is_standby:
             self._ask(LAGS)  # the session caches the catalogue entries while the server can still open their files
         self._said = ""
+        if row != self._permit_for and not trouble and self._update_permit(is_standby=is_standby):
+            self._permit_for = row
         return False
+
+    def _update_permit(self, *, is_standby: bool) -> bool:
+        """Let only the leader write the archive, and say whether that is settled for this session and role."""
+        settings = self._settings
+        if not is_standby and self._etcd.read_keys(settings.keys).get("leader") != settings.node:
+            return False
+        try:
+            (node.suspend_archiving if is_standby else node.permit_archiving)(settings.data)
+        except OSError as error:
+            self._say(f"the permit to write the archive cannot be changed: {error}")
+            return False
+        return True
 
     def _hand_over(self, trouble: str, postmaster: int) -> bool:
         """Stop the primary if the trouble has lasted ``retry_timeout`` and a standby would take over."""

@@ -8,6 +8,7 @@ import struct
 from contextlib import suppress
 from pathlib import Path
 
+from tuchanka.base.instance_paths import ARCHIVE_PERMIT, STANDBY_MARK
 from tuchanka.node.guard.successors import has_reserve
 
 PROBE, PROBE_BYTES = "pgsql_tmp.patroni-guard", 65536
@@ -53,6 +54,20 @@ def has_room(data: str) -> bool:
     """Say whether each disk of the server has the reserve that a successor needs."""
     disks = map(os.statvfs, list_disks(data))
     return all(has_reserve(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize) for disk in disks)
+
+
+def permit_archiving(data: str) -> None:
+    """Give the server's timeline the permit that pgbackrest-push checks."""
+    segments = Path(data, "pg_wal").glob("[0-9A-F]" * 24)
+    new = Path(data, f"{ARCHIVE_PERMIT}.new")
+    new.write_text(f"{max((int(file.name[:8], 16) for file in segments), default=1)}\n", encoding="ascii")
+    new.replace(Path(data, ARCHIVE_PERMIT))
+    Path(data, STANDBY_MARK).unlink(missing_ok=True)
+
+
+def suspend_archiving(data: str) -> None:
+    """Suspend a standby's permit."""
+    Path(data, STANDBY_MARK).touch()
 
 
 def find_postmaster(backend: int, data: str) -> int | None:

@@ -27,6 +27,7 @@ Verb = Literal[
     "take-place",
     "keep-copy",
     "put-aside",
+    "put-aside-marked",
     "put-back",
     "drop-old",
     "drop-copies",
@@ -36,7 +37,7 @@ Verb = Literal[
     "link-wal",
 ]
 SCRIPT = Path(__file__).with_name("data_files.sh").read_text(encoding="utf-8")
-REPLACING = frozenset({"prepare", "keep-copy", "put-aside", "delete"})
+REPLACING = frozenset({"prepare", "keep-copy", "put-aside", "put-aside-marked", "delete"})
 KEPT = ".kept-"
 """With the number of a change: what a copy is called that had to go. No restore takes it for its own."""
 
@@ -82,6 +83,7 @@ async def handle(
     - ``name-wal-copy``: only return that directory.
     - ``take-place``: have that copy, ``DATA.copying``, take the data's place, which is kept as ``DATA.old``.
     - ``keep-copy``: copy the data to ``DATA.old``. ``put-aside``: rename it to that. ``drop-old``: delete that.
+    - ``put-aside-marked``: the same renaming, with a recovery's mark that makes ``drop-old`` fail.
     - ``put-back``: delete the data, and rename ``DATA.old`` back.
     - ``drop-copies``: delete copies that never became whole. ``delete``: delete the data itself.
     - ``link-wal``: move a ``pg_wal`` that pgBackRest has made to the topology's WAL directory.

@@ -7,7 +7,7 @@
 set -e
 verb=$1 data=$2 version=$3 named_wal=$4
 shift 4
-name=${data##*/} old=$data.old half=$data.old.half copying=$data.copying
+name=${data##*/} old=$data.old half=$data.old.half copying=$data.copying mark=tuchanka.set-aside
 
 location() {    # of a tablespace, from where a link leads
     case $1 in
@@ -140,6 +140,8 @@ aside() {       # where there is an old one already, an earlier copy has not com
     finish
 }
 
+# A killed run may have left the mark in the live data, which must not take it to $old.
+[ ! -e "$data/$mark" ] || rm "$data/$mark"
 case $verb in
     prepare)
         folder "${data%/*}" 755
@@ -194,6 +196,11 @@ case $verb in
         sync -f "$named_wal"
         ;;
     put-aside) aside ;;
+    put-aside-marked)
+        touch "$data/$mark"
+        sync "$data"
+        aside
+        ;;
     put-back)
         [ -e "$old" ] || exit 0
         delete
@@ -201,6 +208,7 @@ case $verb in
         move_wal "$old" "$(wal_home)"
         rm -f "$data.wal" "$data.rewinding"
         mv "$old" "$data"
+        rm -f "$data/$mark"
         ;;
     part)
         for one in "$@"; do folder "$one"; done
@@ -210,6 +218,10 @@ case $verb in
     delete) delete ;;
     drop-copies) drop_copies ;;
     drop-old)
+        if [ -e "$old/$mark" ]; then
+            echo "$old was the only current copy when a recovery began; move or delete it yourself" >&2
+            exit 1
+        fi
         rm -rf "$half"
         [ ! -e "$old" ] || mv "$old" "$half"
         each "$half" delete_old

@@ -5,12 +5,15 @@ import time
 from collections.abc import Mapping
 from dataclasses import replace
 from fnmatch import filter as filter_names
+from itertools import count
 from pathlib import Path
 
 from tuchanka.base.errors import TuchankaError
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
 from tuchanka.node.archive.paths import FETCH
+from tuchanka.node.archive.pgbackrest import CHOICE
+from tuchanka.node.archive.timelines import parse_choice
 from tuchanka.node.corosync import CorosyncUnavailable
 from tuchanka.node.crm import CIB
 from tuchanka.node.pair.settings import KEPT as MARKS
@@ -30,7 +33,7 @@ NO_SERVER: Mapping[str, Server] = {
     "Connection refused": "closed",
     "No route|unreachable|timeout expired": "unreachable",
 }
-HAS_HISTORY = f'file=$(mktemp) && {FETCH} "$0" "$1" "$file"; status=$?; rm -f "$file"; exit $status'
+SHOW_ARCHIVED = f'file=$(mktemp) && {FETCH} "$0" "$1" "$file" && cat "$file"; status=$?; rm -f "$file"; exit $status'
 
 
 class Observer:
@@ -184,8 +187,12 @@ class Observer:
     async def _find_superseded(self, own: NodeFacts) -> str:
         """Return an instance of which the archive has the next timeline. Without an archive, that can't be learnt."""
         for name, copy in own.copies.items():
-            command = ["sh", "-c", HAS_HISTORY, name, f"{copy.reached[0] + 1:08X}.history"]
-            if (await self.machine.run(command, user="postgres", check=False)).status == 0:
+            show = ["sh", "-c", SHOW_ARCHIVED, name]
+            choice = parse_choice((await self.machine.run([*show, CHOICE], user="postgres", check=False)).stdout)
+            following = next(timeline for timeline in count(copy.reached[0] + 1) if timeline not in choice.foreign)
+            if (
+                await self.machine.run([*show, f"{following:08X}.history"], user="postgres", check=False)
+            ).status == 0:
                 return name
         return ""
 

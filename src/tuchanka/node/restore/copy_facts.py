@@ -114,6 +114,12 @@ def _read_history(text: str, timeline: int) -> dict[int, str]:
 
 
 async def inspect_copy(machine: Runner, paths: InstancePaths) -> CopySeen:
+    """Return the result of ``inspect_files``, with what the copy's WAL shows."""
+    seen = await inspect_files(machine, paths)
+    return replace(seen, log=await scan_wal(machine, paths, seen))
+
+
+async def inspect_files(machine: Runner, paths: InstancePaths) -> CopySeen:
     """Look at the files of a copy, whether or not its server runs.
 
     Raises:
@@ -126,8 +132,7 @@ async def inspect_copy(machine: Runner, paths: InstancePaths) -> CopySeen:
     if done.status:  # a missing section would pass for missing data, or for a full disk
         what = f"the inspection of {paths.instance} was interrupted"
         raise DeploymentError(what, where=machine.name, hint="repeat the command", code="state-unknown")
-    seen = read_copy(done.stdout, where=machine.name)
-    return replace(seen, log=await scan_wal(machine, paths, seen))
+    return read_copy(done.stdout, where=machine.name)
 
 
 async def scan_wal(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log:

@@ -144,6 +144,7 @@ def _find_gap(seen: Seen, data: ControlData, begin: str, *, archive: bool = Fals
 
 Action = Literal[
     "attach",
+    "put-back",
     "stop-cluster",
     "stop-server",
     "restart",

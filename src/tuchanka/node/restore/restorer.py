@@ -10,10 +10,11 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, field, replace
 
-from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, NeedsAdministrator
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import wait_until
 from tuchanka.node.archive.recovery import delta_restore
+from tuchanka.node.archive.restore import has_old_data, put_old_data_back
 from tuchanka.node.crm import make_score_command
 from tuchanka.node.postgres import own_files, pg_ctl, replicator, trial_start
 from tuchanka.node.postgres.base_backup import base_backup
@@ -101,6 +102,8 @@ class Restorer(ABC):
         Raises:
             RestoreRefused, DeploymentError: see ``make_plan`` and ``check_method``.
         """
+        if aside := [kept.name for kept in self.instances if await has_old_data(self.machine, kept.paths)]:
+            return tuple(map(self._plan_putting_back, aside))
         work = {kept.name: await find_work(self.machine, kept.paths) for kept in self.instances}
         if running := {name: f"attach to the running {state}" for name, state in work.items() if state}:
             return tuple(RestoreStep("attach", name, f"{what}, then plan again") for name, what in running.items())
@@ -110,6 +113,14 @@ class Restorer(ABC):
         for step in (step for step in steps if step.action in METHODS):
             await self.check_method(self.settings.instance(step.instance), step.action, node)
         return steps
+
+    def _plan_putting_back(self, name: str) -> RestoreStep:
+        if not self.capabilities.is_attended:  # the administrator may want to continue the recovery
+            what, hint = f"{name} has an unfinished recovery", f"run 'tuchanka restore {self.node}' to abandon it"
+            raise NeedsAdministrator(what, where=self.node, hint=hint)
+        return RestoreStep(
+            "put-back", name, "abandon the unfinished recovery, put the old data back, then plan again"
+        )
 
     async def inspect(self, kept: KeptInstance, server: ServerSeen) -> Seen:
         """Inspect a copy before its primary, so that the copy cannot seem to be ahead."""
@@ -164,7 +175,7 @@ class Restorer(ABC):
             DeploymentError: a standby does not stream although its data was copied, or a copy would not help.
         """
         began = time.monotonic()
-        while (failed := await self._attempt(steps)) or any(step.action == "attach" for step in steps):
+        while (failed := await self._attempt(steps)) or any(step.action in {"attach", "put-back"} for step in steps):
             for name, method in failed.items():
                 paths, since_s = self.settings.instance(name).paths, time.monotonic() - began + 1
                 complaint = await trial_start.last_words(self.machine, paths, since_s=since_s)
@@ -243,6 +254,8 @@ class Restorer(ABC):
         match step.action:
             case "save-wal" if step.wal:
                 await save_wal(machine, paths, step.wal)
+            case "put-back":
+                await put_old_data_back(machine, paths)
             case "attach":
                 await wait_for_work(machine, paths, note)
             case "stop-server":

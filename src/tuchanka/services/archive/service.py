@@ -189,10 +189,13 @@ def _has_ca(archive: Archive) -> bool:
     return bool(archive.store or archive.ca_file)
 
 
-def programs_conf(archive: Archive, *, push_s: int, fetch_s: int, marks_standbys: bool = False) -> str:
-    """Return the settings of the programs that PostgreSQL calls; the extended resource agent ``marks_standbys``."""
+def programs_conf(
+    archive: Archive, *, push_s: int, fetch_s: int, gives_permits: bool = False, is_delayed: bool = False
+) -> str:
+    """Return the settings of the programs that PostgreSQL calls; every stack but stock PAF ``gives_permits``."""
     optional = {
-        "CHOSEN_ONLY": marks_standbys and "yes",
+        "CHOSEN_ONLY": gives_permits and "yes",
+        "DELAYED": is_delayed and "yes",
         "ASYNC": archive.asynchronous and archive.processes,
         "MARKER": archive.directory and f"{archive.path}/{MARKER}",
         "HOST": archive.host,

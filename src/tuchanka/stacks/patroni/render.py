@@ -109,7 +109,9 @@ def node_files(topology: Topology, cluster: Cluster, name: str) -> dict[str, Fil
     """Return path → file of one node, without its secrets."""
     here, files = cluster.node(name), {ETCDCTL_ENV: File(FOR_ETCDCTL), **etcd_files(topology, name)}
     if topology.archive is not None and archived_here(cluster, name):
-        files[ARCHIVE_SETTINGS] = File(programs_conf(topology.archive, push_s=PUSH_S, fetch_s=FETCH_S))
+        files[ARCHIVE_SETTINGS] = File(
+            programs_conf(topology.archive, push_s=PUSH_S, fetch_s=FETCH_S, gives_permits=True)
+        )
     for instance in instances_on(cluster, name):
         # Patroni writes the list of synchronous standbys.
         plain = replace(instance, synchronous=None)

@@ -64,7 +64,7 @@ def test_the_copy_is_declared_sole_before_it_commits(nodes: Nodes, is_running: b
     clock.run(plan(nodes).carry_out(Silent()))
     assert nodes.done == [f"{B} stop", *([] if is_running else [f"{B} declare {4 + EPOCH_LEAP}"])]
     commands = "\n".join(step.what + step.stdin for step in nodes.provider.steps)
-    order = re.findall("declare|touch|systemd-run|tuchanka.standby|promote|txid_current", commands)
+    order = re.findall("declare|touch|systemd-run|tuchanka.standby|promote(?!d)|txid_current", commands)
     assert order == [
         *([] if is_running else ["declare", "touch", "systemd-run"]),
         "tuchanka.standby",

@@ -83,7 +83,7 @@ def archive_files(topology: Topology, cluster: Cluster, node: str, timing: Timin
         topology.archive,
         push_s=timing.archive_push_timeout_s,
         fetch_s=timing.archive_fetch_timeout_s,
-        marks_standbys=topology.helpers.first_aid,
+        gives_permits=topology.helpers.first_aid,
     )
     return {SETTINGS: File(text)}
 

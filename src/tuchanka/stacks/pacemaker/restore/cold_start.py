@@ -1,21 +1,24 @@
 """Starts a cluster of which no copy serves: the most advanced copy of each instance is the one that is promoted."""
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from tuchanka.base.directories import parent_of
 from tuchanka.base.errors import DeploymentError, RestoreRefused
+from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.restore import PlannedStep
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.machines.base import Node
+from tuchanka.node.archive.restore import locate_copy, put_old_data_back, stop_recovery
 from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres.identity import refuse_other_server
 from tuchanka.node.postgres.recover import recover
 from tuchanka.node.postgres.storage import flush_command
 from tuchanka.node.rejoin.files import STANDALONE
 from tuchanka.node.restore.copy_facts import hash_wal, inspect_copy
+from tuchanka.node.restore.own_timeline import ask_archive, prepare_timeline
 from tuchanka.node.restore.pair_marks import declare_sole, read_marks, record_run_by_hand
 from tuchanka.node.restore.ranking import Found, Ranking, find_common_ends, is_started_first, rank_copies
 from tuchanka.node.restore.scores import keep_scores
@@ -33,6 +36,7 @@ class ColdPlan:
     """The ranking of each instance's copies, the nodes to ``start`` first, and the copies as they were ``found``.
 
     ``away`` are the nodes that cannot be reached, and ``behind`` the other nodes that have a stale copy.
+    ``taken`` maps an instance to the highest timeline number that may be in use.
     """
 
     rankings: dict[str, Ranking]
@@ -40,6 +44,7 @@ class ColdPlan:
     found: Mapping[CopyName, Found]
     away: tuple[str, ...] = ()
     behind: tuple[str, ...] = ()
+    taken: Mapping[str, int] = field(default_factory=dict)
 
     @property
     def best(self) -> dict[str, str]:
@@ -112,23 +117,42 @@ async def plan(
                 hint = f"'tuchanka restore {cluster.name} --from-archive'"
             raise DeploymentError(what, where=cluster.name, hint=hint, code="no-usable-data")
         found |= {(instance.name, node): copy for node, copy in copies.items()}
-    return make_cold_plan(cluster, found, held)
+    cold = make_cold_plan(cluster, found, held)
+    for instance in cluster.instances:
+        cold = await _add_timelines(deployment, instance, cold)
+    return cold
+
+
+async def _add_timelines(deployment: Deployment, instance: Instance, cold: ColdPlan) -> ColdPlan:
+    """Add the timelines that are in use. Only the archive knows those of a lost copy."""
+    name, ranking = instance.name, cold.rankings[instance.name]
+    seen = {node: cold.found[name, node].reached[0] for node in instance.nodes}
+    taken = max(seen.values())
+    if deployment.topology.archive and instance.archive and not all(seen.values()):
+        known = await ask_archive(deployment.machine(ranking.best), name, seen.values())
+        taken = known.taken
+        if known.archived > seen[ranking.best]:
+            later = f"the archive has the later timeline {known.archived}, so --from-archive may keep more commits"
+            ranking = replace(ranking, why=f"{ranking.why}; {later}")
+    return replace(cold, rankings=cold.rankings | {name: ranking}, taken={**cold.taken, name: taken})
 
 
 async def _inspect_copies(deployment: Deployment, instance: Instance, away: Collection[str]) -> dict[str, Found]:
     """Return node → copy, with a hash of the WAL that the copies of the newest timeline should have in common."""
+    paths: dict[str, InstancePaths] = {}
 
     async def inspect(node: str) -> Found:
         if node in away:
             return Found(away=True)
         await refuse_other_server(deployment.machine(node), instance.paths, instance.port)
-        copy = await inspect_copy(deployment.machine(node), instance.paths)
+        paths[node] = await locate_copy(deployment.machine(node), instance.paths)
+        copy = await inspect_copy(deployment.machine(node), paths[node])
         return Found.from_files(copy if instance.is_pair else replace(copy, marks=None))
 
     copies = dict(zip(instance.nodes, await together(*map(inspect, instance.nodes)), strict=True))
     for node, end in find_common_ends(copies).items():
         if data := copies[node].data:
-            common = await hash_wal(deployment.machine(node), instance.paths, data, end)
+            common = await hash_wal(deployment.machine(node), paths[node], data, end)
             copies[node] = replace(copies[node], common=common)
     return copies
 
@@ -140,6 +164,7 @@ async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, pr
     if running := [node for node in nodes if await is_stack_active(node, cluster)]:
         with progress.step("stop", cluster.name):
             await together(*(stop_node(cluster, node) for node in running))
+    await together(*(_end_recoveries(node, cluster, cold) for node in nodes))
     marks = {pair.name: await _confirm_marks(cold, pair.name, nodes) for pair in cluster.instances if pair.is_pair}
     for name, ranking in cold.rankings.items():
         best, paths = deployment.machine(ranking.best), cluster.instance(name).paths
@@ -148,6 +173,7 @@ async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, pr
             for mark, user in ((paths.stray, "postgres"), (f"{LAST_RECORDS}/{name}", None)):  # both bar a promotion
                 await best.run(["rm", "-f", mark], user=user)
                 await best.run(flush_command(parent_of(mark)), user=user)
+            await prepare_timeline(best, paths, cold.taken.get(name, 0))
             await together(*(recover(node, paths) for node in nodes if (name, node.name) in cold.recover))
     with progress.step("start", cluster.name):
         copies = {instance.name: instance.nodes for instance in cluster.instances}
@@ -155,6 +181,14 @@ async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, pr
         for name, confirmed in marks.items():
             await declare_sole(nodes, name, cold.best[name], confirmed, is_forced=name in cold.losses)
         await together(*(start_node(cluster, deployment.machine(name)) for name in cold.start))
+
+
+async def _end_recoveries(node: Node, cluster: Cluster, cold: ColdPlan) -> None:
+    """Stop what interrupted recoveries have left running, and put back the data that they have set aside."""
+    for instance in (instance for instance in cluster.instances if node.name in instance.nodes):
+        await put_old_data_back(node, instance.paths)
+        if cold.found[instance.name, node.name].data is None:
+            await stop_recovery(node, instance.paths)
 
 
 async def _confirm_marks(cold: ColdPlan, pair: str, nodes: list[Node]) -> dict[str, Marks]:

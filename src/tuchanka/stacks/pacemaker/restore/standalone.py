@@ -8,6 +8,10 @@ from tuchanka.cluster.contract.restore import PlannedStep, Restore
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.machines.base import Node, make_ready
+from tuchanka.node.archive.paths import FETCH
+from tuchanka.node.archive.permit import waive_permit
+from tuchanka.node.archive.restore import locate_copy, put_old_data_back
+from tuchanka.node.archive.timelines import list_histories
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.long_work import wait_for_servers
 from tuchanka.node.postgres.psql import psql
@@ -15,6 +19,7 @@ from tuchanka.node.postgres.recover import UNTIL_RECOVERED, WITHOUT_LOGINS, WITH
 from tuchanka.node.rejoin.files import STANDALONE
 from tuchanka.node.restore.copy_facts import inspect_copy
 from tuchanka.node.restore.node_state import find_primary
+from tuchanka.node.restore.own_timeline import ask_archive, prepare_timeline
 from tuchanka.node.restore.pair_marks import declare_sole, read_marks
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate.control import stop_node
@@ -25,7 +30,7 @@ from tuchanka.topology.types import Cluster, Instance
 READY_S = 60.0
 SETTINGS = f"{WITHOUT_STREAMING} {WITHOUT_LOGINS} -c synchronous_standby_names="
 PROMOTE = """\
-rm -f {paths.standby_mark}; [ -e "$1/standby.signal" ] || exit 0
+[ -e "$1/standby.signal" ] || exit 0
 {recover}
 "$0/pg_ctl" promote --silent --timeout={timeout_s:.0f} -D "$1"
 """
@@ -45,7 +50,7 @@ async def plan(deployment: Deployment, cluster: Cluster, node: str) -> Restore:
         if primary := primary or await find_primary(machine, settings, kept):
             hint = f"run 'tuchanka restore {cluster.name}' to rejoin the failed nodes"
             raise RestoreRefused(f"{kept.name} has a primary on {primary}", where=node, hint=hint)
-        copy = await inspect_copy(machine, kept.paths)
+        copy = await inspect_copy(machine, await locate_copy(machine, kept.paths))
         if copy.data is None or copy.half_rewound:
             what, hint = f"{kept.name} has no data that can be trusted", "choose another node, or use --from-archive"
             raise RestoreRefused(what, where=node, hint=hint, code="no-usable-data")
@@ -64,10 +69,20 @@ async def _carry_out(machine: Node, cluster: Cluster, progress: Progress) -> Non
             await _promote(machine, instance)
 
 
+async def _choose_timeline(machine: Node, instance: Instance) -> None:
+    """Put back data that a recovery has set aside, and make its next timeline higher than those of the lost nodes."""
+    await put_old_data_back(machine, instance.paths)
+    has_archive = instance.archive and (await machine.run(["test", "-e", FETCH], check=False)).status == 0
+    seen = [1, *await list_histories(machine, instance.paths.data)]
+    taken = (await ask_archive(machine, instance.name, seen)).taken if has_archive else 0
+    await prepare_timeline(machine, instance.paths, taken)
+
+
 async def _promote(machine: Node, instance: Instance) -> None:
     """Promote a copy without a login on the standby, and verify that it commits; safe to repeat."""
     paths, unit = instance.paths, STANDALONE.replace("*", instance.name)
     if (await machine.run(["systemctl", "is-active", "--quiet", unit], check=False)).status:
+        await _choose_timeline(machine, instance)
         if instance.is_pair:
             marks = {machine.name: await read_marks(machine, instance.name)}
             await declare_sole([machine], instance.name, machine.name, marks, is_forced=True)
@@ -76,11 +91,12 @@ async def _promote(machine: Node, instance: Instance) -> None:
         settings = SETTINGS + " -c synchronized_standby_slots=" * instance.failover_slots
         ends = ("Conflicts=corosync.service", "Before=corosync.service")
         await pg_ctl.start_to_stay(machine, paths, settings=settings, properties=ends, name=unit)
+    await waive_permit(machine, paths.data)
     recover = UNTIL_RECOVERED.format(runs=pg_ctl.runs(paths.data))
     promote = [
         "sh",
         "-c",
-        PROMOTE.format(paths=paths, recover=recover, timeout_s=UNLIMITED_S),
+        PROMOTE.format(recover=recover, timeout_s=UNLIMITED_S),
         paths.programs,
         paths.data,
     ]

@@ -101,11 +101,11 @@ table \&agent => { action('monitor'), OCF_RESKEY_maxlag => 3, 'Server::find_stat
 
 table \&agent => { @monitor, acts => 'Server::find_status alarm()', 'Server::is_second_primary' => 1 }, [ 'no alarm outlives a monitor', 'alarm(0), exit 1, says *' ];
 
-table \&agent => { acts => 'Server::mark_standby Server::unmark_standby' },
+table \&agent => { acts => 'Server::mark_standby Server::permit_archiving' },
     [ 'a started copy archives nothing',       'Server::mark_standby, exit 0',             action('start') ],
     [ 'nor does an adopted standby',           "Server::mark_standby, exit 0, +$permit",   @monitor ],
-    [ 'a promoted copy archives',              'Server::unmark_standby, exit 0',           action('promote') ],
-    [ 'and so does an adopted primary',        "Server::unmark_standby, exit 8, +$permit", @monitor, 'Server::find_status' => 8, meta_role => 'Promoted' ],
+    [ 'a promoted copy archives',              'Server::permit_archiving, exit 0',           action('promote') ],
+    [ 'and so does an adopted primary',        "Server::permit_archiving, exit 8, +$permit", @monitor, 'Server::find_status' => 8, meta_role => 'Promoted' ],
     [ 'but no unexpected primary',             "exit 8, +$permit",                         @monitor, 'Server::find_status' => 8 ];
 
 table \&agent => { action('start'), fork => 0, TUCHANKA_REJOIN => 'rejoin', 'rejoin/wanted' => '', acts => '' },

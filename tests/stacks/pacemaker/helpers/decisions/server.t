@@ -70,7 +70,9 @@ table find_status => { args => [1], run_query => 0, control(6) },
 table mark_standby => {},
     [ 'a standby is marked',                '= *, +data/tuchanka.standby', 'data/standby.signal' => '' ],
     [ 'a primary is not',                   '=' ];
-table unmark_standby => {}, [ 'a promotion removes the mark', '= 1, -data/tuchanka.standby', 'data/tuchanka.standby' => '' ];
+table permit_archiving => { 'data/tuchanka.standby' => '' },
+    [ 'a promotion gives the permit', '= 1, +data/tuchanka.archive-permit*, -data/tuchanka.standby', 'data/pg_wal/000000020000000000000003' => '' ],
+    [ 'an unknown timeline gets none', '=', find_newest_timeline => 0 ];
 
 table run_as_owner => { args => [ sub { $> } ], OCF_RESKEY_system_user => 'nobody' },
     [ 'root acts as the user of the server', '= ' . ( $> || getpwnam 'nobody' ) ];

@@ -1,0 +1,29 @@
+"""The permit to write the archive, which the cluster gives to the copy that it has promoted.
+
+push.pl has the rule, and every other writer asks that program. The resource agent and patroni-guard give the permit.
+"""
+
+from tuchanka.base.errors import CommandFailed, DeploymentError
+from tuchanka.base.instance_paths import ARCHIVE_PERMIT, STANDBY_MARK
+from tuchanka.base.runner import Runner
+from tuchanka.node.archive.paths import PUSH
+
+
+async def explain_missing_permit(machine: Runner, instance: str, data: str) -> str:
+    """Say why the data may not be archived; empty if it may. A node of tuchanka 0.3.0 knows no permit."""
+    done = await machine.run([PUSH, instance, "--permit", data], user="postgres", check=False)
+    if done.status and not done.stderr.startswith("usage:"):
+        raise CommandFailed(machine.name, "pgbackrest-push --permit", done.status, done.stderr)
+    return done.stdout.strip()
+
+
+async def refuse_without_permit(machine: Runner, instance: str, data: str) -> None:
+    """Raise ``DeploymentError`` unless the data may be archived."""
+    if why := await explain_missing_permit(machine, instance, data):
+        what, hint = f"{instance} is not archived, because {why}", "run 'tuchanka status' to find the primary"
+        raise DeploymentError(what, where=machine.name, hint=hint, code="no-archive-permit")
+
+
+async def waive_permit(machine: Runner, data: str) -> None:
+    """Let data that a command has chosen write the archive, until a cluster manages that data again."""
+    await machine.run(["rm", "-f", f"{data}/{ARCHIVE_PERMIT}", f"{data}/{STANDBY_MARK}"], user="postgres")

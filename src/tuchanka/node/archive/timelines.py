@@ -1,0 +1,127 @@
+"""The archive's record of which timelines the cluster has chosen; see docs/internals/timelines.md.
+
+A function that reads the archive raises ``Unavailable`` if that fails.
+"""
+
+import math
+import re
+from dataclasses import dataclass
+
+from tuchanka.base.runner import Runner
+from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive.contents import ask, cannot_ask, list_folder, must_answer, push_file, read_way
+from tuchanka.node.archive.lineage import Lineage
+from tuchanka.node.archive.permit import refuse_without_permit
+from tuchanka.node.archive.pgbackrest import CHOICE, Info, Unavailable
+from tuchanka.node.postgres.wal import parse_segment
+
+HISTORIES = 'ls "$1/pg_wal" | grep history'
+PUSH_TEXT = 'folder=$(mktemp -d); trap \'rm -r "$folder"\' EXIT; cat > "$folder/$0"; "$@" "$folder/$0"'
+
+
+@dataclass(frozen=True, slots=True)
+class Choice:
+    """``chosen`` is the highest timeline that had the permit, or 0. No primary of the cluster was ``foreign``."""
+
+    chosen: int = 0
+    foreign: frozenset[int] = frozenset()
+
+    def __str__(self) -> str:
+        return f"chosen {self.chosen}\n" + "".join(f"foreign {timeline}\n" for timeline in sorted(self.foreign))
+
+
+NO_CHOICE = Choice()
+
+
+def parse_choice(text: str) -> Choice:
+    """Read ``str(choice)``. A damaged record counts as missing, and the primary writes it again. Pure."""
+    if not re.fullmatch(r"chosen \d+\n(foreign \d+\n)*", text):
+        return NO_CHOICE
+    chosen, *foreign = map(int, text.split()[1::2])
+    return Choice(chosen, frozenset(foreign))
+
+
+@dataclass(frozen=True, slots=True)
+class Timelines:
+    """The timelines whose ``histories`` the archive has, with timeline 1, and the ``highest`` number in use.
+
+    ``arrived`` is the file time of the highest history, in seconds since 1970.
+    """
+
+    histories: frozenset[int]
+    highest: int
+    choice: Choice = NO_CHOICE
+    arrived: float = math.inf
+
+    @property
+    def own(self) -> frozenset[int]:
+        """The timelines that may have been the cluster's."""
+        return (self.histories | {self.highest}) - self.choice.foreign
+
+    def choose(self, way: Lineage) -> Choice:
+        """Return the record for a server that has the permit. A former primary cannot disown its successor."""
+        if way.timeline < self.choice.chosen or self.highest == way.timeline == 1:
+            return self.choice
+        later = {timeline for timeline in self.own if timeline > way.timeline}
+        return Choice(way.timeline, (self.choice.foreign | later) - {*way.left, way.timeline})
+
+
+async def read_timelines(machine: Runner, instance: str, found: Info) -> Timelines:
+    """Return the archive's timelines."""
+    if not found.archive_id:
+        return Timelines(frozenset({1}), 1)
+    names = await list_folder(machine, pgbackrest.histories_command(instance, found.archive_id))
+    histories = frozenset({1, *(int(name[:8], 16) for name in names if name != CHOICE)})
+    written = parse_segment(found.newest)
+    choice = await _read_choice(machine, instance, found) if CHOICE in names else NO_CHOICE
+    arrived = names.get(f"{max(histories):08X}.history", {}).get("time", math.inf)
+    return Timelines(histories, max(*histories, written.timeline if written else 1), choice, arrived)
+
+
+async def _read_choice(machine: Runner, instance: str, found: Info) -> Choice:
+    try:
+        return parse_choice(await ask(machine, pgbackrest.choice_command(instance, found.archive_id)))
+    except Unavailable as error:
+        if getattr(error.__cause__, "status", None) != pgbackrest.UNDECIPHERABLE:
+            raise
+        return NO_CHOICE
+
+
+async def read_chosen_way(machine: Runner, instance: str, found: Info) -> Lineage:
+    """Return the lineage of the cluster's newest timeline in the archive."""
+    timelines = await read_timelines(machine, instance, found)
+    return await read_way(machine, instance, found, max(timelines.own), timelines.histories)
+
+
+async def list_histories(machine: Runner, data: str) -> list[int]:
+    """Return the timelines whose history is in a data directory, which need not exist."""
+    listed = await machine.run(["sh", "-c", HISTORIES, "histories", data], user="postgres", check=False)
+    return [int(name, 16) for name in re.findall(r"^([0-9A-F]{8})\.history$", listed.stdout, re.MULTILINE)]
+
+
+async def record_timeline(machine: Runner, instance: str, found: Info, data: str, way: Lineage) -> Choice:
+    """Push the missing histories of data that has the permit, and record its timeline as chosen; return the record.
+
+    Raises:
+        DeploymentError: the archive refuses a history.
+    """
+    timelines = await read_timelines(machine, instance, found)
+    if missing := {*range(2, way.timeline + 1)} - timelines.histories:
+        # The highest history goes first, because a lower history may be a placeholder.
+        for timeline in sorted(missing.intersection(await list_histories(machine, data)), reverse=True):
+            await push_file(machine, instance, f"{data}/pg_wal/{timeline:08X}.history")
+    choice = timelines.choose(way)
+    if choice != timelines.choice:
+        await ask(machine, ["sh", "-ec", PUSH_TEXT, CHOICE, *pgbackrest.push_command(instance)], str(choice).encode())
+    return choice
+
+
+async def publish_timeline(machine: Runner, instance: str, data: str, way: Lineage) -> None:
+    """Check the permit, and call ``record_timeline``; every failure raises ``DeploymentError``."""
+    await refuse_without_permit(machine, instance, data)
+    found = await must_answer(machine, machine.name, instance)
+    try:
+        if found.archive_id:
+            await record_timeline(machine, instance, found, data, way)
+    except Unavailable as error:
+        raise cannot_ask(machine.name, instance, error) from error
