@@ -13,6 +13,7 @@ from tests.docs.keys import fixed_keys, topology_keys
 from tests.docs.ports import PORT_COLUMNS, list_port_rows
 from tests.docs.states import list_state_rows
 from tests.docs.support import COLUMNS, list_support
+from tests.docs.tested import TESTED_COLUMNS, list_tested
 from tuchanka.cluster.alarms import ALARMS
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
 from tuchanka.measure.analysis.transactions.judge import ANOMALIES, MODELS, STRONG
@@ -103,6 +104,7 @@ def anomalies() -> str:
 TABLES: Mapping[str, Callable[[], str]] = {
     "anomalies": anomalies,
     "support": lambda: table(COLUMNS, list_support()),
+    "tested systems": lambda: table(TESTED_COLUMNS, list_tested()),
     "topology": topology_keys,
     "fixed keys": fixed_keys,
     "ports": lambda: table(PORT_COLUMNS, list_port_rows()),
