@@ -36,6 +36,11 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
       - run: sudo scripts/test --shard ${{ matrix.shard }}
       - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: logs-${{ matrix.shard }}
+          path: out/long
+      - uses: actions/upload-artifact@v4
         if: always()
         with:
           name: shard-${{ matrix.shard }}

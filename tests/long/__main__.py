@@ -11,7 +11,7 @@ tests:
   expired   all that lack a current pass
   next      the most urgent of those, for about 15 minutes or for --minutes
   commit    the same for CI: in one lane, without virtual machines, and stopped after 37 minutes
-  core, vms, all, a shard's number, or paths and ids as for pytest
+  core, guarantees, vms, all, a shard's number, or paths and ids as for pytest
 """
 
 # ruff: noqa: T201
@@ -33,6 +33,7 @@ from pathlib import Path
 import pytest
 
 from tests.long import schedule, shards, workspace
+from tests.long.guarantees import GUARANTEE_TESTS
 from tests.long.record import ask_git, compute_fingerprints, name_commit, read_record
 from tests.long.runner import Runner
 from tests.long.schedule import Job
@@ -86,7 +87,7 @@ def collect_series(root: Path, names: Sequence[str] = ()) -> list[Series]:
 
 
 def choose_jobs(root: Path, arguments: argparse.Namespace) -> list[Job]:
-    record, names = read_record(root), arguments.tests
+    record, names = read_record(root), GUARANTEE_TESTS if arguments.tests == ["guarantees"] else arguments.tests
     if all(name.startswith("tests/") for name in names):
         named = collect_series(root, names)
         named.sort(key=lambda series: [not shards.is_named(series[-1], name) for name in names])

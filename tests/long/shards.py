@@ -11,8 +11,8 @@ from pathlib import Path
 from tests.long.record import Outcome, Result
 
 SHARD_S = 15 * 60
-CORE, CORE_S = "core", 90 * 60
-"""The tests that decide on a release, and the time that they may take."""
+CORE = "core"
+"""The tests that decide on a release."""
 VMS = "vms"
 """The group of emulated virtual machines, which has no time limit and is in no numbered shard."""
 SETTINGS = tomllib.loads(Path(__file__).with_name("shards.toml").read_text())
@@ -180,6 +180,4 @@ def format_table(shards: Mapping[str, Shard], record: Record) -> str:
     hours = f"{sum(sum_seconds(shard, record) for shard in ordinary) / 3600:.1f} hours"
     if not all(done):
         hours += f" (estimated); {done.count(False)} of their {len(done)} tests have yet to pass"
-    core_s = sum_seconds([series for shard in ordinary for series in shard if is_core(series)], record)
-    core = f"The core takes {core_s / 60:.0f} of at most {CORE_S // 60} minutes."
-    return "\n".join([*lines, "", f"The numbered shards take {hours}.", core])
+    return "\n".join([*lines, "", f"The numbered shards take {hours}."])
