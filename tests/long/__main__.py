@@ -10,7 +10,7 @@ actions:
 tests:
   expired   all that lack a current pass
   next      the most urgent of those, for about 15 minutes or for --minutes
-  commit    the same for CI: in one lane, without virtual machines, and stopped after 37 minutes
+  commit    the same for CI: in one lane, without virtual machines, and stopped after 35 minutes
   core, guarantees, vms, all, a shard's number, or paths and ids as for pytest
 """
 
@@ -40,7 +40,7 @@ from tests.long.schedule import Job
 from tests.long.shards import SETTINGS, SHARD_S, Case, Series
 
 LANES, CI_LANES = 2, 1
-CI_LONGEST_S, CI_STOP_S = 33 * 60, 37 * 60
+CI_LONGEST_S, CI_STOP_S = 33 * 60, 35 * 60
 PLANNED_SHARE = 0.8
 """The part of --minutes that is filled with recorded durations; the rest is for slower runs and second tries."""
 SIGNALS = (signal.SIGINT, signal.SIGTERM)
