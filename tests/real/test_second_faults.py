@@ -3,12 +3,14 @@
 import json
 import re
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, RealLab, wait_for
+from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, RealLab, new_lab, wait_for
 from tests.real.pairs import PATRONI, RECOMMENDED, start_pair
+from tests.real.test_old_labs import install
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -189,3 +191,28 @@ class TestPacemaker(OnEitherStack):
         write(pair, pair.primary, 2)
         pair.run("archive", "restore", INSTANCE, "--yes", "--at", target, seconds=UP_S)
         assert_rows(pair, "0 1")
+
+
+def test_a_released_pair_that_a_foreign_timeline_keeps_down_is_started_and_updated(
+    watched: Watched, tmp_path: Path
+) -> None:
+    assert watched
+    (topology := tmp_path / "pair.toml").write_text(RECOMMENDED)
+    with new_lab() as lab:
+        released = RealLab(lab.folder, install("68c5ec60", tmp_path))
+        released.run("--topology", str(topology), "up", seconds=UP_S)
+        lab.run("archive", "backup", INSTANCE)
+        primary, standby = begin(lab)
+        write(lab, primary, 2)
+        as_postgres(lab, standby, CLONE)
+        write(lab, primary, 3)
+        for node in (primary, standby):
+            lab.sql(node, "checkpoint")
+        black_out(lab)
+        log = ("journalctl", "-b", "-t", f"postgres-{INSTANCE}")
+        wait_for(lambda: "requested timeline" in lab.execute(primary, *log, status=None), "a failed start", every=2)
+        lab.run("restore", CLUSTER, "--yes", seconds=UP_S)
+        lab.run("apply", "--yes", CLUSTER, seconds=UP_S)
+        lab.run("plan")
+        lab.run("switchover", INSTANCE, seconds=UP_S)
+        assert_rows(lab, "1 2 3")

@@ -13,7 +13,7 @@ from typing import Literal
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.runner import Completed
 from tuchanka.base.waiting import together, wait_until
-from tuchanka.cluster.archive.refill import abandon_recoveries
+from tuchanka.cluster.archive.refill import abandon_recoveries, update_restore_command
 from tuchanka.cluster.deployment.asking import collect_reports, run_probes, why_silent
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
@@ -160,6 +160,7 @@ async def start(deployment: Deployment, cluster: Cluster, note: Note = lambda _:
     await start_etcd(deployment, cluster, note)
     for node in cluster.nodes:
         await abandon_recoveries(deployment, cluster, node.name, note)
+        await update_restore_command(node)
     await together(*(enable(node, _without_etcd(deployment, node.name)) for node in deployment.nodes(cluster)))
 
 

@@ -7,6 +7,7 @@ from tuchanka.base.directories import parent_of
 from tuchanka.base.errors import DeploymentError, RestoreRefused
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.waiting import together
+from tuchanka.cluster.archive.refill import update_restore_command
 from tuchanka.cluster.contract.restore import PlannedStep
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
@@ -165,6 +166,7 @@ async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, pr
         with progress.step("stop", cluster.name):
             await together(*(stop_node(cluster, node) for node in running))
     await together(*(_end_recoveries(node, cluster, cold) for node in nodes))
+    await together(*map(update_restore_command, nodes))
     marks = {pair.name: await _confirm_marks(cold, pair.name, nodes) for pair in cluster.instances if pair.is_pair}
     for name, ranking in cold.rankings.items():
         best, paths = deployment.machine(ranking.best), cluster.instance(name).paths

@@ -4,6 +4,7 @@ from functools import partial
 
 from tuchanka.base.errors import RestoreRefused
 from tuchanka.base.waiting import UNLIMITED_S, wait_until
+from tuchanka.cluster.archive.refill import update_restore_command
 from tuchanka.cluster.contract.restore import PlannedStep, Restore
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
@@ -64,6 +65,7 @@ async def plan(deployment: Deployment, cluster: Cluster, node: str) -> Restore:
 async def _carry_out(machine: Node, cluster: Cluster, progress: Progress) -> None:
     with progress.step("stop", machine.name):
         await stop_node(cluster, machine)
+    await update_restore_command(machine)
     for instance in (instance for instance in cluster.instances if machine.name in instance.nodes):
         with progress.step("standalone", instance.name):
             await _promote(machine, instance)
