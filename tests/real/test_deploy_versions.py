@@ -97,3 +97,4 @@ def test_each_version_keeps_every_commit_and_rejoins_after_a_power_loss(bed: Bed
     bed.run(*BED, "on", "pg1")
     wait_for(lambda: set(query_instances(bed, ROWS, host="10.77.0.11")) == {f"t|{rows}"}, "the rejoin", every=3)
     wait_for(lambda: are_synchronous(bed), "synchronous pairs", every=3)
+    assert "copy the data" not in bed.on("pg1", "journalctl --identifier=restore --output=cat")

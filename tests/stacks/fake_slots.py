@@ -20,7 +20,7 @@ COLUMNS = {
     "wal_status invalidation_reason inactive_since",
     "pg_stat_get_activity": "pid backend_type wait_event",
     "pg_stat_get_wal_senders": "pid state flush_lsn",
-    "pg_stat_wal_receiver": "status",
+    "pg_stat_wal_receiver": "pid status last_msg_send_time last_msg_receipt_time",
 }
 DIALECT = {
     r"::text": "",
@@ -74,7 +74,9 @@ class FakeServer:
 
     def become_standby(self, receiver: str = "streaming") -> None:
         (self.data / "standby.signal").touch()
-        self.tables["pg_stat_wal_receiver"] = [{"status": receiver}]
+        self.tables["pg_stat_wal_receiver"] = [
+            {"status": receiver, "last_msg_send_time": 1, "last_msg_receipt_time": 2}
+        ]
 
     def set_postmaster(self, pid: int, state: str) -> None:
         (self.data / "postmaster.pid").write_text(7 * f"{pid}\n" + f"{state:8}\n")

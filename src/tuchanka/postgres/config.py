@@ -184,7 +184,9 @@ def locate_primary(topology: Topology, instance: Instance, node: str) -> str:
         return f"host={instance.primary_vip.address}"
     others = [str(cluster.node(name).address) for name in instance.nodes if name != node]
     if len(others) > 1:
-        return f"host={','.join(others)} target_session_attrs=read-write"
+        # "read-write" rejects a primary with default_transaction_read_only, but PostgreSQL 13 has no other value.
+        wanted = "primary" if instance.postgresql >= 14 else "read-write"
+        return f"host={','.join(others)} target_session_attrs={wanted}"
     return f"host={others[0] if others else cluster.node(node).address}"
 
 

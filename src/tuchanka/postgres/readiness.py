@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from tuchanka.base.sizes import size
+from tuchanka.node.postgres.streaming import STREAMS
 from tuchanka.node.postgres.written import OWN_SUBSCRIPTION
 from tuchanka.node.slots.rules import REPLICA_PREFIX
 
@@ -144,7 +145,7 @@ OF_SERVER = {
     # Patroni removes its empty recovery targets from the file of a primary, which PostgreSQL takes for a change.
     "pending": "(select coalesce(json_agg(name), '[]') from pg_settings where pending_restart"
     " and not (name like 'recovery_target%' and setting = ''))",
-    "streams": "(select status = 'streaming' from pg_stat_wal_receiver)",
+    "streams": STREAMS,
     "settings": """(select json_object_agg(name, setting::bigint) from pg_settings where name in
    ('max_connections', 'max_locks_per_transaction', 'max_prepared_transactions', 'max_wal_senders',
     'max_worker_processes'))""",

@@ -37,7 +37,7 @@ def drop_sql(node: str) -> str:
     """Return the statements that take the role away, if it is there."""
     # No standby may be left to confirm it, and nothing is lost if it is forgotten.
     return (
-        "set synchronous_commit = local;\n"
+        "set synchronous_commit = local;\nset default_transaction_read_only = off;\n"
         f"do $do$ begin if exists (select from pg_roles where rolname = '{role(node)}') then\n"
         f'  drop owned by "{role(node)}"; drop role "{role(node)}";\n'
         "end if; end $do$;\n"

@@ -20,6 +20,7 @@ from tuchanka.machines.providers.machine import Executor
 from tuchanka.machines.systems.system import System
 from tuchanka.node.postgres.psql import ANSWER_S, command
 from tuchanka.node.postgres.replicator import why_not_in
+from tuchanka.node.postgres.streaming import STREAMS
 from tuchanka.postgres.dependencies import Dependency, read_port_inventory
 from tuchanka.topology.inheritance import split_list
 
@@ -45,7 +46,7 @@ select json_build_object(
  'senders', (select count(*) from pg_stat_replication
    where shobj_description(usesysid, 'pg_authid') is distinct from '{MARK}'),
  'system', (select system_identifier::text from pg_control_system()),
- 'is_streaming', exists (select from pg_stat_wal_receiver where status = 'streaming'),
+ 'is_streaming', {STREAMS},
  'rows', (select json_object_agg(lower(name), json_build_array(coalesce(reset_val, ''), vartype, coalesce(unit, ''),
    context, source, coalesce(boot_val, ''))) from pg_settings),
  'slots', array(select json_build_array(slot_name, coalesce(plugin, ''), coalesce(pg_wal_lsn_diff(

@@ -138,8 +138,9 @@ class Copy:
 
     def answer(self, step: Step) -> Answer | None:
         """How the commands end that only look."""
-        if "read-wal" in step.what:
-            return Completed(0, NO_COMMITS * ("awk" in step.what) + self.verdict, "")
+        of_wal = {"awk": NO_COMMITS + self.verdict, "read-wal": self.verdict, "pg_receivewal": "same\n"}
+        if outputs := [output for program, output in of_wal.items() if program in step.what]:
+            return Completed(0, outputs[0], "")
         if "pg_controldata" in step.stdin:
             return Completed(0, self.files, "")
         if "crm_mon" in step.stdin:
@@ -383,6 +384,7 @@ class FakeNode:
             "then echo yes": "yes" * (not self.units.isdisjoint({"pacemaker", "server", "shown", "standby"})),
             "quorumtool -l": f" 2 1 NR {NODE} (local)\n" + is_member * f" 1 1 A,V,NMW {PRIMARY}\n",
             "cpgtool": "sbd:cluster\\x00,5,1\n" + (self.peer in {"primary", "standby"}) * "crmd\\x00,7,1\n",
+            "pg_receivewal": "same\n",
             "sha256sum": "same  -",
             "awk -v stopped": NO_COMMITS + self.copy.verdict,
             "--rmgr=XLOG": "lsn: 0/4000028, CHECKPOINT_ONLINE redo 0/4000028\n" + self.copy.verdict,

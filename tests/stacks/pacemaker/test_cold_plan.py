@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -154,3 +155,10 @@ def test_a_copy_that_was_promoted_by_hand_beside_the_primary_goes_first_only_whe
     assert "tuchanka2b has its own timeline 3" in plan.rankings["krogan2"].why
     alone = make_cold_plan(TWO, {**found, ("krogan2", "tuchanka2a"): Found()})
     assert alone.best == {"krogan2": "tuchanka2b"}
+
+
+@pytest.mark.parametrize(("later", "is_in_doubt"), [("0/5F00000", False), ("0/6000028", True)])
+def test_only_a_hole_in_the_last_segment_is_explained_by_a_power_loss(later: str, is_in_doubt: bool):
+    damaged = replace(at(1, "0/5000028"), log=Log("0/5000028", later=later))
+    assert damaged.may_be_ahead_of(at(1, "0/5800000")) == is_in_doubt
+    assert not damaged.may_be_ahead_of(at(1, "0/7000000"))

@@ -9,6 +9,7 @@ import pytest
 
 from tests import clock
 from tests.fake_machines import FakeMachine, FakeProvider, Script
+from tests.refusals import raises_code
 from tests.stacks.pacemaker.fake_node import Copy
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
@@ -82,19 +83,19 @@ def test_the_scan_of_the_wal_goes_back_to_a_checkpoint_before_the_promotion(
 
 
 @pytest.mark.parametrize(
-    ("changes", "hashes", "differs"),
+    ("changes", "answer", "differs"),
     [
-        ({}, 1, False),
-        ({}, 2, True),
-        ({"half_rewound": True}, 2, False),
-        ({"data": replace(DATA, system="8")}, 2, False),
-        ({"segments": ()}, 2, False),
-        ({"data": replace(DATA, timeline=2), "history": {1: "0/4000000"}}, 1, True),
+        ({}, "same", False),
+        ({}, "different", True),
+        ({"half_rewound": True}, "different", False),
+        ({"data": replace(DATA, system="8")}, "different", False),
+        ({"segments": ()}, "different", False),
+        ({"data": replace(DATA, timeline=2), "history": {1: "0/4000000"}}, "same", True),
     ],
     ids=["same", "other", "half rewound", "another database", "nothing to compare", "another promotion"],
 )
-def test_a_copy_has_other_wal_only_with_evidence(changes: dict[str, Any], hashes: int, differs: bool):
-    copy, machine = replace(COPY, **changes), answer_with(f"{hashes}\n")
+def test_a_copy_has_other_wal_only_with_evidence(changes: dict[str, Any], answer: str, differs: bool):
+    copy, machine = replace(COPY, log=Log(DATA.position), **changes), answer_with(f"{answer}\n")
     assert clock.run(copy_facts.has_other_wal(machine, PATHS, copy, PRIMARY, "192.0.2.1", 5432)) == differs
 
 
@@ -135,9 +136,8 @@ def test_commits_are_counted_from_the_failover(changes: dict[str, Any], commits:
             ["1 0 0 0", "2 70 30 4", "2 70 0 1"],
             Room(100, 1000, 700, others=(Room(30, 75, 200, location="/wal"),)),
         ),
-        (PATHS, 900, [], Room(100, 1000, 900)),
     ],
-    ids=["one disk", "one disk, estimated", "two disks", "two disks, estimated", "beside the WAL", "no answer"],
+    ids=["one disk", "one disk, estimated", "two disks", "two disks, estimated", "beside the WAL"],
 )
 def test_a_tablespace_needs_space_on_its_own_disk(
     paths: InstancePaths, primary_bytes: int, disks: list[str], room: Room
@@ -193,3 +193,19 @@ def test_only_proof_lets_a_crashed_primary_pass_for_lagging(verdict: str, is_pro
     copy = replace(copy, log=clock.run(copy_facts.scan_wal(machine, PATHS, copy)))
     tail = clock.run(copy_facts.count_own_commits(machine, PATHS, copy, PRIMARY))
     assert (Seen("shop", "pg1", copy, "pg2", PRIMARY).ends_before(FORK), tail.cut) == (is_proven, not is_proven)
+
+
+@pytest.mark.parametrize("disks", ["", "1 0 0 0\n2 30 4"])
+def test_a_failed_check_of_the_disks_does_not_pass_for_a_lack_of_space(disks: str):
+    with raises_code(DeploymentError, "state-unknown"):
+        clock.run(copy_facts.measure_free_space(answer_with(disks), WITH_WAL, COPY, PRIMARY))
+
+
+@pytest.mark.parametrize(("data_disk", "free_mib"), [(1, 84), (2, 100)])
+def test_saved_wal_takes_space_from_a_new_copy_on_the_same_disk(data_disk: int, free_mib: int):
+    machine = make_machine(
+        [(" wal /", Completed(0, "a", "")), (" space /", Completed(0, f"9 9 1 1 {data_disk}", ""))]
+    )
+    seen = Seen("shop", "pg1", replace(COPY, room=Room(free=100 << 20)), "pg2", PRIMARY)
+    seen = clock.run(copy_facts.subtract_saved_wal(machine, seen, PATHS, ALL_CAPABILITIES))
+    assert seen.copy.room.free == free_mib << 20

@@ -18,6 +18,7 @@ from tuchanka.manage.moves.side import Side, databases_of, side_of
 from tuchanka.manage.upgrade.maintenance import reconfigurer_of, set_maintenance
 from tuchanka.manage.upgrade.new_version import put_files, with_instance
 from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.streaming import STREAMS
 from tuchanka.postgres.tls import listens_everywhere
 from tuchanka.topology.types import Cluster, Instance, Topology, Vip
 
@@ -30,7 +31,7 @@ select format('alter system set primary_conninfo = %L',
 select pg_reload_conf();
 """
 LEAN_NO_MORE = "alter system reset primary_conninfo;\nselect pg_reload_conf();\n"
-STREAMS = "select count(*) from pg_stat_wal_receiver where status = 'streaming' and sender_host = '{address}';\n"
+FOLLOWS = f"select count(*) from pg_stat_wal_receiver where {STREAMS} and sender_host = '{{address}}';\n"  # noqa: S608 - constants
 
 
 def check_endpoints(topology: Topology, source: Instance, target: Instance) -> None:
@@ -139,7 +140,7 @@ class VipExchange:
         await psql(node, side.port, LEAN.format(address=address))
 
         async def streams() -> bool:
-            return (await psql(node, side.port, STREAMS.format(address=address))).stdout == "1\n"
+            return (await psql(node, side.port, FOLLOWS.format(address=address))).stdout == "1\n"
 
         await wait_until(streams, deadline_s=STREAM_S, interval_s=0.1, what=f"the replication to {node.name}")
 

@@ -46,7 +46,9 @@ sub has_refused { return -e $REFUSAL_NOTE }
 
 # Returns why this standby may not be promoted, or nothing.
 sub check_promotion {
-    my ($lacking) = grep { $_ && is_missing($_) } query_announced_record(), read_file($REFUSAL_NOTE) =~ /^([\d-]+)$/;
+    my $announced = query_announced_record() // query_announced_record();
+    return 'Pacemaker does not say whether the primary was stopped cleanly' if !defined $announced && read_score($NODE) < $OVERRIDE_SCORE;
+    my ($lacking) = grep { $_ && is_missing($_) } $announced, read_file($REFUSAL_NOTE) =~ /^([\d-]+)$/;
     if ( !defined $lacking || read_score($NODE) >= $OVERRIDE_SCORE ) {
         unlink $REFUSAL_NOTE;
         return;
@@ -83,7 +85,7 @@ sub write_note {
 # login is judged by its WAL files.
 sub is_missing {
     my ( $system, $timeline, $checkpoint ) = split /-/, $_[0];
-    return 0 if ( read_control()->{system} // '' ) ne $system || find_newest_timeline() > $timeline;
+    return 0 if ( read_control()->{system} // $system ) ne $system || find_newest_timeline() > $timeline;
     my ($row) = Server::fetch_rows("SELECT $POSITION");
     return 0 if $row && $row->[0] > $checkpoint;
     my ($found) = Server::read_wal( 3, $timeline, format_lsn($checkpoint), '--limit=1' )->{records} =~ /lsn: (\S+),.* CHECKPOINT_SHUTDOWN /;

@@ -156,6 +156,7 @@ sub read_setting {
 sub query_other_node {
     my ( $conninfo, $timeout_s, @commands ) = @_;
     local $ENV{PGPASSWORD} = take_password( \$conninfo );
+    $conninfo .= " options='$OPTIONS -c default_transaction_read_only=off'";    # or a primary could pass for a standby
     return run_program( $timeout_s, 'psql', '-XAtqw', '-d', "$conninfo dbname=replication replication=true", map { ( '-c', $_ ) } @commands );
 }
 

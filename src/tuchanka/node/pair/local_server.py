@@ -6,6 +6,7 @@ import struct
 from dataclasses import dataclass
 
 from tuchanka.node.pair.settings import Settings
+from tuchanka.node.postgres.streaming import STREAMS
 from tuchanka.node.session import ASK_S, Session
 
 LOOK = """\
@@ -24,7 +25,7 @@ select concat(error, ' in ' || sourcefile || ':' || sourceline) from pg_file_set
 where error is not null and error <> 'setting could not be applied'"""
 PROBE = "select pg_backend_pid(), pg_logical_emit_message(true, 'tuchanka', '')"
 """A commit that waits for the standby like any other, and changes no table."""
-STREAMS = "select 1 from pg_stat_wal_receiver where status = 'streaming'"
+RECEIVES = f"select 1 where {STREAMS}"
 RECEIVED = "select pg_last_wal_receive_lsn() - '0/0' where pg_is_in_recovery()"
 """Replayed WAL does not count: a copy that was promoted by hand may have its own timeline of the same number."""
 SSL_REQUEST = struct.pack("!II", 8, 80877103)
@@ -112,7 +113,7 @@ class LocalServer:
 
     def is_streaming(self) -> bool:
         """Say whether the server is a standby that streams."""
-        return bool(self._ask_value(STREAMS))
+        return bool(self._ask_value(RECEIVES))
 
     def read_received(self) -> int:
         """Return the LSN up to which the standby has streamed WAL; 0 for a primary, or without an answer."""

@@ -18,7 +18,8 @@ data=$1; shift
 before=$(cksum "$data/global/pg_control" 2> /dev/null)
 "$@" || exit
 after=$(cksum "$data/global/pg_control" 2> /dev/null)
-[ "$after" = "$before" ] || [ -z "$after" ] || { echo "error: a server has used $data during the copy" >&2; exit 1; }
+[ "$after" = "$before" ] || [ ! -e "$data/global/pg_control" ] ||
+    { echo "error: a server has used $data during the copy" >&2; exit 1; }
 """
 
 

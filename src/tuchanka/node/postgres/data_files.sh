@@ -15,20 +15,26 @@ location() {    # of a tablespace, from where a link leads
         *) echo "$1" ;;
     esac
 }
-has() { ls -d "$1/PG_${version}_"* >/dev/null 2>&1; }
+# What precedes a deletion asks the shell itself, or ends the script if a program gives no answer.
+has() { set -- "$1/PG_${version}_"*; [ -e "$1" ]; }
+# shellcheck disable=SC3013 # dash and bash have -ef
+is_wal_of() { [ "$1/pg_wal" -ef "$2" ] || [ "$(wal "$1")" = "$2" ]; }
+is_mounted() { mountpoint -q "$1" && return; case $? in 1 | 32) return 1 ;; *) exit 1 ;; esac; }
 folder() { [ -d "$1" ] || { mkdir -p "$1" && chmod "${2:-700}" "$1"; }; }
-is_fixed() { mountpoint -q "$1" || { [ -d "$1" ] && [ ! -w "${1%/*}/" ]; }; }    # it can't be renamed
+is_fixed() { is_mounted "$1" || { [ -d "$1" ] && [ ! -w "${1%/*}/" ]; }; }    # it can't be renamed
 flush_name() { [ ! -r "${1%/*}/" ] || sync "${1%/*}/"; }
 move() { folder "$2" && mv "$1/PG_${version}_"* "$2/" && sync "$2"; }
 lead() { ln -sfn "$2" "$1.new" && mv -T "$1.new" "$1" && flush_name "$1"; }
 each() {        # FOLDER FUNCTION: call it with each link of a data directory, where it leads, and the location
     for link in "$1"/pg_tblspc/*; do
         case $link in *.new) rm -f "$link" ;; esac
-        [ ! -L "$link" ] || "$2" "$link" "$(readlink "$link")" "$(location "$(readlink "$link")")"
+        [ -L "$link" ] || continue
+        target=$(readlink "$link") || exit
+        "$2" "$link" "$target" "$(location "$target")"
     done
 }
 
-wal() { readlink "$1/pg_wal" || true; }      # where a data directory has it, if that is elsewhere
+wal() { [ ! -L "$1/pg_wal" ] || readlink "$1/pg_wal"; }      # where a data directory has it, if that is elsewhere
 wal_home() {    # where it belongs; "$data.wal" leads there while there is no data
     for link in "$data/pg_wal" "$old/pg_wal" "$data.wal"; do
         [ -L "$link" ] || continue
@@ -47,7 +53,7 @@ clear_wal() {   # FOLDER, which may be a disk's own, with others in it
 }
 drop_wal() {    # that of a data directory which goes; never the one that is in use
     of_it=$(wal "$1")
-    if [ -n "$of_it" ] && [ "$of_it" != "$(wal "$data")" ]; then clear_wal "$of_it"; fi
+    if [ -n "$of_it" ] && ! is_wal_of "$data" "$of_it"; then clear_wal "$of_it"; fi
 }
 move_wal() {    # DATA TO: it gets another name, and the link follows
     from=$(wal "$1")
@@ -56,8 +62,10 @@ move_wal() {    # DATA TO: it gets another name, and the link follows
     lead "$1/pg_wal" "$2"
 }
 keep_lost_wal() {   # the WAL disk has outlived the data directory, and may have commits that no other node has
-    [ -n "$named_wal" ] && [ -n "$(ls -A "$named_wal" 2>/dev/null)" ] || return 0
-    if [ "$(wal "$data")" != "$named_wal" ] && [ "$(wal "$old")" != "$named_wal.old" ]; then
+    [ -d "$named_wal" ] || return 0
+    files=$(ls -A "$named_wal")
+    [ -n "$files" ] || return 0
+    if ! is_wal_of "$data" "$named_wal" && ! is_wal_of "$old" "$named_wal.old"; then
         rm -rf "$named_wal.old"
         mv "$named_wal" "$named_wal.old"
     fi
@@ -176,7 +184,7 @@ case $verb in
         drop_copies
         cp -a --reflink=auto "$data" "$half"
         each "$half" keep
-        if [ -n "$(wal "$data")" ]; then
+        if [ -L "$data/pg_wal" ]; then
             kept=$(wal_home).old
             rm -rf "$kept"
             cp -a --reflink=auto "$(wal "$data")" "$kept"
@@ -227,7 +235,7 @@ case $verb in
         each "$half" delete_old
         each "$data" delete_old
         drop_wal "$half"
-        [ -z "$named_wal" ] || [ "$(wal "$data")" = "$named_wal.old" ] || rm -rf "$named_wal.old"
+        [ -z "$named_wal" ] || is_wal_of "$data" "$named_wal.old" || rm -rf "$named_wal.old"
         rm -rf "$half"
         ;;
     *) exit 2 ;;

@@ -14,7 +14,8 @@ of_cluster="$of_cluster|max_(connections|locks_per_transaction|prepared_transact
 of_cluster="^ *($of_cluster)[ =]"
 
 exists() { [ -e "$1" ] || [ -L "$1" ]; }
-is_small() { [ "$(du -sk "$1" 2> /dev/null | cut -f 1)" -le $small_kb ]; }
+measure() { du -sk "$1" 2> /dev/null | cut -f 1; }
+is_small() { [ "$(measure "$1")" -le $small_kb ]; }
 is_of_server() {
     case $1 in
         base | global | pg_commit_ts | pg_dynshmem | pg_logical | pg_multixact | pg_notify | pg_replslot) ;;
@@ -69,7 +70,7 @@ save() {
 
 discard() {    # to the saved WAL, unless the data directory has the same
     if diff -rq --no-dereference "$1" "$data/${1##*/}" > /dev/null 2>&1; then return; fi
-    if ! is_small "$1"; then
+    if [ "$(measure "$1")" -gt $small_kb ]; then
         echo "${1##*/} was replaced, and is too large to be saved"
         return
     fi

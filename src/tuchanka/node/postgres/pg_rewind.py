@@ -13,6 +13,16 @@ from tuchanka.node.postgres.work_unit import Command, Work, run_work
 PATIENT = "ARCHIVE_FETCH=patient"
 FLUSH = 'for place in "$0" "$0/pg_wal" "$0"/pg_tblspc/*; do [ ! -e "$place" ] || sync -f "$place/"; done'
 """One flush of each file system; pg_rewind's own flush waits for the disk once for each file, changed or not."""
+# Arguments: the data directory, that of the configuration, then the command. Before PostgreSQL 15, the server
+# that pg_rewind runs reads postgresql.conf in the data directory. ``own_files`` puts a file of that name back.
+WITH_CONFIG = """\
+file=$1/postgresql.conf real=$2/postgresql.conf; shift 2
+[ ! "$file" -ef "$real" ] || exec "$@"
+rm -f "$file"
+echo "include '$real'" > "$file"
+"$@"
+rm -f "$file"
+"""
 FUNCTIONS = (
     "pg_ls_dir(text, boolean, boolean)",
     "pg_stat_file(text, boolean)",
@@ -28,7 +38,11 @@ async def run_rewind(
     mark, signal = paths.rewinding, f"{paths.data}/standby.signal"
     await data_files.make_directories(machine, paths, locations, replacing=False)
     command = [f"{paths.programs}/pg_rewind", "--target-pgdata", paths.data, "--source-server", server]
-    command += ["--config-file", f"{paths.config}/postgresql.conf", "--progress", "--no-sync"]
+    command += ["--progress", "--no-sync"]
+    if paths.version >= 15:
+        command += ["--config-file", f"{paths.config}/postgresql.conf"]
+    else:
+        command = ["sh", "-ec", WITH_CONFIG, "pg_rewind", paths.data, paths.config, *command]
     if archived:
         command = ["env", PATIENT, *command, "--restore-target-wal"]
     commands = (

@@ -4,9 +4,9 @@ import re
 
 from tuchanka.base.connections import format_conninfo
 from tuchanka.base.directories import parent_of
-from tuchanka.base.errors import DeadlineExceeded
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.base.instance_paths import SPARE_PGPASS, InstancePaths
-from tuchanka.base.runner import Runner
+from tuchanka.base.runner import Completed, Runner
 from tuchanka.node.postgres import storage
 from tuchanka.node.postgres.complaints import said
 from tuchanka.node.postgres.controldata import position_text
@@ -36,14 +36,26 @@ PGPASSFILE=$file psql -XAtqw -d "$1" -c "$3"
 LOCATIONS = "select pg_tablespace_location(oid) from pg_tablespace"
 
 
-# It streams from the file after the newest one that it finds.
-DIFFERS = """\
-folder=$(mktemp -d) && trap 'rm -rf "$folder"' EXIT || exit 0
-truncate -s "$3" "$folder/$4"
-"$1/pg_receivewal" -d "$2" -D "$folder" --no-loop --no-sync --no-password --endpos="$5" 2>/dev/null || exit 0
-for file in "$6/$7" "$folder/$7"*; do tail -c "+$(($8 + 1))" "$file" | head -c "$9" | sha256sum; done | uniq | wc -l
+# Arguments: the programs, the server, pg_wal, the segment, the last LSN, the offset, the length.
+# pg_receivewal begins with the partial file that it finds.
+COMPARE = """\
+export LC_ALL=C
+folder=$(mktemp -d); trap 'rm -rf "$folder"' EXIT
+: > "$folder/$4.partial"
+"$1/pg_receivewal" -d "$2" -D "$folder" --no-loop --no-sync --no-password --endpos="$5"
+own=$(od -v -tx8 -j "$6" -N "$7" "$3/$4")
+received=$(od -v -tx8 -j "$6" -N "$7" "$folder/$4"*)
+if [ "$own" = "$received" ]; then echo same; else echo different; fi
 """
 COMPARED_BYTES = 8192
+SLOWEST_RATE = 256 << 10
+"""Bytes a second; the segment is received from its beginning."""
+
+
+class NotCompared(DeploymentError):
+    """The comparison of a copy's WAL with the primary's has failed."""
+
+    code = "state-unknown"
 
 
 async def has_password(machine: Runner, paths: InstancePaths) -> bool:
@@ -78,9 +90,12 @@ async def tls_options(machine: Runner, paths: InstancePaths) -> str:
 async def locate_server(
     machine: Runner, paths: InstancePaths, address: str, port: int, user: str = "", **settings: str
 ) -> str:
-    """Return the connection string, without a database and a password, by which a node logs in at another node."""
-    tls = await tls_options(machine, paths)
-    return f"host={address} port={port} user={user or paths.replicator}{tls} {format_conninfo(**settings)}"
+    """Return the connection string, without a database and a password, by which a node logs in at another node.
+
+    In such a session, only a standby shows ``transaction_read_only = on``.
+    """
+    tls, options = await tls_options(machine, paths), format_conninfo(**settings, default_transaction_read_only="off")
+    return f"host={address} port={port} user={user or paths.replicator}{tls} {options}"
 
 
 async def refusal(machine: Runner, address: str, port: int, paths: InstancePaths) -> str:
@@ -120,19 +135,28 @@ async def tablespaces(
 
 async def differs(
     machine: Runner, paths: InstancePaths, address: str, port: int, segment: Segment, end: int, size: int
-) -> bool:
-    """Whether the log before a position (in bytes) is another one than the primary's; false where it can't say.
+) -> bool | None:
+    """Say whether a segment's WAL before the LSN ``end`` differs from the primary's; ``None`` if that has lost it.
 
-    ``segment``: the file that has the position. ``size``: of a file, in bytes.
+    Raises:
+        NotCompared: there is no such answer.
     """
-    begin = max(end % size - COMPARED_BYTES, 0)
-    before, file = (segment_name(Segment(segment.timeline, segment.number - back), size) for back in (1, 0))
-    server = await locate_server(machine, paths, address, port)
+    file, offset = segment_name(segment, size), end - segment.number * size
+    length = min(offset, COMPARED_BYTES)
+    server = await locate_server(machine, paths, address, port, wal_sender_timeout="60s")
     server += f" dbname=replication connect_timeout=5 passfile={paths.pgpass}"
     # pg_receivewal stops only beyond its end position, and an idle server sends nothing after ``end``.
-    told = [paths.programs, server, str(size), before, position_text(max(end - 1, 0)), f"{paths.data}/pg_wal", file]
-    argv = ["sh", "-c", DIFFERS, "compare", *told, str(begin), str(end % size - begin)]
+    argv = ["sh", "-ec", COMPARE, "compare", paths.programs, server, f"{paths.data}/pg_wal", file]
+    argv += [position_text(end - 1), str(offset - length), str(length)]
     try:
-        return (await machine.run(argv, user="postgres", timeout=COMPARE_S, check=False)).stdout.strip() == "2"
+        done = await machine.run(argv, user="postgres", timeout=COMPARE_S + offset / SLOWEST_RATE, check=False)
     except DeadlineExceeded:
-        return False
+        done = Completed(1, "", "the server does not respond")
+    if done.stdout in {"same\n", "different\n"}:
+        return done.stdout == "different\n"
+    # The server's message may be in any language, and names the segment on the timeline that has continued it.
+    if re.search(rf"termination of replication stream: .*\b[0-9A-F]{{8}}{file[8:]}\b", done.stderr):
+        return None
+    why = done.stderr.strip().partition("\n")[0] or f"status {done.status}"
+    what = f"{paths.instance}: its WAL can't be compared with the WAL at {address}: {why}"
+    raise NotCompared(what, where=machine.name, hint="correct the cause, then repeat the command")

@@ -90,6 +90,8 @@ class Log:
     """The reader has failed, so the WAL may go further than ``last``."""
     is_gone: bool = False
     """The WAL of a crashed primary lacks even its last checkpoint, so its pages may have any number of commits."""
+    end: str = ""
+    """Where the record at ``last`` ends."""
     later: str = ""
     """A record that follows an invalid record: damage, or writes that a power loss has reordered."""
 

@@ -82,7 +82,7 @@ async def match_shown(
         server = await inspect_peer(machine, kept, peer)
         is_foreign = own.data is not None and own.data.system != server.system
         differs = await has_other_wal(machine, kept.paths, own, server, kept.others[peer], kept.port)
-        copies[peer] = replace(decode_copy(values), common=peer if is_foreign or differs else node)
+        copies[peer] = replace(decode_copy(values), common=peer if is_foreign or differs is not False else node)
     if not copies[node].marks.must_lead and any(len(values) == 1 for values in shown.values()):
         return {
             name: replace(decode_copy(encode_copy(copy)[:1]), common=copy.common) for name, copy in copies.items()

@@ -6,11 +6,11 @@ from pathlib import Path
 from tuchanka.base.errors import DeploymentError, NeedsAdministrator
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
+from tuchanka.node.postgres.streaming import STREAMS
 from tuchanka.node.rejoin.state import read_text
 from tuchanka.node.replica import files
 from tuchanka.node.replica.remote import query_server
 from tuchanka.node.replica.rules import Answer
-from tuchanka.node.replica.server import STREAMS
 from tuchanka.node.restore.node_state import KeptInstance, ask
 
 QUESTION = f"""select json_build_array(coalesce(current_setting('{files.PARAMETER}', true), ''),

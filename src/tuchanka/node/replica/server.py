@@ -9,12 +9,10 @@ from tuchanka.base.runner import Runner
 from tuchanka.node.postgres.controldata import least_settings
 from tuchanka.node.postgres.long_work import wait_for_servers
 from tuchanka.node.postgres.psql import psql, skip_to_json
+from tuchanka.node.postgres.streaming import STREAMS
 from tuchanka.node.replica import files
 from tuchanka.node.restore.node_state import TITLE, KeptInstance
 
-# A WAL receiver is "streaming" before the primary has accepted it; until the first message its two times are equal.
-STREAMS = """exists (select from pg_stat_wal_receiver join pg_stat_activity using (pid) where status = 'streaming'
- and (last_msg_send_time <> last_msg_receipt_time or backend_start < now() - interval '2 s'))"""
 STATE = f"""
 select json_build_object(
  'in_recovery', pg_is_in_recovery(), 'streams', {STREAMS},

@@ -6,7 +6,6 @@ Asked by commands on the copy's machine, from outside or by the machine itself.
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import replace
 
-from tuchanka.base.errors import DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.base.sections import read_sections
@@ -14,8 +13,10 @@ from tuchanka.node.pair.settings import find_settings_file
 from tuchanka.node.postgres import replicator, storage
 from tuchanka.node.postgres.controldata import ControlData, lsn, parse_controldata, parse_history, position_text
 from tuchanka.node.postgres.copy_space import estimate_wal
+from tuchanka.node.postgres.discarded_wal import list_unsaved
 from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.pg_ctl import runs
+from tuchanka.node.postgres.probes import explain_failed_probe, render_controldata
 from tuchanka.node.postgres.wal import (
     NO_LOG,
     Log,
@@ -30,8 +31,10 @@ from tuchanka.node.postgres.wal_reader import VERDICT, read_wal
 from tuchanka.node.postgres.written import NO_TAIL, STOPPED_BYTES, Tail, written_after
 from tuchanka.node.restore.facts import Capabilities, CopySeen, PrimarySeen, Room, Seen
 from tuchanka.node.restore.pair_marks import KEEPER, parse_marks
-from tuchanka.node.restore.plan import choose
+from tuchanka.node.restore.plan import choose, plan_saving_wal
 
+RECORD_HEADER_BYTES = 24
+"""A WAL record's header ends with the checksum of the record."""
 # Where a folder isn't there yet, its disk is that of the nearest one above that is.
 NEAREST = 'nearest() { there=$1; while [ ! -e "$there" ]; do there=${there%/*}; there=${there:-/}; done; }'
 DISKS = (
@@ -51,19 +54,20 @@ done
 def render_script(paths: InstancePaths) -> str:
     """Return the shell script that shows a copy's files; its sections begin with ``@@``."""
     show_marks = f"{' '.join(KEEPER)} {paths.instance} show || echo {{}}"  # marks that can't be read prove nothing
+    histories = f"grep -l '^[0-9]' {paths.data}/pg_wal/*.history | tail -n 10"
     sections = {
-        "control": f"LC_ALL=C {paths.programs}/pg_controldata -D {paths.data}",
-        "wal": f"ls {paths.data}/pg_wal",
-        "server": f"{runs(paths.data)} && echo runs",
+        "control": f"{render_controldata(paths)} || exit 1",
+        "wal": f"[ ! -e {paths.data}/pg_wal ] || ls {paths.data}/pg_wal || exit 1",
+        "server": f"pgrep -x postgres >/dev/null; [ $? -le 1 ] || exit 1; {runs(paths.data)} && echo runs",
         "data": f"du -sb {paths.data} | cut -f1",
         "leftovers": f"du -sbc {paths.copying} {paths.old}.half 2>/dev/null | tail -n 1 | cut -f1",
-        "history": f"for file in $(ls {paths.data}/pg_wal/*.history | tail -n 10); do echo $file; cat $file; done",
-        "free": f"{NEAREST}; nearest {paths.data}; df -B1 --output=avail $there | tail -n 1",
+        "history": f"for file in $({histories}); do echo $file; cat $file || exit 1; done",
+        "free": f"{NEAREST}; nearest {paths.data}; df -B1 --output=avail $there | grep '[0-9]' || exit 1",
         "written": f"TZ=UTC ls -l --time-style='+%F %T UTC' -t {paths.data}/pg_wal/ | grep -m 1 ^-",
-        "kept": f"ls -d {paths.old}",
-        "rewinding": f"ls -d {paths.rewinding}",
-        "backup": f"ls -d {paths.data}/backup_label",
-        "stray": f"ls -d {paths.stray}",
+        "kept": f"[ ! -e {paths.old} ] || echo yes",
+        "rewinding": f"[ ! -e {paths.rewinding} ] || echo yes",
+        "backup": f"[ ! -e {paths.data}/backup_label ] || echo yes",
+        "stray": f"[ ! -e {paths.stray} ] || echo yes",
         "pair": f"if [ -e {find_settings_file(paths.instance)} ]; then {show_marks}; fi",
     }
     return (
@@ -130,8 +134,7 @@ async def inspect_files(machine: Runner, paths: InstancePaths) -> CopySeen:
         machine, ["sh"], stdin=render_script(paths).encode(), what="the inspection of the data directory", check=False
     )
     if done.status:  # a missing section would pass for missing data, or for a full disk
-        what = f"the inspection of {paths.instance} was interrupted"
-        raise DeploymentError(what, where=machine.name, hint="repeat the command", code="state-unknown")
+        raise explain_failed_probe(machine, f"the inspection of {paths.instance}", done)
     return read_copy(done.stdout, where=machine.name)
 
 
@@ -181,17 +184,20 @@ def _find_fork(copy: CopySeen, primary: PrimarySeen) -> str | None:
 
 async def _read_checkpoints(machine: Runner, paths: InstancePaths, timeline: int, start: int, *options: str) -> Log:
     wal = await read_wal(machine, paths, timeline, start, *options, through=f"grep -aE 'CHECKPOINT_|{VERDICT}'")
-    last, later = (position_text(position) if position else "" for position in (wal.last, wal.later))
-    return replace(parse_checkpoints(wal.records), last=last, later=later, is_unread=bool(wal.failure))
+    last, end, later = (position_text(position) if position else "" for position in (wal.last, wal.end, wal.later))
+    return replace(parse_checkpoints(wal.records), last=last, end=end, later=later, is_unread=bool(wal.failure))
 
 
 async def has_other_wal(
     machine: Runner, paths: InstancePaths, copy: CopySeen, primary: PrimarySeen, address: str, port: int
-) -> bool:
+) -> bool | None:
     """Whether the copy's timeline is another one than the primary's of that number.
 
     Two servers may have been promoted to the same one, or have gone on with it. The last of the WAL that both should
-    have is compared; where the primary no longer has it, that isn't known.
+    have is compared. If that is gone, a former primary is in doubt (``None``) when its timeline went on without it.
+
+    Raises:
+        NotCompared: the comparison has failed.
     """
     data = copy.data
     if data is None or copy.half_rewound or data.system != primary.system:
@@ -199,9 +205,18 @@ async def has_other_wal(
     if any(primary.history.get(timeline, left) != left for timeline, left in copy.history.items()):
         return True
     segment, end = find_shared_end(copy, data, primary)
-    if segment not in copy.segments:
-        return False
-    return await replicator.differs(machine, paths, address, port, segment, end, data.segment_bytes)
+    if copy.log.last and segment in copy.segments:
+        differs = await replicator.differs(machine, paths, address, port, segment, end, data.segment_bytes)
+        if differs is not None:
+            return differs
+    was_primary = data.crashed or data.state == "shut down"
+    went_on = bool(copy.log.end) and lsn(copy.log.end) < _find_extent(primary, data.timeline)
+    return None if was_primary and went_on else False
+
+
+def _find_extent(primary: PrimarySeen, timeline: int) -> int:
+    """Return the LSN up to which a timeline is part of the primary's history, or 0."""
+    return lsn(primary.position if timeline == primary.timeline else primary.history.get(timeline, "0/0"))
 
 
 def find_shared_end(copy: CopySeen, data: ControlData, primary: PrimarySeen) -> tuple[Segment, int]:
@@ -209,19 +224,19 @@ def find_shared_end(copy: CopySeen, data: ControlData, primary: PrimarySeen) -> 
 
     Of a timeline that a standby has only begun to receive there may be a file, with nothing in it yet.
     """
-    left = primary.position if data.timeline == primary.timeline else primary.history.get(data.timeline)
-    end = min(lsn(left or "0/0"), max(lsn(data.position), lsn(copy.log.last or "0/0")))
+    own = lsn(copy.log.last) + RECORD_HEADER_BYTES if copy.log.last else lsn(data.position)
+    end = min(_find_extent(primary, data.timeline), own)
     older = (timeline for timeline, position in sorted(copy.history.items()) if end <= lsn(position))
-    return Segment(next(older, data.timeline), end // data.segment_bytes), end
+    return Segment(next(older, data.timeline), (end - 1) // data.segment_bytes), end
 
 
 async def hash_wal(machine: Runner, paths: InstancePaths, data: ControlData, end: int) -> str:
     """Return a hash of the copy's WAL before a position (in bytes); empty where it doesn't have it."""
     file = segment_name(Segment(data.timeline, end // data.segment_bytes), data.segment_bytes)
     begin = max(end % data.segment_bytes - replicator.COMPARED_BYTES, 0)
-    script = '[ -e "$1" ] && [ "$3" -gt 0 ] && tail -c "+$(($2 + 1))" "$1" | head -c "$3" | sha256sum'
+    script = '[ -e "$1" ] && [ "$3" -gt 0 ] || exit 0; tail -c "+$(($2 + 1))" "$1" | head -c "$3" | sha256sum'
     told = [f"{paths.data}/pg_wal/{file}", str(begin), str(end % data.segment_bytes - begin)]
-    return (await machine.run(["sh", "-c", script, "hash", *told], check=False)).stdout.partition(" ")[0]
+    return (await machine.run(["sh", "-c", script, "hash", *told])).stdout.partition(" ")[0]
 
 
 async def count_own_commits(machine: Runner, paths: InstancePaths, copy: CopySeen, primary: PrimarySeen) -> Tail:
@@ -265,8 +280,8 @@ async def measure_free_space(machine: Runner, paths: InstancePaths, copy: CopySe
     argv = ["sh", "-c", DISKS, "disks", str(paths.version), name, *places]
     done = await run_long(machine, argv, what="the check of the disk space", check=False)
     disks = [[int(number) for number in line.split()] for line in done.stdout.splitlines()]
-    if len(disks) != len(places):
-        return room
+    if [len(disk) for disk in disks] != [4] * len(places):  # or the old data could be deleted to make space
+        raise explain_failed_probe(machine, f"the check of the disk space for {paths.instance}", done)
     others: dict[int, Room] = {}
     for (disk, free, used, left), (location, needed) in zip(disks[1:], beside.items(), strict=True):
         if disk == disks[0][0]:
@@ -280,6 +295,16 @@ async def measure_free_space(machine: Runner, paths: InstancePaths, copy: CopySe
         )
         room = replace(room, primary=room.primary - (needed if primary.bytes else 0))
     return replace(room, others=tuple(others.values()))
+
+
+async def subtract_saved_wal(machine: Runner, seen: Seen, paths: InstancePaths, capabilities: Capabilities) -> Seen:
+    """Return what was seen with the free space that remains after the discarded WAL has been saved."""
+    room = seen.copy.room
+    for wal in (step.wal for step in plan_saving_wal(seen, choose(seen, capabilities)) if step.wal):
+        unsaved = await list_unsaved(machine, paths, wal)
+        if unsaved.shares_disk:
+            room = replace(room, free=max(room.free - unsaved.bytes, 0))
+    return replace(seen, copy=replace(seen.copy, room=room))
 
 
 async def add_expected_wal(

@@ -122,8 +122,8 @@ class Seen:
     """One instance as a restore finds it: the failed node's copy, and the primary that it would be copied from.
 
     ``takes_writes``: the server there is no standby. ``tried``: the methods that have failed. ``tail``: the commits
-    after the primary left this timeline. ``other_log``: the WAL differs from the primary's at the same LSN.
-    ``KeptInstance`` describes ``needed_standbys`` and ``accepts_loss``.
+    after the primary left this timeline. ``other_log``: the WAL differs from the primary's at the same LSN;
+    ``None`` if it may differ. ``KeptInstance`` describes ``needed_standbys`` and ``accepts_loss``.
     """
 
     instance: str
@@ -135,7 +135,7 @@ class Seen:
     takes_writes: bool = False
     tried: frozenset[str] = frozenset()
     tail: Tail = NO_TAIL
-    other_log: bool = False
+    other_log: bool | None = False
     needed_standbys: int | None = None
     accepts_loss: bool = False
 

@@ -23,6 +23,7 @@ from tuchanka.node.crm import CrmView, parse, read_quorum
 from tuchanka.node.postgres.controldata import lsn, parse_history
 from tuchanka.node.postgres.psql import AS_POSTGRES, command
 from tuchanka.node.postgres.replicator import locate_server, tablespaces
+from tuchanka.node.postgres.streaming import STREAMS
 from tuchanka.node.restore.facts import NodeSeen, PrimarySeen, ServerSeen
 
 SETTINGS = "/etc/tuchanka/restore.json"
@@ -119,7 +120,7 @@ def load_settings(path: str) -> NodeSettings:
 PROBE_S, LOOK_S = 30, 45.0
 """Short limits would make a starved node repeat its probes without end, and starve it further."""
 ASK_S = 8.0
-SQL = "select pg_is_in_recovery(), (select status from pg_stat_wal_receiver), pg_last_wal_replay_lsn()"
+SQL = f"select pg_is_in_recovery(), case when {STREAMS} then 'streaming' end, pg_last_wal_replay_lsn()"
 TITLE = 'pgrep --full --parent "$(head -n 1 {data}/postmaster.pid)" "walreceiver +streaming"'
 """A standby streams without accepting logins until a transaction with many subtransactions has ended."""
 
@@ -139,7 +140,8 @@ async def observe_node(machine: Runner, settings: NodeSettings) -> NodeSeen:
     }
     script = side_by_side({name: f"{probe}\n{MARK_TIMEOUT}" for name, probe in sections.items()})
     done = await machine.run(["sh"], stdin=script.encode(), timeout=LOOK_S, check=False)
-    return read_node(settings, read_sections(done.stdout))
+    unanswered = {"stack": TIMED_OUT}  # a script that was killed must not pass for a stopped stack
+    return read_node(settings, unanswered | read_sections(done.stdout))
 
 
 def read_node(settings: NodeSettings, sections: Mapping[str, str]) -> NodeSeen:

@@ -30,7 +30,7 @@ def choose(seen: Seen, capabilities: Capabilities = ALL_CAPABILITIES) -> MethodC
     if seen.copy.half_rewound:
         return MethodChoice("base-backup", "an interrupted restore has left the data directory inconsistent")
     diverged = seen.diverged
-    if diverged is None or seen.is_foreign or seen.other_log:
+    if diverged is None or seen.is_foreign or seen.other_log is not False:
         return _choose_for_unrelated(seen, data, capabilities)
     if seen.ends_before(diverged):
         return _choose_for_lagging(seen, data, diverged, capabilities)
@@ -64,8 +64,8 @@ def _choose_for_lagging(seen: Seen, data: ControlData, diverged: str, capabiliti
 def _choose_for_unrelated(seen: Seen, data: ControlData, capabilities: Capabilities) -> MethodChoice:
     """Choose for a copy on no timeline of the primary's; pg_rewind can undo a promotion beside the primary."""
     parted = seen.copy.history.get(seen.source.timeline)
-    if seen.other_log:
-        return MethodChoice("base-backup", "its WAL differs from the primary's")
+    if seen.other_log is not False:
+        return MethodChoice("base-backup", f"its WAL {_describe_difference(seen)}")
     if seen.is_foreign or not parted:
         return MethodChoice("base-backup", "its data shares no history with the primary's")
     can_rewind = capabilities.can_rewind and data.traceable and not _find_gap(seen, data, parted)
@@ -220,7 +220,7 @@ def make_plan(
         if keeps_old:
             kept_aside.append(seen)
         forget_score = RestoreStep("forget-score", name, f"delete Pacemaker's promotion score of {node.name}")
-        steps += (*_plan_saving_wal(seen, choice), *data_steps, forget_score, _plan_clean_up(name, node))
+        steps += (*plan_saving_wal(seen, choice), *data_steps, forget_score, _plan_clean_up(name, node))
     if restarts_stack:
         steps.append(RestoreStep("start-cluster", "", f"start the cluster on {node.name}"))
     steps += (
@@ -303,12 +303,12 @@ def check_unattended(seen: Seen, choice: MethodChoice, capabilities: Capabilitie
     raise NeedsAdministrator(f"{seen.instance} {what}", where=seen.node, hint=hint)
 
 
-def _plan_saving_wal(seen: Seen, choice: MethodChoice) -> list[RestoreStep]:
+def plan_saving_wal(seen: Seen, choice: MethodChoice) -> list[RestoreStep]:
     """Return the step that saves the WAL which only this copy has, if the method discards any."""
     data = seen.copy.data
     if choice.method == "restart" or data is None or seen.copy.half_rewound:
         return []
-    is_related = data.system == seen.source.system and not seen.other_log
+    is_related = data.system == seen.source.system and seen.other_log is False
     begin = (seen.diverged or seen.copy.history.get(seen.source.timeline)) if is_related else None
     if begin and seen.ends_before(begin):
         return []
@@ -401,10 +401,9 @@ def check(seen: Seen, *, force: bool) -> None:
         reason = f"its WAL ends at {seen.reached}, but the primary's WAL ends at {seen.source.position}"
     elif data.timeline < seen.source.timeline and data.timeline not in seen.source.history:
         reason = f"the primary does not descend from its timeline {data.timeline}"
-    elif seen.other_log:
-        reason = (
-            f"its WAL up to {seen.reached} differs from the primary's, although both are on timeline {data.timeline}"
-        )
+    elif seen.other_log is not False:
+        reason = f"its WAL up to {seen.reached} {_describe_difference(seen)}"
+        reason += f", although both are on timeline {data.timeline}"
     elif seen.copy.marks is not None:
         reason = _find_acknowledged(seen.copy.marks, data.timeline, seen.tail)
     elif seen.tail.unexplained:
@@ -419,6 +418,10 @@ def check(seen: Seen, *, force: bool) -> None:
         what = f"{seen.instance}: {reason}, so it may have the only copy of some commits"
         hint = "save its data directory first, then use --force"
         raise RestoreRefused(what, where=seen.node, hint=hint, code="only-copy")
+
+
+def _describe_difference(seen: Seen) -> str:
+    return f"{'differs from' if seen.other_log else 'cannot be compared with'} the primary's"
 
 
 def _find_acknowledged(marks: Marks, timeline: int, tail: Tail) -> str:

@@ -9,6 +9,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, NeedsAdministrator
 from tuchanka.base.runner import Runner
@@ -19,7 +20,7 @@ from tuchanka.node.crm import make_score_command
 from tuchanka.node.postgres import own_files, pg_ctl, replicator, trial_start
 from tuchanka.node.postgres.base_backup import base_backup
 from tuchanka.node.postgres.data_files import handle
-from tuchanka.node.postgres.discarded_wal import save_wal
+from tuchanka.node.postgres.discarded_wal import list_unsaved, save_wal
 from tuchanka.node.postgres.identity import RECORDS, forget_identifier_command, refuse_other_server
 from tuchanka.node.postgres.long_work import Meter
 from tuchanka.node.postgres.recover import make_standby, recover
@@ -112,6 +113,8 @@ class Restorer(ABC):
         steps = make_plan(copies, node, force=self.force, capabilities=self.capabilities)
         for step in (step for step in steps if step.action in METHODS):
             await self.check_method(self.settings.instance(step.instance), step.action, node)
+        for wal in (step.wal for step in steps if step.wal):
+            (await list_unsaved(self.machine, self.settings.instance(wal.instance).paths, wal)).check_space(self.node)
         return steps
 
     def _plan_putting_back(self, name: str) -> RestoreStep:
@@ -130,7 +133,7 @@ class Restorer(ABC):
         seen = Seen(kept.name, self.node, copy, primary, NO_PRIMARY, server.streams, server.in_recovery is False)
         if server.streams or primary is None or primary == self.node:
             return seen
-        source, address = await self.inspect_primary(kept, primary, copy), kept.others[primary]
+        source = await self.inspect_primary(kept, primary, copy)
         copy = await copy_facts.scan_back_to_fork(machine, paths, copy, source)
         seen = replace(
             seen,
@@ -140,11 +143,28 @@ class Restorer(ABC):
             accepts_loss=kept.accepts_loss,
             tried=frozenset(self.failed_methods[kept.name]),
             tail=await copy_facts.count_own_commits(machine, paths, copy, source),
-            other_log=await copy_facts.has_other_wal(machine, paths, copy, source, address, kept.port),
+            other_log=await self._compare_wal(kept, primary, copy, source),
         )
+        seen = await copy_facts.subtract_saved_wal(machine, seen, paths, self.capabilities)
         return await copy_facts.add_expected_wal(
             seen, paths, lambda: self.ask_position(kept, primary), self.capabilities
         )
+
+    async def _compare_wal(
+        self, kept: KeptInstance, primary: str, copy: CopySeen, source: PrimarySeen
+    ) -> bool | None:
+        """Return ``Seen.other_log``. Only an administrator's ``--force`` goes on after a failed comparison."""
+        compare = partial(copy_facts.has_other_wal, self.machine, kept.paths, copy, source, kept.others[primary])
+        try:
+            return await compare(kept.port)
+        except replicator.NotCompared:
+            await self.check_login(kept, primary)  # explains a rejected login, and may replace a lost password
+        try:
+            return await compare(kept.port)
+        except replicator.NotCompared:
+            if self.force and self.capabilities.is_attended:
+                return None
+            raise
 
     async def check_method(self, kept: KeptInstance, method: str, node: NodeSeen) -> None:
         """Raise ``DeploymentError`` if the copy could not log in at its primary, or not start, whatever its data."""

@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 
 from tuchanka.node.corosync import Quorum
+from tuchanka.node.postgres.streaming import STREAMS
 from tuchanka.node.role_check.answers import Role
 from tuchanka.node.session import Session
 
@@ -14,12 +15,12 @@ EVERY_S = 0.1
 SOON_S, SOON_FOR_S = 0.02, 10.0
 """A promotion may follow when a standby stops streaming, so the observer then looks more often for a while."""
 LOCATE_S = 5.0
-ROLE = """\
+ROLE = f"""\
 select pg_is_in_recovery(),
   case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_lsn() end - '0/0',
-  (select coalesce(json_object_agg(application_name, sync_state), '{}') from pg_stat_replication
+  (select coalesce(json_object_agg(application_name, sync_state), '{{}}') from pg_stat_replication
     where state = 'streaming'),
-  exists (select from pg_stat_wal_receiver where status = 'streaming')"""
+  {STREAMS}"""  # noqa: S608 - constants
 
 
 class Observer:

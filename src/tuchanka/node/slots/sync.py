@@ -12,6 +12,7 @@ from typing import NoReturn
 
 from tuchanka.base.errors import HostError
 from tuchanka.base.files import write_atomically
+from tuchanka.node.postgres.streaming import STREAMS
 from tuchanka.node.session import Session
 from tuchanka.node.slots.leftovers import find_data
 from tuchanka.node.slots.rules import STREAM_SLOT, SyncSettings, choose_awaited, render_overrides
@@ -19,9 +20,9 @@ from tuchanka.node.slots.rules import STREAM_SLOT, SyncSettings, choose_awaited,
 EVERY_S, WAKE_S, STUCK_S, STOP_S = 0.5, 3.0, 10.0, 1.0
 # A standby counts shortly before it streams, so that consumers wait for it before Patroni can make it synchronous.
 # A standby keeps its copy of a slot only when the slot's catalog_xmin has reached the copy's.
-LOOK = """
+LOOK = f"""
 with slots as (select * from pg_replication_slots), activity as (select * from pg_stat_get_activity(null)),
- standbys as (select * from slots where slot_name = any ('{%(standbys)s}'))
+ standbys as (select * from slots where slot_name = any ('{{%(standbys)s}}'))
 select json_build_object(
  'is_standby', pg_is_in_recovery(),
  'standby_names', current_setting('synchronous_standby_names'),
@@ -36,11 +37,11 @@ select json_build_object(
    or restart_lsn is not null and (pg_is_in_recovery() or inactive_since < now() - interval '60 s'))),
  'conninfo', current_setting('primary_conninfo'),
  'has_slot', current_setting('primary_slot_name') <> '',
- 'receives', exists (select from pg_stat_wal_receiver where status = 'streaming'),
+ 'receives', {STREAMS},
  'has_namesakes', exists (select from slots where failover and not synced),
  'worker', (select pid from activity where backend_type = 'slotsync worker'),
  'is_worker_asking', exists (select from activity where backend_type = 'slotsync worker' and wait_event ~* '^libpq'),
- 'is_promotion_waiting', exists (select from activity where wait_event = 'ReplicationSlotsyncShutdown'))"""
+ 'is_promotion_waiting', exists (select from activity where wait_event = 'ReplicationSlotsyncShutdown'))"""  # noqa: S608 - constants
 DROP_NAMESAKES = """
 select case when active then pg_terminate_backend(active_pid)::text else pg_drop_replication_slot(slot_name)::text end
  from pg_replication_slots where failover and not synced and pg_is_in_recovery()"""

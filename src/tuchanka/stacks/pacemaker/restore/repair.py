@@ -124,10 +124,14 @@ class RemoteRestorer(Restorer):
         """Ask as the superuser: the node may have lost its password."""
         return await ask_position(self.deployment.machine(primary), kept.port)
 
-    async def check_method(self, kept: KeptInstance, method: str, node: NodeSeen) -> None:
-        """Also give the node a lost password, and check that the primary can read its own files."""
+    async def check_login(self, kept: KeptInstance, peer: str, pattern: str = ".") -> None:
+        """Give the node a lost password first."""
         if not await replicator.has_password(self.machine, kept.paths):
             await self.machine.put(replicator_files(self.deployment, self.machine.name))
+        await super().check_login(kept, peer, pattern)
+
+    async def check_method(self, kept: KeptInstance, method: str, node: NodeSeen) -> None:
+        """Also check that the primary can read its own files."""
         await super().check_method(kept, method, node)
         if method in {"rewind", "base-backup"}:
             source = self.deployment.machine(str(node.servers[kept.name].primary))

@@ -23,6 +23,7 @@ table check_promotion => { query_announced_record => '7-1-200', is_missing => 1,
     [ 'the note outlasts the attribute',      'set_score(a -1), = it lacks*0/96', @noted, query_announced_record => '' ],
     [ 'a full disk keeps the earlier note',   'set_score(a -1), = it lacks*, +last_records/db.new', @noted, 'Server::sync_file' => 0 ],
     [ 'a standby with the record agrees',     '=, -last_records/db', @noted, is_missing => 0 ],
+    [ 'no answer is no consent',              '= Pacemaker does not say*', query_announced_record => sub { undef } ],
     [ 'an administrator overrides',           '=, -last_records/db', @noted, read_score => 100_000 ];
 
 table is_missing => { args => ['7-1-200'], 'Server::fetch_rows' => list( [200] ), 'Server::run_command' => '' },

@@ -1,0 +1,137 @@
+"""The plan and the rewind of a former primary beside its successor, on plain servers of each installed version."""
+
+import asyncio
+import os
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import AsyncMock
+
+import pytest
+
+from tests.measure.heartbeat.server import Server, created, list_versions
+from tests.patience import until
+from tests.refusals import raises_code
+from tuchanka.base.errors import DeploymentError, RestoreRefused
+from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.runner import Runner
+from tuchanka.node.pair.marks import Marks
+from tuchanka.node.postgres import discarded_wal, own_files, pg_rewind, storage
+from tuchanka.node.postgres.streaming import STREAMS
+from tuchanka.node.postgres.this_machine import ThisMachine
+from tuchanka.node.postgres.work_state import Note, ignore_note
+from tuchanka.node.postgres.work_unit import Work
+from tuchanka.node.restore.facts import NodeSeen, Seen, ServerSeen
+from tuchanka.node.restore.local import LocalRestorer
+from tuchanka.node.restore.node_state import KeptInstance, NodeSettings
+from tuchanka.node.restore.plan import check, make_plan
+
+pytestmark = pytest.mark.slow
+
+SETTINGS = (
+    "wal_log_hints = on\nwal_keep_size = 64MB\nautovacuum = off\nfsync = off\nwal_retrieve_retry_interval = 10\n"
+)
+
+
+class Copies:
+    """``old`` is a stopped primary, and ``new`` a copy of it that has not been started."""
+
+    def __init__(self, old: Server, new: Server) -> None:
+        self.old, self.new = old, new
+        old.sql("create role replicator superuser login", "create table orders ()", "checkpoint")
+        old.stop()
+        (old.data / "postgresql.conf").write_text(SETTINGS)
+        (old.data / "pg_hba.conf").write_text("local all all trust\nlocal replication all trust\n")
+        old.start()
+        old.sql("checkpoint")
+        subprocess.run(["cp", "-a", old.data, new.data], check=True)
+        (new.data / "postmaster.pid").unlink()
+        old.sql("insert into orders default values")
+        old.stop()
+        # As on Debian, the configuration is outside the data directory.
+        (old.data / "postgresql.conf").rename(old.folder / "postgresql.conf")
+        self.programs = old.folder / "bin"
+        subprocess.run(["cp", "-rs", old.programs, self.programs], check=True)
+        places = {"data": str(old.data), "config": str(old.folder), "programs": str(self.programs)}
+        version = int((old.data / "PG_VERSION").read_text())
+        self.kept = KeptInstance("shop", version, new.port, {"b": str(new.folder)}, "a", places)
+        settings = NodeSettings("a", "prod", True, (), (self.kept,), rejoins=True)
+        self.restorer = LocalRestorer(ThisMachine("a"), settings, ignore_note)
+
+    def promote(self) -> None:
+        (self.new.data / "standby.signal").touch()
+        self.new.start()
+        self.new.sql("select pg_promote()", "checkpoint")
+
+    def inspect(self) -> Seen:
+        return asyncio.run(self.restorer.inspect(self.kept, ServerSeen("b")))
+
+    def start_standby(self) -> None:
+        conninfo = f"primary_conninfo = 'host={self.new.folder} port={self.new.port} user=replicator'"
+        (self.old.data / "postgresql.conf").write_text(SETTINGS + conninfo)
+        (self.old.data / "standby.signal").touch()
+        self.old.start()
+
+
+async def run_without_unit(machine: Runner, work: Work, _: Note) -> None:
+    for command in work.commands:
+        await machine.run(command.argv, stdin=command.stdin.encode(), user=command.user, timeout=600)
+
+
+@pytest.fixture(params=list_versions(), ids=lambda programs: programs.parent.name)
+def copies(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Copies]:
+    with created(request.param) as old, tempfile.TemporaryDirectory(prefix="tuchanka-pg-") as folder:
+        new = Server(Path(folder), request.param)
+        monkeypatch.setattr(storage, "run_as_root", AsyncMock())
+        monkeypatch.setattr(pg_rewind, "run_work", run_without_unit)
+        monkeypatch.setattr(pg_rewind, "FLUSH", "")
+        monkeypatch.setattr(discarded_wal, "SAVED", f"{folder}/saved")
+        monkeypatch.setattr(own_files, "SAVED", f"{folder}/saved")
+        monkeypatch.setattr(InstancePaths, "pgpass", os.devnull)
+        try:
+            yield Copies(old, new)
+        finally:
+            new.stop()
+
+
+def test_a_former_primary_is_rewound_to_a_read_only_primary(copies: Copies):
+    copies.promote()
+    copies.new.sql("alter system set default_transaction_read_only = on", "select pg_reload_conf()")
+    seen = copies.inspect()
+    with raises_code(RestoreRefused, "only-copy", "1 transaction with 1 row"):
+        check(replace(seen, copy=replace(seen.copy, marks=Marks(sole=True))), force=False)
+    steps = {step.action: step for step in make_plan([seen], NodeSeen("a"), force=False)}
+    for action in ("save-wal", "rewind"):
+        asyncio.run(copies.restorer.do_step(steps[action], ignore_note))
+    assert len([*Path(steps["save-wal"].wal.directory).iterdir()]) == 1
+    copies.new.sql("checkpoint")
+    copies.start_standby()
+    until(lambda: copies.old.sql(f"select {STREAMS}")[0][0], "the stream")
+    assert not copies.old.sql("select 1 from orders")
+
+
+def test_another_history_of_the_timeline_never_passes_for_the_primarys(copies: Copies):
+    copies.new.start()
+    copies.new.sql("create table other as select generate_series(1, 10000)")
+    with raises_code(RestoreRefused, "only-copy", "differs from"):
+        check(copies.inspect(), force=False)
+
+    copies.new.sql("alter system set wal_keep_size = 0", "select pg_reload_conf()")
+    copies.new.sql(*2 * ("select pg_switch_wal()", "checkpoint"))
+    with raises_code(RestoreRefused, "only-copy", "cannot be compared"):
+        check(copies.inspect(), force=False)
+
+    for program in ("pg_receivewal", "pg_controldata"):
+        (copies.programs / program).unlink()
+        with raises_code(DeploymentError, "state-unknown", program):
+            copies.inspect()
+    control = copies.old.data / "global/pg_control"
+    content = control.read_bytes()
+    os.truncate(control, 100)
+    assert copies.inspect().copy.data is None
+
+    control.write_bytes(content)
+    copies.start_standby()  # the primary rejects each of its WAL receivers
+    assert not any(copies.old.sql(f"select {STREAMS}")[0][0] for _ in range(50))
