@@ -151,3 +151,14 @@ def test_data_that_is_set_aside_gets_the_name_of_its_change():
     clock.run(data_files.set_aside(node, InstancePaths(17, "shop"), 7))
     (step,) = node.provider.steps
     assert ("sh -s put-aside" in step.what, ".kept-7" in step.stdin) == (True, True)
+
+
+def test_a_failed_listing_does_not_pass_for_an_empty_tablespace(tmp_path: Path):
+    assert run_verb(tmp_path, DATA | COPYING, "take-place", functions="ls() { return 137; }")[0] == NEW | OLD
+
+
+@pytest.mark.parametrize("probe", ["readlink", "mountpoint"])
+def test_a_failed_probe_deletes_no_wal_that_is_in_use(tmp_path: Path, probe: str):
+    with pytest.raises(AssertionError):  # of the script's status
+        run_verb(tmp_path, ON_MOUNT | OLD_ON_MOUNT, "drop-old", functions=f"{probe}() {{ return 137; }}")
+    assert (tmp_path / "w/d/segment").exists()
