@@ -95,7 +95,8 @@ def test_a_passed_time_and_wal_that_is_out_of_reach_are_refused(history: History
     passed = history.sql("select now()")
     history.sql("insert into kept values (2)")
     take_copy(history)
-    history.sql("insert into kept values (3)", "select pg_switch_wal()")
+    bulk = "insert into kept select generate_series(1, 50000)"  # more than the replay reads ahead
+    history.sql("insert into kept values (3)", bulk, "select pg_switch_wal()")
     time = make_mistake(history, "drop table kept")
     with raises_code(InputError, "target-passed"):
         rescue(history, passed)
