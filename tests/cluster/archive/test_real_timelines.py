@@ -214,7 +214,7 @@ def test_only_a_segment_that_is_not_whole_in_pg_wal_is_downloaded(copies: Copies
             file.write(b"damage")
     if event != "failover":
         standby.crash()
-        for status in sorted(standby.data.glob("pg_wal/*/*.done"))[:-1]:  # these are not flushed
+        for status in standby.data.glob("pg_wal/*/*.done"):  # these are not flushed
             status.unlink()
         standby.start()
     standby.promote()

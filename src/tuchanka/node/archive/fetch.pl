@@ -58,12 +58,13 @@ sub get_segment {
 }
 
 # The archive replaces a damaged segment. pg_waldump cannot check a record that goes on in the next segment, so the server
-# must also have finished the file. After a power loss, the file's status may be missing.
+# must also have finished a file whose last page is in use. After a power loss, the file's status may be missing.
 sub has_whole_segment {
     my $bytes = -s "pg_wal/$wanted" or return 0;
     my ( $timeline, $high, $low ) = map { hex } $wanted =~ /^(\w{8})(\w{8})(\w{8})$/ or return 0;
     my $has_status = grep { -e "pg_wal/archive_status/$wanted.$_" } qw(done ready);
-    return 0 if !$has_status && !read_page( $timeline, ( $high << 32 ) + ( $low + 1 ) * $bytes, $bytes );
+    my $end        = ( $high << 32 ) + ( $low + 1 ) * $bytes;
+    return 0 if !$has_status && read_page( $timeline, $end - PAGE_BYTES, $bytes ) && !read_page( $timeline, $end, $bytes );
     my ($status) = Bounded::run( PATIENT_S, '/dev/null', sub { 0 }, "$programs/pg_waldump", '--quiet', "pg_wal/$wanted" );
     return ( $status // 1 ) == 0;
 }
