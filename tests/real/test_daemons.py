@@ -37,6 +37,12 @@ ACTS = {
 STARTED = "select pg_postmaster_start_time()"
 
 
+def find_roles(lab: RealLab) -> tuple[str, str]:
+    """Return the primary and the standby."""
+    nodes = {lab.sql(node, "select pg_is_in_recovery()"): node for node in NODES}
+    return nodes["f"], nodes["t"]
+
+
 def wait_for_units(lab: RealLab, machine: str, *units: str) -> None:
     def are_active() -> bool:
         return set(lab.execute(machine, "systemctl", "is-active", *units, status=None).split()) == {"active"}
@@ -50,7 +56,7 @@ def wait_for_units(lab: RealLab, machine: str, *units: str) -> None:
 
 def disturb_units(lab: RealLab, act: str, machines: tuple[str, ...], units: tuple[str, ...]) -> None:
     """Disturb one unit after the other; each must run again, and the primary must stay."""
-    primary = lab.primary
+    primary, _ = find_roles(lab)
     started = lab.sql(primary, STARTED)
     for unit in units:
         for machine in machines:
@@ -106,7 +112,7 @@ class TestPacemaker:
         pair.execute(node, "systemctl", "enable", "--now", timer)
 
     def test_a_standby_whose_stack_was_started_by_hand_takes_over(self, pair: RealLab) -> None:
-        primary, standby = pair.primary, pair.standby
+        primary, standby = find_roles(pair)
         pair.execute(standby, "systemctl", "stop", "pacemaker", "corosync")
         wait_for(lambda: read_state(pair, primary, QDEVICE) == "inactive", "the keeper's own vote", every=1)
         wait_until_idle(pair, primary)
@@ -126,7 +132,7 @@ class TestPacemaker:
         ],
     )
     def test_the_stack_of_a_standby_runs_again(self, pair: RealLab, unit: str, act: str) -> None:
-        primary, standby = pair.primary, pair.standby
+        primary, standby = find_roles(pair)
         started = pair.sql(primary, STARTED)
         pair.execute(standby, "sh", "-ec", ACTS[act], unit, status=None)  # the node may be reset
         if (unit, act) == ("corosync", "stop-start"):  # that has stopped Pacemaker, as for maintenance
@@ -139,7 +145,7 @@ class TestPacemaker:
 def test_the_daemons_of_patroni_run_again(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> None:
     assert watched
     with start_pair(PATRONI, tmp_path_factory.mktemp("daemons")) as lab:
-        standby, scope = lab.standby, f"{lab.version}-{INSTANCE}"
+        (_, standby), scope = find_roles(lab), f"17-{INSTANCE}"
         units = (f"vip-manager@{scope}", f"patroni-guard@{scope}", *OF_BOTH_STACKS)
         for act in ACTS:
             disturb_units(lab, act, (standby,), units)
