@@ -67,10 +67,10 @@ def test_a_recovery_ends_with_a_stopped_standby():
     commands = node.provider.commands()
     assert commands[0] == f"touch {PATHS.data}/standby.signal"
     assert commands[1] == f"sync {PATHS.data}"
-    assert names(commands[2:]) == ["sh -c", "sh -c", "sh -c", "pg_ctl stop"]
-    assert f"/pg_ctl start -D {PATHS.config}" in commands[3]
-    assert "-c primary_conninfo= -c hot_standby=off" in commands[3]
-    assert "in archive recovery" in commands[4]
+    assert names(commands)[-1] == "pg_ctl stop"
+    assert f"/pg_ctl start -D {PATHS.config}" in commands[-2]
+    assert "-c primary_conninfo= -c listen_addresses= " in commands[-2]
+    assert "in archive recovery" in commands[-2]
 
 
 def test_a_server_that_does_not_start_says_why(tmp_path: Path):

@@ -18,6 +18,7 @@ AS_SERVER = (
 )
 """The script by which root starts a server that will serve clients: as the resource agent does, if installed."""
 RESTART = f"{AS_OWNER}\n" + Path(__file__).with_name("restart_server.sh").read_text(encoding="utf-8")
+START_STANDBY = Path(__file__).with_name("start_standby.sh").read_text(encoding="utf-8")
 WAIT = ("-w", "-s", "-t", f"{UNLIMITED_S:.0f}")
 """Recovery and the shutdown checkpoint grow with the data, so pg_ctl waits for as long as they make progress."""
 # Where Debian's own programs have it, too, and logrotate finds it. The server writes there until it has read where it
@@ -48,6 +49,15 @@ async def start(machine: Runner, paths: InstancePaths, *, settings: str = "") ->
     await _run(machine, paths, start_command(paths, settings), "postgres")
 
 
+async def start_lone_standby(machine: Runner, paths: InstancePaths, *, settings: str) -> None:
+    """Start a standby that has no primary like ``start``, but wait only until its crash recovery has ended."""
+    await _run(machine, paths, _await_recovery_only(paths, start_command(paths, settings)), "postgres")
+
+
+def _await_recovery_only(paths: InstancePaths, command: Sequence[str]) -> list[str]:
+    return ["sh", "-c", START_STANDBY, "start", paths.programs, paths.data, *command]
+
+
 async def start_to_stay(
     machine: Runner,
     paths: InstancePaths,
@@ -56,6 +66,7 @@ async def start_to_stay(
     properties: Sequence[str] = ("Before=pacemaker.service",),
     name: str = "",
     waits: bool = True,
+    is_lone_standby: bool = False,
 ) -> None:
     """Start the server like ``start``, as a unit of systemd's own: what a command leaves running is ended after it.
 
@@ -66,6 +77,8 @@ async def start_to_stay(
     unit += ["--property=TimeoutSec=infinity", "--property=KillSignal=SIGINT", "--property=TasksMax=infinity"]
     unit += [*(f"--property={one}" for one in properties), *([f"--unit={name}"] if name else []), "--"]
     command = [*start_command(paths, settings, stays=True), *([] if waits else ["--no-wait"])]
+    if is_lone_standby:
+        command = _await_recovery_only(paths, command)
     await _run(machine, paths, [*unit, "sh", "-c", AS_SERVER, "start", *command], None)
 
 

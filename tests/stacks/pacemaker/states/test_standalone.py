@@ -10,7 +10,8 @@ from tests import clock
 from tests.refusals import raises_code
 from tests.stacks.pacemaker.fake_node import Copy
 from tests.stacks.pacemaker.test_cold_start import COPY, PAIR, SOLE, A, B, Nodes
-from tuchanka.base.errors import RestoreRefused
+from tuchanka.base.errors import RestoreRefused, TuchankaError
+from tuchanka.base.runner import Completed
 from tuchanka.cluster.contract.restore import Restore
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.node.pair.marks import EPOCH_LEAP
@@ -58,16 +59,27 @@ def test_the_plan_says_whether_commits_may_be_missing(nodes: Nodes):
     assert ("every acknowledged commit" in plan(nodes).steps[0].text, nodes.done) == (True, [])
 
 
-@pytest.mark.parametrize("is_running", [False, True], ids=["first", "repeated"])
-def test_the_copy_is_declared_sole_before_it_commits(nodes: Nodes, is_running: bool):
-    nodes.is_running = is_running
+@pytest.mark.parametrize("found", ["stopped", "standby", "primary"])
+def test_the_copy_is_declared_sole_before_it_commits(nodes: Nodes, found: str, monkeypatch: pytest.MonkeyPatch):
+    nodes.is_running, is_promoted = found != "stopped", found == "primary"
+    monkeypatch.setattr(standalone, "is_standby", AsyncMock(return_value=not is_promoted))
     clock.run(plan(nodes).carry_out(Silent()))
-    assert nodes.done == [f"{B} stop", *([] if is_running else [f"{B} declare {4 + EPOCH_LEAP}"])]
+    assert nodes.done == [f"{B} stop", *([] if is_promoted else [f"{B} declare {4 + EPOCH_LEAP}"])]
     commands = "\n".join(step.what + step.stdin for step in nodes.provider.steps)
     order = re.findall("declare|touch|systemd-run|tuchanka.standby|promote(?!d)|txid_current", commands)
     assert order == [
-        *([] if is_running else ["declare", "touch", "systemd-run"]),
+        *([] if is_promoted else ["touch", "systemd-run", "declare"]),
         "tuchanka.standby",
         "promote",
         "txid_current",
     ]
+
+
+@pytest.mark.parametrize("failing", ["systemd-run", "has ended its replay"], ids=["start", "replay"])
+def test_a_copy_that_fails_is_stopped_and_gets_no_mark(nodes: Nodes, failing: str):
+    answer = nodes.answer
+    nodes.answer = lambda step: Completed(1, "", "FATAL") if failing in step.what else answer(step)
+    with pytest.raises(TuchankaError):
+        clock.run(plan(nodes).carry_out(Silent()))
+    assert nodes.done == [f"{B} stop"]
+    assert "systemctl stop tuchanka-standalone" in nodes.provider.steps[-1].what

@@ -16,12 +16,12 @@ from tuchanka.node.archive.timelines import list_histories
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.long_work import wait_for_servers
 from tuchanka.node.postgres.psql import psql
-from tuchanka.node.postgres.recover import UNTIL_RECOVERED, WITHOUT_LOGINS, WITHOUT_STREAMING, make_standby
+from tuchanka.node.postgres.recover import WITHOUT_STREAMING, is_standby, make_standby, replay_all_wal
 from tuchanka.node.rejoin.files import STANDALONE
 from tuchanka.node.restore.copy_facts import inspect_copy
 from tuchanka.node.restore.node_state import find_primary
 from tuchanka.node.restore.own_timeline import ask_archive, prepare_timeline
-from tuchanka.node.restore.pair_marks import declare_sole, read_marks
+from tuchanka.node.restore.pair_marks import declare_sole, read_marks, record_run_by_hand
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate.control import stop_node
 from tuchanka.stacks.pacemaker.render.files import node_settings
@@ -29,10 +29,11 @@ from tuchanka.stacks.pacemaker.restore.needs import has_primaries
 from tuchanka.topology.types import Cluster, Instance
 
 READY_S = 60.0
-SETTINGS = f"{WITHOUT_STREAMING} {WITHOUT_LOGINS} -c synchronous_standby_names="
+SETTINGS = (
+    f"{WITHOUT_STREAMING} -c max_standby_archive_delay=0 -c recovery_min_apply_delay=0 -c synchronous_standby_names="
+)
 PROMOTE = """\
 [ -e "$1/standby.signal" ] || exit 0
-{recover}
 "$0/pg_ctl" promote --silent --timeout={timeout_s:.0f} -D "$1"
 """
 
@@ -80,28 +81,40 @@ async def _choose_timeline(machine: Node, instance: Instance) -> None:
     await prepare_timeline(machine, instance.paths, taken)
 
 
+async def _prepare_promotion(machine: Node, instance: Instance, unit: str) -> None:
+    """Replay the copy's WAL. Only a copy that has got that far is declared sole, which outdates the other copy."""
+    paths = instance.paths
+    # Without its pair's keeper, a consumer of a failover slot would wait for the lost standby.
+    settings = SETTINGS + " -c synchronized_standby_slots=" * instance.failover_slots
+    ends = ("Conflicts=corosync.service", "Before=corosync.service")
+
+    async def start(limits: str) -> None:
+        options = settings + limits
+        await pg_ctl.start_to_stay(machine, paths, settings=options, properties=ends, name=unit, is_lone_standby=True)
+
+    async def stop() -> None:
+        command, what = ["systemctl", "stop", unit], f"the stop of {instance.name}"
+        await wait_for_servers(machine, command, [paths.data], what=what, check=False)  # the unit may not exist
+
+    if instance.is_pair:
+        await record_run_by_hand(machine, instance.name, await read_marks(machine, instance.name))
+    await make_standby(machine, paths)
+    await replay_all_wal(machine, paths, start, stop)
+    if instance.is_pair:
+        marks = {machine.name: await read_marks(machine, instance.name)}
+        await declare_sole([machine], instance.name, machine.name, marks, is_forced=True)
+
+
 async def _promote(machine: Node, instance: Instance) -> None:
     """Promote a copy without a login on the standby, and verify that it commits; safe to repeat."""
     paths, unit = instance.paths, STANDALONE.replace("*", instance.name)
-    if (await machine.run(["systemctl", "is-active", "--quiet", unit], check=False)).status:
+    is_running = not (await machine.run(["systemctl", "is-active", "--quiet", unit], check=False)).status
+    if not is_running:
         await _choose_timeline(machine, instance)
-        if instance.is_pair:
-            marks = {machine.name: await read_marks(machine, instance.name)}
-            await declare_sole([machine], instance.name, machine.name, marks, is_forced=True)
-        await make_standby(machine, paths)
-        # Without its pair's keeper, a consumer of a failover slot would wait for the lost standby.
-        settings = SETTINGS + " -c synchronized_standby_slots=" * instance.failover_slots
-        ends = ("Conflicts=corosync.service", "Before=corosync.service")
-        await pg_ctl.start_to_stay(machine, paths, settings=settings, properties=ends, name=unit)
+    if not is_running or await is_standby(machine, paths):
+        await _prepare_promotion(machine, instance, unit)
     await waive_permit(machine, paths.data)
-    recover = UNTIL_RECOVERED.format(runs=pg_ctl.runs(paths.data))
-    promote = [
-        "sh",
-        "-c",
-        PROMOTE.format(recover=recover, timeout_s=UNLIMITED_S),
-        paths.programs,
-        paths.data,
-    ]
+    promote = ["sh", "-c", PROMOTE.format(timeout_s=UNLIMITED_S), paths.programs, paths.data]
     await wait_for_servers(machine, promote, [paths.data], what=f"the promotion of {instance.name}", user="postgres")
 
     async def has_committed() -> bool:
