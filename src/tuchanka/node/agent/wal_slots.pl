@@ -10,8 +10,9 @@
 # - on the primary, to what the copy or a base backup to its node has received;
 # - on a standby that streams, to the primary's slot of the same name; the primary's own slot follows the standby's replay.
 #
-# A slot stays at the last checkpoint that both copies have, from which pg_rewind begins, unless that holds more than a quarter of
-# its bound. The bound is max_slot_wal_keep_size: a slot that has passed it is made anew, and without a bound there are no slots.
+# A slot stays at the last checkpoint that both copies have, from which pg_rewind begins. That checkpoint is about max_wal_size
+# behind at most; the slot allows a quarter of its bound more, but always leaves a quarter for the copy's absence.
+# The bound is max_slot_wal_keep_size: a slot that has passed it is made anew, and without a bound there are no slots.
 package WalSlots;
 use strict;
 use warnings;
@@ -23,11 +24,12 @@ my $PREFIX  = 'copy_on_';
 my $ADVANCE = <<'SQL';
 SELECT pg_replication_slot_advance( slot_name, target )
 FROM (
-  SELECT slot_name, restart_lsn, least( needed::pg_lsn, greatest( shared_redo, here - least( quarter, here - '0/0' ) ) ) AS target
+  SELECT slot_name, restart_lsn, least( needed::pg_lsn, greatest( shared_redo, here - least( most, here - '0/0' ) ) ) AS target
   FROM pg_replication_slots JOIN ( VALUES %s ) AS copies ( slot_name, needed ) USING ( slot_name ),
     LATERAL ( SELECT CASE WHEN needed::pg_lsn > checkpoint_lsn THEN redo_lsn END AS shared_redo FROM pg_control_checkpoint() ) AS last,
     ( SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END AS here ) AS now,
-    ( SELECT pg_size_bytes( current_setting( 'max_slot_wal_keep_size' ) ) / 4 AS quarter ) AS bound
+    pg_size_bytes( current_setting( 'max_slot_wal_keep_size' ) ) AS bound,
+    LATERAL ( SELECT least( pg_size_bytes( current_setting( 'max_wal_size' ) ) + bound / 4, bound / 4 * 3 ) AS most ) AS held
   WHERE needed IS NOT NULL AND NOT active
 ) AS slots WHERE target > restart_lsn
 SQL
