@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 # Copyright (c) 2026 The tuchanka authors
 #
-# Tells busy storage from storage that hangs, for first aid: busy storage completes other writes while the probe waits.
+# Tells busy storage from storage that hangs, for first aid and for long actions: busy storage completes other writes.
 #
 # The completed writes are counted by the file system's block devices (Documentation/admin-guide/iostats.rst), by the
 # members of a Btrfs file system or ZFS pool, or by the NFS client. Where no such counter is found (overlayfs, FUSE,

@@ -12,6 +12,7 @@ use Common;
 require 'postmaster.pl';
 
 my $SLEEPS = 10;
+my $FLUSH_S = 600;    # for one flush; its storage may complete the writes of other programs only
 my $KILL_S = 3;    # the part of Pacemaker's timeout that is reserved for killing the server
 
 # Runs the work of an action in a child, watches the server meanwhile, and returns the OCF status.
@@ -113,9 +114,33 @@ sub find_last_progress {
     my ( $watch, $elapsed_s ) = @_;
     return $watch->{progressed_s} if $elapsed_s < ( $watch->{measured_s} // 0 ) + 1;
     my $work = measure_work();
-    $watch->{progressed_s} = $elapsed_s if $watch->{work} ne '' && has_progressed( $watch->{work}, $work );
+    my $flushes = delete $watch->{flushes} // [];
+    if ( $watch->{work} ne '' && has_progressed( $watch->{work}, $work ) ) {
+        $watch->{progressed_s} = $watch->{worked_s} = $elapsed_s;
+    }
+    elsif ( $elapsed_s < ( $watch->{worked_s} // 0 ) + $FLUSH_S ) {
+        $watch->{progressed_s} = $elapsed_s if grep { $_->() } @{$flushes};
+        $watch->{flushes}      = [ watch_flushes() ];
+    }
     @{$watch}{qw(work measured_s)} = ( $work, $elapsed_s );
     return $watch->{progressed_s};
+}
+
+# fsync(2) and syncfs(2) show neither bytes nor CPU time. For each process that waits for a file, this returns a function that
+# says whether the file's storage has made progress since. The file is the system call's first argument (proc_pid_syscall(5)).
+sub watch_flushes {
+    my @watches;
+    for my $pid ( grep { read_title($_) =~ /: (?:startup|checkpointer|walreceiver)\b/ } list_server_processes() ) {
+        my ($descriptor) = read_file("/proc/$pid/syscall") =~ /^\d+ 0x(\w{1,7}) / or next;
+        my $path = readlink( "/proc/$pid/fd/" . hex $descriptor ) // next;
+        next if $path !~ m{^/};    # a pipe, a socket or a latch
+        require 'storage_progress.pl';
+        local $SIG{ALRM} = 'DEFAULT';
+        alarm 60;    # stat(2) blocks on a network file system that hangs
+        push @watches, StorageProgress::watch( $path, $pid );
+        alarm 0;
+    }
+    return @watches;
 }
 
 # Returns the number of the server's processes, and the bytes and CPU ticks of the processes that an action waits for.

@@ -20,6 +20,8 @@ KNET_ROUND_MS = 200
 """knet sends pings and checks its links at this interval. Source: libknet.h, KNET_THREADS_TIMER_RES."""
 LEAST_PAIR_LINK_MS, LONGEST_PAIR_HOLD_MS = 500, 180
 LEAST_STANDBY_PATIENCE_S = 2.0
+REPLAY_BUSY = 48
+"""A promotion that times out begins its replay anew, and would never end. So it gets a day by default."""
 MONITOR_BUSY = 3
 """With first aid Pacemaker gives a monitor so many times its timeout."""
 
@@ -95,7 +97,9 @@ class Timing:
     demote_timeout_s: Annotated[
         int, "resource agent: timeout of demote; with first aid, the longest time without progress"
     ]
-    busy_timeout_s: Annotated[int, "resource agent: timeout of promote and demote while the server makes progress"]
+    busy_timeout_s: Annotated[
+        int, "resource agent: timeout of a demote that makes progress; 48 times that for promote"
+    ]
     notify_timeout_s: Annotated[int, "resource agent: timeout of notify"]
     failure_forgotten_s: Annotated[int, "Pacemaker: a resource's fail count expires after this time"]
     vip_monitor_s: Annotated[int, "VIP: monitor interval"]
@@ -178,7 +182,11 @@ class Timing:
             "demote": self.demote_timeout_s,
             "monitor": self.monitor_timeout_s,
         }[action]
-        busy = MONITOR_BUSY * own if action == "monitor" else max(own, self.busy_timeout_s)
+        busy = {
+            "promote": max(own, REPLAY_BUSY * self.busy_timeout_s),
+            "demote": max(own, self.busy_timeout_s),
+            "monitor": MONITOR_BUSY * own,
+        }[action]
         return busy if self.helpers.first_aid else own
 
     @property

@@ -52,6 +52,20 @@ table find_last_progress => { measure_work => '1 9000 0', look_at(2) },
     [ 'a wake-up is no progress',           '= 0', measure_work => '1 10 1' ],
     [ 'progress is read once a second',     '= 0', look_at(0.5) ];
 
+sub flush_at { my ( $time, $moves ) = @_; return ( args => [ { progressed_s => 0, work => '1 0 0', flushes => [ sub { $moves } ] }, $time ] ) }
+table find_last_progress => { measure_work => '1 0 0', watch_flushes => list(), acts => 'watch_flushes' },
+    [ 'a flush to busy storage is progress', 'watch_flushes, = 90', flush_at( 90,  1 ) ],
+    [ 'a flush to hung storage is not',      'watch_flushes, = 0',  flush_at( 90,  0 ) ],
+    [ 'nor is a flush without an end',       '= 0',                 flush_at( 601, 1 ) ];
+
+$INC{'storage_progress.pl'} = 1;
+my %flushes = ( 'proc/9/cmdline' => 'postgres: checkpointer', 'proc/9/syscall' => '74 0xb 0x0', readlink => sub { $_[0] =~ m{/fd/11$} ? '/disk/a' : undef } );
+table watch_flushes => { @process, %flushes, 'StorageProgress::watch' => sub { "@_" } },
+    [ 'the storage of the file is watched', '= /disk/a 9' ],
+    [ 'a latch is no file',                 '=', readlink         => 'anon_inode:[eventpoll]' ],
+    [ 'a running process waits for none',   '=', 'proc/9/syscall' => 'running' ],
+    [ 'a session does not count',           '=', 'proc/9/cmdline' => 'postgres: app COMMIT' ];
+
 table measure_work => { @process, 'proc/9/cmdline' => 'postgres: startup', 'proc/9/io' => "wchar: 5\n", 'proc/9/stat' => '9 (x) ' . '2 ' x 20 },
     [ 'the replay counts as work',          '= 1 5 4' ],
     [ 'a rejected login is not counted',    '= 0 0 0', 'proc/9/cmdline' => '/usr/bin/postgres -D data' ],

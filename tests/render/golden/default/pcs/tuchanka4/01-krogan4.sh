@@ -10,7 +10,7 @@ pcs resource create --future krogan4 ocf:tuchanka:pgsqlms \
     pghost=/run/postgresql pgport=5432 \
     op start timeout=30s \
     op stop timeout=10s \
-    op promote timeout=1800s \
+    op promote timeout=86400s \
     op demote timeout=1800s \
     op notify timeout=10s \
     op monitor interval=2s timeout=33s role=Promoted \
