@@ -186,3 +186,11 @@ def test_the_start_reads_the_marks_once_and_flushes_each_removal(nodes: Nodes):
     assert sum(command.endswith(" show") for command in commands) == 1
     removals = [(command, after) for command, after in pairwise(commands) if command.startswith("rm -f")]
     assert [after.endswith(f"flush {Path(command.split()[-1]).parent}") for command, after in removals] == [True] * 2
+
+
+@pytest.mark.parametrize(("note", "is_removed"), [("7-1-200\n", True), ("7-1-200-900\n", False)])
+def test_a_refusal_for_damaged_wal_outlasts_a_start_without_a_stated_loss(nodes: Nodes, note: str, is_removed: bool):
+    answer, path = nodes.answer, f"{cold_start.LAST_RECORDS}/krogan2"
+    nodes.answer = lambda step: Completed(0, note, "") if step.what == f"cat {path}" else answer(step)
+    nodes.carry_out(nodes.plan())
+    assert (f"rm -f {path}" in nodes.provider.commands()) == is_removed

@@ -53,9 +53,27 @@ sub check_promotion {
         unlink $REFUSAL_NOTE;
         return;
     }
-    write_note($lacking);
+    return refuse($lacking);
+}
+
+# Returns why this standby may not be promoted, if it cannot replay WAL that it has confirmed to the primary.
+sub check_replay {
+    require 'received_wal.pl';
+    Server::keep_session();
+    my @damage = ReceivedWal::find_damage();
+    Server::close_session();
+    return if !@damage || read_score($NODE) >= $OVERRIDE_SCORE;
+    return refuse( join '-', read_control()->{system}, find_newest_timeline(), @damage );
+}
+
+# The record of damage has a fourth number: the end of the received WAL.
+sub refuse {
+    my ($record) = @_;
+    my ( undef, undef, $lsn, $received ) = split /-/, $record;
+    write_note($record);
     set_score( $NODE, -1 );
-    return 'it lacks the last WAL of the primary, which was stopped cleanly at ' . format_lsn( ( split /-/, $lacking )[2] );
+    return 'its WAL is damaged at ' . format_lsn($lsn) . ' and was confirmed up to ' . format_lsn($received) if $received;
+    return 'it lacks the last WAL of the primary, which was stopped cleanly at ' . format_lsn($lsn);
 }
 
 # Returns the record that was last announced to this node: empty if there is none, undef if Pacemaker did not answer.

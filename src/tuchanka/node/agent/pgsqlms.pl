@@ -90,6 +90,7 @@ sub promote_server {
     if ( !$has_all_wal ) {
         my $reason = $has_last_record && LastRecord::check_promotion();
         $reason ||= Election::check_promotion()        if !( $is_pair && Pair::is_sole() );
+        $reason ||= LastRecord::check_replay()         if $has_last_record;
         return report_failure( $ERR_GENERIC, $reason ) if $reason;
     }
     Pair::allow_promotion() if $is_pair;

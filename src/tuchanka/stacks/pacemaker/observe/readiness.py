@@ -29,6 +29,8 @@ from tuchanka.topology.types import Cluster, Instance
 COROSYNC = "/etc/corosync/corosync.conf"
 LAST_RECORDS = "/var/lib/tuchanka/last-record"
 """Has a file for each instance whose promotion the agent has refused (``last_record.pl``)."""
+DAMAGE_NOTE = re.compile(r"^\d+(-\d+){3}$", re.MULTILINE)
+"""The text of such a file if the copy cannot replay WAL that it has confirmed."""
 ANYWAY = 100_000
 """The score by which an administrator overrides that refusal, and ``max_lag``."""
 # The resource agent looks for the server where these say.
@@ -72,7 +74,7 @@ class Inspected(readiness.Inspected):
     the time of its change. ``unit`` is one of systemd's that starts the server when the node boots. ``places`` is
     what is wrong where else a takeover writes. ``removes``: logind removes the server's shared memory. ``strange``
     are floating addresses in whose network the node is not. ``lacks_last``: the agent has refused to promote the
-    copy without the last WAL of a primary that was stopped cleanly.
+    copy without the last WAL of a primary that was stopped cleanly, or because it ``has_damaged_wal``.
     """
 
     logins: Mapping[str, str] = field(default_factory=dict)
@@ -84,6 +86,7 @@ class Inspected(readiness.Inspected):
     removes: bool = False
     strange: tuple[str, ...] = ()
     lacks_last: bool = False
+    has_damaged_wal: bool = False
 
 
 def sections(cluster: Cluster, node: str) -> dict[str, str]:
@@ -126,7 +129,7 @@ def _of_instance(cluster: Cluster, one: Instance, node: str) -> dict[str, str]:
         # IPaddr2 looks for the interface through which the address is reached without a router.
         f"vips {one.name}": f"for one in {' '.join(str(vip.address) for vip in one.vips)}; do "
         'ip -oneline route get "$one" 2>&1 | grep -qE " via |unreachable" && echo "$one"; done',
-        f"lacks {one.name}": f"ls {LAST_RECORDS}/{one.name}",
+        f"lacks {one.name}": f"ls {LAST_RECORDS}/{one.name} && cat {LAST_RECORDS}/{one.name}",
         f"unseen {one.name}": f"test ! -e {alone} || cat {alone}",
     }
 
@@ -141,6 +144,7 @@ def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
             role_prefix=ROLE_PREFIX if is_prefixed else "",
             unseen=shown.get(f"unseen {name}", "").strip(),
             lacks_last=bool(shown.get(f"lacks {name}")),
+            has_damaged_wal=bool(DAMAGE_NOTE.search(shown.get(f"lacks {name}", ""))),
             corosync=shown.get("corosync", ""),
             unit=shown.get(f"unit {name}", "").rpartition("/")[2],
             places=tuple(read_places(shown.get("places", ""))),
@@ -187,9 +191,14 @@ def _of_withheld_promotion(instance: InstanceState, copy: Copy, here: Inspected)
     if not here.lacks_last:
         why = "it was more than max_lag behind the primary, or not connected to it"
     anyway = f"crm_attribute --node {copy.node} --name master-{instance.name} --update {ANYWAY}"
-    if instance.pair:  # its keeper refuses a promotion by score
+    back = "bring the primary's node back ('tuchanka unstandby' or 'up')"
+    if here.has_damaged_wal:
+        why = "WAL that it has confirmed to the primary is damaged"
+        if instance.pair:  # it has become the sole copy
+            back = "start the primary's node, and run 'tuchanka restore NODE --standalone' for that node"
+    elif instance.pair:  # its keeper refuses a promotion by score
         anyway = f"tuchanka restore {copy.node} --force"
-    todo = f"bring the primary's node back ('tuchanka unstandby' or 'up'), or accept the loss with '{anyway}'"
+    todo = f"{back}, or accept the loss with '{anyway}'"
     yield Reason("behind", f"is not promoted: {why}", todo)
 
 

@@ -23,7 +23,7 @@ from tuchanka.node.restore.own_timeline import ask_archive, prepare_timeline
 from tuchanka.node.restore.pair_marks import declare_sole, read_marks, record_run_by_hand
 from tuchanka.node.restore.ranking import Found, Ranking, find_common_ends, is_started_first, rank_copies
 from tuchanka.node.restore.scores import keep_scores
-from tuchanka.stacks.pacemaker.observe.readiness import LAST_RECORDS
+from tuchanka.stacks.pacemaker.observe.readiness import DAMAGE_NOTE, LAST_RECORDS
 from tuchanka.stacks.pacemaker.operate.control import end_wait, start_node, stop_node, stop_units
 from tuchanka.stacks.pacemaker.render.files import services
 from tuchanka.topology.types import Cluster, Instance
@@ -172,7 +172,11 @@ async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, pr
         best, paths = deployment.machine(ranking.best), cluster.instance(name).paths
         with progress.step("restore", best.name) as note:
             note(f"{name}: goes first: {ranking.why}")
-            for mark, user in ((paths.stray, "postgres"), (f"{LAST_RECORDS}/{name}", None)):  # both bar a promotion
+            refusal = f"{LAST_RECORDS}/{name}"
+            is_damaged = DAMAGE_NOTE.search((await best.run(["cat", refusal], check=False)).stdout)
+            for mark, user in ((paths.stray, "postgres"), (refusal, None)):  # both bar a promotion
+                if mark == refusal and is_damaged and name not in cold.losses:
+                    continue
                 await best.run(["rm", "-f", mark], user=user)
                 await best.run(flush_command(parent_of(mark)), user=user)
             await prepare_timeline(best, paths, cold.taken.get(name, 0))

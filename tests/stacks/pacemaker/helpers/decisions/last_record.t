@@ -26,6 +26,12 @@ table check_promotion => { query_announced_record => '7-1-200', is_missing => 1,
     [ 'no answer is no consent',              '= Pacemaker does not say*', query_announced_record => sub { undef } ],
     [ 'an administrator overrides',           '=, -last_records/db', @noted, read_score => 100_000 ];
 
+$INC{'received_wal.pl'} = 1;
+table check_replay => { 'ReceivedWal::find_damage' => list( 16, 32 ), read_score => 1000, acts => 'set_score()' },
+    [ 'damage is refused',                    'set_score(a -1), = its WAL is damaged at 0/10*0/20, +last_records/db' ],
+    [ 'unless an administrator accepts it',   '=', read_score => 100_000 ],
+    [ 'intact WAL is promoted',               '=', 'ReceivedWal::find_damage' => list() ];
+
 table is_missing => { args => ['7-1-200'], 'Server::fetch_rows' => list( [200] ), 'Server::run_command' => '' },
     [ 'the WAL ends before the record',   '= 1' ],
     [ 'the record was received',          '= 0', 'Server::fetch_rows' => list( [320] ) ],

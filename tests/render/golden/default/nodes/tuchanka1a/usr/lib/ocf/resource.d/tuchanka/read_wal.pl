@@ -1,0 +1,1 @@
+node/agent/read_wal.pl, as it is

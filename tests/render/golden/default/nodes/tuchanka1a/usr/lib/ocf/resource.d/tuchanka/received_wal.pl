@@ -1,0 +1,1 @@
+node/agent/received_wal.pl, as it is
