@@ -31,7 +31,6 @@ INDIRECT = {
     "manage/moves/rehearsal.sh": "manage/moves/rehearsal.py rehearse_schemas",
     "manage/replicas/herald.sh": "manage/replicas/promotion.py render_calls",
     "measure/client/connection.py _open": "measure/client/connection.py ask",
-    "node/agent/server.pl query_other_node": "node/agent/server.pl run_program",
     "node/postgres/psql.py command": "node/postgres/psql.py OPENING",
     "node/postgres/replicator.py QUERY": "node/postgres/replicator.py locate_server",
     "node/session.py _connect": "node/session.py __init__",

@@ -130,7 +130,10 @@ def test_another_history_of_the_timeline_never_passes_for_the_primarys(copies: C
     control = copies.old.data / "global/pg_control"
     content = control.read_bytes()
     os.truncate(control, 100)
-    assert copies.inspect().copy.data is None
+    seen = copies.inspect()
+    check(seen, force=False)
+    with raises_code(RestoreRefused, "only-copy", "no control file"):
+        check(replace(seen, copy=replace(seen.copy, marks=Marks(sole=True))), force=False)
 
     control.write_bytes(content)
     copies.start_standby()  # the primary rejects each of its WAL receivers

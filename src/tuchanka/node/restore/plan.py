@@ -387,12 +387,27 @@ def check(seen: Seen, *, force: bool) -> None:
         what = f"{seen.instance} has no primary to copy from{until}"
         hint = "see 'tuchanka status' or 'mon'; another node may have been promoted since, so bring it back first"
         raise DeploymentError(what, where=seen.node, hint=hint, code="no-primary")
-    data = seen.copy.data
     # After an unfinished restore the data is the primary's own, and what it was before is kept, or was judged then.
-    if data is None or seen.copy.half_rewound:
+    if seen.copy.half_rewound:
         return
-    reason = ""
-    if seen.is_foreign:
+    reason = _find_own_commits(seen)
+    if reason and seen.takes_writes:
+        what = f"its server holds a primary of {seen.instance} outside the cluster, and {reason}"
+        hint = "stop that server first; --force does not help"
+        raise RestoreRefused(what, where=seen.node, hint=hint, code="unmanaged-primary")
+    if reason and not force:
+        what = f"{seen.instance}: {reason}, so it may have the only copy of some commits"
+        hint = "save its data directory first, then use --force"
+        raise RestoreRefused(what, where=seen.node, hint=hint, code="only-copy")
+
+
+def _find_own_commits(seen: Seen) -> str:
+    """Return why the copy may have commits that no failover explains; empty if it has none."""
+    data, reason = seen.copy.data, ""
+    if data is None:
+        was_sole = seen.copy.marks is not None and seen.copy.marks.sole
+        reason = "it was running alone, and has WAL but no control file" if was_sole and seen.copy.written else ""
+    elif seen.is_foreign:
         reason = f"its data has another system identifier ({data.system}, the primary's is {seen.source.system})"
     elif data.timeline > seen.source.timeline:
         took = f", and took {seen.tail.words}" if seen.tail.commits else ""
@@ -410,14 +425,7 @@ def check(seen: Seen, *, force: bool) -> None:
         left = seen.diverged or seen.reached
         log = size(max(lsn(seen.reached) - lsn(left), 0))
         reason = f"it {seen.tail.unexplained} the failover, and took {seen.tail.words} ({log} of WAL)"
-    if reason and seen.takes_writes:
-        what = f"its server holds a primary of {seen.instance} outside the cluster, and {reason}"
-        hint = "stop that server first; --force does not help"
-        raise RestoreRefused(what, where=seen.node, hint=hint, code="unmanaged-primary")
-    if reason and not force:
-        what = f"{seen.instance}: {reason}, so it may have the only copy of some commits"
-        hint = "save its data directory first, then use --force"
-        raise RestoreRefused(what, where=seen.node, hint=hint, code="only-copy")
+    return reason
 
 
 def _describe_difference(seen: Seen) -> str:
