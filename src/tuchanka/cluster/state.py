@@ -346,7 +346,7 @@ class ClusterState:
     @property
     def late(self) -> bool:
         """Whether a server that runs said nothing in time though its machine did: a busy one looks dead."""
-        silent = {node.name for node in self.nodes if node.silent}
+        silent = {node.name for node in self.nodes if node.silent or node.power == "off"}
         copies = [copy for instance in self.instances for copy in instance.copies if copy.node not in silent]
         asked = (copy for copy in copies if copy.role != "stopped" and not copy.refused)
         return any(copy.in_recovery is None or copy.role == "unknown" for copy in asked) or any(

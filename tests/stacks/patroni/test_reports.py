@@ -93,6 +93,7 @@ def test_a_member_of_etcd_that_is_silent_is_an_alarm() -> None:
 
 def test_a_node_that_is_off_is_named() -> None:
     assert f"{B} is off" in problems(seen(standby=NodeReport("off")), CLUSTER)
+    assert not seen(standby=NodeReport("off")).late
 
 
 def test_the_facts_of_an_audit() -> None:
