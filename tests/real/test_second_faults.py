@@ -87,9 +87,10 @@ class OnEitherStack:
     topology: str
 
     @pytest.fixture(scope="class")
-    def pair(self, watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
+    @classmethod
+    def pair(cls, watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
         assert watched
-        with start_pair(self.topology, tmp_path_factory.mktemp("second-faults")) as lab:
+        with start_pair(cls.topology, tmp_path_factory.mktemp("second-faults")) as lab:
             lab.run("archive", "backup", INSTANCE)
             yield lab
 
