@@ -53,7 +53,7 @@ class Nodes:
 
     def answer(self, step: Step) -> Completed:
         if not step.what.startswith(" ".join(KEEPER)):
-            return Completed(int("is-active" in step.what and not self.is_running), "", "")
+            return Completed(3 * ("is-active" in step.what and not self.is_running), "", "")
         if (verb := step.what.partition("krogan2 ")[2]) != "show":
             self.done.append(f"{step.machine} {verb}")
         return Completed(0, json.dumps(asdict(self.marks[step.machine])), "")

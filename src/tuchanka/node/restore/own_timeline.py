@@ -2,6 +2,7 @@
 
 from collections.abc import Collection
 from dataclasses import dataclass
+from pathlib import Path
 
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
@@ -12,22 +13,7 @@ from tuchanka.node.restore.copy_facts import inspect_files
 
 UNSEEN = 16
 """So many numbers are left to a lost node, whose promotions an unavailable archive may have."""
-# The segments go before their history, which explains them. fetch.pl reads the file with the number.
-PREPARE = r"""
-cd "$1"
-taken=$3 record=tuchanka.taken-timeline
-for history in pg_wal/????????.history; do
-    name=${history#*/} && name=${name%.*}
-    [ -e "$history" ] && [ $((0x$name)) -gt "$2" ] || continue
-    [ $((0x$name)) -le "$taken" ] || taken=$((0x$name))
-    rm -f "pg_wal/$name"???????????????? "pg_wal/archive_status/$name"* "$history"
-done
-[ "$taken" -gt "$2" ] || exit 0
-{ grep -sxE '[0-9]+' $record || :; echo "$taken"; } | sort -n | tail -n 1 > $record.new
-sync $record.new
-mv $record.new $record
-sync . pg_wal/
-"""
+PREPARE = Path(__file__).with_suffix(".sh").read_text(encoding="utf-8")
 
 
 @dataclass(frozen=True, slots=True)

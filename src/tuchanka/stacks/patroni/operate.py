@@ -160,7 +160,7 @@ async def start(deployment: Deployment, cluster: Cluster, note: Note = lambda _:
     await start_etcd(deployment, cluster, note)
     for node in cluster.nodes:
         await abandon_recoveries(deployment, cluster, node.name, note)
-        await update_restore_command(node)
+        await update_restore_command(deployment.machine(node.name))
     await together(*(enable(node, _without_etcd(deployment, node.name)) for node in deployment.nodes(cluster)))
 
 

@@ -211,5 +211,6 @@ async def _confirm_marks(cold: ColdPlan, pair: str, nodes: list[Node]) -> dict[s
 
 
 async def is_stack_active(node: Node, cluster: Cluster) -> bool:
-    """Say whether anything of the cluster stack runs on the node."""
-    return (await node.run(["systemctl", "is-active", "--quiet", *services(cluster)], check=False)).status == 0
+    """Say whether anything of the cluster stack may run on the node: only systemd's own "no" counts."""
+    done = await node.run(["systemctl", "is-active", "--quiet", *services(cluster)], check=False)
+    return done.status not in {3, 4}  # inactive, or no such unit
