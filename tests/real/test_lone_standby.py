@@ -73,8 +73,15 @@ def test_wal_that_raises_a_limit_is_replayed(plain: Lab):
     assert run(plain, "ctl promote; sql 'select count(*) from t'") == "2"
 
 
-def test_a_crashed_standby_that_cannot_start_is_a_failure(plain: Lab):
-    run(plain, "ctl stop; touch $data/standby.signal; ctl start; ctl stop -m immediate; rm $data/pg_wal/0*")
-    run(plain, "echo damage > $data/pg_replslot/cdc/state")
-    with pytest.raises(CommandFailed):
+@pytest.mark.parametrize(
+    ("damage", "words"),
+    [
+        pytest.param("echo damage > $data/pg_replslot/cdc/state", "pg_ctl start", id="slot"),
+        pytest.param("rm $data/pg_wal/0*", "the WAL of its last checkpoint", id="wal", marks=pytest.mark.long),
+    ],
+)
+def test_a_crashed_standby_that_cannot_start_is_a_failure(plain: Lab, damage: str, words: str):
+    run(plain, f"ctl stop; touch $data/standby.signal; ctl start; ctl stop -m immediate; {damage}")
+    with pytest.raises(CommandFailed, match=words):
         replay(plain)
+    assert "no server running" in run(plain, "pg_ctl status -D $data || :")
