@@ -42,6 +42,7 @@ from tuchanka.stacks.pacemaker.render.withdrawal import render_withdrawal_files
 from tuchanka.stacks.pacemaker.timing import qdevice
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
+from tuchanka.topology.failover import STOCK
 from tuchanka.topology.types import Cluster, Topology
 
 COROSYNC_KEY = "/etc/corosync/authkey"
@@ -283,5 +284,7 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
             )
             units = ["pacemaker.service", *([ON_BOOT] if has_boot_unit(cluster) else [])]
             files |= storage_files(topology, instance, units)
+    if topology.helpers == STOCK:
+        return files
     device = ["corosync-qdevice.service"] if cluster.witness else []
     return files | render_daemons_files(topology, machine, "pacemaker.service", files, device)
