@@ -1,6 +1,6 @@
 """Draws what goes wrong on a day. Pure."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from random import Random
 
@@ -8,10 +8,10 @@ from tests.random.days.commands import Interruption
 
 FAULTS = {
     "power-cut primary": 2,
-    "power-cut standby": 4,
+    "power-cut standby": 6,
     "power-cut both": 2,
     "power-cut replica": 1,
-    "breakdown primary": 5,
+    "breakdown primary": 4,
     "breakdown standby": 1,
     "data-loss primary": 3,
     "data-loss standby": 1,
@@ -63,6 +63,21 @@ class History:
     uses_standalone: bool = False
 
 
+def weigh_faults(earlier: Sequence[Fault]) -> dict[str, int]:
+    """Repeat no fault. While a node is down, the next fault spares that node, and prefers the other node."""
+    is_away, is_down = any(fault.kind == "breakdown" for fault in earlier), False
+    for fault in earlier:
+        is_down |= fault.kind in {"power-cut", "data-loss"} and fault.target != "replica"
+        is_down &= fault.reaction != "restore"
+    weights = {}
+    for name, weight in FAULTS.items():
+        kind, target = name.split()
+        factor = {"standby": 0, "primary": 3}.get(target, 1) if is_down or is_away else 1
+        is_repeated = any((fault.kind, fault.target) == (kind, target) for fault in earlier)
+        weights[name] = 0 if is_repeated or (is_away and kind in {"breakdown", "mistake"}) else factor * weight
+    return weights
+
+
 def draw_history(seed: int) -> History:
     random = Random(seed)
 
@@ -74,8 +89,7 @@ def draw_history(seed: int) -> History:
 
     faults: list[Fault] = []
     for _ in range(random.randint(2, 3)):
-        used = {f"{fault.kind} {fault.target}" for fault in faults}
-        kind, target = choose({name: weight for name, weight in FAULTS.items() if name not in used}).split()
+        kind, target = choose(weigh_faults(faults)).split()
         faults.append(Fault(kind, target, choose(REACTIONS), toss(), toss(), toss()))
     history = History(tuple(faults), repeats_command=toss(), names_node=toss(), uses_standalone=toss(0.3))
     if toss():
