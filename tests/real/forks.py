@@ -14,15 +14,7 @@ from tuchanka.cli.entry import main
 from tuchanka.ui.cli.main import COMMANDS
 
 _forks = multiprocessing.get_context("forkserver")
-
-
-def preload(*further: str) -> None:
-    """Have the forks begin with these modules, too; this has no effect after the first command."""
-    commands = (f"tuchanka.ui.cli.{name}" for modules in COMMANDS.values() for name in modules)
-    set_forkserver_preload(["__main__", *commands, *further])
-
-
-preload()
+set_forkserver_preload(["__main__", *(f"tuchanka.ui.cli.{one}" for modules in COMMANDS.values() for one in modules)])
 
 
 def run(
@@ -35,7 +27,7 @@ def run(
 ) -> int:
     """Run a command to its end, and return its exit status; ``before`` is called in its process first."""
     files = [f"/proc/{os.getpid()}/fd/{file.fileno()}" for file in (stdin, stdout, stderr)]
-    process = _forks.Process(target=_command, args=(list(argv), files, dict(os.environ), Path.cwd(), before))
+    process = _forks.Process(target=become_command, args=(list(argv), files, dict(os.environ), Path.cwd(), before))
     process.start()
     try:
         process.join(seconds)
@@ -47,7 +39,7 @@ def run(
         process.join()
 
 
-def _command(
+def become_command(
     argv: list[str],
     files: Sequence[str],
     environment: dict[str, str],

@@ -1,14 +1,20 @@
 """Runs the real command line at a terminal whose user accepts each question, and may interrupt the command."""
 
+import atexit
+import gc
 import os
+import pkgutil
 import re
+import select
 import signal
-import subprocess
+import sys
 import tempfile
+import traceback
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +22,8 @@ from tests.random.mortal import HANGS_S, Wrong
 from tests.real import forks
 from tuchanka.base.errors import MachineError
 from tuchanka.machines.providers.machine import Executor
+from tuchanka.stacks import pacemaker
+from tuchanka.ui.cli.main import COMMANDS
 from tuchanka.ui.cli.progress import TerminalProgress
 
 INTERRUPTED = "the user interrupts the command"
@@ -56,14 +64,50 @@ def run_command(lab: Path, words: Sequence[str], preparations: Sequence[Callable
         os.write(keyboard.fileno(), b"y\n" * 3)
         out, err = (stack.enter_context(tempfile.TemporaryFile("w+")) for _ in range(2))
         argv = ["tuchanka", "--lab", str(lab), *words]
-        try:
-            status = forks.run(argv, terminal, out, err, HANGS_S, partial(_prepare, preparations))
-        except subprocess.TimeoutExpired:
-            raise Wrong(f"'{' '.join(words)}' does not end: {err.read()[-700:]}") from None
+        files = [f"/proc/{os.getpid()}/fd/{file.fileno()}" for file in (terminal, out, err)]
+        load_program()
+        status = _run_fork(
+            partial(forks.become_command, argv, files, dict(os.environ), Path.cwd(), partial(_prepare, preparations))
+        )
         outcome = Outcome(tuple(words), status, out.read() + err.read())
     if "Traceback" in outcome.output or (status < 0 and not outcome.is_interrupted):
-        raise Wrong(f"'{' '.join(words)}' has crashed ({status}): {outcome.output[-2000:]}")
+        raise Wrong(f"'{' '.join(words)}' has crashed or hung ({status}): {outcome.output[-2000:]}")
     return outcome
+
+
+@cache
+def load_program() -> None:
+    """Import once what each command would import."""
+    names = [f"tuchanka.ui.cli.{name}" for modules in COMMANDS.values() for name in modules]
+    names += (module.name for module in pkgutil.walk_packages(pacemaker.__path__, f"{pacemaker.__name__}."))
+    for name in names:
+        import_module(name)
+
+
+def _run_fork(program: Callable[[], None]) -> int:
+    """Fork this process itself, which saves each job a second import; the child leaves our objects alone."""
+    if not (pid := os.fork()):
+        status = 1
+        try:
+            gc.freeze()
+            atexit._clear()
+            os.closerange(3, 1 << 16)
+            program()
+        except SystemExit as end:
+            status = end.code or 0
+        except BaseException:  # noqa: BLE001 - reported as a crash
+            traceback.print_exc()
+        finally:
+            sys.stdout.flush()
+            sys.stderr.flush()
+            os._exit(status)
+    try:
+        with os.fdopen(os.pidfd_open(pid), "rb") as ended:
+            select.select([ended], [], [], HANGS_S)
+    finally:
+        os.kill(pid, signal.SIGKILL)
+        status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+    return status
 
 
 def _prepare(preparations: Sequence[Callable[[], None]]) -> None:

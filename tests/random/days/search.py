@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from dataclasses import dataclass
 
+from tests.random.days.commands import load_program
 from tests.random.days.day import Day
 from tests.random.days.history import draw_history
 from tests.random.days.lab import LabSite, build_lab
@@ -48,7 +49,8 @@ def play_seed(place: Template | LabSite, seed: int) -> Result:
 def search_plain_servers(seeds: Sequence[int], jobs: int) -> Iterator[Result]:
     """Play so many days at a time; a day waits for most of its time."""
     with build_template() as template:
-        pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"))
+        load_program()
+        pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("fork"))
         try:
             for future in as_completed([pool.submit(play_seed, template, seed) for seed in seeds]):
                 yield future.result()

@@ -26,7 +26,6 @@ from tests.random.plain.pacemaker import Pacemaker, read_option
 from tests.random.plain.provider import PlainMachine, use_plain_servers
 from tests.random.plain.server import OF_COMMANDS, Server, ServerOff, send_signal
 from tests.random.plain.units import REJOIN, Answer, Units, run_in_background
-from tests.real import forks
 from tests.real.lab import CLUSTER, INSTANCE, NODES, VIPS, wait_for
 from tuchanka.machines.providers import registry
 from tuchanka.node.rejoin.files import STANDALONE
@@ -69,7 +68,6 @@ class PlainSite(Site):
 
     def __init__(self, folder: Path, list_layers: Callable[[str], Sequence[Path]], stack: ExitStack) -> None:
         super().__init__(folder / "lab", load_topology(), partial(use_plain_servers, folder))
-        forks.preload("tests.random.plain.warm")
         self.folder, shared = folder, folder / "shared"
         self.log = stack.enter_context((folder / "log").open("ab", buffering=0))
         self.servers: dict[str, Server] = {}
