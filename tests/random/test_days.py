@@ -9,10 +9,10 @@ from tests.random.days.search import Result, search_lab, search_plain_servers
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="real servers need root")
 
-FOUND = (19, 222)
+FOUND = (72, 217)
 """With 0.3.0, a foreign timeline keeps the pair down, and a failed read of the WAL discards the sole copy."""
-IN_LAB = (2, 3, 4, 7, 10, 13, 19, 23, 25, 222)
-PART = 50
+IN_LAB = (2, 4, 6, 10, 13, 18, 23, 29, 72, 217)
+PART = 25
 
 
 def check_results(results: Iterable[Result]) -> None:

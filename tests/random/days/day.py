@@ -11,6 +11,7 @@ from tests.random.days.ledger import ARCHIVE, Commit, Ledger
 from tests.random.days.site import REPLICA, TABLESPACE, Site, wait_briefly
 from tests.random.mortal import Wrong
 from tests.real.lab import CLUSTER, INSTANCE, NODES
+from tuchanka.node.archive.pgbackrest import backup_command, command
 from tuchanka.node.postgres.controldata import lsn
 
 INSERT = "with first as (insert into near values ({0})) insert into far values ({0})"
@@ -57,7 +58,8 @@ class Day:
         self._break_probe(len(self.history.faults))
         if self.site.away:
             self.restore_pair()
-            self.write()
+            if self.write() and self.history.repairs_late:
+                self._outlast_retention()
             self._return_nodes()
         if self.hindrances:
             self.restore_pair()
@@ -183,6 +185,23 @@ class Day:
             folder = self.site.instance.paths.programs if probe.program.startswith("pg_") else "/usr/bin"
             self.site.attempt(name, "sh", "-ec", script, f"{folder}/{probe.program}", probe.script)
 
+    def _outlast_retention(self) -> None:
+        """Do what weeks of work would do: the primary recycles its WAL, and the older backups expire."""
+        site, limits = self.site, ("wal_keep_size", "max_slot_wal_keep_size")
+        if not self.is_archive_whole:
+            return
+        self.tell("weeks pass")
+        self._archive_wal()
+        site.ask(self.primary, *(f"alter system set {name} = 0" for name in limits), "select pg_reload_conf()")
+        self.write(archives=True)
+        site.ask(
+            self.primary, "checkpoint", *(f"alter system reset {name}" for name in limits), "select pg_reload_conf()"
+        )
+        retention = "--repo1-retention-full-type=count", "--repo1-retention-full=1"
+        if site.attempt(self.primary, *backup_command(INSTANCE, "full"), user="postgres") is None:
+            raise Wrong(f"{self.primary} cannot be backed up")
+        assert site.attempt(self.primary, *command(INSTANCE, *retention, "expire"), user="postgres") is not None
+
     def _return_nodes(self) -> None:
         while self.site.away:
             self.site.away.remove(node := min(self.site.away))
@@ -267,7 +286,7 @@ class Day:
         rows = site.ask(self.primary, ROWS)
         if not wait_briefly(lambda: site.ask(REPLICA, ROWS) == rows, 4):
             site.run(REPLICA, "systemctl start tuchanka-replica.target")
-        while not wait_briefly(lambda: site.ask(REPLICA, ROWS) == rows, 1 if error else 8, 1):
+        while not wait_briefly(lambda: site.ask(REPLICA, ROWS) == rows, 1 if error else 6, 1):
             if not (words := choose_command(typed, error, ("restore", REPLICA))):
                 raise Wrong(f"the replica does not follow after all advice was followed: {error}")
             typed.append(words)

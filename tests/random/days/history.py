@@ -27,7 +27,7 @@ FAULTS = {
 """The weight of each kind and target. After a power cut, a command can boot the machine; after a breakdown, none."""
 REACTIONS = {"none": 3, "wait": 2, "restore": 1}
 PROBES = {"pg_waldump": 5, "pg_controldata": 2, "pg_receivewal": 1, "pg_rewind": 1, "pgbackrest": 1, "df": 1}
-FAILURES = ('echo "${0##*/}: error: an unforeseen failure" >&2; exit 1', "exit 2", "kill -KILL $$")
+FAILURES = {'echo "${0##*/}: error: an unforeseen failure" >&2; exit 1': 2, "exit 1": 1, "kill -KILL $$": 1}
 
 
 @dataclass(frozen=True)
@@ -61,6 +61,7 @@ class History:
     repeats_command: bool = False
     names_node: bool = False
     uses_standalone: bool = False
+    repairs_late: bool = False
 
 
 def weigh_faults(earlier: Sequence[Fault]) -> dict[str, int]:
@@ -90,12 +91,14 @@ def draw_history(seed: int) -> History:
     faults: list[Fault] = []
     for _ in range(random.randint(2, 3)):
         kind, target = choose(weigh_faults(faults)).split()
-        faults.append(Fault(kind, target, choose(REACTIONS), toss(), toss(), toss()))
+        faults.append(Fault(kind, target, choose(REACTIONS), toss(0.4), toss(0.3), toss()))
     history = History(tuple(faults), repeats_command=toss(), names_node=toss(), uses_standalone=toss(0.3))
     if toss():
-        probe = FailingProbe(choose(PROBES), random.choice(FAILURES), random.randint(0, len(faults)))
-        return replace(history, probe=probe)
+        probe = FailingProbe(choose(PROBES), choose(FAILURES), random.randint(0, len(faults)))
+        return replace(history, probe=probe, repairs_late=toss())
     lines = random.randint(1, 14 if any(fault.kind == "mistake" for fault in faults) else 5)
     return replace(
-        history, interruption=Interruption(lines, random.randint(1, 8), choose({"SIGINT": 1, "SIGKILL": 1}))
+        history,
+        interruption=Interruption(lines, random.randint(1, 8), choose({"SIGINT": 1, "SIGKILL": 1})),
+        repairs_late=toss(0.2),
     )

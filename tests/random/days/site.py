@@ -25,6 +25,8 @@ site = "dc3"
 """
 CREATE_SLOT = """select from pg_create_logical_replication_slot('consumer', 'pgoutput', failover => true)
  where not exists (select from pg_replication_slots where slot_name = 'consumer')"""
+DROP_LOST_SLOT = """select pg_drop_replication_slot(slot_name) from pg_replication_slots
+ where slot_name = 'consumer' and invalidation_reason is not null"""
 CONSUME = "select pg_log_standby_snapshot(), pg_replication_slot_advance('consumer', pg_current_wal_flush_lsn())"
 
 
@@ -151,14 +153,14 @@ class Site(ABC):
             self.run(name, f"install -d -m 700 -o postgres -g postgres {TABLESPACE}; sync -f {TABLESPACE}")
         statements = [f"create tablespace space location '{TABLESPACE}'", "create table near (id int)"]
         statements += ["create table far (id int) tablespace space"]
-        # Each database adds 300 files to every copy.
-        statements += ["alter database template1 is_template false", "drop database template1"]
         assert self.ask(self.find_primary(), *statements) is not None
         self.create_slot()
         self.run_archive_keepers()
 
     def create_slot(self) -> None:
         primary = self.find_primary()
+        for node in NODES:
+            self.ask(node, DROP_LOST_SLOT)
         assert self.ask(primary, CREATE_SLOT) is not None
         query = "select 1 from pg_replication_slots where slot_name = 'consumer' and not temporary"
 

@@ -8,7 +8,7 @@ import math
 import os
 import time
 
-POLL_S, COUNTED_S = 0.5, 4.0
+POLL_S, COUNTED_S = 0.7, 6.0
 """A pause between two polls takes the first time, and counts as the second."""
 SHORTEST_S, TRANSITION_POLLS = 0.05, 200
 

@@ -28,7 +28,8 @@ from tests.random.plain.server import OF_COMMANDS, Server, ServerOff, send_signa
 from tests.random.plain.units import REJOIN, Answer, Units, run_in_background
 from tests.real.lab import CLUSTER, INSTANCE, NODES, VIPS, wait_for
 from tuchanka.machines.providers import registry
-from tuchanka.node.rejoin.files import STANDALONE
+from tuchanka.node.postgres.pg_ctl import start_command
+from tuchanka.node.rejoin.files import PAUSED, STANDALONE
 from tuchanka.topology import load
 from tuchanka.topology.types import Topology
 
@@ -37,7 +38,7 @@ TOPOLOGY = 'archive.directory = "/site/archive"\n' + PAIR
 REAL_UNITS = "pair-keeper@|archive-keeper|tuchanka-(replica|rescued|rejoin)"
 ECONOMISE = """
 sed -i 's/ sslmode=[^ ]* sslrootcert=[^ ]*pem//' postgresql.conf; rm -f /etc/tuchanka/replication-*.pem
-printf '%s\\n' ssl=off autovacuum=off wal_retrieve_retry_interval=8s >>postgresql.conf
+printf '%s\\n' ssl=off autovacuum=off wal_retrieve_retry_interval=20s >>postgresql.conf
 sed -i 's/peer$/trust/; s/scram-sha-256$/trust/' pg_hba.conf
 """
 """Logins, and standbys that poll the archive, would take most of a day's CPU time."""
@@ -53,9 +54,9 @@ ADDITIONS = {
     "main.py": """
 if sys.argv[0].endswith(("/rejoin", "/replica")):
     from tuchanka.node.plain_clock import hasten_clock
-    hasten_clock("/site/busy", *[60] * sys.argv[0].endswith("/rejoin"))""",
+    hasten_clock("/site/busy", *[40] * sys.argv[0].endswith("/rejoin"))""",
 }
-"""What is appended to the nodes' modules. The rejoin gives way to the administrator after a minute of waiting."""
+"""What is appended to the nodes' modules. The rejoin gives way to the administrator after 40 s of waiting."""
 
 
 def load_topology() -> Topology:
@@ -156,9 +157,8 @@ class PlainSite(Site):
         self.settle()
         primary = self.find_primary()
         working = {primary, *self.list_followers(primary)} if primary else set()
-        if primary and REPLICA not in working:
-            self.attempt(REPLICA, "systemctl", "start", "tuchanka-replica.target")
-        self.run_rejoin(*(node for node in self.list_running() if node not in working))
+        waiting = (node for node in self.list_running() if node not in working)
+        self.run_rejoin(*(node for node in waiting if not self.servers[node].locate(PAUSED).exists()))
 
     def run_rejoin(self, *nodes: str) -> None:
         for node in nodes:
@@ -299,6 +299,8 @@ class Template:
             subprocess.run(["cp", "-a", "--parents", "lab", "shared/archive", folder], cwd=self.folder, check=True)
             for name in NODES:
                 site.power_on(name)
+            # Pacemaker's probe finds this primary, which saves each day a promotion.
+            site.servers[site.instance.home].run(start_command(site.instance.paths), site.log, user="postgres")
             for node in NODES:
                 site.units[node].answer_systemctl(["start", "corosync-qdevice", "pacemaker"])
             site.settle()
