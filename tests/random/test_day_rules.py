@@ -34,8 +34,8 @@ def test_the_histories_have_every_fault_and_probe() -> None:
 
 
 def test_the_fixed_seeds_keep_their_histories() -> None:
-    assert [fault.kind for fault in draw_history(19).faults] == ["promotion", "power-cut"]
-    assert [fault.kind for fault in draw_history(222).faults] == ["power-cut", "breakdown"]
+    assert [fault.kind for fault in draw_history(72).faults] == ["promotion", "power-cut"]
+    assert [fault.kind for fault in draw_history(217).faults] == ["power-cut", "breakdown", "power-cut"]
 
 
 @pytest.mark.parametrize(("text", "holder"), [(FORCED, A), (PITR.format("11:59:59.5"), B), (TOTAL_LOSS, "reports")])

@@ -79,7 +79,7 @@ class Server:
     def spawn(self, argv: Sequence[str], output: IO[bytes], tag: int, user: str | None) -> subprocess.Popen[bytes]:
         command = make_command(self.folder, argv, tag, user)
         return subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=ENVIRONMENT, process_group=0
+            command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=ENVIRONMENT, start_new_session=True
         )
 
     def list_processes(self, tag: int) -> list[Path]:
