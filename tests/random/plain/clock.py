@@ -8,6 +8,8 @@ import math
 import os
 import time
 
+from tuchanka.node.postgres import long_work
+
 POLL_S, COUNTED_S = 0.7, 6.0
 """A pause between two polls takes the first time, and counts as the second."""
 SHORTEST_S, TRANSITION_POLLS = 0.05, 200
@@ -33,5 +35,6 @@ def hasten_clock(busy: str, lifetime_s: float = math.inf) -> None:
         skipped_s = max(skipped_s, target_s)
         return None
 
+    long_work.MEASURE_EVERY_S = 5 * COUNTED_S  # each measurement starts Python
     asyncio.BaseEventLoop.time = lambda _: read_clock()
     time.monotonic, asyncio.sleep = lambda: read_clock() + skipped_s, pause

@@ -182,7 +182,7 @@ class Pacemaker:
 
     def _monitor(self) -> None:
         self._monitor_at = time.monotonic() + self._interval_s
-        if self.vip:
+        if self.vip and self._interval_s < MONITOR_S / 2:
             self._wake_standbys()
         self._interval_s = min(2 * self._interval_s, MONITOR_S)
         for member in self.members.values():
