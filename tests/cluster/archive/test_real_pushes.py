@@ -240,3 +240,19 @@ def test_the_outcome_of_a_check_is_stored_in_the_archive(on_host: Archived):
     for outcome in (Outcome(1, problem="a file is damaged"), Outcome(2)):
         asyncio.run(store_outcome(on_host, STANZA, "verify", outcome))
         assert asyncio.run(read_outcomes(on_host, STANZA)) == {"verify": outcome}
+
+
+@pytest.mark.parametrize(("keys", "suffix"), [("", ".partial"), (ASYNCHRONOUS, ".partial"), ("", "")])
+def test_only_a_partial_segment_may_differ_from_the_archived_file(keys: str, suffix: str):
+    with archived(keys, on_host=True) as node:
+        first, second = node.write_files(2)
+        node.wait_for_archive()
+        wal = node.server.data / "pg_wal"
+        earlier, name = node.folder / f"{first}{suffix}", f"{first}{suffix}"
+        shutil.copyfile(wal / first, earlier)
+        asyncio.run(node.run(push_command(STANZA, str(earlier)), user="postgres"))
+        shutil.copyfile(wal / second, wal / name)
+        (wal / f"archive_status/{name}.ready").touch()
+        (later,) = node.write_files(1)
+        until(lambda: has_failed(node) or later in node.with_status("done"))
+        assert (later in node.with_status("done")) == bool(suffix)

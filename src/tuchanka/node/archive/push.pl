@@ -36,6 +36,7 @@ load('bounded');
 
 use constant { STOPPING => 200, SEGMENT_BYTES => 16 * 1024 * 1024, MOST_S => 3600, COUNT_S => 1, SYNC_BREAKERS => 3 };
 use constant { PERMIT_LOOKS => 60, PERMIT_LOOK_S => 0.05 };
+use constant DUPLICATE_ERROR => 45;    # pgBackRest's status if the archive has that name with other contents
 
 # Arguments: the marker, its complaint, and the push. The file system may also be unmounted during the push.
 use constant IN_DIRECTORY => <<'SCRIPT';
@@ -155,7 +156,9 @@ sub push_file {
         return waiting_bytes() > $limit && "had not ended after $settings{PUSH_TIMEOUT_S} s, and too much waits";
     };
     my ( $status, $why ) = Bounded::run( MOST_S, "$breaker.said", $ends, @command );
-    if ( defined $status && $status == 0 ) {
+
+    # Each promotion in one segment leaves a partial file of the same name. No recovery reads such a file.
+    if ( defined $status && ( $status == 0 || $status == DUPLICATE_ERROR && $file =~ /\.partial$/ ) ) {
         unlink $breaker, "$breaker.said";
         return 0;
     }
