@@ -211,6 +211,9 @@ async def _confirm_marks(cold: ColdPlan, pair: str, nodes: list[Node]) -> dict[s
 
 
 async def is_stack_active(node: Node, cluster: Cluster) -> bool:
-    """Say whether anything of the cluster stack may run on the node: only systemd's own "no" counts."""
+    """Say whether anything of the cluster stack runs on the node, or raise ``DeploymentError``."""
     done = await node.run(["systemctl", "is-active", "--quiet", *services(cluster)], check=False)
-    return done.status not in {3, 4}  # inactive, or no such unit
+    if done.status not in {0, 3, 4}:  # active, inactive, or no such unit
+        what = "systemd has not said whether the cluster runs"
+        raise DeploymentError(what, where=node.name, hint="repeat the command", code="state-unknown")
+    return done.status == 0
