@@ -32,7 +32,7 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
     with new_lab() as lab:
         lab.run("--topology", str(topology), "up", seconds=UP_S)
         for node in NODES:
-            lab.execute(node, "systemctl", "stop", f"archive-check-{INSTANCE}.timer")
+            lab.execute(node, "systemctl", "disable", "--now", f"archive-check-{INSTANCE}.timer")
         back_up(lab)
         yield lab
 

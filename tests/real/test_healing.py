@@ -177,10 +177,11 @@ def test_the_primary_serves_when_its_standby_shuts_down_without_the_witness(pair
     pair.run("power-off", "witness")
     wait_for(lambda: ",NV," in pair.execute(primary, "corosync-quorumtool", "-l", status=None), "the vote", every=1)
     # The primary's keeper notices the shutdown only when the standby's Pacemaker has ended.
-    pair.execute(primary, "systemctl", "stop", f"pair-keeper@{INSTANCE}")
+    pair.execute(primary, "systemctl", "mask", "--now", f"pair-keeper@{INSTANCE}")
     pair.execute(node, "systemd-run", "--on-active=1", "--timer-property=AccuracySec=1ms", "systemctl", "poweroff")
     controllers = "corosync-cpgtool -d , | grep -c ^crmd"
     pair.execute(primary, "sh", "-c", f"until [ $({controllers}) -lt 2 ]; do sleep 0.1; done; sleep 1")
+    pair.execute(primary, "systemctl", "unmask", f"pair-keeper@{INSTANCE}")
     pair.execute(primary, "systemctl", "start", f"pair-keeper@{INSTANCE}")
     wait_for(lambda: node not in pair.execute(primary, "corosync-quorumtool", "-l", status=None), "the end", every=1)
     pair.sql(primary, "select pg_sleep(10); create table without_witness (); drop table without_witness")

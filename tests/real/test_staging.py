@@ -104,7 +104,7 @@ def fail_and_refresh(bed: Bed) -> None:
     # The refresh must not depend on the keeper, which would archive the former primary's last segment.
     timer = "archive-keeper-shop.timer"
     standby = next(node for node, role in roles(bed).items() if role != "primary")
-    with bed.meanwhile(standby, f"systemctl stop {timer}", f"systemctl start {timer}"):
+    with bed.meanwhile(standby, f"systemctl disable --now {timer}", f"systemctl enable --now {timer}"):
         bed.tuchanka("switchover", "shop", "--to", standby)
         bed.tuchanka(*REFRESH, "--at", in_production(bed, "insert into orders values (3)", "select now()"))
     assert run_as_postgres(bed, HOST, ORDERS, "show work_mem").split() == ["1,2,3", "5MB"]

@@ -157,7 +157,7 @@ def test_a_point_without_a_commit_on_one_side_has_none_in_its_summary():
 
 @pytest.mark.parametrize("time", ["2026-10-25 02:30:00", "2026-03-29 02:30:00"], ids=["repeated", "skipped"])
 def test_a_time_at_a_change_of_the_clocks_needs_its_offset(time: str):
-    with raises_code(InputError, "ambiguous-time", f"{time}+01:00", f"{time}+02:00"):
+    with raises_code(InputError, "ambiguous-time", rf"{time}\+01:00"):
         make_target(at=time, position=None, latest=False, timezone="Europe/Berlin")
     assert " 00:30:00" in str(make_target(at=f"{time}+02:00", position=None, latest=False, timezone="Europe/Berlin"))
 

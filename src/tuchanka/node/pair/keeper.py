@@ -261,7 +261,10 @@ def main() -> int:
     os.umask(0o022)
     try:
         settings = read_settings(Path(find_settings_file(arguments.instance)).read_text(encoding="utf-8"))
-        copy = LocalCopy(settings.data, PairFiles(settings.instance), has_failover_slots=settings.failover_slots)
+        # An inspection may ask about the data that a recovery has set aside. Older keepers would reject an argument.
+        old = f"{settings.data}.old"
+        data = old if arguments.verb == "show" and os.environ.get("INSPECTED_DATA") == old else settings.data
+        copy = LocalCopy(data, PairFiles(settings.instance), has_failover_slots=settings.failover_slots)
         if arguments.verb == "restart":
             restart_keeper(settings, copy, Corosync(f"restart-{settings.instance}"))
         elif arguments.verb:

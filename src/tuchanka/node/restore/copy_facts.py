@@ -68,7 +68,7 @@ def render_script(paths: InstancePaths) -> str:
         "rewinding": f"[ ! -e {paths.rewinding} ] || echo yes",
         "backup": f"[ ! -e {paths.data}/backup_label ] || echo yes",
         "stray": f"[ ! -e {paths.stray} ] || echo yes",
-        "pair": f"if [ -e {find_settings_file(paths.instance)} ]; then {show_marks}; fi",
+        "pair": f"if [ -e {find_settings_file(paths.instance)} ]; then INSPECTED_DATA={paths.data} {show_marks}; fi",
     }
     return (
         "cd /\n"
