@@ -6,9 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import UP_S
+from tests.real.lab import UP_S, machine
 from tests.real.pairs import PATRONI, RECOMMENDED, start_pair
-from tuchanka.machines.providers.nspawn.machine import ask_supervisor
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
@@ -39,7 +38,7 @@ def test_a_slow_standby_takes_over_and_a_lost_node_is_not_waited_for(
         lab.run("plan", seconds=UP_S)
         lab.execute(new, "rm", "/usr/local/bin/timeout", "/usr/local/bin/true")
 
-        asyncio.run(ask_supervisor(lab.paths.machine(old), "freeze", watchdog_runs=False))
+        asyncio.run(machine(lab, old).stall())
         frozen = lab.run("status", status=1)
         lab.run("power-off", old)
         off = lab.run("status", status=1)
