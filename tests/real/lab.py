@@ -1,5 +1,6 @@
 """A lab of real machines, driven through the command line as a user would."""
 
+import asyncio
 import contextlib
 import json
 import re
@@ -26,6 +27,7 @@ from tuchanka.cluster.deployment.folder import DEFAULT_ROOT, lock_file
 from tuchanka.machines.base import Machine
 from tuchanka.machines.providers.images import BUILD_S
 from tuchanka.machines.providers.machine import plain
+from tuchanka.machines.providers.nspawn.machine import ask_supervisor
 from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.machines.providers.registry import make
 from tuchanka.topology.load import load
@@ -243,6 +245,10 @@ class RealLab:
     @property
     def standby(self) -> str:
         return self.in_role("standby")
+
+    def freeze(self, node: str) -> None:
+        """Freeze a machine together with its watchdog."""
+        asyncio.run(ask_supervisor(self.paths.machine(node), "freeze", watchdog_runs=False))
 
     def supervisor_said(self, node: str) -> list[str]:
         """Return what the machine's supervisor has recorded, one word or two for each event."""

@@ -1,12 +1,11 @@
 """Commands wait for a slow node of a running cluster, and not for a node that is frozen or off."""
 
-import asyncio
 from pathlib import Path
 
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import UP_S, machine
+from tests.real.lab import UP_S
 from tests.real.pairs import PATRONI, RECOMMENDED, start_pair
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
@@ -38,7 +37,7 @@ def test_a_slow_standby_takes_over_and_a_lost_node_is_not_waited_for(
         lab.run("plan", seconds=UP_S)
         lab.execute(new, "rm", "/usr/local/bin/timeout", "/usr/local/bin/true")
 
-        asyncio.run(machine(lab, old).stall())
+        lab.freeze(old)
         frozen = lab.run("status", status=1)
         lab.run("power-off", old)
         off = lab.run("status", status=1)
