@@ -37,6 +37,10 @@ def as_postgres(lab: RealLab, node: str, script: str) -> str:
     return lab.execute(node, "runuser", "-u", "postgres", "--", "sh", "-ec", f"cd /; {script}", seconds=UP_S)
 
 
+def is_primary(lab: RealLab, node: str) -> bool:
+    return as_postgres(lab, node, "psql -XAtc 'select pg_is_in_recovery()' || :") == "f"
+
+
 def list_archived(lab: RealLab) -> set[int]:
     names = lab.execute("witness", "find", "/var/lib/postgresql/archive", "-name", "0*.history")
     return {int(number, 16) for number in re.findall(r"(\w{8})\.history", names)}
@@ -65,7 +69,7 @@ def assert_rows(lab: RealLab, rows: str) -> None:
     waiting = "select count(*) from pg_ls_archive_statusdir() where name like '%.ready'"
     wait_for(lambda: lab.sql(primary, waiting) == "0", "the archiving", every=2)
     lab.execute(primary, "systemctl", "start", f"archive-keeper-{INSTANCE}.service", seconds=UP_S)
-    shown = lab.run("archive", "restore", INSTANCE, "--latest", "--dry-run").stdout
+    shown = lab.run("archive", "restore", INSTANCE, "--latest", "--dry-run").stderr
     assert f"on timeline {lab.sql(primary, TIMELINE)} at" in " ".join(shown.split())
 
 
@@ -75,7 +79,7 @@ def fail_over(lab: RealLab, primary: str, standby: str) -> None:
     commit = "runuser -u postgres -- psql -c 'set synchronous_commit = local; insert into t values (-1)'"
     lab.execute(primary, "sh", "-ec", f"nft '{cut}'; {commit}")
     lab.run("power-off", primary)
-    wait_for(lambda: lab.sql(standby, "select pg_is_in_recovery()") == "f", "the failover", every=2)
+    wait_for(lambda: is_primary(lab, standby), "the failover", every=2)
 
 
 def black_out(lab: RealLab) -> None:
@@ -115,6 +119,7 @@ class OnEitherStack:
         promote = "runuser -u postgres -- psql -c 'select pg_promote()'"
         pair.execute(standby, "sh", "-c", f"{promote}; systemctl start archive-keeper-{INSTANCE}.service; true")
         write(pair, primary, 2)
+        wait_for(lambda: not is_primary(pair, standby), "the end of the second primary", every=2)
         pair.run("restore", standby, "--force", "--yes", seconds=UP_S)
         assert list_archived(pair) == before
         assert_rows(pair, "1 2")
@@ -164,7 +169,7 @@ class TestPacemaker(OnEitherStack):
         number = as_postgres(pair, standby, f"{start}; {commit}; {PG_CTL} -D {CONFIG} stop")
         write(pair, primary, 2)
         pair.execute(primary, "crm_resource", "--restart", "--resource", f"{INSTANCE}-clone", seconds=UP_S)
-        wait_for(lambda: pair.sql(primary, "select pg_is_in_recovery()") == "f", "the promotion", every=2)
+        wait_for(lambda: is_primary(pair, primary), "the promotion", every=2)
         assert pair.sql(primary, TIMELINE) == number
         pair.refuse("restore", standby, "--yes", code="only-copy")
         pair.run("restore", standby, "--force", "--yes", seconds=UP_S)
