@@ -10,8 +10,12 @@ from tuchanka.node.archive.paths import PUSH
 
 
 async def explain_missing_permit(machine: Runner, instance: str, data: str) -> str:
-    """Say why the data may not be archived; empty if it may. A node of tuchanka 0.3.0 knows no permit."""
-    done = await machine.run([PUSH, instance, "--permit", data], user="postgres", check=False)
+    """Say why the data may not be archived; empty if it may.
+
+    There are no permits on a machine without pgbackrest-push, or with that program of tuchanka 0.3.0.
+    """
+    argv = ["sh", "-c", '[ ! -e "$0" ] || exec "$0" "$@"', PUSH, instance, "--permit", data]
+    done = await machine.run(argv, user="postgres", check=False)
     if done.status and not done.stderr.startswith("usage:"):
         raise CommandFailed(machine.name, "pgbackrest-push --permit", done.status, done.stderr)
     return done.stdout.strip()
