@@ -152,8 +152,9 @@ class TestPacemaker(OnEitherStack):
         lose = f"systemctl stop pacemaker; cp -a /{DATA} /{DATA}-lost; rm -r /{DATA}; sync -f /{DATA}-lost"
         pair.execute(successor, "sh", "-ec", lose)
         pair.run("power-off", successor)
-        steps = json.loads(pair.run("--json", "restore", CLUSTER, "--force", "--yes", seconds=UP_S).stdout)
+        steps = json.loads(pair.run("--json", "restore", CLUSTER, "--force", "--dry-run", seconds=UP_S).stdout)
         assert f"the archive has the later timeline {lost}" in str(steps)
+        pair.run("restore", CLUSTER, "--force", "--yes", seconds=UP_S)
         assert int(pair.sql(primary, TIMELINE)) > lost
         back = f"systemctl stop pacemaker; rm -r /{DATA}; mv /{DATA}-lost /{DATA}"
         pair.execute(successor, "sh", "-ec", back)
@@ -166,11 +167,11 @@ class TestPacemaker(OnEitherStack):
         pair.execute(standby, "systemctl", "stop", "pacemaker")
         start = f"{PG_CTL} -D {CONFIG} -l /tmp/by-hand -o '-c primary_conninfo=' start; {PG_CTL} -D {CONFIG} promote"
         commit = f"psql -qAt -c 'set synchronous_commit = local; truncate t' -c \"{TIMELINE}\""
-        number = as_postgres(pair, standby, f"{start}; {commit}; {PG_CTL} -D {CONFIG} stop")
+        said = as_postgres(pair, standby, f"{start}; {commit}; {PG_CTL} -D {CONFIG} stop")
         write(pair, primary, 2)
         pair.execute(primary, "crm_resource", "--restart", "--resource", f"{INSTANCE}-clone", seconds=UP_S)
         wait_for(lambda: is_primary(pair, primary), "the promotion", every=2)
-        assert pair.sql(primary, TIMELINE) == number
+        assert pair.sql(primary, TIMELINE) in said.splitlines()
         pair.refuse("restore", standby, "--yes", code="only-copy")
         pair.run("restore", standby, "--force", "--yes", seconds=UP_S)
         assert_rows(pair, "1 2")
