@@ -89,6 +89,7 @@ def black_out(lab: RealLab) -> None:
 
 class OnEitherStack:
     topology: str
+    force: tuple[str, ...] = ()
 
     @pytest.fixture(scope="class")
     @classmethod
@@ -120,7 +121,7 @@ class OnEitherStack:
         pair.execute(standby, "sh", "-c", f"{promote}; systemctl start archive-keeper-{INSTANCE}.service; true")
         write(pair, primary, 2)
         wait_for(lambda: not is_primary(pair, standby), "the end of the second primary", every=2)
-        pair.run("restore", standby, "--force", "--yes", seconds=UP_S)
+        pair.run("restore", standby, *self.force, "--yes", seconds=UP_S)
         assert list_archived(pair) == before
         assert_rows(pair, "1 2")
 
@@ -141,7 +142,7 @@ class TestPatroni(OnEitherStack):
 
 
 class TestPacemaker(OnEitherStack):
-    topology = RECOMMENDED
+    topology, force = RECOMMENDED, ("--force",)
 
     def test_the_old_primary_is_forced_and_its_successor_keeps_its_commits(self, pair: RealLab) -> None:
         primary, successor = begin(pair)
