@@ -29,6 +29,7 @@ def test_the_advice_brings_back_every_commit(watched: Watched, tmp_path: Path) -
         lab.run("power-on", primary)
         lab.run("restore", primary, "--standalone", "--yes", seconds=UP_S)
         assert lab.sql(primary, "select count(*) from kept") == "31000"
+        lab.sql(primary, "alter system reset archive_timeout")
         lab.run("restore", CLUSTER, "--force", "--yes", seconds=UP_S)  # both copies have been sole
         assert wait_for_redundancy(lab) == primary
         assert [lab.sql(node, "select count(*) from kept") for node in (primary, standby)] == ["31000"] * 2

@@ -1,4 +1,4 @@
-"""The archive's record of which timelines the cluster has chosen; see docs/internals/timelines.md.
+"""The archive's record of which timelines the cluster has chosen.
 
 A function that reads the archive raises ``Unavailable`` if that fails.
 """
