@@ -10,7 +10,7 @@ actions:
 tests:
   expired   all that lack a current pass
   next      the most urgent of those, for about 15 minutes or for --minutes
-  commit    the same for CI: in one lane, without virtual machines, and stopped after 35 minutes
+  commit    the same for CI: in one lane, without virtual machines, and stopped after 35 minutes or at --until
   core, guarantees, vms, all, a shard's number, or paths and ids as for pytest
 """
 
@@ -49,15 +49,16 @@ SHARED_LABS = {("lab", "session"), ("pair", "package")}
 
 
 def describe_item(item: pytest.Function, position: int) -> Case:
-    """Find the fixtures that a test shares. Those of its module make it build on the module's earlier tests."""
+    """Find the fixtures that a test shares. Those of its module or class make it build on the earlier tests."""
     fixtures = [definitions[-1] for _, definitions in sorted(item._fixtureinfo.name2fixturedefs.items())]
     indices = item.callspec.indices if hasattr(item, "callspec") else {}
     is_long, is_alone = (item.get_closest_marker(name) is not None for name in ("long", "alone"))
-    in_module = [fixture.argname for fixture in fixtures if fixture.scope == "module"]
+    in_module = [fixture.argname for fixture in fixtures if fixture.scope in {"module", "class"}]
     labs = [fixture.argname for fixture in fixtures if (fixture.argname, fixture.scope) in SHARED_LABS]
     if not in_module:
         return Case(item.nodeid, " ".join(labs), is_long, is_alone=is_alone, position=position)
-    setup = f"{item.path} {[indices[name] for name in in_module if name in indices]}"
+    owner = item.cls if any(fixture.scope == "class" for fixture in fixtures) else ""
+    setup = f"{item.path}{owner} {[indices[name] for name in in_module if name in indices]}"
     builds_on_earlier = not shards.find_pattern(item.nodeid, SETTINGS["independent"])
     return Case(item.nodeid, setup, is_long, builds_on_earlier, is_alone=is_alone, position=position)
 
@@ -121,7 +122,7 @@ def run_in_tree(tree: Path, arguments: argparse.Namespace) -> int:
     for number in SIGNALS:
         signal.signal(number, lambda *_: signalled.set())
     default_s = CI_STOP_S if arguments.tests == ["commit"] else math.inf
-    deadline = time.monotonic() + (arguments.minutes * 60 or default_s)
+    deadline = time.monotonic() + min(arguments.minutes * 60 or default_s, arguments.until - time.time())
 
     def is_interrupted() -> bool:
         return signalled.is_set() or bool(select.select([sys.stdin], [], [], 0)[0])
@@ -185,6 +186,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("action", choices=["status", "table", "numbers", "list", "run", "clean"])
     parser.add_argument("tests", nargs="*", default=["commit"])
     parser.add_argument("--minutes", type=float, default=0, help="stop after this time")
+    parser.add_argument("--until", type=float, default=math.inf, help="stop at this time, in seconds since 1970")
     parser.add_argument("--lanes", type=int, help=f"the number of pytest processes at once (default: {LANES})")
     parser.add_argument("--commit", help="run this commit (default: HEAD with the uncommitted changes)")
     parser.add_argument("--checkout", type=Path, help=argparse.SUPPRESS)

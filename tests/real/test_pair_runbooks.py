@@ -156,3 +156,18 @@ def test_all_data_is_recovered_from_the_archive(bed: Bed) -> None:
     run(bed, restore)
     wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=1)
     assert read_rows(bed, "pg1") == read_rows(bed, "pg2") == {"both"}
+
+
+def test_one_node_is_recovered_from_the_archive_while_the_home_node_is_lost(bed: Bed) -> None:
+    restore = read_commands("archive.md", "Recover after the loss of all nodes")[0]
+    as_lab(bed).sql("pg1", "select pg_switch_wal()")
+    wait_until_whole(bed)
+    lose_the_sole_copy(bed)
+    bed.on("pg2", "systemctl stop tuchanka-rejoin; rm -r /var/lib/postgresql/17/shop")
+    assert "--from-archive" in refuse(bed, ["restore", "prod"], "no-usable-data")
+    assert "cannot be reached" in refuse(bed, restore, "newer-than-archive")
+    assert "runs without pg1" in run(bed, [*restore, "--force"])
+    as_lab(bed).sql("pg2", "delete from kept where place = 'pg1'; insert into kept values ('pg2')")
+    power_on(bed, "pg1")
+    run(bed, ["restore", "pg1", "--force"])
+    assert read_rows(bed, "pg1") == read_rows(bed, "pg2") == {"both", "pg2"}

@@ -133,7 +133,7 @@ def restore_target(
         with call.frontend.show_progress() as progress:
             steps = run(restore.restore_copies(deployment, plan, progress))
         if is_cluster:
-            report_absent_nodes(call, cluster, plan.cold)
+            report_absent_nodes(call, cluster, plan.cold.away if plan.cold else ())
         return RestoreResult(steps, stack_of(cluster).plans_restores and plan.cold is None)
 
 
@@ -182,7 +182,8 @@ def _restore_from_archive(
     if not dry_run:
         others = ", ".join(dict.fromkeys(source.path for source in plan.sources.values()))
         whose = f"the archive {others}" if others else "its archive"
-        call.frontend.confirm(f"restore {request.cluster.name} from {whose}; this discards {plan.discards}")
+        off = f". {' and '.join(plan.away)} must be off, or there are two primaries" if plan.away else ""
+        call.frontend.confirm(f"restore {request.cluster.name} from {whose}; this discards {plan.discards}{off}")
         with call.frontend.show_progress() as progress:
             results = run(archive.recover_from_archive(deployment, plan, progress))
         for name, result in results.items():
@@ -190,6 +191,7 @@ def _restore_from_archive(
         for name in plan.sources:
             own = locate_own_archive(deployment, name)
             call.frontend.inform(f"{name}: the new archive is {own}; 'tuchanka archive status' shows its backups")
+        report_absent_nodes(call, request.cluster, plan.away)
     return RestoreResult(tuple(plan.steps))
 
 
@@ -203,10 +205,9 @@ def confirm_cold_start(call: Call, deployment: Deployment, cluster: Cluster, col
         run(marks.mark_forced_start(deployment, cluster, cold.away))
 
 
-def report_absent_nodes(call: Call, cluster: Cluster, cold: ColdStart | None) -> None:
-    """Report the nodes that were unreachable during a cold start."""
-    if cold is not None and cold.away:
-        absent = ", ".join(cold.away)
+def report_absent_nodes(call: Call, cluster: Cluster, away: Sequence[str]) -> None:
+    """Report the nodes that were unreachable when the cluster was started."""
+    if absent := ", ".join(away):
         call.frontend.inform(
             f"{cluster.name} runs without {absent}: run 'tuchanka restore' when the node is reachable again"
         )

@@ -23,7 +23,7 @@ is_device_wanted() {
         [ -e "$mark" ] || continue
         timeout 5 corosync-quorumtool -s | grep '^Flags:' | grep -qv Qdevice || return 1
     done
-    keys=$(timeout 5 corosync-cmapctl quorum.) || return 0
+    keys=$(timeout 5 corosync-cmapctl quorum. 2>/dev/null) || return 0
     echo "$keys" | grep -q '^quorum\.device\.model '
 }
 

@@ -104,6 +104,15 @@ def test_a_permit_covers_no_later_timeline(bench: Bench, permit: str, status: in
     assert (bench.push(), len(bench.calls)) == (status, 1 - status)
 
 
+@pytest.mark.parametrize(("permit", "status"), [("1\n", 0), ("0\n", 1)])
+def test_patroni_needs_the_permit_for_its_pushes_before_a_rewind(bench: Bench, permit: str, status: int):
+    bench.settings(CHOSEN_ONLY="yes")
+    (bench.data / "tuchanka.archive-permit").write_text(permit)
+    (segment := bench.data / "pg_wal" / NAME).touch()
+    bench.data = Path("/")
+    assert (bench.call("push", str(segment)), len(bench.calls)) == (status, 1 - status)
+
+
 def test_an_unverified_recovery_archives_nothing_under_any_stack(bench: Bench):
     bench.data.with_suffix(".rewinding").touch()
     assert (bench.push(), bench.calls) == (1, [])

@@ -66,6 +66,8 @@ def owned() -> Iterator[Owned]:
         try:
             replica.start()
             until(lambda: primary.sql("select 1 from pg_stat_replication where replay_lsn is not null"), "streaming")
+            primary.sql("checkpoint")
+            until(lambda: read_as_debians(replica).is_streaming, "the first message of the primary")
             yield Owned(primary, read_as_debians(primary), read_as_debians(replica))
         finally:
             replica.stop()

@@ -15,11 +15,11 @@ from tests import clock
 from tests.stacks.pacemaker.views import CLUSTER, A, B
 from tuchanka.api import operating
 from tuchanka.base.errors import MachineError
+from tuchanka.cluster.deployment.power import switch_on
 from tuchanka.machines.base import make_ready
 from tuchanka.machines.servers import LOGIN_S, Server, without_login_retries
 from tuchanka.machines.ssh import Destination, SshNode
 from tuchanka.manage.operations import restore
-from tuchanka.stacks.pacemaker.operate.control import switch_on
 
 
 class FakeServer(Server):

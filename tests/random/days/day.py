@@ -257,16 +257,15 @@ class Day:
         site, error = self.site, ""
         typed: list[Words] = []
         is_done = self.check if site.away else site.is_synchronous
-        is_possible = not (self.hindrances or (site.away and {*NODES} <= site.away | self.emptied))
         while not wait_briefly(is_done, 6 if typed and not error else 1):
             words = choose_command(typed, error, self._choose_first_command(typed))
-            if not is_possible and (words is None or words in typed):
+            if self.hindrances and (words is None or words in typed):
                 return
             if words is None:
                 state = "the pair is not synchronous" if self.check() else "nothing serves"
                 raise Wrong(f"{state} after all advice was followed: {error}")
-            typed.append(words)
-            error = self.type_command(words).error
+            outcome = self.type_command(words)
+            typed, error = [] if outcome.is_interrupted else [*typed, words], outcome.error
 
     def _choose_first_command(self, typed: list[Words]) -> Words:
         """Return what the runbooks say."""
@@ -289,8 +288,8 @@ class Day:
         while not wait_briefly(lambda: site.ask(REPLICA, ROWS) == rows, 1 if error else 6, 1):
             if not (words := choose_command(typed, error, ("restore", REPLICA))):
                 raise Wrong(f"the replica does not follow after all advice was followed: {error}")
-            typed.append(words)
-            error = self.type_command(words).error
+            outcome = self.type_command(words)
+            typed, error = [] if outcome.is_interrupted else [*typed, words], outcome.error
         (standby,) = {*NODES} - {self.primary}
         if not (self.check() and wait_briefly(lambda: site.ask(standby, ROWS) == rows, POLLS)):
             raise Wrong("the standby does not have the primary's rows")

@@ -47,15 +47,19 @@ def play_seed(place: Template | LabSite, seed: int) -> Result:
 
 
 def search_plain_servers(seeds: Sequence[int], jobs: int) -> Iterator[Result]:
-    """Play so many days at a time; a day waits for most of its time."""
     with build_template() as template:
-        load_program()
-        pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("fork"))
-        try:
-            for future in as_completed([pool.submit(play_seed, template, seed) for seed in seeds]):
-                yield future.result()
-        finally:
-            pool.shutdown(cancel_futures=True)
+        yield from play_seeds(template, seeds, jobs)
+
+
+def play_seeds(template: Template, seeds: Sequence[int], jobs: int) -> Iterator[Result]:
+    """Play so many days at a time; a day waits for most of its time."""
+    load_program()
+    pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("fork"))
+    try:
+        for future in as_completed([pool.submit(play_seed, template, seed) for seed in seeds]):
+            yield future.result()
+    finally:
+        pool.shutdown(cancel_futures=True)
 
 
 def search_lab(seeds: Sequence[int]) -> Iterator[Result]:

@@ -33,7 +33,7 @@ from tuchanka.node.rejoin.files import PAUSED, STANDALONE
 from tuchanka.topology import load
 from tuchanka.topology.types import Topology
 
-HERE, MEMORY = Path(__file__).parent, Path("/dev/shm/tuchanka-plain")  # noqa: S108 - only root's
+HERE, MEMORY, PREFIX = Path(__file__).parent, Path("/dev/shm"), "tuchanka-plain-"  # noqa: S108 - for mkdtemp
 TOPOLOGY = 'archive.directory = "/site/archive"\n' + PAIR
 REAL_UNITS = "pair-keeper@|archive-keeper|tuchanka-(replica|rescued|rejoin)"
 ECONOMISE = """
@@ -42,6 +42,8 @@ printf '%s\\n' ssl=off autovacuum=off wal_retrieve_retry_interval=20s >>postgres
 sed -i 's/peer$/trust/; s/scram-sha-256$/trust/' pg_hba.conf
 """
 """Logins, and standbys that poll the archive, would take most of a day's CPU time."""
+INITDB = '#!/bin/sh\ncase $2 in */trial-*) exit 1 ;; esac\nexec "$0.real" "$@" --wal-segsize=1\n'
+"""No day damages the configuration, so a restore can do without its trial server."""
 TOOLS = (
     *("systemctl", "systemd-run", "journalctl", "crm_mon", "crm_attribute", "crm_node", "crm_resource", "cibadmin"),
     *("attrd_updater", "corosync-quorumtool", "corosync-cmapctl", "corosync-cpgtool", "corosync-qdevice-tool"),
@@ -312,11 +314,10 @@ class Template:
 @contextmanager
 def build_template() -> Iterator[Template]:
     """Run ``tuchanka up`` on plain servers. What killed runs have left in memory is removed."""
-    for left in MEMORY.glob("*"):
-        if not Path("/proc", left.name.partition("-")[0]).exists():
+    for left in MEMORY.glob(f"{PREFIX}*"):
+        if not Path("/proc", left.name.removeprefix(PREFIX).partition("-")[0]).exists():
             shutil.rmtree(left, ignore_errors=True)
-    MEMORY.mkdir(mode=0o700, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix=f"{os.getpid()}-", dir=MEMORY) as parent:
+    with tempfile.TemporaryDirectory(prefix=f"{PREFIX}{os.getpid()}-", dir=MEMORY) as parent:
         (folder := Path(parent, "template")).mkdir()
         provider = registry.make(folder, load_topology(), watchdog_s=1.0)
         asyncio.run(provider.make_image(lambda _: None))
@@ -369,7 +370,7 @@ def _add_stand_ins(server: Server, image: Path, programs: str) -> None:
         (disk / path).symlink_to(target)
     shutil.copy(f"{image}{programs}/initdb", f"{disk}{programs}/initdb.real")
     scripts = {f"/usr/local/bin/{name}": (HERE / "tool.pl").read_text() for name in TOOLS}
-    scripts[f"{programs}/initdb"] = '#!/bin/sh\nexec "$0.real" "$@" --wal-segsize=1\n'
+    scripts[f"{programs}/initdb"] = INITDB
     for path, text in scripts.items():
         (disk / path[1:]).write_text(text)
         (disk / path[1:]).chmod(0o755)

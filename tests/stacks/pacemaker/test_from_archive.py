@@ -21,15 +21,21 @@ PAIR = TOPOLOGY.cluster("tuchanka2")
 
 
 @pytest.mark.parametrize(
-    ("discards", "alone", "expected"),
+    ("has_old_data", "alone", "away", "expected"),
     [
-        ("", True, ["off", "off", "fill", "aside", "plan", "start", "restore", "healthy"]),
-        ("the data on tuchanka2b", True, ["stop", "fill", "aside", "plan", "start", "restore", "healthy"]),
-        ("everything after noon", False, ["stop", "fill", "plan", "start", "restore", "healthy"]),
+        (False, True, ("tuchanka2b",), ["off", "fill", "aside", "plan", "start", "restore"]),
+        (False, True, (), ["off", "off", "fill", "aside", "plan", "start", "restore", "healthy"]),
+        (True, True, (), ["stop", "fill", "aside", "plan", "start", "restore", "healthy"]),
+        (True, False, (), ["stop", "fill", "plan", "start", "restore", "healthy"]),
     ],
 )
 def test_a_copy_is_filled_while_nothing_runs(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, discards: str, alone: bool, expected: list[str]
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    has_old_data: bool,
+    alone: bool,
+    away: tuple[str, ...],
+    expected: list[str],
 ) -> None:
     done: list[str] = []
 
@@ -43,13 +49,15 @@ def test_a_copy_is_filled_while_nothing_runs(
         note("copying")
         done.append("fill")
 
-    monkeypatch.setattr(from_archive, "control", SimpleNamespace(stop=does("stop"), wait_healthy=does("healthy")))
+    monkeypatch.setattr(
+        from_archive, "control", SimpleNamespace(stop_nodes=does("stop"), wait_healthy=does("healthy"))
+    )
     starts = SimpleNamespace(start_from_nothing=does("start"), restore_all=does("restore"))
     monkeypatch.setattr(from_archive, "bring_up", starts)
     monkeypatch.setattr(from_archive, "cold_start", SimpleNamespace(plan=does("plan")))
     monkeypatch.setattr(from_archive, "put_others_aside", does("aside"))
     provider = FakeProvider(before=lambda step: done.append("off") if step.verb == "power_off" else None)
     lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
-    refill = Refill("krogan2", "tuchanka2a", "the end", fill, alone=alone, discards=discards)
+    refill = Refill("krogan2", "tuchanka2a", "the end", fill, alone=alone, has_old_data=has_old_data, away=away)
     asyncio.run(from_archive.start_from(lab, PAIR, [refill], Silent()))
     assert done == expected

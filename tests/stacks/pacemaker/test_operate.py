@@ -10,7 +10,8 @@ from tests.fake_machines import FakeProvider, Step
 from tests.stacks.pacemaker.views import CLUSTER
 from tuchanka.base.errors import CommandFailed, MachineError
 from tuchanka.base.runner import Completed
-from tuchanka.stacks.pacemaker.operate.control import stop_node, switch_on
+from tuchanka.cluster.deployment.power import switch_on
+from tuchanka.stacks.pacemaker.operate.control import stop_node
 
 REFUSED = CommandFailed("tuchanka2a", "systemctl stop pacemaker", 1, "Connection reset by peer")
 

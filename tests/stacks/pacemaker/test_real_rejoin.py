@@ -112,6 +112,15 @@ def test_a_former_primary_is_rewound_to_a_read_only_primary(copies: Copies):
     assert not copies.old.sql("select 1 from orders")
 
 
+def test_a_copy_is_compared_with_a_primary_that_lacks_its_history(copies: Copies):
+    copies.promote()
+    copies.new.stop()
+    subprocess.run(["cp", "-aT", copies.new.data, copies.old.data], check=True)
+    copies.promote()
+    (copies.new.data / "pg_wal/00000002.history").unlink()  # as after a base backup
+    check(copies.inspect(), force=False)
+
+
 def test_another_history_of_the_timeline_never_passes_for_the_primarys(copies: Copies):
     copies.new.start()
     copies.new.sql("create table other as select generate_series(1, 10000)")

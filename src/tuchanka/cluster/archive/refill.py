@@ -3,10 +3,10 @@
 What happens around that is the stack's: ``Stack.start_from_archive``.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from tuchanka.base.errors import DeploymentError, InputError, RestoreRefused, TuchankaError
+from tuchanka.base.errors import DeploymentError, InputError, MachineError, RestoreRefused, TuchankaError
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
@@ -18,7 +18,7 @@ from tuchanka.cluster.contract.stack import observe_for_decision, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.state import ClusterState, InstanceState
-from tuchanka.machines.base import Node, make_ready
+from tuchanka.machines.base import Node
 from tuchanka.node.archive.owner import ArchiveReader, StoredArchive
 from tuchanka.node.archive.paths import FETCH
 from tuchanka.node.archive.pgbackrest import CHOICE
@@ -48,6 +48,8 @@ CONTROL = """
 bytes=$(stat -c %s "$3/global/pg_control") || exit
 [ "$bytes" -lt 512 ] || LC_ALL=C "$2/pg_controldata" -D "$3"
 """
+NO_RESPONSE = 2
+"""The exit status of pg_isready."""
 USABLE = BEGUN + ' || test -z "$(ls -A "$1" 2>/dev/null)"'
 # What is free there, and what the data has that is changed.
 ROOM = """
@@ -71,17 +73,18 @@ async def plan_total_loss(
     progress: Progress,
     *,
     force: bool,
-    sources: Mapping[str, StoredArchive] | None = None,
+    sources: Mapping[str, StoredArchive],
+    away: Sequence[str],
 ) -> tuple[PlannedRefill, ...]:
-    """Switch the machines on, and return a copy to fill for each instance that has none left.
+    """Return a copy to fill for each instance that has none left, on a node that is not ``away``.
 
     Raises:
-        RestoreRefused: a copy is left, which may have more than the archive; ``force`` gives it up.
+        RestoreRefused: a copy is left or away, which may have more than the archive; ``force`` gives it up.
         DeploymentError: an instance has nothing in the archive either, or the store doesn't answer.
     """
-    await together(*map(make_ready, deployment.machines_of((cluster,))))
     planned = []
-    for instance in cluster.instances:
+    for whole in cluster.instances:
+        instance, absent = leave_nodes_out(whole, away), [node for node in whole.nodes if node in away]
         left = await read_copies(deployment, instance, instance.nodes)
         if left and not force:
             node = max(left, key=lambda name: lsn(left[name].position))
@@ -92,13 +95,40 @@ async def plan_total_loss(
                 hint=f"run 'tuchanka restore {cluster.name}' to start from that data, or pass --force to discard it",
                 code="newer-than-archive",
             )
-        source = (sources or {}).get(instance.name)
+        source = sources.get(instance.name)
+        for node in absent:
+            await _permit_absence(deployment, instance, node, force=force, is_foreign=bool(source))
         point = await resolve_in(deployment, instance, source, LATEST, progress)
-        discards = f"the data on {', '.join(left)}" if left else ""
-        planned.append(
-            await _plan(deployment, instance, LATEST, point, point.backup.size, discards, is_foreign=bool(source))
-        )
+        discards = f"the data on {', '.join([*left, *absent])}" if left or absent else ""
+        plan = await _plan(deployment, instance, LATEST, point, point.backup.size, discards, is_foreign=bool(source))
+        planned.append(replace(plan, refill=replace(plan.refill, away=tuple(away), has_old_data=bool(left))))
     return tuple(planned)
+
+
+def leave_nodes_out(instance: Instance, away: Collection[str]) -> Instance:
+    """Return the instance as it is without these nodes, or raise ``MachineError`` if it has no other node. Pure."""
+    if not (nodes := tuple(node for node in instance.nodes if node not in away)):
+        raise MachineError(f"no node of {instance.name} can be reached", hint=f"bring {instance.home} back")
+    return replace(instance, nodes=nodes, home=instance.home if instance.home in nodes else nodes[0])
+
+
+async def _permit_absence(
+    deployment: Deployment, instance: Instance, node: str, *, force: bool, is_foreign: bool
+) -> None:
+    """Raise ``RestoreRefused`` unless the instance may be recovered while this node cannot be reached."""
+    server = f"--host={deployment.topology.machine(node).address}", f"--port={instance.port}"
+    ping = [f"{instance.paths.programs}/pg_isready", *server]
+    hint = "bring that node back"
+    if (await deployment.machine(instance.home).run(ping, user="postgres", check=False)).status != NO_RESPONSE:
+        why, hint = "may still run PostgreSQL", f"{hint}, or power it off"
+    elif is_foreign:
+        why = "would go on with the instance's former archive"
+    elif not force:
+        why, hint = "may have more data than the archive", f"{hint}, or pass --force to give its data up"
+    else:
+        return
+    what = f"{instance.name}: the node cannot be reached, and {why}"
+    raise RestoreRefused(what, where=node, hint=hint, code="newer-than-archive")
 
 
 async def resolve_in(

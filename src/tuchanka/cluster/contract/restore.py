@@ -60,7 +60,8 @@ class Refill:
     """The copy of an instance on ``node``, which ``fill`` restores from the archive while the instance is stopped.
 
     ``until`` describes the recovery target, and ``discards`` the data that is lost. With ``alone``, the copies on
-    other nodes are not used any more, even if they look newer.
+    other nodes are not used any more, even if they look newer. The recovery goes on without the nodes that are
+    ``away``; only a stack that ``plans_restores`` gets such nodes, since it asks before it overwrites their data.
     """
 
     instance: str
@@ -69,6 +70,9 @@ class Refill:
     fill: Callable[[Note], Awaitable[Recovered]]
     alone: bool = False
     discards: str = ""
+    away: tuple[str, ...] = ()
+    has_old_data: bool = True
+    """False if none of the nodes that can be reached has a copy."""
 
 
 class Restorer(Protocol):

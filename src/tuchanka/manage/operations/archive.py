@@ -12,6 +12,7 @@ from tuchanka.cluster.archive.refill import PlannedRefill, stays_behind
 from tuchanka.cluster.contract.restore import PlannedStep, Refill
 from tuchanka.cluster.contract.stack import find_primary_node, stack_of
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.power import switch_on
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.machines.base import make_ready
 from tuchanka.manage.moves import record
@@ -174,6 +175,11 @@ class RecoveryPlan:
     sources: Mapping[str, StoredArchive] = field(default_factory=dict)
 
     @property
+    def away(self) -> tuple[str, ...]:
+        """The nodes without which the cluster is recovered."""
+        return self.refills[0].away
+
+    @property
     def discards(self) -> str:
         """A description of the data that the recovery discards."""
         return (
@@ -191,9 +197,14 @@ async def plan_total_loss(
         RestoreRefused: a copy is left, which ``force`` gives up; or several archives may be meant.
     """
     await prepare_boot(deployment, cluster, progress)
-    await together(*map(make_ready, deployment.machines_of((cluster,))))
-    sources = await ownership.find_foreign_sources(deployment, cluster.instances, paths)
-    planned = await refill.plan_total_loss(deployment, cluster, progress, force=force, sources=sources)
+    away: tuple[str, ...] = ()
+    if stack_of(cluster).plans_restores:  # see Refill
+        away = await switch_on(deployment, cluster)
+    else:
+        await together(*map(make_ready, deployment.machines_of((cluster,))))
+    reachable = [refill.leave_nodes_out(instance, away) for instance in cluster.instances]
+    sources = await ownership.find_foreign_sources(deployment, reachable, paths)
+    planned = await refill.plan_total_loss(deployment, cluster, progress, force=force, sources=sources, away=away)
     return _make_plan(deployment, cluster, planned, sources)
 
 
@@ -224,7 +235,7 @@ async def recover_from_archive(
     names, warnings = [copy.instance for copy in plan.refills], []
     for name in names:  # an interrupted restore may have left the node reading another archive
         if name not in plan.sources:
-            await ownership.end_reading(deployment, plan.cluster.instance(name))
+            await ownership.end_reading(deployment, refill.leave_nodes_out(plan.cluster.instance(name), plan.away))
     if plan.target is not None:
         # The commits after the target stay in the archive, if the archive takes them.
         with progress.step("push", names[0]) as note:

@@ -44,6 +44,19 @@ sub update {
     my $streams = Server::ask($STREAMS) // return;
     return if is_file_current( $streams, $max_lag );
     my %stored  = query_scores();
+    my %changed = change_scores( \%stored, $streams, $max_lag );
+
+    # After a start, a standby often connects at this moment. It could not be promoted until the next monitor.
+    return if !grep { $_ < 0 } values %changed;
+    $streams = Server::ask($STREAMS) // return;
+    change_scores( { %stored, %changed }, $streams, $max_lag );
+    return;
+}
+
+# Returns the scores that have changed.
+sub change_scores {
+    my ( $stored, $streams, $max_lag ) = @_;
+    my %stored  = %{$stored};
     my %wanted  = rank_nodes( $streams, $max_lag, keys %stored );
     my @changed = grep { $stored{$_} ne $wanted{$_} } sort keys %stored;
 
@@ -53,7 +66,7 @@ sub update {
         set_score( $node, $wanted{$node} );
         log_warning("$node cannot be promoted: it does not stream from the primary, or lags by more than maxlag") if $wanted{$node} < 0;
     }
-    return;
+    return %wanted{@changed};
 }
 
 # Whether all nodes stream, and Pacemaker's file has their scores, which saves most of a monitor's CPU time. That file is out

@@ -6,10 +6,9 @@
 package Bounded;
 use strict;
 use warnings;
-use POSIX qw(WNOHANG);
-use Time::HiRes qw(CLOCK_MONOTONIC clock_gettime sleep);
 
-use constant { LOOK_S => 0.01, REAP_LOOKS => 50 };
+# A failover waits for several runs, and loading POSIX and Time::HiRes would take most of their time.
+use constant { WNOHANG => 1, CLOCK_MONOTONIC => 1, LOOK_S => 0.01, REAP_LOOKS => 50 };
 
 sub conf { return $ENV{ARCHIVE_CONF} // '/etc/tuchanka/archive.conf' }
 
@@ -22,7 +21,8 @@ sub settings {
     return map { /^(\w+)=(.*?)\s*$/ ? ( $1, $2 ) : () } readline $in;
 }
 
-sub now { return clock_gettime(CLOCK_MONOTONIC) }
+sub now   { require Time::HiRes; return Time::HiRes::clock_gettime(CLOCK_MONOTONIC) }
+sub pause { require Time::HiRes; return Time::HiRes::sleep( $_[0] ) }
 
 # A time in the future is from before a boot, where /run has outlived it.
 sub recent {
@@ -69,7 +69,7 @@ sub run {
     if ( !$child ) {
         setpgrp;
         $said and open STDOUT, '>', $said and open STDERR, '>&', \*STDOUT;
-        exec @command or POSIX::_exit(127);
+        exec @command or require POSIX and POSIX::_exit(127);
     }
     my $end = sub {
         kill 'KILL', -$child, $child;
@@ -87,11 +87,11 @@ sub run {
             # A process that waits for a hung file system can't end yet.
             for ( 1 .. REAP_LOOKS ) {
                 last if waitpid $child, WNOHANG;
-                sleep LOOK_S / 5;
+                pause( LOOK_S / 5 );
             }
             return ( undef, $ended || "had not ended after $within_s s" );
         }
-        sleep LOOK_S;
+        pause(LOOK_S);
     }
     return ( undef, 'was ended by signal ' . ( $? & 127 ) ) if $? & 127;
     return $? >> 8;

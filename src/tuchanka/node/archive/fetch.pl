@@ -100,7 +100,10 @@ sub get_history {
 }
 
 # A history never changes, and a server asks the archive for it even if it has it: at each start and promotion.
-sub copy_history { return -f "pg_wal/$wanted" && require File::Copy && File::Copy::copy( "pg_wal/$wanted", $target ) }
+sub copy_history {
+    -f "pg_wal/$wanted" and open my $file, '>', $target or return 0;
+    return print( {$file} read_file("pg_wal/$wanted") ) && close $file;
+}
 
 # Puts the archive's histories into pg_wal, from this timeline up to the highest timeline that the copy should follow.
 sub fetch_histories {

@@ -60,6 +60,10 @@ if ( defined $data ) {
     print wait_for_permit();
     exit 0;
 }
+
+# Before a rewind, Patroni runs archive_command itself, in another directory. No permit can come for that stopped server.
+my ($stopped_data) = $path =~ m{^(/.+)/pg_wal/[^/]+$};
+exit 1 if $stopped_data && $settings{CHOSEN_ONLY} && !has_permit($stopped_data);
 load('spool') if $settings{ASYNC} || -d $spool;
 
 if ( stopping() ) {
@@ -88,19 +92,20 @@ exit push_file();
 sub wait_for_permit {
     return 'its recovery has not been verified' if grep { -e "$_.rewinding" } $data // (), readlink '/proc/self/cwd';
     for ( 1 .. PERMIT_LOOKS ) {
-        return '' if !$settings{CHOSEN_ONLY} || has_permit();
+        return '' if !$settings{CHOSEN_ONLY} || has_permit('.');
         last      if stopping();
-        Time::HiRes::sleep(PERMIT_LOOK_S);
+        Bounded::pause(PERMIT_LOOK_S);
     }
     return 'the cluster has not promoted this copy';
 }
 
 # Data that no cluster has managed yet, as after initdb or pg_upgrade, has neither file.
 sub has_permit {
-    return 0 if -e 'tuchanka.standby';
-    open my $permit, '<', 'tuchanka.archive-permit' or return $!{ENOENT};
+    my ($directory) = @_;
+    return 0 if -e "$directory/tuchanka.standby";
+    open my $permit, '<', "$directory/tuchanka.archive-permit" or return $!{ENOENT};
     my ($timeline) = ( readline($permit) // '' ) =~ /^(\d+)$/ or return 0;
-    opendir my $files, 'pg_wal' or return 0;
+    opendir my $files, "$directory/pg_wal" or return 0;
     return !grep { /^([0-9A-F]{8})[0-9A-F]{16}$/ && hex $1 > $timeline } readdir $files;
 }
 

@@ -18,6 +18,7 @@ AS_SERVER = (
 )
 """The script by which root starts a server that will serve clients: as the resource agent does, if installed."""
 RESTART = f"{AS_OWNER}\n" + Path(__file__).with_name("restart_server.sh").read_text(encoding="utf-8")
+TITLES = " -c update_process_title=on"  # which start_standby.sh reads
 START_STANDBY = Path(__file__).with_name("start_standby.sh").read_text(encoding="utf-8")
 WAIT = ("-w", "-s", "-t", f"{UNLIMITED_S:.0f}")
 """Recovery and the shutdown checkpoint grow with the data, so pg_ctl waits for as long as they make progress."""
@@ -51,7 +52,7 @@ async def start(machine: Runner, paths: InstancePaths, *, settings: str = "") ->
 
 async def start_lone_standby(machine: Runner, paths: InstancePaths, *, settings: str) -> None:
     """Start a standby that has no primary like ``start``, but wait only until its crash recovery has ended."""
-    await _run(machine, paths, _await_recovery_only(paths, start_command(paths, settings)), "postgres")
+    await _run(machine, paths, _await_recovery_only(paths, start_command(paths, settings + TITLES)), "postgres")
 
 
 def _await_recovery_only(paths: InstancePaths, command: Sequence[str]) -> list[str]:
@@ -76,7 +77,10 @@ async def start_to_stay(
     unit = ["systemd-run", "--quiet", "--collect", "--property=Type=forking", "--property=OOMPolicy=continue"]
     unit += ["--property=TimeoutSec=infinity", "--property=KillSignal=SIGINT", "--property=TasksMax=infinity"]
     unit += [*(f"--property={one}" for one in properties), *([f"--unit={name}"] if name else []), "--"]
-    command = [*start_command(paths, settings, stays=True), *([] if waits else ["--no-wait"])]
+    command = [
+        *start_command(paths, settings + TITLES * is_lone_standby, stays=True),
+        *([] if waits else ["--no-wait"]),
+    ]
     if is_lone_standby:
         command = _await_recovery_only(paths, command)
     await _run(machine, paths, [*unit, "sh", "-c", AS_SERVER, "start", *command], None)

@@ -42,6 +42,7 @@ COMPARE = """\
 export LC_ALL=C
 folder=$(mktemp -d); trap 'rm -rf "$folder"' EXIT
 : > "$folder/$4.partial"
+: > "$folder/$(printf %.8s "$4").history"  # a primary lacks the histories from before its base backup
 "$1/pg_receivewal" -d "$2" -D "$folder" --no-loop --no-sync --no-password --endpos="$5"
 own=$(od -v -tx8 -j "$6" -N "$7" "$3/$4")
 received=$(od -v -tx8 -j "$6" -N "$7" "$folder/$4"*)

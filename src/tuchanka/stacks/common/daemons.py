@@ -9,7 +9,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from tuchanka.base.files import File
-from tuchanka.node.rejoin import files as rejoin
 from tuchanka.node.replica.files import WATCH_UNIT
 from tuchanka.services import monitor, registry
 from tuchanka.services.node_package import HOME, read_node_file
@@ -21,6 +20,8 @@ SERVICE = f"""\
 [Unit]
 Description=Starts the daemons that have stopped while {{stack}} runs
 StopPropagatedFrom={{stack}} {{daemons}}
+# That setting does not pass on a stop which the stop of another unit has caused.
+PartOf={{stack}}
 StartLimitIntervalSec=0
 
 [Service]
@@ -43,7 +44,7 @@ def render_daemons_files(
     topology: Topology, node: str, stack_unit: str, files: Mapping[str, File], further_daemons: Iterable[str]
 ) -> dict[str, File]:
     """Return path → file of a node. ``files`` are the stack's other files there; ``stack_unit`` may be a template."""
-    daemons = {*further_daemons, *_list_wanted_units(files)} - {rejoin.UNIT}  # the rejoin has a timer
+    daemons = {*further_daemons, *_list_wanted_units(files)}
     daemons |= {unit for unit in registry.units(topology, node) if unit.endswith(".timer")}
     if monitor.has_monitor(topology, node):
         daemons |= {monitor.UNIT, monitor.SOCKET_UNIT, monitor.RECORDER_UNIT}

@@ -116,7 +116,7 @@ def cluster_start(
         confirm_cold_start(call_of(context, yes=yes), deployment, chosen, cold)
         with TerminalProgress() as progress:
             run(up.start_cluster(deployment, chosen, cold, progress))
-        report_absent_nodes(call_of(context), chosen, cold)
+        report_absent_nodes(call_of(context), chosen, cold.away if cold else ())
     if settings(context).json:
         show_json({"cluster": cluster, "running": True})
 

@@ -5,7 +5,7 @@ from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
 from typing import Literal
 
-from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, SwitchoverRefused, TuchankaError
+from tuchanka.base.errors import DeploymentError, MachineError, SwitchoverRefused
 from tuchanka.base.instance_paths import START_AGREED
 from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.deployment.model import Deployment
@@ -104,29 +104,6 @@ async def _stop_service(cluster: Cluster, node: Node, service: str) -> None:
         await node.wait_ready()
         if (await node.run(["systemctl", "is-active", service], check=False)).stdout.strip() != "inactive":
             raise
-
-
-async def switch_on(deployment: Deployment, cluster: Cluster) -> tuple[str, ...]:
-    """Switch the cluster's machines on, and return the nodes that don't come up.
-
-    Raises:
-        MachineError, DeadlineExceeded: none does, or the witness doesn't.
-    """
-    failed: dict[str, TuchankaError] = {}
-
-    async def on_machine(machine: Node) -> None:
-        try:
-            await make_ready(machine)
-        except (MachineError, DeadlineExceeded) as error:
-            if machine.name not in nodes:
-                raise
-            failed[machine.name] = error
-
-    nodes = [node.name for node in cluster.nodes]
-    await together(*map(on_machine, deployment.machines_of((cluster,))))
-    if len(failed) == len(nodes):
-        raise failed[nodes[0]]
-    return tuple(failed)
 
 
 async def start(deployment: Deployment, cluster: Cluster) -> None:

@@ -31,11 +31,12 @@ AccuracySec=100ms
 """
 AROUND_PACEMAKER = f"""\
 [Unit]
-Wants={TIMER} {UNIT}
+Wants={TIMER}
 
 # A node stays out after a stop by any tool. A crash, a restart and a shutdown of the machine are no such stop.
 [Service]
 ExecStartPre=-/bin/sh -c '{ALLOW}'
+ExecStartPost=-/bin/systemctl start --no-block {UNIT}
 ExecStop=-/bin/sh -c 'test -z "$$MAINPID" || test -e {OWN_STOP} || \\
     test "$$(systemctl is-system-running)" = stopping || ! systemctl list-jobs %n | grep -qw stop || \\
     {FORBID}'

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from tuchanka.base.errors import RestoreRefused
 from tuchanka.base.waiting import together
-from tuchanka.cluster.archive.refill import put_others_aside
+from tuchanka.cluster.archive.refill import leave_nodes_out, put_others_aside
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
@@ -39,11 +39,14 @@ async def start_from(
     Raises:
         DeploymentError: a recovery has not ended at its target.
     """
-    await together(*map(make_ready, deployment.machines_of((cluster,))))
+    away = refills[0].away
+    await together(
+        *(make_ready(machine) for machine in deployment.machines_of((cluster,)) if machine.name not in away)
+    )
     await _stop(deployment, cluster, refills, progress)
     recovered = []
     for one in refills:
-        instance = cluster.instance(one.instance)
+        instance = leave_nodes_out(cluster.instance(one.instance), away)
         with progress.step("refill", one.node) as note:
             recovered.append(await one.fill(note))
         await together(*(forget_identifier(deployment.machine(node), one.instance) for node in instance.nodes))
@@ -52,21 +55,25 @@ async def start_from(
     held = _held(cluster, refills)
     await _mark(deployment, cluster, held, HOLD)
     state = await bring_up.start_from_nothing(
-        deployment, cluster, await cold_start.plan(deployment, cluster, held=held), progress
+        deployment, cluster, await cold_start.plan(deployment, cluster, away, held), progress
     )
     for one in refills:
         await adopt_restored_data(deployment, cluster.instance(one.instance), one.node)
     await _mark(deployment, cluster, held, LET_GO)
-    await bring_up.restore_all(deployment, cluster, state, progress, force=True)
-    with progress.step("healthy", cluster.name) as note:
-        await control.wait_healthy(deployment, cluster, note=note)
+    await bring_up.restore_all(deployment, cluster, state, progress, force=True, away=away)
+    if not away:
+        with progress.step("healthy", cluster.name) as note:
+            await control.wait_healthy(deployment, cluster, note=note)
     return recovered
 
 
 def _held(cluster: Cluster, refills: Sequence[Refill]) -> tuple[tuple[str, str], ...]:
     """Return the other copies of what was filled, by instance and node."""
     return tuple(
-        (one.instance, node) for one in refills for node in cluster.instance(one.instance).nodes if node != one.node
+        (one.instance, node)
+        for one in refills
+        for node in cluster.instance(one.instance).nodes
+        if node not in {one.node, *one.away}
     )
 
 
@@ -89,17 +96,19 @@ async def _stop(deployment: Deployment, cluster: Cluster, refills: Sequence[Refi
     Raises:
         RestoreRefused: it runs on servers, whose power isn't ours.
     """
-    if any(one.discards for one in refills):
+    nodes = [node for node in deployment.nodes(cluster) if node.name not in refills[0].away]
+    if any(one.has_old_data for one in refills):
         with progress.step("stop", cluster.name):
-            await control.stop(deployment, cluster)
+            await control.stop_nodes(cluster, nodes)
         return
-    nodes = deployment.nodes(cluster)
     if switched := [node for node in nodes if isinstance(node, Power)]:
         with progress.step("power cycle", cluster.name):
             await together(*(node.power_off() for node in switched))
             await together(*map(make_ready, nodes))
     elif running := [
-        node.name for node in (await observe(deployment, cluster)).nodes if node.stack_running or node.silent
+        node.name
+        for node in (await observe(deployment, cluster)).nodes
+        if node.name not in refills[0].away and (node.stack_running or node.silent)
     ]:
         what = "Pacemaker may be running there, and can't stop a server whose data is gone"
         raise RestoreRefused(what, where=", ".join(running), hint="reset the machine, then run the command again")

@@ -8,11 +8,11 @@ from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.power import switch_on
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
-from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.render.files import noticed_ms
 from tuchanka.stacks.pacemaker.restore import bring_up, cold_start, repair
 from tuchanka.stacks.pacemaker.restore.needs import has_primaries, need_of, refuse_forbidden
@@ -33,7 +33,7 @@ async def plan_cold_start(
     """
     if purpose != "start" and await _gets_primary(deployment, cluster, purpose, progress):
         return None
-    away = await control.switch_on(deployment, cluster)
+    away = await switch_on(deployment, cluster)
     look = partial(_observe_outcome, deployment, cluster)
     state = await observe_until_known(look, partial(find_start_unknowns, away=away))
     if need_of(state, purpose) == "nothing":
