@@ -41,7 +41,7 @@ def test_days_that_once_ended_wrong(template: Template, capsys: pytest.CaptureFi
 @pytest.mark.long
 @pytest.mark.parametrize("first", range(1, 301, PART))
 def test_days_on_plain_servers(template: Template, capsys: pytest.CaptureFixture[str], first: int) -> None:
-    check_results(play_seeds(template, range(first, first + PART), jobs=5), capsys)
+    check_results(play_seeds(template, range(first, first + PART), jobs=3), capsys)
 
 
 @pytest.mark.lab

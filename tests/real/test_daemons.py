@@ -127,8 +127,9 @@ class TestPacemaker:
     @pytest.mark.parametrize(
         ("unit", "act"),
         [
-            *((unit, act) for unit in ("pacemaker", "corosync") for act in ACTS if act != "stop"),
             *(("sbd", act) for act in ("terminate", "kill")),  # systemctl refuses to stop or to start sbd
+            # The kill of pacemakerd comes last, because the next stop of Pacemaker then resets the node.
+            *((unit, act) for unit in ("corosync", "pacemaker") for act in ACTS if act != "stop"),
         ],
     )
     def test_the_stack_of_a_standby_runs_again(self, pair: RealLab, unit: str, act: str) -> None:

@@ -20,7 +20,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.random.days", description=__doc__)
     parser.add_argument("seeds", nargs="+", type=parse_seeds, help="numbers, or ranges such as 1-300")
     parser.add_argument("--lab", action="store_true", help="in a lab instead of on plain servers")
-    parser.add_argument("--jobs", type=int, default=2 * (os.cpu_count() or 1), help="days at a time on plain servers")
+    parser.add_argument("--jobs", type=int, default=1 + (os.cpu_count() or 1), help="days at a time on plain servers")
     parser.add_argument("--logs", type=Path, metavar="DIRECTORY", help="keep each day's commands and journals")
     given = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)

@@ -1,12 +1,14 @@
 """Plays the histories of many seeds."""
 
 import multiprocessing
+import signal
+import sys
 import time
 import traceback
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from concurrent.futures import ProcessPoolExecutor, as_completed
 from dataclasses import dataclass
+from functools import partial
 
 from tests.random.days.commands import load_program
 from tests.random.days.day import Day
@@ -54,12 +56,14 @@ def search_plain_servers(seeds: Sequence[int], jobs: int) -> Iterator[Result]:
 def play_seeds(template: Template, seeds: Sequence[int], jobs: int) -> Iterator[Result]:
     """Play so many days at a time; a day waits for most of its time."""
     load_program()
-    pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("fork"))
-    try:
-        for future in as_completed([pool.submit(play_seed, template, seed) for seed in seeds]):
-            yield future.result()
-    finally:
-        pool.shutdown(cancel_futures=True)
+    with multiprocessing.get_context("fork").Pool(jobs, _exit_on_signals) as pool:
+        yield from pool.imap_unordered(partial(play_seed, template), seeds)
+
+
+def _exit_on_signals() -> None:
+    """Let a job take its servers down when the pool is terminated."""
+    signal.signal(signal.SIGINT, lambda *_: None)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
 
 
 def search_lab(seeds: Sequence[int]) -> Iterator[Result]:

@@ -53,6 +53,7 @@ DEVICES = {"null": 3, "zero": 5, "full": 7, "random": 8, "urandom": 9}
 PACKAGE = "/usr/lib/tuchanka/node/tuchanka/node"
 ADDITIONS = {
     "corosync.py": "from tuchanka.node.plain_corosync import Corosync",
+    "pair/keeper.py": "TICK_S = 0.5",
     "main.py": """
 if sys.argv[0].endswith(("/rejoin", "/replica")):
     from tuchanka.node.plain_clock import hasten_clock
@@ -383,4 +384,4 @@ def _adapt_package(site: PlainSite, name: str) -> None:
     for module, text in ADDITIONS.items():
         with (package / module).open("a") as file:
             file.write(f"{text}\n")
-    site.run(name, f"python3 -m compileall -ql {PACKAGE}")
+    site.run(name, f"python3 -m compileall -q {PACKAGE}")
