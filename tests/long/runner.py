@@ -96,8 +96,11 @@ class Runner:
             self.errors.append(f"a lab or a bed of {started.logs.name} remains: {error}")
 
     def interrupt(self) -> None:
-        """Let each pytest remove its labs, as after Ctrl-C."""
+        """Let each pytest remove its labs, as after Ctrl-C. A failure that this causes says nothing about its test."""
+        self.copy_results()
         for started in self.running:
+            if (started.logs / "failures.log").exists():
+                self.errors.append(f"a test failed before the run was stopped; see {started.logs}")
             started.process.send_signal(signal.SIGINT)
         deadline = time.monotonic() + TEARDOWN_S
         for started in self.running:
@@ -106,9 +109,6 @@ class Runner:
             except subprocess.TimeoutExpired:
                 started.process.kill()
                 started.process.wait()
-            if (started.logs / "failures.log").exists():
-                self.errors.append(f"a test failed before the run was stopped; see {started.logs}")
-        self.copy_results()
 
     def run(self, lanes: int, must_stop: Callable[[], bool]) -> None:
         try:

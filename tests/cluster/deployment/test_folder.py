@@ -102,6 +102,12 @@ def test_what_belongs_to_someone_else_is_refused_and_not_touched(lab: StateFolde
     assert set(lab.path.rglob("*")) == before
 
 
+def test_a_killed_check_of_the_host_does_not_spoil_a_new_folder(lab: StateFolder):
+    (lab.path / ".tuchanka-probe-x/upper").mkdir(parents=True)
+    lab.found("text", "nspawn")
+    assert lab.exists
+
+
 def test_a_folder_without_a_lab_says_how_to_make_one(lab: StateFolder):
     with raises_code(DeploymentError, "no-lab", "'tuchanka up'"):
         lab.read_marker()

@@ -17,6 +17,7 @@ from tuchanka.manage.apply.planning.server import Line, Server, Setting
 from tuchanka.manage.apply.planning.steps import decide_steps
 from tuchanka.manage.apply.planning.wanted import render_wanted
 from tuchanka.manage.apply.planning.words import describe_step, predict_outages
+from tuchanka.node.pair.settings import PairFiles
 from tuchanka.topology.load import default_text, load, parse
 from tuchanka.topology.types import Topology
 
@@ -37,6 +38,13 @@ def differences(node: str, runs: int, wanted: int, name: str = "max_connections"
     server = Server(False, 0, {name: setting}, (line,), frozenset([name] if by == "first aid" else []))
     earlier = ({name: str(wanted if by else runs)},)
     return list(compare_settings(WantedSettings(node, "krogan4", {name: str(wanted)}, earlier, "ours"), server))
+
+
+@pytest.mark.parametrize(("file", "count"), [(PairFiles("shop").names, 0), ("postgresql.auto.conf", 1)])
+def test_what_the_keeper_of_a_pair_sets_is_no_drift(file: str, count: int):
+    setting = Setting("wal_recycle", "off", "bool", source="configuration file", default="on")
+    server = Server(True, 0, {setting.name: setting}, (Line(file, setting.name, "off"),))
+    assert len([*compare_settings(WantedSettings(A, "shop", {}, (), "ours"), server)]) == count
 
 
 def plan_of(found: list[Difference], primary: str = A) -> Plan:

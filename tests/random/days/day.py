@@ -7,7 +7,7 @@ from datetime import datetime
 from tests.random.days.advice import Words, choose_command
 from tests.random.days.commands import Outcome
 from tests.random.days.history import Fault, History
-from tests.random.days.ledger import ARCHIVE, Commit, Ledger
+from tests.random.days.ledger import ARCHIVE, Commit, Ledger, is_given_up
 from tests.random.days.site import REPLICA, TABLESPACE, Site, wait_briefly
 from tests.random.mortal import Wrong
 from tests.real.lab import CLUSTER, INSTANCE, NODES
@@ -238,7 +238,8 @@ class Day:
         )
         may_overwrite = "--force" in words or any("this discards" in text for text in outcome.confirmations)
         named = {*NODES, REPLICA}.intersection(words) or {*NODES}
-        self.ledger.accept(outcome.confirmations, named - site.away if may_overwrite else ())
+        given_up = {node for node in site.away if any(is_given_up(node, text) for text in outcome.confirmations)}
+        self.ledger.accept(outcome.confirmations, named - site.away | given_up if may_overwrite else ())
         self.is_standalone = "--standalone" in words or (self.is_standalone and bool(site.away))
         for node in NODES if outcome.status else ():
             if site.holds(node, f"test -e {site.instance.paths.rewinding}"):  # its data is being replaced

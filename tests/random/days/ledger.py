@@ -39,6 +39,11 @@ def is_announced(commit: Commit, confirmation: str) -> bool:
     return found is not None and commit.holders.isdisjoint(found.groups())
 
 
+def is_given_up(node: str, confirmation: str) -> bool:
+    """Say whether a confirmation discards a node's data by name."""
+    return bool(re.search(rf"discards the data on [\w, ]*\b{node}\b", confirmation))
+
+
 class Ledger:
     """The instance has to serve the ``owed`` commits. ``stranded`` commits are lost, but their holders keep them."""
 

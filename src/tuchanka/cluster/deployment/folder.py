@@ -17,7 +17,7 @@ from typing import IO, Any
 from tuchanka.base.errors import DeploymentBusy, DeploymentError, InputError
 from tuchanka.base.files import write_atomically
 from tuchanka.machines.providers import registry
-from tuchanka.machines.providers.paths import RUN, LabPaths
+from tuchanka.machines.providers.paths import PROBE_PREFIX, RUN, LabPaths
 from tuchanka.topology.found import SERVERS
 from tuchanka.topology.load import KEPT, parse
 from tuchanka.topology.types import Instance, Topology, Vip
@@ -196,8 +196,10 @@ class StateFolder:
             raise InputError("is not a lab directory", where=str(self.path), hint=hint, code="not-a-lab")
 
     def _holds_something_else(self) -> bool:
-        # A lab whose founding was killed has no marker yet, but may have the first half of one.
-        return any(not entry.name.startswith(f".{self.marker.name}.") for entry in self.path.iterdir())
+        # A lab whose founding was killed has no marker yet, but may have the first half of one, or a probe.
+        return any(
+            not entry.name.startswith((f".{self.marker.name}.", PROBE_PREFIX)) for entry in self.path.iterdir()
+        )
 
     def remove(self) -> None:
         """Remove the folder; the marker goes last, so that a killed call can be repeated. The lock goes with it."""

@@ -9,6 +9,7 @@ from functools import cache
 from pathlib import Path
 
 from tuchanka.machines.base import Bmc, Latency, Missing, Traffic
+from tuchanka.machines.providers.paths import PROBE_PREFIX
 
 PROBE_TIMEOUT_S = 15
 SYSTEM_FOLDERS = ("/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/local/bin", "/usr/bin", "/bin")
@@ -143,7 +144,7 @@ def try_overlay(folder: Path) -> str:
         "mount -t overlay overlay -o lowerdir=lower,upperdir=upper,workdir=work merged"
     )
     try:
-        with tempfile.TemporaryDirectory(prefix=".tuchanka-probe-", dir=nearest(folder)) as room:
+        with tempfile.TemporaryDirectory(prefix=PROBE_PREFIX, dir=nearest(folder)) as room:
             return attempt(["unshare", "--mount", "--", "sh", "-c", script], cwd=room)
     except OSError as error:
         return error.strerror or str(error)
@@ -153,7 +154,7 @@ def try_loop(folder: Path) -> str:
     """Mount a file in ``folder`` as a disk; what failed, empty where it worked."""
     script = "truncate -s 8M disk && mkfs.ext4 -q disk && mkdir mounted && mount -t ext4 -o loop disk mounted"
     try:
-        with tempfile.TemporaryDirectory(prefix=".tuchanka-probe-", dir=nearest(folder)) as room:
+        with tempfile.TemporaryDirectory(prefix=PROBE_PREFIX, dir=nearest(folder)) as room:
             return attempt(["unshare", "--mount", "--", "sh", "-c", script], cwd=room)
     except OSError as error:
         return error.strerror or str(error)

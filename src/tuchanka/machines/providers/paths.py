@@ -18,6 +18,8 @@ from tuchanka.base.system_paths import PATHS
 from tuchanka.machines.providers.bridge import namespace_file
 
 # An ordinary user has a folder of his own that is gone when the host restarts.
+PROBE_PREFIX = ".tuchanka-probe-"
+"""Of the temporary directories in which the host's file systems are tried."""
 RUN = (
     Path("/run" if os.geteuid() == 0 else os.environ.get("XDG_RUNTIME_DIR", f"/run/user/{os.geteuid()}")) / "tuchanka"
 )

@@ -14,6 +14,7 @@ from tuchanka.manage.apply.planning.model import Difference, Origin, find_graves
 from tuchanka.manage.apply.planning.observe import Observed, ObservedFile
 from tuchanka.manage.apply.planning.server import SYSTEM, Server, Setting
 from tuchanka.manage.apply.planning.wanted import PROGRAMS, Wanted
+from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.slots.rules import SLOT_PARAMETERS
 from tuchanka.postgres.known import Parameter, in_unit
 from tuchanka.postgres.logical_slots import SLOT_OVERRIDES, TIMEOUT_OVERRIDES
@@ -182,7 +183,8 @@ def compare_settings(wanted: WantedSettings, server: Server) -> Iterator[Differe
     """Yield each parameter that a server runs with another value, or that another file overrides."""
     has_slot_sync = any(line.file.startswith(SLOT_OVERRIDES) for line in server.lines)
     ignored = {*wanted.ignored, *(SLOT_PARAMETERS if has_slot_sync else ())}
-    ignored |= {line.name for line in server.lines if line.file.startswith(TIMEOUT_OVERRIDES)}
+    of_daemons = TIMEOUT_OVERRIDES, PairFiles(wanted.instance).names
+    ignored |= {line.name for line in server.lines if line.file.startswith(of_daemons)}
     for name in sorted({*wanted.values, *server.settings, *(line.name for line in server.lines)}):
         setting, value = server.setting(name), wanted.values.get(name)
         by_stack = name in wanted.of_stack or name in ignored
