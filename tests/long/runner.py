@@ -96,7 +96,7 @@ class Runner:
             self.errors.append(f"a lab or a bed of {started.logs.name} remains: {error}")
 
     def interrupt(self) -> None:
-        """Let each pytest remove its labs, as after Ctrl-C. A failure that this causes says nothing about its test."""
+        """Let each pytest remove its labs, as after Ctrl-C. A failure that this causes does not count."""
         self.copy_results()
         for started in self.running:
             if (started.logs / "failures.log").exists():

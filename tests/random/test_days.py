@@ -1,51 +1,67 @@
 """After two or three faults and a mishap, tuchanka's advice brings the pair back, and no loss is unannounced."""
 
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterator
+from contextlib import closing
 
 import pytest
 
-from tests.random.days.search import Result, play_seeds, search_lab
-from tests.random.plain.site import Template, build_template
+from tests.random.days.search import Result, search_lab, start_search
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="real servers need root")
 
 FOUND = (72, 217)
 """With 0.3.0, a foreign timeline keeps the pair down, and a failed read of the WAL discards the sole copy."""
 IN_LAB = (2, 4, 6, 10, 13, 18, 23, 29, 72, 217)
-PART = 10
+SEEDS = [pytest.param(seed, marks=[] if seed in FOUND else pytest.mark.long) for seed in range(1, 301)]
+Search = Callable[[int], Result]
+
+
+def list_selected(request: pytest.FixtureRequest) -> list[int]:
+    """Return the seeds of the session's tests that use this fixture."""
+    tests = (item for item in request.session.items if item.path == request.path)
+    return [test.callspec.params["seed"] for test in tests if request.fixturename in test.fixturenames]
+
+
+def index_results(results: Iterator[Result]) -> Search:
+    ended: dict[int, Result] = {}
+
+    def wait_for_day(seed: int) -> Result:
+        while seed not in ended:
+            result = next(results)
+            ended[result.seed] = result
+        return ended.pop(seed)
+
+    return wait_for_day
 
 
 @pytest.fixture(scope="module")
-def template() -> Iterator[Template]:
-    with build_template() as built:
-        yield built
+def plain_servers(request: pytest.FixtureRequest) -> Iterator[Search]:
+    with start_search(list_selected(request), jobs=3) as results:
+        yield index_results(results)
 
 
-def check_results(results: Iterable[Result], capsys: pytest.CaptureFixture[str]) -> None:
-    """Show each day as it ends, and the log of a wrong day, whose timing may not recur."""
-    wrong = []
-    for result in results:
-        wrong += [str(result)] if result.wrong else []
-        with capsys.disabled():
-            print(f"\n{result.log if result.wrong else ''}{result}", flush=True)
-    assert not wrong, "\n".join(wrong)
+@pytest.fixture(scope="module")
+def one_lab(request: pytest.FixtureRequest) -> Iterator[Search]:
+    with closing(search_lab(list_selected(request))) as results:
+        yield index_results(results)
 
 
-@pytest.mark.slow
-def test_days_that_once_ended_wrong(template: Template, capsys: pytest.CaptureFixture[str]) -> None:
-    check_results(play_seeds(template, FOUND, jobs=2), capsys)
+def check_day(result: Result) -> None:
+    """A failure shows the day's log, since its timing may not recur."""
+    if result.wrong:
+        pytest.fail(f"{result.log}\n{result}", pytrace=False)
 
 
 @pytest.mark.slow
-@pytest.mark.long
-@pytest.mark.parametrize("first", range(1, 301, PART))
-def test_days_on_plain_servers(template: Template, capsys: pytest.CaptureFixture[str], first: int) -> None:
-    check_results(play_seeds(template, range(first, first + PART), jobs=3), capsys)
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_day_on_plain_servers(plain_servers: Search, seed: int) -> None:
+    check_day(plain_servers(seed))
 
 
 @pytest.mark.lab
 @pytest.mark.apart
 @pytest.mark.long
-def test_days_in_a_lab(capsys: pytest.CaptureFixture[str]) -> None:
-    check_results(search_lab(IN_LAB), capsys)
+@pytest.mark.parametrize("seed", IN_LAB)
+def test_a_day_in_a_lab(one_lab: Search, seed: int) -> None:
+    check_day(one_lab(seed))

@@ -198,7 +198,10 @@ class Day:
             self.primary, "checkpoint", *(f"alter system reset {name}" for name in limits), "select pg_reload_conf()"
         )
         retention = "--repo1-retention-full-type=count", "--repo1-retention-full=1"
-        if site.attempt(self.primary, *backup_command(INSTANCE, "full"), user="postgres") is None:
+        if (
+            site.attempt(self.primary, *backup_command(INSTANCE, "full"), "--backup-standby=n", user="postgres")
+            is None
+        ):
             raise Wrong(f"{self.primary} cannot be backed up")
         assert site.attempt(self.primary, *command(INSTANCE, *retention, "expire"), user="postgres") is not None
 
@@ -267,6 +270,15 @@ class Day:
                 raise Wrong(f"{state} after all advice was followed: {error}")
             outcome = self.type_command(words)
             typed, error = [] if outcome.is_interrupted else [*typed, words], outcome.error
+            if "stop that server first" in error:
+                self._stop_server(error.partition(":")[0])
+
+    def _stop_server(self, node: str) -> None:
+        """The cluster's monitor may have been faster."""
+        paths = self.site.instance.paths
+        self.site.attempt(node, f"{paths.programs}/pg_ctl", "stop", "-D", paths.data, user="postgres")
+        self.tell(f"the server on {node} is stopped by hand")
+        self.wait()
 
     def _choose_first_command(self, typed: list[Words]) -> Words:
         """Return what the runbooks say."""

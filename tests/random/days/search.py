@@ -7,6 +7,7 @@ import time
 import traceback
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 
@@ -49,15 +50,17 @@ def play_seed(place: Template | LabSite, seed: int) -> Result:
 
 
 def search_plain_servers(seeds: Sequence[int], jobs: int) -> Iterator[Result]:
-    with build_template() as template:
-        yield from play_seeds(template, seeds, jobs)
+    """Yield the results as the days end."""
+    with start_search(seeds, jobs) as results:
+        yield from results
 
 
-def play_seeds(template: Template, seeds: Sequence[int], jobs: int) -> Iterator[Result]:
-    """Play so many days at a time; a day waits for most of its time."""
+@contextmanager
+def start_search(seeds: Sequence[int], jobs: int) -> Iterator[Iterator[Result]]:
+    """Play so many days at a time on plain servers; a day waits for about half of its time."""
     load_program()
-    with multiprocessing.get_context("fork").Pool(jobs, _exit_on_signals) as pool:
-        yield from pool.imap_unordered(partial(play_seed, template), seeds)
+    with build_template() as template, multiprocessing.get_context("fork").Pool(jobs, _exit_on_signals) as pool:
+        yield pool.imap_unordered(partial(play_seed, template), seeds)
 
 
 def _exit_on_signals() -> None:

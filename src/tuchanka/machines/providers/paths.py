@@ -17,9 +17,9 @@ from tuchanka.base.files import find_paths
 from tuchanka.base.system_paths import PATHS
 from tuchanka.machines.providers.bridge import namespace_file
 
-# An ordinary user has a folder of his own that is gone when the host restarts.
 PROBE_PREFIX = ".tuchanka-probe-"
 """Of the temporary directories in which the host's file systems are tried."""
+# An ordinary user has a folder of his own that is gone when the host restarts.
 RUN = (
     Path("/run" if os.geteuid() == 0 else os.environ.get("XDG_RUNTIME_DIR", f"/run/user/{os.geteuid()}")) / "tuchanka"
 )
