@@ -19,6 +19,8 @@ systemctl() {
         *LoadState*) echo "$load" ;;
         *ConditionResult*) echo "$condition" ;;
         *WantedBy*) echo "$users" ;;
+        *ExecMainCode*) echo "$code" ;;
+        *ExecMainStatus*) echo "$status" ;;
         is-enabled*) echo "$enabled" ;;
         is-active*) [ "$3" != stopped.service ] ;;
         start*) echo STARTS ;;
@@ -48,6 +50,9 @@ FACTS |= {
         ("a", {"condition": "no"}, False),
         ("a", {"users": "timers.target stopped.service"}, False),
         ("a", {"users": "", "enabled": "enabled"}, True),
+        ("sbd.service", {"code": "1", "status": "0"}, True),
+        ("sbd.service", {"code": "2", "status": "9"}, False),
+        ("sbd.service", {"code": "0", "status": "0"}, False),
         (DEVICE, {"users": ""}, True),
         (DEVICE, {"keys": "quorum.provider (str) = corosync_votequorum"}, False),
         (DEVICE, {"flags": "Flags: Quorate Qdevice"}, False),

@@ -33,6 +33,10 @@ is_wanted() {
         is_device_wanted
         return
     fi
+    # After SIGTERM, sbd disarms the watchdog and exits with status 0. After any other end, the node has to be reset.
+    if [ "$1" = sbd.service ]; then
+        [ "$(read_property "$1" ExecMainCode) $(read_property "$1" ExecMainStatus)" = '1 0' ] || return 1
+    fi
     if [ "$(read_property "$1" ConditionTimestampMonotonic)" != 0 ]; then
         [ "$(read_property "$1" ConditionResult)" = yes ] || return 1
     fi
@@ -58,8 +62,12 @@ while [ -z "$is_replaced" ] || [ $rounds -lt 2 ]; do
         case $stopped_before in *" $unit "*) ;; *) continue ;; esac
         [ "$(read_state "$stack")" = active ] || continue
         echo "$unit was stopped while $stack runs, and is started again"
-        # The requirements include sbd, which must not feed the watchdog again after it was killed.
-        systemctl start --no-block --job-mode=ignore-requirements "$unit"
+        if [ "$unit" = sbd.service ]; then
+            systemctl start --no-block --job-mode=fail corosync.service # sbd starts only as its requirement
+        else
+            # The requirements include sbd, which must not feed the watchdog again after it was killed.
+            systemctl start --no-block --job-mode=ignore-requirements "$unit"
+        fi
     done
     [ -z "$is_complete" ] || exit 0
     rounds=$((rounds + 1)) stopped_before=$stopped

@@ -287,4 +287,4 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     if topology.helpers == STOCK:
         return files
     device = ["corosync-qdevice.service"] if cluster.witness else []
-    return files | render_daemons_files(topology, machine, "pacemaker.service", files, device)
+    return files | render_daemons_files(topology, machine, "pacemaker.service", files, [*device, "sbd.service"])
