@@ -198,10 +198,7 @@ class Day:
             self.primary, "checkpoint", *(f"alter system reset {name}" for name in limits), "select pg_reload_conf()"
         )
         retention = "--repo1-retention-full-type=count", "--repo1-retention-full=1"
-        if (
-            site.attempt(self.primary, *backup_command(INSTANCE, "full"), "--backup-standby=n", user="postgres")
-            is None
-        ):
+        if site.attempt(self.primary, *backup_command(INSTANCE, "full"), user="postgres") is None:
             raise Wrong(f"{self.primary} cannot be backed up")
         assert site.attempt(self.primary, *command(INSTANCE, *retention, "expire"), user="postgres") is not None
 

@@ -20,6 +20,7 @@ from unittest.mock import patch
 
 import psycopg
 
+from tests.random.days.commands import Interruption, Outcome
 from tests.random.days.site import PAIR, REPLICA, Site
 from tests.random.ground import running
 from tests.random.plain.pacemaker import Pacemaker, read_option
@@ -140,6 +141,12 @@ class PlainSite(Site):
 
     def _locate_backend(self, name: str) -> Path:
         return self.servers[name].locate(f"/proc/{self._sessions[name].info.backend_pid}")
+
+    def tuchanka(self, *words: str, interruption: Interruption | None = None) -> Outcome:
+        outcome = super().tuchanka(*words, interruption=interruption)
+        if words == ("up", CLUSTER):  # it has written the replica's configuration again
+            self.holds(REPLICA, f"cd {self.instance.paths.config}{ECONOMISE}pkill -HUP -ox postgres")
+        return outcome
 
     def has_clients(self, node: str) -> bool:
         return node == self.pacemaker.vip or self.units[node].is_active(STANDALONE.replace("*", INSTANCE))
