@@ -56,7 +56,9 @@ def test_a_node_that_is_running_alone_is_updated_and_pairs_with_its_old_peer(pai
     wait_for(lambda: "own-vote" in pair.execute(primary, "ls", "/run/tuchanka-pair"), "the keeper's vote", every=1)
     since = pair.sql(primary, RUNS_SINCE)
     with client.client(pair, [VIPS[INSTANCE]]) as writer:
-        assert f"applied, except on {standby}" in pair.run("apply", "--yes", CLUSTER, seconds=UP_S).stdout
+        said = pair.run("apply", "--yes", CLUSTER, seconds=UP_S, status=1).stdout  # new settings need both nodes
+        assert f"applied, except on {standby}" in said
+        assert "--take-over" not in said
         assert '"blocked": ""' in pair.execute(primary, "cat", f"/run/tuchanka-pair/{INSTANCE}/report")
         pair.run("restore", standby, seconds=UP_S)
         assert pair.sql(primary, RUNS_SINCE) == since

@@ -27,13 +27,15 @@ sub ask {
 
 sub is_sole { return -e $SOLE_MARK }
 
-# A keeper that systemd is restarting is waited for.
+# A keeper that systemd is restarting is waited for. The argument is called if the keeper refuses.
 sub allow_promotion {
+    my ($on_refusal) = @_;
     my ( $deadline, $answer ) = ( time + $PROMOTE_S, '' );
     until ( ( $answer = ask( $INSTANCE, 'promote', $PROMOTE_S ) ) || time > $deadline ) {
         pause(0.1);
     }
     return 1 if $answer eq 'yes';
+    $on_refusal->() if $answer && $on_refusal;
     set_score( $NODE, -1 );
     my $reason = $answer ? 'this copy may lack acknowledged commits' : "pair-keeper\@$INSTANCE.service does not answer";
     exit report_failure( $ERR_GENERIC, $reason );

@@ -84,7 +84,10 @@ sub promote {
 
 sub promote_server {
     my ($has_all_wal) = @_;
-    return $OK if find_postmaster() && !Server::is_standby();
+    if ( find_postmaster() && !Server::is_standby() ) {    # it may have been promoted by hand since the last monitor
+        Pair::allow_promotion( \&Server::mark_stray ) if $is_pair;
+        return $OK;
+    }
     my $failure = run_standby();
     return $failure if $failure;
     if ( !$has_all_wal ) {

@@ -113,6 +113,7 @@ async def _promote(machine: Node, instance: Instance) -> None:
         await _choose_timeline(machine, instance)
     if not is_running or await is_standby(machine, paths):
         await _prepare_promotion(machine, instance, unit)
+    await machine.run(["rm", "-f", paths.stray], user="postgres")  # the next cold start would rank this copy last
     await waive_permit(machine, paths.data)
     promote = ["sh", "-c", PROMOTE.format(timeout_s=UNLIMITED_S), paths.programs, paths.data]
     await wait_for_servers(machine, promote, [paths.data], what=f"the promotion of {instance.name}", user="postgres")

@@ -122,6 +122,7 @@ table \&agent => { @copies, @standby, action('promote'), acts => $steps },
     [ 'a stopped server is started first',     '*start_standby, Election::*, *promote, exit 0', readlink => undef ],
     [ 'unless that fails',                     '*start_standby, exit 1', readlink => undef, 'Postmaster::start_standby' => 1 ],
     [ 'a primary stays as it is',              'exit 0', 'Server::is_standby' => 0 ],
+    [ 'in a pair, only if the keeper agrees',  'Pair::*, exit 0', @pair, 'Server::is_standby' => 0 ],
     [ 'not without free space',                'exit 4', 'FirstAid::check_promotion' => 4 ],
     [ 'not without the last record',           'exit 1, says *lacks', 'LastRecord::check_promotion' => 'it lacks' ],
     [ 'not after a lost election',             'Election::*, exit 1, says *more', 'Election::check_promotion' => 'b has more' ];
