@@ -1,6 +1,7 @@
 """The scripts where they must stop: nothing here installs anything."""
 
 import os
+import re
 import shutil
 import subprocess
 import tempfile
@@ -182,8 +183,8 @@ def test_the_quick_tests_need_root_only_for_their_own_missing_packages(program: 
         ("--long --labs", "test", 6, "tests.long run all", []),
         ("--shard 3", "test", 1, "tests.long run 3", []),
         ("--core", "test", 1, "tests.long run core", []),
-        ("--shard", "test", 1, "tests.long run commit", []),
-        ("--shard --labs", "test", 6, "tests.long run commit", ["--long"]),
+        ("--shard", "test", 1, r"tests.long run commit --until=\d+", []),
+        ("--shard --labs", "test", 6, r"tests.long run commit --until=\d+", ["--long"]),
         ("--shard next --lanes 3 --minutes 9", "test", 1, "tests.long run next --minutes=9 --lanes=3", []),
         ("--expired", "quick", 1, "tests.long status", []),
         ("--shards", "quick", 1, "tests.long table", []),
@@ -210,7 +211,7 @@ def test_each_tier_runs_its_tests_and_names_the_rest(
         done = run(script, *arguments.split(), STATUS=str(status))
         prepared, *calls = done.stdout.splitlines()
         assert (done.returncode, prepared, len(calls)) == (status, host, runs)
-        assert calls[-1].endswith(last)
+        assert re.search(f"{last}$", calls[-1])
         assert [line.split()[-1] for line in done.stderr.splitlines()] == left_out
 
 

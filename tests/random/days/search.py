@@ -1,19 +1,17 @@
 """Plays the histories of many seeds."""
 
-import multiprocessing
-import signal
-import sys
 import time
 import traceback
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
 
 from tests.random.days.commands import load_program
 from tests.random.days.day import Day
 from tests.random.days.history import draw_history
+from tests.random.days.jobs import run_jobs
 from tests.random.days.lab import LabSite, build_lab
 from tests.random.mortal import Wrong
 from tests.random.plain.site import Template, build_template
@@ -59,14 +57,8 @@ def search_plain_servers(seeds: Sequence[int], jobs: int) -> Iterator[Result]:
 def start_search(seeds: Sequence[int], jobs: int) -> Iterator[Iterator[Result]]:
     """Play so many days at a time on plain servers; a day waits for about half of its time."""
     load_program()
-    with build_template() as template, multiprocessing.get_context("fork").Pool(jobs, _exit_on_signals) as pool:
-        yield pool.imap_unordered(partial(play_seed, template), seeds)
-
-
-def _exit_on_signals() -> None:
-    """Let a job take its servers down when the pool is terminated."""
-    signal.signal(signal.SIGINT, lambda *_: None)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    with build_template() as template, closing(run_jobs(partial(play_seed, template), seeds, jobs)) as results:
+        yield results
 
 
 def search_lab(seeds: Sequence[int]) -> Iterator[Result]:
