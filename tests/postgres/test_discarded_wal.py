@@ -27,11 +27,12 @@ SEGMENTS = [f"00000001{number:016X}" for number in (3, 4)]
         (CONTROL.format("shut down", "0/3000128", 1), WAL),
         (CONTROL.format("shut down", "0/3000028", 1), None),
         (CONTROL.format("in production", "0/3000128", 2), None),
+        (CONTROL.format("shut down", "0/3000028", 3), DiscardedWal("shop", "", 3, "0/0", 16 << 20)),
         ("", None),
     ],
 )
 def test_a_copy_may_have_wal_beyond_the_promotion_of_its_successor(control: Reply, found: DiscardedWal | None):
-    primary = RecordingNode({"": "1\t0/3000100\tno recovery target specified\n"})
+    primary = RecordingNode({"": "2\n1\t0/3000100\tno recovery target specified\n"})
     assert clock.run(find_discarded(RecordingNode({"": control}), PATHS, primary, 5432)) == found
 
 

@@ -58,6 +58,6 @@ def test_a_copy_is_filled_while_nothing_runs(
     monkeypatch.setattr(from_archive, "put_others_aside", does("aside"))
     provider = FakeProvider(before=lambda step: done.append("off") if step.verb == "power_off" else None)
     lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
-    refill = Refill("krogan2", "tuchanka2a", "the end", fill, alone=alone, has_old_data=has_old_data, away=away)
-    asyncio.run(from_archive.start_from(lab, PAIR, [refill], Silent()))
+    refill = Refill("krogan2", "tuchanka2a", "the end", fill, alone=alone, has_old_data=has_old_data)
+    asyncio.run(from_archive.start_from(lab, PAIR, [refill], Silent(), away))
     assert done == expected

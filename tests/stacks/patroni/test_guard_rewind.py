@@ -17,25 +17,44 @@ CONTROL = """\
 Database system identifier: 7000000123456
 Database cluster state: shut down
 Latest checkpoint location: 0/4000000
-Latest checkpoint's TimeLineID: 1
+Latest checkpoint's TimeLineID: 2
 Minimum recovery ending location: 0/0
 Min recovery ending loc's timeline: 0
 """
 ORIGINS = [{"id": 1, "name": "the subscription feed", "is_asynchronous": True}]
-FORKED = Completed(0, json.dumps({"origins": ORIGINS, "history": "1\t0/3000000\tno recovery target"}), "")
+
+
+def answer_with(timeline: int, history: str) -> Completed:
+    return Completed(0, json.dumps({"origins": ORIGINS, "timeline": timeline, "history": history or None}), "")
+
+
+FORKED, SIBLING = answer_with(3, "1\t0/1000000\tx\n2\t0/3000000\tx"), answer_with(3, "1\t0/1000000\tx")
 
 
 @pytest.mark.parametrize(
     ("answer", "commits", "saved", "objection"),
     [
         (FORKED, 2, "", "has 2 commits of the subscription feed"),
-        (FORKED, 2, "shop/1-0-2000000-123456", "has 2 commits of the subscription feed"),
-        (FORKED, 2, "shop/1-0-3000000-123456", ""),
+        (FORKED, 2, "shop/2-0-2000000-123456", "has 2 commits of the subscription feed"),
+        (FORKED, 2, "shop/2-0-3000000-123456", ""),
         (FORKED, 0, "", ""),
-        (Completed(0, json.dumps({"origins": ORIGINS, "history": None}), ""), 2, "", ""),
+        (answer_with(2, "1\t0/1000000\tx"), 2, "", ""),
+        (answer_with(1, ""), 0, "", "on timeline 2, which the primary never had"),
+        (SIBLING, 0, "", "on timeline 2, which the primary never had"),
+        (SIBLING, 0, "shop/2-0-0-123456", ""),
         (CommandFailed("a", "psql", 2, "refused"), 0, "", "can't be checked"),
     ],
-    ids=["confirmed", "other WAL saved", "WAL saved", "no commits", "same timeline", "no answer"],
+    ids=[
+        "confirmed",
+        "other WAL saved",
+        "WAL saved",
+        "no commits",
+        "same timeline",
+        "lower timeline",
+        "lost successor",
+        "all WAL saved",
+        "no answer",
+    ],
 )
 def test_a_rewind_that_may_discard_confirmed_commits_needs_a_restore(
     tmp_path: Path,

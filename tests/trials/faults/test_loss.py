@@ -120,7 +120,7 @@ class Restores(Pacemaker):
         self.asked: list[Refill] = []
 
     async def start_from_archive(
-        self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress
+        self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress, away: Sequence[str]
     ) -> list[Recovered]:
         del lab, cluster, progress
         self.asked += refills

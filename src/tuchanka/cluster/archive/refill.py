@@ -101,7 +101,7 @@ async def plan_total_loss(
         point = await resolve_in(deployment, instance, source, LATEST, progress)
         discards = f"the data on {', '.join([*left, *absent])}" if left or absent else ""
         plan = await _plan(deployment, instance, LATEST, point, point.backup.size, discards, is_foreign=bool(source))
-        planned.append(replace(plan, refill=replace(plan.refill, away=tuple(away), has_old_data=bool(left))))
+        planned.append(replace(plan, refill=replace(plan.refill, has_old_data=bool(left))))
     return tuple(planned)
 
 

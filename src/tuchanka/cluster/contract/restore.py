@@ -60,8 +60,7 @@ class Refill:
     """The copy of an instance on ``node``, which ``fill`` restores from the archive while the instance is stopped.
 
     ``until`` describes the recovery target, and ``discards`` the data that is lost. With ``alone``, the copies on
-    other nodes are not used any more, even if they look newer. The recovery goes on without the nodes that are
-    ``away``; only a stack that ``plans_restores`` gets such nodes, since it asks before it overwrites their data.
+    other nodes are not used any more, even if they look newer.
     """
 
     instance: str
@@ -70,7 +69,6 @@ class Refill:
     fill: Callable[[Note], Awaitable[Recovered]]
     alone: bool = False
     discards: str = ""
-    away: tuple[str, ...] = ()
     has_old_data: bool = True
     """False if none of the nodes that can be reached has a copy."""
 
@@ -121,12 +119,20 @@ class Restorer(Protocol):
         """Restore every node that needs it, except the nodes that are ``away``, and return the steps."""
 
     async def start_from_archive(
-        self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
+        self,
+        deployment: Deployment,
+        cluster: Cluster,
+        refills: Sequence[Refill],
+        progress: Progress,
+        away: Sequence[str] = (),
     ) -> list[Recovered]:
         """Stop the instances, restore their copies from the archive, and make the cluster healthy with them.
 
         No other copy of an instance is changed before its ``fill`` has returned. The result has what each ``fill``
         has returned. After an interruption, the call can be repeated.
+
+        The recovery goes on without the nodes that are ``away``. Only a stack that ``plans_restores`` gets such
+        nodes, because its rejoin saves their WAL before it overwrites their data.
 
         Raises:
             DeploymentError: a recovery has not ended at its target.

@@ -173,11 +173,8 @@ class RecoveryPlan:
     target: Target | None = None
     outside: tuple[str, ...] = ()
     sources: Mapping[str, StoredArchive] = field(default_factory=dict)
-
-    @property
-    def away(self) -> tuple[str, ...]:
-        """The nodes without which the cluster is recovered."""
-        return self.refills[0].away
+    away: tuple[str, ...] = ()
+    """The nodes without which the cluster is recovered."""
 
     @property
     def discards(self) -> str:
@@ -198,14 +195,14 @@ async def plan_total_loss(
     """
     await prepare_boot(deployment, cluster, progress)
     away: tuple[str, ...] = ()
-    if stack_of(cluster).plans_restores:  # see Refill
+    if stack_of(cluster).plans_restores:  # see start_from_archive
         away = await switch_on(deployment, cluster)
     else:
         await together(*map(make_ready, deployment.machines_of((cluster,))))
     reachable = [refill.leave_nodes_out(instance, away) for instance in cluster.instances]
     sources = await ownership.find_foreign_sources(deployment, reachable, paths)
     planned = await refill.plan_total_loss(deployment, cluster, progress, force=force, sources=sources, away=away)
-    return _make_plan(deployment, cluster, planned, sources)
+    return replace(_make_plan(deployment, cluster, planned, sources), away=away)
 
 
 async def plan_point_in_time(
@@ -241,7 +238,9 @@ async def recover_from_archive(
         with progress.step("push", names[0]) as note:
             if failure := await refill.archive_current_wal(deployment, plan.cluster.instance(names[0]), note):
                 warnings.append(f"{failure}, so its commits can't be recovered any more")
-    results = await stack_of(plan.cluster).start_from_archive(deployment, plan.cluster, plan.refills, progress)
+    results = await stack_of(plan.cluster).start_from_archive(
+        deployment, plan.cluster, plan.refills, progress, plan.away
+    )
     if plan.target is not None:
         warnings += await end_revived(deployment, names[0])
     return {

@@ -5,7 +5,7 @@ from dataclasses import replace
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
-from tuchanka.node.postgres.discarded_wal import find_discarded
+from tuchanka.node.postgres.discarded_wal import ALL_WAL, find_discarded
 from tuchanka.postgres.lost_commits import Loss, count_loss, count_saved_losses
 from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.types import Cluster, Instance
@@ -25,7 +25,9 @@ async def find_unrestored(deployment: Deployment, state: ClusterState, instance:
     async def look(node: str) -> Loss | None:
         machine, paths = deployment.machine(node), instance.paths
         wal = await find_discarded(machine, paths, deployment.machine(primary.node), instance.port)
-        return await count_loss(machine, paths, f"{paths.data}/pg_wal", wal.timeline, wal.begin) if wal else None
+        if wal is None or wal.begin == ALL_WAL:  # commits can be counted only from a known fork
+            return None
+        return await count_loss(machine, paths, f"{paths.data}/pg_wal", wal.timeline, wal.begin)
 
     stopped = {copy.node for copy in seen.copies if copy.role == "stopped"}
     if seen.pair is not None:  # what only the other copy of a pair has was never acknowledged

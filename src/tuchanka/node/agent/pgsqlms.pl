@@ -84,7 +84,7 @@ sub promote {
 
 sub promote_server {
     my ($has_all_wal) = @_;
-    if ( find_postmaster() && !Server::is_standby() ) {    # it may have been promoted by hand since the last monitor
+    if ( is_running_primary() ) {    # it may have been promoted by hand since the last monitor
         Pair::allow_promotion( \&Server::mark_stray ) if $is_pair;
         return $OK;
     }
@@ -157,7 +157,11 @@ sub notify {
 sub probe {
     begin_action();
     prepare_server();
-    return Server::is_second_primary($VIP) ? refuse_stray() : observe_server();
+    return refuse_stray() if Server::is_second_primary($VIP);
+
+    # Pacemaker gives the VIP to a primary that a probe finds. The mark shows that the cluster has not promoted this copy.
+    Pair::allow_promotion( \&Server::mark_stray ) if $is_pair && -e $STANDBY_MARK && is_running_primary();
+    return observe_server();
 }
 
 sub monitor {
@@ -190,6 +194,8 @@ sub monitor {
     WalSlots::maintain_in_background( $lock, %ADDRESSES{ grep { $_ ne $NODE } keys %ADDRESSES } ) if %ADDRESSES && load_parts('wal_slots');
     return $status;
 }
+
+sub is_running_primary { return find_postmaster() && !Server::is_standby() }
 
 sub observe_server {
     my $status = Server::find_status($RECURS);

@@ -55,15 +55,15 @@ my ($file)   = $path =~ m{([^/]+)$};
 my %settings = ( PUSH_TIMEOUT_S => 60, BREAKER_S => 10, LIMIT => '25%', WHEN_STUCK => 'drop', Bounded::settings() );
 my $breaker  = Bounded::until_boot("$stanza.push-failed");
 my ( $spool, $async_failed ) = map { Bounded::until_boot("$stanza.$_") } qw(spool async-failed);
+
+# Before a rewind, Patroni runs archive_command itself, in another directory. No permit can come for that stopped server.
+my ($stopped_data) = $path =~ m{^(/.+)/pg_wal/[^/]+$};
 if ( defined $data ) {
     chdir $data or die "$data: $!\n";
     print wait_for_permit();
     exit 0;
 }
 
-# Before a rewind, Patroni runs archive_command itself, in another directory. No permit can come for that stopped server.
-my ($stopped_data) = $path =~ m{^(/.+)/pg_wal/[^/]+$};
-exit 1 if $stopped_data && $settings{CHOSEN_ONLY} && !has_permit($stopped_data);
 load('spool') if $settings{ASYNC} || -d $spool;
 
 if ( stopping() ) {
@@ -92,8 +92,8 @@ exit push_file();
 sub wait_for_permit {
     return 'its recovery has not been verified' if grep { -e "$_.rewinding" } $data // (), readlink '/proc/self/cwd';
     for ( 1 .. PERMIT_LOOKS ) {
-        return '' if !$settings{CHOSEN_ONLY} || has_permit('.');
-        last      if stopping();
+        return '' if !$settings{CHOSEN_ONLY} || has_permit( $stopped_data // '.' );
+        last      if $stopped_data || stopping();
         Bounded::pause(PERMIT_LOOK_S);
     }
     return 'the cluster has not promoted this copy';

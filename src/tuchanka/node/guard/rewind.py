@@ -8,13 +8,14 @@ from pathlib import Path
 from tuchanka.base.connections import format_environment
 from tuchanka.base.errors import TuchankaError
 from tuchanka.base.instance_paths import InstancePaths
-from tuchanka.node.postgres.controldata import parse_controldata, parse_history
-from tuchanka.node.postgres.discarded_wal import DiscardedWal
+from tuchanka.node.postgres.controldata import parse_controldata
+from tuchanka.node.postgres.discarded_wal import ALL_WAL, TIMELINE, DiscardedWal, find_own_start
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.written import ORIGINS, written_after
 
 # The role for pg_rewind may call this form of pg_read_binary_file.
-SQL = f"""select json_build_object('origins', {ORIGINS}, 'history', encode(pg_read_binary_file(
+SQL = f"""select json_build_object('origins', {ORIGINS}, 'timeline', {TIMELINE},
+ 'history', encode(pg_read_binary_file(
  'pg_wal/' || left(pg_walfile_name(pg_current_wal_lsn()), 8) || '.history', 0, 1 << 20, true), 'escape'))"""
 
 
@@ -27,11 +28,15 @@ async def find_objection(machine: ThisMachine, paths: InstancePaths, source: str
     data = parse_controldata(control.stdout, where=machine.name)
     psql = ["env", format_environment(), f"{paths.programs}/psql", "-XAtqw", "-d", source, "-c", SQL]
     answer = json.loads((await machine.run(psql)).stdout)
-    begin = parse_history(answer["history"] or "").get(data.timeline)
+    begin = find_own_start(data.timeline, answer["timeline"], answer["history"] or "")
     if begin is None:
         return ""
     if Path(DiscardedWal(paths.instance, data.system, data.timeline, begin, data.segment_bytes).directory).exists():
         return ""
+    if begin == ALL_WAL:
+        return (
+            f"may have confirmed commits of a subscription on timeline {data.timeline}, which the primary never had"
+        )
     tail = await written_after(machine, paths, data.timeline, begin, stopped=False, since="")
     confirmed = tail.describe_confirmed(answer["origins"])
     return confirmed and f"has {confirmed} that the primary lacks, and that the publisher may not send again"

@@ -20,6 +20,8 @@ KEPT = 10
 FILE_S = 120.0
 HISTORY = "pg_read_file('pg_wal/' || left(pg_walfile_name(pg_current_wal_lsn()), 8) || '.history', 0, 1 << 20, true)"
 """SQL for the history of a primary's timeline."""
+TIMELINE = "('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int"
+ALL_WAL = "0/0"
 # Arguments: pg_wal, the size of a segment, the first LSN that matters, the directory of the saved WAL.
 # A segment is left out only if its first two pages show that it is recycled: they have other positions than its name.
 UNSAVED = """\
@@ -115,6 +117,14 @@ def _explain_unsaved(wal: DiscardedWal, node: str, why: str) -> DeploymentError:
     return DeploymentError(what, where=node, hint=hint, code="wal-not-saved")
 
 
+def find_own_start(timeline: int, primary_timeline: int, history: str) -> str | None:
+    """Return the LSN from which the primary lacks a timeline's WAL; ``None`` for the primary's own timeline. Pure.
+
+    A timeline that the primary's ``history`` does not name, such as that of a lost successor, gives ``ALL_WAL``.
+    """
+    return None if timeline == primary_timeline else parse_history(history).get(timeline, ALL_WAL)
+
+
 async def find_discarded(machine: Runner, paths: InstancePaths, primary: Runner, port: int) -> DiscardedWal | None:
     """Return what a stopped former primary has written after its successor's promotion, as far as its files tell."""
     command = f"{runs(paths.data)} || {render_controldata(paths)}"
@@ -124,8 +134,9 @@ async def find_discarded(machine: Runner, paths: InstancePaths, primary: Runner,
     if not shown.stdout:
         return None
     data = parse_controldata(shown.stdout, where=machine.name)
-    history = await psql(primary, port, f"select {HISTORY};", sockets=paths.sockets)
-    begin = parse_history(history.stdout).get(data.timeline)
+    answer = await psql(primary, port, f"select {TIMELINE}; select {HISTORY};", sockets=paths.sockets)
+    timeline, _, history = answer.stdout.partition("\n")
+    begin = find_own_start(data.timeline, int(timeline), history)
     if begin is None or not (data.crashed or lsn(data.position) > lsn(begin)):
         return None
     return DiscardedWal(paths.instance, data.system, data.timeline, begin, data.segment_bytes)

@@ -8,7 +8,7 @@ from tuchanka.base.errors import DeploymentError, NeedsAdministrator, RestoreRef
 from tuchanka.base.sizes import size
 from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres.controldata import ControlData, lsn, position_text
-from tuchanka.node.postgres.discarded_wal import DiscardedWal
+from tuchanka.node.postgres.discarded_wal import ALL_WAL, DiscardedWal
 from tuchanka.node.postgres.wal import Segment, common_redo, holds, inherit_segments, newest_run, segment_name
 from tuchanka.node.postgres.written import Tail
 from tuchanka.node.restore.facts import ALL_CAPABILITIES, Capabilities, Method, NodeSeen, Seen
@@ -312,7 +312,7 @@ def plan_saving_wal(seen: Seen, choice: MethodChoice) -> list[RestoreStep]:
     begin = (seen.diverged or seen.copy.history.get(seen.source.timeline)) if is_related else None
     if begin and seen.ends_before(begin):
         return []
-    wal = DiscardedWal(seen.instance, data.system, data.timeline, begin or "0/0", data.segment_bytes)
+    wal = DiscardedWal(seen.instance, data.system, data.timeline, begin or ALL_WAL, data.segment_bytes)
     return [RestoreStep("save-wal", seen.instance, wal.description, wal=wal)]
 
 

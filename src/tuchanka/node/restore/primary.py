@@ -12,6 +12,7 @@ from tuchanka.node.archive.contents import look_at_archive
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.postgres import replicator
 from tuchanka.node.postgres.controldata import lsn, parse_history
+from tuchanka.node.postgres.discarded_wal import TIMELINE
 from tuchanka.node.postgres.long_work import psql_long, run_long
 from tuchanka.node.postgres.pg_rewind import FUNCTIONS, run_rewind
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, segments
@@ -43,8 +44,8 @@ from (select position, pg_walfile_name(position) as file
       from (select pg_current_wal_lsn() as position) as now) as here
 """  # noqa: S608 - constants
 # Before PostgreSQL 16, pg_rewind takes the primary's timeline from its last checkpoint.
-LACKS_CHECKPOINT = """current_setting('server_version_num')::int < 160000
- and (pg_control_checkpoint()).timeline_id < ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int"""
+LACKS_CHECKPOINT = f"""current_setting('server_version_num')::int < 160000
+ and (pg_control_checkpoint()).timeline_id < {TIMELINE}"""
 PREPARE = f"""\
 set synchronous_commit = local;
 set default_transaction_read_only = off;

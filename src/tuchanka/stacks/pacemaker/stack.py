@@ -203,10 +203,15 @@ class Pacemaker:
         return await planned_work.take_back(deployment, cluster, work, node)
 
     async def start_from_archive(
-        self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
+        self,
+        deployment: Deployment,
+        cluster: Cluster,
+        refills: Sequence[Refill],
+        progress: Progress,
+        away: Sequence[str] = (),
     ) -> list[Recovered]:
         """Restore the copies, and make a cold start of the cluster with them."""
-        return await from_archive.start_from(deployment, cluster, refills, progress)
+        return await from_archive.start_from(deployment, cluster, refills, progress, away)
 
     async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:
         """Look at Pacemaker's configuration and counters, the daemons, and every copy."""

@@ -207,9 +207,15 @@ class Patroni:
         return await planned_work.take_back(deployment, cluster, work, node)
 
     async def start_from_archive(
-        self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
+        self,
+        deployment: Deployment,
+        cluster: Cluster,
+        refills: Sequence[Refill],
+        progress: Progress,
+        away: Sequence[str] = (),
     ) -> list[Recovered]:
         """Restore the copies from the archive; the cluster's other instances keep running."""
+        del away
         return await from_archive.start_from(deployment, cluster, refills, progress)
 
     async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:

@@ -13,7 +13,7 @@ from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.deployment.system import ENABLE
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.logical_slots import wait_for_node_slots
-from tuchanka.machines.base import Node, Power, make_ready
+from tuchanka.machines.base import Node, make_ready
 from tuchanka.node.postgres.long_work import wait_for_servers
 from tuchanka.node.rejoin import files as rejoin
 from tuchanka.node.rejoin.files import ON_BOOT, SHOWN
@@ -110,14 +110,6 @@ async def start(deployment: Deployment, cluster: Cluster) -> None:
     """Switch the machines on and start the cluster stack on every node at once."""
     await together(*map(make_ready, deployment.machines_of((cluster,))))
     await together(*(start_node(cluster, node) for node in deployment.nodes(cluster)))
-
-
-async def stop(deployment: Deployment, cluster: Cluster) -> None:
-    """Stop the cluster stack on every node that is on, all at once."""
-    on = [
-        node for node in deployment.nodes(cluster) if not isinstance(node, Power) or await node.power_state() == "on"
-    ]
-    await stop_nodes(cluster, on)
 
 
 async def wait_healthy(

@@ -32,18 +32,17 @@ LET_GO = '[ "$(cat "$1" 2>/dev/null)" != held ] || rm "$1"; sync "${1%/*}"'
 
 
 async def start_from(
-    deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
+    deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress, away: Sequence[str]
 ) -> list[Recovered]:
     """Stop the cluster, fill the copies, and bring the cluster up with them; a run that was killed is repeated.
 
     Raises:
         DeploymentError: a recovery has not ended at its target.
     """
-    away = refills[0].away
     await together(
         *(make_ready(machine) for machine in deployment.machines_of((cluster,)) if machine.name not in away)
     )
-    await _stop(deployment, cluster, refills, progress)
+    await _stop(deployment, cluster, refills, progress, away)
     recovered = []
     for one in refills:
         instance = leave_nodes_out(cluster.instance(one.instance), away)
@@ -52,7 +51,7 @@ async def start_from(
         await together(*(forget_identifier(deployment.machine(node), one.instance) for node in instance.nodes))
         if one.alone:
             await put_others_aside(deployment, instance, one.node, instance.paths)
-    held = _held(cluster, refills)
+    held = _held(cluster, refills, away)
     await _mark(deployment, cluster, held, HOLD)
     state = await bring_up.start_from_nothing(
         deployment, cluster, await cold_start.plan(deployment, cluster, away, held), progress
@@ -67,13 +66,13 @@ async def start_from(
     return recovered
 
 
-def _held(cluster: Cluster, refills: Sequence[Refill]) -> tuple[tuple[str, str], ...]:
+def _held(cluster: Cluster, refills: Sequence[Refill], away: Sequence[str]) -> tuple[tuple[str, str], ...]:
     """Return the other copies of what was filled, by instance and node."""
     return tuple(
         (one.instance, node)
         for one in refills
         for node in cluster.instance(one.instance).nodes
-        if node not in {one.node, *one.away}
+        if node not in {one.node, *away}
     )
 
 
@@ -88,7 +87,9 @@ async def _mark(deployment: Deployment, cluster: Cluster, held: Sequence[tuple[s
     await together(*(mark(instance, node) for instance, node in held))
 
 
-async def _stop(deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress) -> None:
+async def _stop(
+    deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress, away: Sequence[str]
+) -> None:
     """Stop the cluster; where nothing is left, by the machines' power.
 
     Pacemaker waits without end for the stop of a server whose data is gone, and there is nothing that could be lost.
@@ -96,7 +97,7 @@ async def _stop(deployment: Deployment, cluster: Cluster, refills: Sequence[Refi
     Raises:
         RestoreRefused: it runs on servers, whose power isn't ours.
     """
-    nodes = [node for node in deployment.nodes(cluster) if node.name not in refills[0].away]
+    nodes = [node for node in deployment.nodes(cluster) if node.name not in away]
     if any(one.has_old_data for one in refills):
         with progress.step("stop", cluster.name):
             await control.stop_nodes(cluster, nodes)
@@ -108,7 +109,7 @@ async def _stop(deployment: Deployment, cluster: Cluster, refills: Sequence[Refi
     elif running := [
         node.name
         for node in (await observe(deployment, cluster)).nodes
-        if node.name not in refills[0].away and (node.stack_running or node.silent)
+        if node.name not in away and (node.stack_running or node.silent)
     ]:
         what = "Pacemaker may be running there, and can't stop a server whose data is gone"
         raise RestoreRefused(what, where=", ".join(running), hint="reset the machine, then run the command again")

@@ -1,0 +1,66 @@
+"""Second faults that the search for bad days reaches only by luck."""
+
+import os
+from collections.abc import Iterator
+
+import pytest
+
+from tests.random.plain.site import PlainSite, Template, build_template
+from tests.real.lab import CLUSTER, NODES, wait_for
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.long,
+    pytest.mark.skipif(os.geteuid() != 0, reason="real servers need root"),
+]
+
+PRIMARY, STANDBY = NODES
+ROWS = "select string_agg(id::text, ' ' order by id) from near"
+
+
+@pytest.fixture(scope="module")
+def template() -> Iterator[Template]:
+    with build_template() as made:
+        yield made
+
+
+@pytest.fixture
+def site(template: Template) -> Iterator[PlainSite]:
+    with template.start_site() as started:
+        yield started
+        print(started.read_log())  # pytest shows it after a failure
+
+
+def test_a_probe_adopts_no_stale_copy_that_was_promoted_by_hand(site: PlainSite) -> None:
+    paths = site.instance.paths
+    site.power_off(STANDBY)
+    assert site.ask(PRIMARY, "insert into near values (1)") == ""
+    site.power_off(PRIMARY)
+    site.power_on(STANDBY)
+    start = f"{paths.programs}/pg_ctl", "start", "-D", paths.config, "-l", paths.log
+    assert site.attempt(STANDBY, *start, user="postgres")
+    assert site.ask(STANDBY, "select pg_promote()") == "t"
+
+    site.run(STANDBY, "systemctl start corosync-qdevice pacemaker")
+    site.settle()
+
+    assert not site.has_clients(STANDBY)
+    assert site.holds(STANDBY, f"test -e {paths.stray}")
+    site.require("restore", CLUSTER, "--force")
+    wait_for(site.is_synchronous, "a synchronous pair")
+    assert [site.ask(node, ROWS) for node in NODES] == ["1", "1"]
+
+
+def test_a_refused_copy_keeps_the_commits_of_its_standalone_run(site: PlainSite) -> None:
+    site.require("cluster", "stop", CLUSTER)
+    site.attempt(STANDBY, "touch", site.instance.paths.stray, user="postgres")
+    site.power_off(PRIMARY)
+    site.away.add(PRIMARY)
+    site.require("restore", STANDBY, "--standalone")
+    assert site.ask(STANDBY, "insert into near values (2)") == ""
+    site.away.clear()
+
+    site.require("restore", CLUSTER, "--force")
+
+    wait_for(site.is_synchronous, "a synchronous pair")
+    assert [site.ask(node, ROWS) for node in NODES] == ["2", "2"]
