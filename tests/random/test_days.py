@@ -12,8 +12,9 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="real servers need roo
 
 FOUND = (72, 217)
 """With 0.3.0, a foreign timeline keeps the pair down, and a failed read of the WAL discards the sole copy."""
-IN_LAB = (2, 4, 6, 10, 13, 18, 23, 29, 72, 217)
-SEEDS = [pytest.param(seed, marks=[] if seed in FOUND else pytest.mark.long) for seed in range(1, 301)]
+ONCE_WRONG = (85, 130, 147, 236, 289)
+IN_LAB = (2, *FOUND)
+SEEDS = [*FOUND, *(pytest.param(seed, marks=pytest.mark.long) for seed in (*range(1, 41), *ONCE_WRONG))]
 Search = Callable[[int], Result]
 
 

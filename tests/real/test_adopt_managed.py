@@ -27,6 +27,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
 SCRIPTS = {"pair": "pair.sh", "pat": "patroni.sh", "trio": "trio.sh"}
 """A test that needs fewer clusters takes the first ones, since pytest shares a fixture by its parameter's index."""
+on_each_stack = pytest.mark.parametrize("bed", ["pair", "pat"], indirect=True)
 # Files, the configuration's version, and the next transaction id of each server: a row that changes takes one.
 FINGERPRINT = """
 find /etc /usr /opt /root /home /tmp /var/lib/corosync /var/lib/pacemaker/cib \
@@ -218,7 +219,7 @@ def test_mistakes_are_found(bed: Bed, tmp_path: Path) -> None:
     ],
     ids=["sudo", "ssh"],
 )
-@pytest.mark.parametrize("bed", ["pair", "pat"], indirect=True)
+@on_each_stack
 def test_a_node_that_lets_nobody_in_is_one_line(bed: Bed, do: str, undo: str, said: str) -> None:
     node = bed.nodes[-1]
     with bed.meanwhile(node, do, undo):
@@ -243,6 +244,7 @@ def test_nothing_stays_on_a_node_whose_connection_is_cut_without_a_word(bed: Bed
             watching.terminate()
 
 
+@on_each_stack
 def test_standby_and_maintenance(managed: Bed) -> None:
     node, name = managed.nodes[0], load(managed.file).clusters[0].name
     assert node not in json.loads(operate(managed, "--json", "standby", node))["primaries"].values()
@@ -298,6 +300,7 @@ def test_drills(managed: Bed, tmp_path: Path) -> None:
     operate(managed, "test", *faults, "--rounds", "1", "--yes", cluster.name, "--out", str(tmp_path / "run"))
 
 
+@on_each_stack
 def test_switchover(managed: Bed) -> None:
     name, source = next(iter(primaries(managed).items()))
     target = next(node for node in reversed(managed.nodes) if node != source)

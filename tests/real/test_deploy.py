@@ -128,6 +128,7 @@ def test_bare_servers_get_a_cluster_and_keep_what_is_their_owners(bed: Bed) -> N
     assert [copy["machine"] for copy in bed.json("forget", "--yes")["copies"]][:1] == ["pg1"]
 
 
+@on_lived_in
 def test_a_colleague_waits_and_then_changes_a_setting(bed: Bed) -> None:
     with start(bed, "heartbeat", "shop", "--duration", "1s") as looking:
         assert looking.wait() == 0
@@ -186,6 +187,7 @@ def test_a_drill_is_measured(bed: Bed, tmp_path: Path) -> None:
     assert (trial["fault"], trial["lost"]) == ("switchover", 0)
 
 
+@on_lived_in
 def test_an_empty_machine_replaces_the_witness(bed: Bed) -> None:
     bed.run(*BED, "wipe", "qw")
     bed.tuchanka(*APPLY)

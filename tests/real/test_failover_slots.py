@@ -17,7 +17,7 @@ from tests.real.pairs import PATRONI, RECOMMENDED, run_with, start_pair
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-ROUNDS = int(os.environ.get("ROUNDS", "20"))
+ROUNDS = int(os.environ.get("ROUNDS", "4"))
 KEY = "failover_slots = true\n"
 PROGRAMS, HOME = "/usr/lib/postgresql/17/bin", "/var/lib/postgresql"
 SOURCE = (

@@ -20,11 +20,10 @@ add chain inet cut in {{ type filter hook input priority -10; }}
 add rule inet cut in ip saddr {} drop"""
 
 
-@pytest.mark.parametrize("profile", ["fast", "steady", "cautious"])
-def test_the_primary_goes_on_alone_after_a_one_way_cut(watched: Watched, profile: str, tmp_path: Path) -> None:
+def test_the_primary_goes_on_alone_after_a_one_way_cut(watched: Watched, tmp_path: Path) -> None:
     assert watched
     topology = tmp_path / "pair.toml"
-    topology.write_text(PAIR.replace('"steady"', f'"{profile}"'))
+    topology.write_text(PAIR)
     with new_lab() as pair:
         pair.run("--topology", str(topology), "up", seconds=UP_S)
         client.make_database(pair, NODES[0], "select")

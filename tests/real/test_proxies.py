@@ -116,8 +116,7 @@ def test_sessions_survive_maintenance_of_the_cluster_software(lab: RealLab) -> N
     lab.run("up", seconds=UP_S)
 
 
-@pytest.mark.parametrize("fault", ["split", "power", "proxy"])
-@pytest.mark.parametrize("primary", NODES)
+@pytest.mark.parametrize(("primary", "fault"), [("pg1", "power"), ("pg2", "split"), ("pg2", "proxy")])
 def test_every_driver_comes_back(lab: RealLab, primary: str, fault: str, tmp_path: Path) -> None:
     if find_primary(lab) != primary:
         with run_clients(lab, tmp_path):

@@ -103,7 +103,8 @@ def check_locked_out(bed: Bed, node: str) -> None:
     assert VIP not in bed.on(node, "ip address")
 
 
-@pytest.mark.parametrize("shape", SHAPES)
+# test_second_life.py replaces a live and a dead node of both pairs.
+@pytest.mark.parametrize("shape", ["pair", "patroni-three"])
 def test_a_live_primary_is_replaced(shape: str, tmp_path: Path) -> None:
     with deploy(shape, tmp_path, "pg3") as bed, keep_consuming(bed):
         live = find_primary(bed)
@@ -114,16 +115,15 @@ def test_a_live_primary_is_replaced(shape: str, tmp_path: Path) -> None:
             print(bed.tuchanka(*APPLY).stderr)  # noqa: T201
             check_replaced(bed, live)
         primary = find_primary(bed)
-        if shape != "asynchronous":
-            assert int(ask(bed, primary, TIMELINE)) == timeline + 1
-        if shape in {"pair", "three"}:  # Patroni itself commits alone for a moment after each promotion
+        assert int(ask(bed, primary, TIMELINE)) == timeline + 1
+        if shape == "pair":  # Patroni itself commits alone for a moment after each promotion
             assert ask(bed, primary, "select count(*) from written where awaited = ''") == "0"
         if "failover_slots" in SHAPES[shape]:
             synced = "select 1 from pg_replication_slots where synced and not temporary"
             wait_for(lambda: ask(bed, "pg3", synced), "the slot on the new node", every=1)
 
 
-@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("shape", ["asynchronous", "three", "patroni"])
 def test_a_dead_primary_is_replaced_and_locked_out(shape: str, tmp_path: Path) -> None:
     with deploy(shape, tmp_path, "pg3") as bed:
         dead = find_primary(bed)

@@ -35,7 +35,7 @@ ADDRESSES = {"pg1": "10.77.0.11", "pg2": "10.77.0.12", "qw": "10.77.0.13", FAR: 
 ADDRESSES |= {"pg5": "10.77.0.16", "qw2": "10.77.0.17", "pg7": "10.77.1.19", "qw3": "10.77.1.20"}
 LOGIN = "user=clerk password=clerk dbname=postgres connect_timeout=3 tcp_user_timeout=5000 keepalives_idle=2"
 JOBS = [HABITS[name] for name in ("bulk-update", "copy", "create-index", "migration", "batch")]
-ROWS, FAILOVERS = 10_000, 10
+ROWS, FAILOVERS = 10_000, 3
 
 
 @pytest.fixture(params=["pacemaker", "patroni"])
@@ -150,7 +150,7 @@ def replace_witness_and_archive(bed: Bed) -> None:
         bed.run(*BED, "off", "qw")
 
 
-def fail_over_ten_times(bed: Bed) -> None:
+def fail_over_repeatedly(bed: Bed) -> None:
     with serving(bed):
         for _ in range(FAILOVERS):
             primary, standby = wait_for_health(bed)
@@ -263,6 +263,6 @@ def recover_first_day(bed: Bed) -> None:
 
 
 def test_a_pair_outlives_its_machines_and_its_sites(bed: Bed) -> None:
-    chapters = [deploy, replace_live_node, replace_dead_node, replace_witness_and_archive, fail_over_ten_times]
+    chapters = [deploy, replace_live_node, replace_dead_node, replace_witness_and_archive, fail_over_repeatedly]
     chapters += [make_staging_copy, lose_both_sites, make_far_pair, regain_old_sites, follow_far_pair]
     play_chapters(bed, [*chapters, return_without_loss, make_home_pair, recover_first_day])

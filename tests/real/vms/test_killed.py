@@ -1,12 +1,14 @@
-"""The command line under virtual machines, killed with SIGKILL at ten points: the next command goes on."""
+"""The command line under virtual machines, killed with SIGKILL: the next command goes on.
+
+../test_killed.py has the moments that do not depend on the provider.
+"""
 
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.killing import Moment, after, beats, kill_at, power_cut, says
+from tests.real.killing import Moment, after, kill_at
 from tests.real.lab import CLUSTER, RealLab, Running, new_lab
 from tests.real.leftovers import leftovers
 from tests.real.vms.lab import UP_S, VirtualLab
@@ -23,9 +25,6 @@ def booted(lab: RealLab, _: Running) -> bool:
 DURING_UP: dict[str, Moment] = {
     "machines are created": after("create"),
     "machines boot": booted,
-    "one machine is installed": after("install"),
-    "the setup is done": after("setup"),
-    "the cluster starts": after("start"),
 }
 
 
@@ -42,26 +41,6 @@ def test_up_can_be_killed_when(victim: VirtualLab, moment: Moment) -> None:
 
 
 def test_the_next_up_completes(victim: VirtualLab) -> None:
-    victim.up()
-    assert victim.is_healthy()
-
-
-@pytest.mark.parametrize("point", ["a steady heartbeat", "the power cut", "the restore"])
-def test_up_completes_after_a_test_was_killed_at(victim: VirtualLab, point: str, tmp_path: Path) -> None:
-    moments = {
-        "a steady heartbeat": beats(tmp_path),
-        "the power cut": power_cut(victim),
-        "the restore": says("delete Pacemaker's promotion score"),
-    }
-    kill_at(victim, moments[point], "test", CLUSTER, "--fault", "power-off", "--out", str(tmp_path))
-    victim.up()
-    assert victim.is_healthy()
-
-
-def test_up_completes_after_a_restore_was_killed(victim: VirtualLab) -> None:
-    node = victim.standby
-    victim.run("power-off", node)
-    kill_at(victim, says("reset Pacemaker's fail count"), "restore", node)
     victim.up()
     assert victim.is_healthy()
 
