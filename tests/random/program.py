@@ -41,9 +41,10 @@ class Place(Servers):
         return Copy(NODE, role, role == "standby", None, None, None, None, None)
 
     async def start_from_archive(
-        self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress
+        self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress, away: Sequence[str]
     ) -> list[Recovered]:
         """Do what a cluster does: stop, fill, start as a standby, promote."""
+        assert not away
         recovered = []
         for one in refills:
             instance = cluster.instance(one.instance)
