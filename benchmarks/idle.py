@@ -1,22 +1,26 @@
-"""What an idle node costs under both stacks, in one run: ``sudo .venv/bin/python benchmarks/idle.py --out DIR``.
+"""What the recommended cluster costs while it is idle: ``sudo .venv/bin/python benchmarks/idle.py --out DIR``.
 
-Prints the CPU time of each unit as a share of one core, and the connections that PostgreSQL accepts in an hour, for
-the synchronous pairs of ``pairs.py``. Fails if Pacemaker's nodes use more CPU time. Removes its labs.
+Prints the CPU time of each unit as a share of one core, and each machine's new processes and journal lines. The
+pair has an archive and a receiver. A second lab runs beside it for comparison: under Patroni, or made by the program
+that ``--before`` names. Fails if the pair uses more CPU time than that lab, or if the host is busy. Removes its labs.
 """
 
 import argparse
 import json
+import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from pairs import TOPOLOGIES
+from results import LOAD, watch_host
 
-from measure import tuchanka
+from measure import COMMAND, tuchanka
 
-NODES = {"primary": "tuchanka2a", "standby": "tuchanka2b"}
-SETTLE_S = 20
+MACHINES = {"primary": "tuchanka2a", "standby": "tuchanka2b", "witness": "witness"}
+SURROUNDINGS = 'archive.host = "witness"\nnotify.command = "true"\n'
+SETTLE_S = 90
 # A slice also counts its units that have ended, such as those of timers.
 SAMPLE = """\
 import glob, json, subprocess, sys, time
@@ -27,49 +31,58 @@ def read_cpu():
     used = {file.split("/")[-2]: int(open(file).read().split()[1]) for file in files}
     return {**used, "all": used["init.scope"] + int(open(f"{root}/system.slice/cpu.stat").read().split()[1])}
 
-def count_sessions():
-    query = "select sum(sessions) from pg_stat_database"
-    return int(subprocess.check_output(["psql", "-XAtc", query], user="postgres", cwd="/"))
+def read_last_pid():
+    return int(open("/proc/loadavg").read().split()[-1])
 
-seconds, sessions, before = int(sys.argv[1]), count_sessions(), read_cpu()
+seconds, pid, before = int(sys.argv[1]), read_last_pid(), read_cpu()
 time.sleep(seconds)
 shares = {unit: (used - before.get(unit, 0)) / seconds / 1e4 for unit, used in read_cpu().items()}
-print(json.dumps([shares, (count_sessions() - sessions - 1) * 3600 // seconds]))
+lines = subprocess.check_output(["journalctl", "--quiet", f"--since=-{seconds}s"]).splitlines()
+print(json.dumps([shares, (read_last_pid() - pid) / seconds, len(lines) * 60 / seconds]))
 """
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--out", type=lambda text: Path(text).resolve(), required=True)
-    parser.add_argument("--seconds", type=int, default=120)
+    parser.add_argument("--seconds", type=int, default=300, help="a multiple of 300 includes the monitor's looks")
+    parser.add_argument("--before", type=Path, help="the program tuchanka of an earlier release")
     wanted = parser.parse_args()
     wanted.out.mkdir(parents=True, exist_ok=True)
-    places = [(stack, role) for stack in TOPOLOGIES for role in NODES]
+    other = {"before": (wanted.before, "Pacemaker")} if wanted.before else {"Patroni": (COMMAND, "Patroni")}
+    labs = {"Pacemaker": (COMMAND, "Pacemaker"), **other}
+    places = [(lab, role) for lab in labs for role in MACHINES]
 
-    def sample_node(place: tuple[str, str]) -> str:
+    def start_lab(lab: str) -> None:
+        (program, stack), file = labs[lab], wanted.out / f"{lab}.toml"
+        file.write_text(SURROUNDINGS + TOPOLOGIES[stack], encoding="utf-8")
+        subprocess.run([program, "--lab", wanted.out / lab, "--topology", file, "up"], check=True)
+
+    def sample_machine(place: tuple[str, str]) -> str:
         program = ("python3", "-c", SAMPLE, str(wanted.seconds))
-        return tuchanka(wanted.out / place[0], "exec", NODES[place[1]], "--", *program)
+        return tuchanka(wanted.out / place[0], "exec", MACHINES[place[1]], "--", *program)
 
     try:
-        for stack, text in TOPOLOGIES.items():
-            (wanted.out / f"{stack}.toml").write_text(text, encoding="utf-8")
-            tuchanka(wanted.out / stack, "--topology", str(wanted.out / f"{stack}.toml"), "up")
-        time.sleep(SETTLE_S)
         with ThreadPoolExecutor(len(places)) as pool:
-            samples = [*map(json.loads, pool.map(sample_node, places))]
+            list(pool.map(start_lab, labs))
+            time.sleep(SETTLE_S)
+            samples = [*map(json.loads, pool.map(sample_machine, places))]
+        objection = LOAD.find_objection()
     finally:
-        for stack in TOPOLOGIES:
-            if (wanted.out / stack).exists():
-                tuchanka(wanted.out / stack, "destroy", "--yes")
-    totals = dict.fromkeys(TOPOLOGIES, 0.0)
-    for (stack, role), (shares, connections) in zip(places, samples, strict=True):
-        totals[stack] += shares["all"]
-        print(f"{stack}, {role}: {connections} connections an hour")
+        for lab in labs:
+            if (wanted.out / lab).exists():
+                tuchanka(wanted.out / lab, "destroy", "--yes")
+    totals = dict.fromkeys(labs, 0.0)
+    for (lab, role), (shares, forks, lines) in zip(places, samples, strict=True):
+        totals[lab] += shares["all"]
+        print(f"{lab}, {role}: {forks:.1f} new processes a second, {lines:.1f} journal lines a minute")
         for unit in sorted(shares, key=shares.get, reverse=True):
             if shares[unit] >= 0.01:
                 print(f"  {shares[unit]:5.2f} %  {unit}")
-    return int(totals["Pacemaker"] > totals["Patroni"])
+    print(*(f"{lab}: {total:.1f} % of a core" for lab, total in totals.items()), objection, sep="\n")
+    return int(totals["Pacemaker"] > min(totals.values()) or bool(objection))
 
 
 if __name__ == "__main__":
+    watch_host()
     sys.exit(main())

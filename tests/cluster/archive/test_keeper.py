@@ -402,3 +402,23 @@ def test_what_was_complete_is_checked_again_only_after_the_next_backup(node: Nod
 def test_the_data_is_in_the_usual_directory_unless_the_topology_names_one():
     directories = [replace(KEPT, data_directory=named).paths.data for named in ("", "/data")]
     assert directories == [InstancePaths(17, "k").data, "/data"]
+
+
+def read_rest_s(node: Node) -> int:
+    node.keep()
+    began, ends = map(int, (node.sockets / "k.archive-rest").read_text().split())
+    return ends - began
+
+
+@pytest.mark.parametrize(("due_in_s", "rest_s"), [(5000, 900), (800, 240), (50, 0), (-5, 0)])
+def test_the_rest_ends_before_a_backup_is_due(node: Node, due_in_s: int, rest_s: int):
+    ended = int(time.time()) + due_in_s - KEPT.differential_s
+    for backup in node.info[0]["backup"]:
+        backup["timestamp"] = {"start": ended - 1, "stop": ended}
+    assert read_rest_s(node) == rest_s
+
+
+def test_the_keeper_rests_only_when_it_has_seen_a_complete_archive(node: Node):
+    node.archived.remove(NAMES[3])
+    (node.wal / NAMES[3]).touch()
+    assert [read_rest_s(node), read_rest_s(node)] == [0, 900]

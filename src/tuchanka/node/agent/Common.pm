@@ -9,11 +9,11 @@ use warnings;
 
 $ENV{LC_ALL} = 'C';    # the agent parses the output of PostgreSQL's programs
 
-# OCF's exit statuses, the states in pg_control.h, and Linux's values of what Fcntl and Socket define.
+# OCF's exit statuses, the states in pg_control.h, and Linux's values of what Errno, Fcntl and Socket define.
 our ( $OK, $ERR_GENERIC, $ERR_ARGS, $ERR_UNIMPLEMENTED, $ERR_PERM, $ERR_INSTALLED ) = 0 .. 5;
 our ( $NOT_RUNNING, $RUNNING_PRIMARY, $FAILED_PRIMARY ) = 7 .. 9;
 our ( $STARTING, $SHUT_DOWN, $SHUT_DOWN_STANDBY, $SHUTTING_DOWN, $CRASH_RECOVERY, $ARCHIVE_RECOVERY, $IN_PRODUCTION ) = 0 .. 6;
-our ( $LOCK_EX, $LOCK_NB, $AF_UNIX, $AF_INET, $SOCK_STREAM, $SOCK_DGRAM ) = ( 2, 4, 1, 2, 1, 2 );
+our ( $ENOSPC, $LOCK_EX, $LOCK_NB, $AF_UNIX, $AF_INET, $SOCK_STREAM, $SOCK_DGRAM ) = ( 28, 2, 4, 1, 2, 1, 2 );
 my ( $SOL_SOCKET, $SO_RCVTIMEO, $SO_SNDTIMEO ) = ( 1, 20, 21 );
 
 # The parameters of the resource, with the defaults of metadata.xml.

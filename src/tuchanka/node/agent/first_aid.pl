@@ -21,7 +21,6 @@
 package FirstAid;
 use strict;
 use warnings;
-use POSIX qw(ENOSPC _exit);
 use Common;
 require 'postmaster.pl';
 
@@ -305,9 +304,9 @@ sub note_storage_failure {
     return if fork // 1;
     close $lock if $lock;
     detach();
-    open my $file, '>', $STORAGE_NOTE or _exit(0);
+    open my $file, '>', $STORAGE_NOTE or CORE::exit 0;
     sync_file( $file, find_parent($STORAGE_NOTE) );
-    _exit(0);
+    CORE::exit 0;
 }
 
 # Returns why a write to the data directory, or to a separate WAL disk, fails. A write may be late while others complete.
@@ -336,7 +335,7 @@ sub start_probe {
     if ( !$pid ) {
         close $_ for $answers, *STDIN, *STDOUT, *STDERR, $lock // ();    # the child may never exit
         syswrite $answer, write_probe_file($directory);
-        _exit(0);
+        CORE::exit 0;
     }
     close $answer;
     return { directory => $directory, pid => $pid, answers => $answers };
@@ -359,9 +358,9 @@ sub wait_for_probes {
 sub write_probe_file {
     my ( $path, $file ) = "$_[0]/$PROBE_FILE";
     my $written = open( $file, '>', $path ) ? syswrite $file, "\0" x 65536 : undef;
-    $! = ENOSPC if defined $written && $written < 65536;    # a partial write sets no error
+    $! = $ENOSPC if defined $written && $written < 65536;    # a partial write sets no error
     my $error = ( $written // 0 ) == 65536 && sync_file($file) ? '' : "$!";
-    $error .= ' for another file (df --inodes)' if !defined $written && $! == ENOSPC;
+    $error .= ' for another file (df --inodes)' if !defined $written && $! == $ENOSPC;
     unlink $path;
     return $error;
 }

@@ -10,7 +10,7 @@
 #
 # The DC's controller sleeps for a second whenever it needs the CIB while updates are pending, which take only milliseconds
 # (controld_schedulerd.c, do_pe_invoke_callback). That happens twice before it requests fencing. SIGCHLD ends the sleep after
-# 0.05 to 0.1 s, and has no other effect.
+# 0.03 to 0.13 s, and has no other effect.
 #
 # Each request to a daemon needs space in /dev/shm. Without space, pacemakerd would kill its daemons, and a lost node might never
 # be fenced. So a full /dev/shm is enlarged, at most four times, until the space is free again.
@@ -42,14 +42,14 @@ my $now         = clock_gettime(CLOCK_MONOTONIC);
 my $polls       = 0;
 my $limit       = do { my $mark; open( $mark, '<', $GROWN ) && readline $mark } || 0;    # of $SHM, before it was changed
 while (1) {
-    sleep 0.05;
+    sleep( ( $known{$CONTROLLER} && $known{$CONTROLLER}{activity} // '' ) eq 'sleeps' ? 0.025 : 0.1 );
     my $before = $now;
     $now = clock_gettime(CLOCK_MONOTONIC);
-    if ( $now - $before > $PATIENCE_S / 2 ) {    # this process was stopped itself: no daemon is to blame
+    if ( $now - $before > 0.05 + $PATIENCE_S / 2 ) {    # this process was stopped itself: no daemon is to blame
         $_->{switches} = -1 for values %known;
     }
-    keep_free_space() if $polls % 20 == 0;
-    for my $program ( $polls++ % 2 ? @MAY_HANG : () ) {
+    keep_free_space() if $polls++ % 10 == 0;
+    for my $program (@MAY_HANG) {
         last if $now < $rests_until;
         my $daemon = watch($program);
         next if $daemon->{activity} ne 'hangs' || $now - $daemon->{since} < $PATIENCE_S;
@@ -121,7 +121,7 @@ sub read_activity {
     my $state   = substr $stat, rindex( $stat, ')' ) + 2, 1;
     my $call    = $state eq 'S' && reread( $daemon->{syscall} ) =~ /^(\d+)/ ? $1 : -1;
     my $is_hung = lc $state eq 't' || $call == $FUTEX;
-    $daemon->{pid} = 0 if $state eq 'Z' || $polls % 20 == 0 && ( readlink("$PROC/$daemon->{pid}/exe") // '' ) ne $daemon->{program};
+    $daemon->{pid} = 0 if $state eq 'Z' || $polls % 10 == 0 && ( readlink("$PROC/$daemon->{pid}/exe") // '' ) ne $daemon->{program};
     return ( '', -1 ) if !$daemon->{pid} || !$is_hung && $call != $CLOCK_NANOSLEEP;
     my $switches = 0;
     $switches += $_ for reread( $daemon->{status} ) =~ /ctxt_switches:\s+(\d+)/g;

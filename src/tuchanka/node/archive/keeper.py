@@ -2,7 +2,7 @@
 
 A timer starts it on the primary every 15 s. It creates the archive, pushes the WAL that a lost primary did not
 archive, deletes what has expired, and takes a backup when one is due. It decides from the archive's contents, so it
-is safe to kill.
+is safe to kill. is_due.sh omits the runs that would find nothing new.
 """
 
 import asyncio
@@ -11,6 +11,7 @@ import sys
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from tuchanka.base.errors import CommandFailed, DeploymentError, TuchankaError
@@ -85,6 +86,8 @@ def _format_age(seconds: float) -> str:
 
 ASK_S = 30.0
 PUSH_S = 60.0
+RESTS_S = (900, 240, 60)
+"""The keeper takes the longest of these rests that ends before the next backup is due."""
 MOST_PUSHED = 64
 """Files that one run gives to the archive; the next run goes on."""
 
@@ -120,6 +123,7 @@ def _report_failure(instance: str, why: str) -> int:
 
 async def maintain_archive(machine: Runner, kept: KeptInstance) -> None:
     """Create or upgrade the archive, expire old backups, push missing WAL, and take the backup that is due."""
+    began = int(time.time())
     if why := await explain_missing_permit(machine, kept.instance, kept.paths.data):
         _note(f"{kept.instance}: nothing is archived, because {why}")
         return
@@ -141,7 +145,8 @@ async def maintain_archive(machine: Runner, kept: KeptInstance) -> None:
     try:
         await expire_old_backups(machine, kept.instance, found, way, time.time())
     finally:  # an archive that refuses deletions still gets its backups
-        await complete_archive(machine, kept, found, log, way)
+        rest_s = await complete_archive(machine, kept, found, log, way)
+    _publish(kept.instance, "rest", f"{began} {began + rest_s}")
 
 
 async def expire_old_backups(machine: Runner, instance: str, found: Info, way: Lineage, now: float) -> None:
@@ -157,20 +162,21 @@ async def expire_old_backups(machine: Runner, instance: str, found: Info, way: L
         _note(f"{instance}: the backups and the WAL before {expiry.oldest.label} have expired [event: discarded]")
 
 
-async def complete_archive(machine: Runner, kept: KeptInstance, found: Info, log: WrittenLog, way: Lineage) -> None:
-    """Push missing WAL, and take the backup that is due."""
+async def complete_archive(machine: Runner, kept: KeptInstance, found: Info, log: WrittenLog, way: Lineage) -> int:
+    """Push missing WAL, and take the backup that is due. Return for how many seconds nothing more is due."""
     await wake_archiver(machine, kept)
     superseded = await confirm_timeline(machine, kept, found, way)
-    gap = await push_missing_wal(machine, kept, found, log, way)
-    wanted = find_due_backup(
+    gap, was_complete = await push_missing_wal(machine, kept, found, log, way)
+    find_due = partial(
+        find_due_backup,
         found,
-        time.time(),
         full_s=kept.full_s,
         differential_s=kept.differential_s,
         gap=gap,
         way=way,
         schedule=kept.find_schedule("backup"),
     )
+    wanted = find_due(time.time())
     window = superseded or since_set_back(found, way)
     _publish(kept.instance, "window", window and f"{kept.instance}: {window}")
     if wanted is not None:
@@ -178,6 +184,7 @@ async def complete_archive(machine: Runner, kept: KeptInstance, found: Info, log
         await psql_long(machine, kept.port, pgbackrest.BEFORE, what="the checkpoint")
         await _back_up(machine, kept.instance, wanted.kind)
         _publish(kept.instance, "window", superseded and f"{kept.instance}: {superseded}")
+    return next((rest_s for rest_s in RESTS_S if was_complete and not find_due(time.time() + rest_s)), 0)
 
 
 async def confirm_timeline(machine: Runner, kept: KeptInstance, found: Info, way: Lineage) -> str:
@@ -201,11 +208,16 @@ async def wake_archiver(machine: Runner, kept: KeptInstance) -> None:
         await psql(machine, kept.port, "SELECT pg_reload_conf();")
 
 
-async def push_missing_wal(machine: Runner, kept: KeptInstance, found: Info, log: WrittenLog, way: Lineage) -> str:
-    """Push the WAL that the archive lacks since its last backup, and return the first segment that is lost."""
+async def push_missing_wal(
+    machine: Runner, kept: KeptInstance, found: Info, log: WrittenLog, way: Lineage
+) -> tuple[str, bool]:
+    """Push the WAL that the archive lacks since its last backup.
+
+    Return the first segment that is lost, and whether the archive lacked nothing.
+    """
     last = way.last(found)
     if last is None or not found.archive_id:
-        return ""
+        return "", False
     wal = Path(kept.paths.data, "pg_wal")
     begin = _find_first_unchecked(kept.instance, last, log)
     missing, whole = await find_missing_wal(machine, kept.instance, found.archive_id, log, begin)
@@ -218,7 +230,7 @@ async def push_missing_wal(machine: Runner, kept: KeptInstance, found: Info, log
             await _push(machine, kept.instance, wal / name)
     if whole is not None:
         _record_checked(kept.instance, last, segment_name(whole, log.segment_bytes))
-    return lost
+    return lost, not missing
 
 
 async def _back_up(machine: Runner, instance: str, kind: Kind) -> None:
@@ -280,7 +292,7 @@ def _record_checked(instance: str, last: Backup, name: str) -> None:
 
 
 def _publish(instance: str, subject: str, text: str) -> None:
-    """Leave a line for ``status``, which check.sh.j2 or hazards.sh reads; an empty text removes the line."""
+    """Leave a line for check.sh.j2, hazards.sh or is_due.sh; an empty text removes the line."""
     file = Path(SOCKETS, f"{instance}.archive-{subject}")
     if text:
         file.write_text(f"{text}\n", encoding="utf-8")

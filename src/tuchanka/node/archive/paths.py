@@ -24,6 +24,7 @@ MARKER = "tuchanka-archive"
 """The file that distinguishes such an archive from an empty mount point."""
 REPOSITORY_CONF = "/etc/tuchanka/archive-repository.conf"
 KEEPER = f"{PROGRAMS}/archive-keeper"
+IS_DUE = f"{PROGRAMS}/archive-is-due"
 CHECKER = f"{PROGRAMS}/archive-check"
 VERIFY_S = 7 * 86400
 SETTINGS = "/etc/tuchanka/archive.conf"

@@ -55,6 +55,9 @@ class Commits:
         self._needs_replay = False
         """Whether commits were blocked although the standby had flushed them, as with ``remote_apply``."""
         self._watched_run: tuple[int | None, int] | None = None
+        self._last_look: Look | None = None
+        self.idle_look: Look | None = None
+        """What the last two turns have both seen, if the standby has all WAL, and no commit waits."""
 
     @property
     def blocked(self) -> str:
@@ -72,8 +75,13 @@ class Commits:
             self.commit_alone()
         look = self.server.look()
         self.fallback.note_waiters(look)
+        standby = self._find_standby(look)
+        is_idle = (
+            look and standby and look == self._last_look and standby.flushed == look.flushed and not look.waiters
+        )
+        self._last_look, self.idle_look = look, look if is_idle else None
         # A server that was promoted by hand may lack commits, and a copy without a record may have been sole.
-        if self.copy.is_sole() or (self.copy.is_known() and self._find_standby(look)):
+        if self.copy.is_sole() or (self.copy.is_known() and standby):
             self.copy.record_complete()
         self._record_run(look)
         if not self.copy.is_sole():

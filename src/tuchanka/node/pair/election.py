@@ -247,11 +247,14 @@ class Election:
             self.copy.set_sole(sole=False)
             self.reserved, role = False, replace(role, sole=False)
             LOG.warning("this copy gives way, because the other copy has been promoted without it")
-        # Corosync's token circles thirty times after the last message, so both nodes announce at the same moment.
-        follows_peer = self._heard_at > self._announced_at + ANNOUNCE_S / 2
-        if role != self._announced or follows_peer or self.host.read_clock() > self._announced_at + ANNOUNCE_S:
+        if role != self._announced or self.is_announcement_due():
             self._send_role(role)
         return role
+
+    def is_announcement_due(self) -> bool:
+        """Say whether to repeat the role. Both nodes do so together, since each message wakes Corosync's token."""
+        follows_peer = self._heard_at > self._announced_at + ANNOUNCE_S / 2
+        return follows_peer or self.host.read_clock() > self._announced_at + ANNOUNCE_S
 
     def _read_role(self) -> Role:
         copy = self.copy

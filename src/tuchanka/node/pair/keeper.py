@@ -51,6 +51,8 @@ class Keeper:
         self._unused_timeline = 0
         """The timeline of a standby that became sole for its promotion, until that promotion."""
         self._follows_since = self.host.read_clock()
+        self._calm: tuple[object, ...] | None = None
+        """What the last turn knew of the cluster, if that turn has found the pair synchronous."""
 
     @property
     def tick_s(self) -> float:
@@ -64,15 +66,35 @@ class Keeper:
         while True:
             self.election.listen()
             members = self.corosync.members
-            self.take_turn()
-            notify_systemd(b"WATCHDOG=1")
+            if not self.can_skip_turn():
+                self.take_turn()
+                notify_systemd(b"WATCHDOG=1")
             # A membership that the turn has taken in no longer wakes the keeper.
             wait_s = self.tick_s if members == self.corosync.members else 0.0
             if requests.fileno() in self.firewall.wait_for_input(descriptors, wait_s):
                 self._serve(requests)
 
+    def can_skip_turn(self) -> bool:
+        """Say whether a synchronous pair is evidently as the last turn found it. Each announcement takes a turn."""
+        if self.election.is_announcement_due() or self._calm != self._sum_up_cluster():
+            return False
+        if self.copy.is_sole() or self.host.exists(self.copy.files.names):
+            return False
+        if self.commits.idle_look is None:
+            return self.copy.is_still_receiving()
+        look = self.server.look()
+        if look is None:  # the turn's own look may take as long again
+            self.election.announce_role()
+        return look == self.commits.idle_look
+
+    def _sum_up_cluster(self) -> tuple[object, ...]:
+        corosync, election = self.corosync, self.election
+        membership = corosync.members, corosync.coming_members, corosync.losses, corosync.lone_rings
+        return membership, corosync.find_session(), election.peer, election.ticket
+
     def take_turn(self) -> None:
         """Do what the present state asks for."""
+        cluster = self._sum_up_cluster()
         self.copy.repair_marks()
         if self.copy.is_primary():
             self._unused_timeline = 0
@@ -84,7 +106,9 @@ class Keeper:
         self.own_vote.keep_quorum()
         self.election.renew_ticket()
         self.election.mark_preference()
-        self._publish(role)
+        has_ticket = self.election.has_ticket()
+        self._publish(role, has_ticket=has_ticket)
+        self._calm = cluster if has_ticket and not self.commits.why else None
 
     def keep_standby(self) -> None:
         """Take the turn of a copy that is a standby, or is stopped."""
@@ -191,11 +215,11 @@ class Keeper:
                 self.election.listen()
                 agent.sendall(f"{self.answer_request(request)}\n".encode())
 
-    def _publish(self, role: Role) -> None:
+    def _publish(self, role: Role, *, has_ticket: bool) -> None:
         """Write the state for ``tuchanka status``."""
         report = {
             "complete": role.complete,
-            "ticket": self.election.has_ticket(),
+            "ticket": has_ticket,
             "why": self.commits.why,
             "blocked": self.commits.blocked,
             "outdated": self.election.is_outdated(),

@@ -170,12 +170,16 @@ class LocalCopy:
 
     def find_receiver_port(self, primary_port: int) -> int:
         """Return the TCP port from which this copy's WAL receiver is connected, or was last connected, or 0."""
-        if self._receiver[1] not in self.host.list_sockets(self._receiver[0]):
+        if not self.is_still_receiving() and self._receiver[1] not in self.host.list_sockets(self._receiver[0]):
             for pid in self._find_processes(RECEIVER_TITLE):
                 ports = self.host.list_connections(primary_port)
                 for name in self.host.list_sockets(pid).intersection(ports):
                     self._receiver = (pid, name, ports[name])
         return self._receiver[2]
+
+    def is_still_receiving(self) -> bool:
+        """Say whether the WAL receiver still has the connection that ``find_receiver_port`` has found."""
+        return self.host.is_still_open(self._receiver[1])
 
     def read_received(self) -> int:
         """Return the LSN up to which the WAL receiver has flushed, according to its title, or 0."""

@@ -12,6 +12,7 @@ from tuchanka.node.archive.paths import (
     CHECKER,
     CONF,
     FETCH,
+    IS_DUE,
     KEEPER,
     KEPT,
     MARKER,
@@ -337,7 +338,7 @@ class ArchiveService(Service):
         files |= {BOUNDED: File(read_resource("bounded.pl")), SPOOL: File(read_resource("spool.pl"))}
         if archive.directory:
             files |= {PROBE: File(read_resource("probe.pl"), mode=0o755)}
-        files |= {KEPT: File(keeper_json(kept))}
+        files |= {KEPT: File(keeper_json(kept)), IS_DUE: File(read_resource("is_due.sh"), mode=0o755)}
         if self.certified(topology, machine):
             files |= {f"{UNITS}/{SERVER}.d/lost-peer.conf": File(read_resource("lost-peer.conf"))}
         files |= render_program("archive-keeper") | render_program("archive-check", CHECKER)
@@ -345,9 +346,11 @@ class ArchiveService(Service):
             for kind in ("service", "timer"):
                 text = fill(PACKAGE, f"checker.{kind}.j2", kept=one, program=CHECKER)
                 files[f"{UNITS}/archive-check-{one.instance}.{kind}"] = File(text)
+            settings = (CONF, SECRETS, KEPT, own_conf(one.instance))
+            condition = " ".join((IS_DUE, one.instance, one.paths.data, PG_SOCKETS, *settings))
             files |= {
                 f"{UNITS}/{keeper_unit(one.instance)}.{kind}": File(
-                    fill(PACKAGE, f"keeper.{kind}.j2", kept=one, program=KEEPER, data=one.paths.data)
+                    fill(PACKAGE, f"keeper.{kind}.j2", kept=one, program=KEEPER, condition=condition)
                 )
                 for kind in ("service", "timer")
             }

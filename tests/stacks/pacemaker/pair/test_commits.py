@@ -350,7 +350,30 @@ def test_a_healthy_primary_takes_five_cheap_turns_a_second(world: World, primary
     keeper.server.look = Mock(wraps=keeper.server.look)
     keeper.host.list_children = keeper.host.list_data_files = Mock(side_effect=AssertionError)
     world.run(2)
-    assert 10 <= keeper.server.look.call_count <= 13
+    assert 10 <= keeper.server.look.call_count <= 14
+
+
+def test_an_idle_pair_takes_a_turn_only_with_each_announcement(world: World):
+    world.has_clients = False
+    world.run(2)
+    for node in world.nodes:
+        node.keeper.take_turn = Mock(wraps=node.keeper.take_turn)
+    world.run(10)
+    assert {node.keeper.take_turn.call_count for node in world.nodes} <= {8, 9, 10}
+
+
+@pytest.mark.parametrize("idle_s", [2, 2.25, 2.5, 2.75])
+def test_an_idle_pair_notices_a_change_within_a_tick(world: World, primary: Node, standby: Node, idle_s: float):
+    world.has_clients = False
+    world.run(idle_s)
+    inject("end session", standby)
+    before = standby.keeper.election.ticket
+    world.run(0.3)
+    assert not read_report(standby)["ticket"] or standby.keeper.election.ticket != before
+    world.run(3)
+    inject("namesake", primary)
+    world.run(0.3)
+    assert primary.is_sole
 
 
 @pytest.mark.parametrize("has_witness", [True, False])

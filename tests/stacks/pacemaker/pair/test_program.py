@@ -24,7 +24,8 @@ Program = Callable[..., int]
 
 @pytest.fixture
 def corosync() -> Mock:
-    return Mock(Corosync, members=1, coming_members=1, quorate=True, descriptors=[], receive=Mock(return_value=[]))
+    counts = {"members": 1, "coming_members": 1, "losses": 0, "lone_rings": 1}
+    return Mock(Corosync, **counts, quorate=True, descriptors=[], receive=Mock(return_value=[]))
 
 
 @pytest.fixture

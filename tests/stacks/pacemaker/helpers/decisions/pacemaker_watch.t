@@ -16,19 +16,19 @@ sub process {
 # The answer of statfs, in megabytes.
 sub shm { my ( $size, $free ) = @_; return syscall => sub { $_[2] = pack 'q4', 0, $MB, $size, $free; 0 } }
 
-# A round takes 0.05 s.
+# A round takes 0.1 s.
 subject 'pacemaker_watch.pl', undef, WATCH_PROC => 'proc', WATCH_PACEMAKER => 'lib', WATCH_SHM => 'shm', WATCH_GROWN => 'run/full',
     acts => 'kill() system()', rounds => 60, shm( 64, 60 );
 
 table $watch => { readlink => 'lib/pacemaker-based' },
     [ 'a deadlocked daemon is killed once',     "kill(KILL 5), $killed", process( 5, 'S', $FUTEX ) ],
     [ 'a suspended daemon is killed',           "kill(KILL 5), $killed", process( 5, 'T', $POLL ) ],
-    [ 'a short wait for a lock is no deadlock', 'exit 0',                process( 5, 'S', $FUTEX ), rounds => 10 ],
+    [ 'a short wait for a lock is no deadlock', 'exit 0',                process( 5, 'S', $FUTEX ), rounds => 5 ],
     [ 'an idle daemon stays',                   'exit 0',                process( 5, 'S', $POLL ) ],
     [ 'a daemon that is scheduled stays', 'exit 0, +proc/5/status', process( 5, 'S', $FUTEX ),
         round => sub { Table::write_file( 'proc/5/status', "voluntary_ctxt_switches: $_[0]\n" ) } ],
-    [ 'no daemon is blamed for a pause of the whole machine', 'exit 0', process( 5, 'T', $POLL ), rounds => 10,
-        round => sub { $Rounds::now += 5 if $_[0] == 5 } ],
+    [ 'no daemon is blamed for a pause of the whole machine', 'exit 0', process( 5, 'T', $POLL ), rounds => 5,
+        round => sub { $Rounds::now += 5 if $_[0] == 3 } ],
     [ 'the successor of a daemon is watched', "kill(KILL 6), $killed", process( 5, 'Z', -1 ), process( 6, 'T', $POLL ),
         readlink => [ 'lib/pacemaker-based', sub { $_[0] eq 'proc/6/exe' ? 'lib/pacemaker-based' : undef } ] ];
 
@@ -38,7 +38,7 @@ table $watch => { readlink => 'lib/pacemaker-controld', WATCH_JOINING_S => 0, ro
     [ 'a controller that is joining may sleep',  'exit 0',               process( 5, 'S', $NANOSLEEP ), WATCH_JOINING_S => 10 ],
     [ 'a controller that waits for input stays', 'exit 0',               process( 5, 'S', $POLL ) ];
 
-table $watch => { rounds => 20 },
+table $watch => { rounds => 10 },
     [ 'a full /dev/shm grows', 'system(mount -o remount;size=134217728 shm), exit 0, +run/full, says shm is full*', shm( 64, 1 ) ],
     [ 'it does not grow without limit',      'exit 0', shm( 320, 1 ),  'run/full' => 64 * $MB ],
     [ 'it stays large while that is needed', 'exit 0', shm( 128, 70 ), 'run/full' => 64 * $MB ],

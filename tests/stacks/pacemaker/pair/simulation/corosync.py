@@ -148,12 +148,12 @@ class Client:
         self.members = self.coming_members = self.losses = self.new_losses = 0
         self.quorate, self.has_events = False, True
         self.mail: list[str] = []
-        self._ring = Ring(0, ())
+        self._ring, self.lone_rings = Ring(0, ()), 0
 
     def follow_quorum(self) -> None:
         if self.has_events:
             daemon = self.daemon
-            self.members, self.quorate = daemon.members, daemon.quorate
+            self.members, self.quorate, self.lone_rings = daemon.members, daemon.quorate, daemon.lone_rings
             self._ring, self.coming_members = daemon.ring, len(daemon.ring.members)
             self.losses, self.new_losses, self.has_events = self.losses + self.new_losses, 0, False
 

@@ -110,6 +110,9 @@ class SimulatedHost:
         stream = self.node.server and self.node.server.upstream
         return {f"socket:[{pid}]"} if stream and stream.port == pid else set()
 
+    def is_still_open(self, socket: str) -> bool:
+        return socket in self.list_connections(self.node.settings.port)
+
     def list_connections(self, remote_port: int) -> dict[str, int]:
         stream = self.node.server and self.node.server.upstream
         return {f"socket:[{stream.port}]": stream.port} if stream and remote_port == self.node.settings.port else {}

@@ -115,6 +115,12 @@ def _play(world: World, schedule: Schedule) -> None:
     elif schedule.mode != "progress":
         _draw_delays(world)
     world.is_adversarial = schedule.mode == "adversarial"
+    # The keeper of an idle primary skips turns.
+    if schedule.steps and schedule.mode in {"cooperative", "adversarial"} and schedule.seed % 4 == 3:
+        world.has_clients = False
+        world.run(1.5)
+        idle_s = schedule.steps[0].wait_s + world.random.random()
+        world.timers.call_later(idle_s, lambda: setattr(world, "has_clients", True))
     for step in schedule.steps:
         world.run_to_effect(step.wait_s, step.effect or -1)
         inject(step.action, (*world.nodes, world.last_actor)[step.node], step.seconds)
