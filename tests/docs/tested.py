@@ -29,8 +29,6 @@ TESTED = {
     "simulated Ubuntu 24.04 | 17 | Patroni | deployment, failover, update": f"{SYSTEM}[ubuntu24-patroni]",
     "simulated Ubuntu 26.04 | 17 | Pacemaker | deployment, failover, update": f"{SYSTEM}[ubuntu26-pacemaker]",
     "simulated Rocky Linux 9 | 17 | Pacemaker | deployment, failover, update": f"{SYSTEM}[el9-pacemaker]",
-    "simulated Rocky Linux 9 | 17 | Patroni | deployment, failover, update": f"{SYSTEM}[el9-patroni]",
-    "simulated Rocky Linux 9 | 17 | Pacemaker | takeover": f"{SINGLE_EL}[pacemaker]",
     "simulated Rocky Linux 9 | 17 | Patroni | takeover": f"{SINGLE_EL}[patroni]",
 }
 """The first cells of each row, and its test below tests/real."""

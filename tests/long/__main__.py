@@ -104,10 +104,10 @@ def choose_jobs(root: Path, arguments: argparse.Namespace) -> list[Job]:
         due = [series for series in due if not shards.needs_vms(series)]
     if arguments.minutes:
         limit_s = arguments.minutes * 60 * PLANNED_SHARE
-        return schedule.fit_jobs(schedule.form_jobs(due, record, limit_s), arguments.lanes, limit_s)
-    jobs = schedule.form_jobs(due, record)
+        return schedule.fit_jobs(schedule.form_jobs(due, record, min(limit_s, SHARD_S)), arguments.lanes, limit_s)
     if name == "expired":
-        return jobs
+        return schedule.form_jobs(due, record)
+    jobs = schedule.form_jobs(due, record, SHARD_S)
     return schedule.fit_jobs(jobs, arguments.lanes, SHARD_S, CI_LONGEST_S if name == "commit" else math.inf)
 
 

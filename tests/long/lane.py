@@ -1,6 +1,7 @@
 """Keeps the labs and beds of concurrent pytest processes apart, and saves their machines' logs after a failure.
 
-The runner gives each process a name in TEST_LANE, and a directory for those logs in TEST_LOGS.
+The runner gives each process a name in TEST_LANE, and a directory for those logs in TEST_LOGS. All processes of
+a run have the same code, and share the labs that they have set up through the directory TEST_SNAPSHOTS.
 """
 
 import os
@@ -18,7 +19,7 @@ from tuchanka.machines.providers.paths import LabPaths
 if TYPE_CHECKING:  # each command of a bed imports this module
     import pytest
 
-LANE, LOGS = "TEST_LANE", "TEST_LOGS"
+LANE, LOGS, SNAPSHOTS = "TEST_LANE", "TEST_LOGS", "TEST_SNAPSHOTS"
 BEDS = Path("/var/tmp/tuchanka-servers")  # noqa: S108
 COPY_LOGS, COPY_S = Path(__file__).with_name("copy_logs.sh"), 60
 

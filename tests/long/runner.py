@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.long import schedule, shards
-from tests.long.lane import LANE, LOGS
+from tests.long.lane import LANE, LOGS, SNAPSHOTS
 from tests.long.record import RECORD, Outcome, Result, read_record, record_results
 from tests.long.schedule import Job
 from tests.long.workspace import clear_lanes, name_lanes
@@ -58,7 +58,7 @@ class Runner:
             process = subprocess.Popen(
                 [sys.executable, "-u", "-m", "pytest", *options, *(case.test for case in job.cases)],
                 cwd=self.tree,
-                env=os.environ | {LANE: lane, LOGS: str(logs)},
+                env=os.environ | {LANE: lane, LOGS: str(logs), SNAPSHOTS: str(self.tree.parent / "snapshots")},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,

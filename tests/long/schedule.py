@@ -8,10 +8,12 @@ from enum import StrEnum
 
 from tests.long import shards
 from tests.long.record import Outcome
-from tests.long.shards import SETTINGS, SHARD_S, Case, Record, Series, Shard
+from tests.long.shards import SETTINGS, Case, Record, Series, Shard
 
 UNSHARED_S = 120
 """Tests that share no setup gain only pytest's start from one process, so their jobs are short."""
+SHARED_S = 3600
+"""A run without a time limit repeats a setup only after this time."""
 
 Fingerprints = Mapping[str, str]
 """The present fingerprint of each test file."""
@@ -85,13 +87,13 @@ def list_due(every: Iterable[Series], record: Record, fingerprints: Fingerprints
     return sorted(ranks, key=ranks.__getitem__)
 
 
-def form_jobs(chosen: Iterable[Series], record: Record, limit_s: float = SHARD_S) -> list[Job]:
+def form_jobs(chosen: Iterable[Series], record: Record, limit_s: float = SHARED_S) -> list[Job]:
     """Join the series that share a setup. A job has the place of its first series, and pytest's order inside."""
     parts: list[Shard] = []
     unfilled: dict[str, Shard] = {}
     for series in chosen:
         key = series[0].setup or series[0].file
-        most_s = min(limit_s, SHARD_S if series[0].setup else UNSHARED_S)
+        most_s = limit_s if series[0].setup else min(limit_s, UNSHARED_S)
         if key not in unfilled or shards.sum_seconds([*unfilled[key], series], record) > most_s:
             unfilled[key] = []
             parts.append(unfilled[key])

@@ -13,7 +13,7 @@ from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Completed
 from tuchanka.node.postgres import replicator
 from tuchanka.node.postgres.base_backup import base_backup
-from tuchanka.node.postgres.pg_ctl import START
+from tuchanka.node.postgres.pg_ctl import START, start
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.recover import recover
 from tuchanka.node.postgres.supervisor import MARK
@@ -82,6 +82,14 @@ def test_a_server_that_does_not_start_says_why(tmp_path: Path):
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (1, "Examine the log output.\nFATAL:  no my_audit\n")
     assert CommandFailed("pg1", "pg_ctl start", 1, done.stderr).what.endswith("status 1: FATAL:  no my_audit")
+
+
+def test_a_rejected_configuration_is_named_with_its_mistake():
+    log = (
+        'LOG:  invalid value for parameter "wal_compression": "lz4"\nFATAL:  configuration file "x" contains errors\n'
+    )
+    with pytest.raises(CommandFailed, match='contains errors: invalid value for parameter "wal_compression"'):
+        asyncio.run(start(machine([("pg_ctl start", Completed(1, "", log))]), PATHS))
 
 
 def test_a_recovery_that_fails_leaves_no_server():

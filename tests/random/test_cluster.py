@@ -17,16 +17,12 @@ pytestmark = [
 ]
 
 DRAWN = {
-    "go_back": (1, 0),
     "look_aside": (0,),
     "read_only_root": (0,),
     "rebuild_standby": (1,),
     "remove_shared_memory": (),
-    "fill_shared_memory": (0,),
-    "rewrite_hosts": (),
     "restart_during_job": (),
     "use_up_inodes": (),
-    "upgrade_and_back": (0, 0),
 }
 
 

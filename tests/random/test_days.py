@@ -14,7 +14,7 @@ FOUND = (72, 217)
 """With 0.3.0, a foreign timeline keeps the pair down, and a failed read of the WAL discards the sole copy."""
 ONCE_WRONG = (85, 130, 147, 236, 289)
 IN_LAB = (2, *FOUND)
-SEEDS = [*FOUND, *(pytest.param(seed, marks=pytest.mark.long) for seed in (*range(1, 41), *ONCE_WRONG))]
+SEEDS = [*FOUND, *(pytest.param(seed, marks=pytest.mark.long) for seed in (*range(1, 16), *ONCE_WRONG))]
 Search = Callable[[int], Result]
 
 

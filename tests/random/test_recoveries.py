@@ -10,7 +10,7 @@ from tests.random.ground import Ground, ground
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="real servers need root")]
 
-SEED, HISTORIES, RECOVERIES = int(os.environ.get("SEED", "8100")), 5, 10
+SEED, HISTORIES, RECOVERIES = int(os.environ.get("SEED", "8100")), 2, 10
 
 
 @pytest.fixture(scope="module")

@@ -6,8 +6,6 @@ import json
 import re
 import signal
 import subprocess
-import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -32,7 +30,7 @@ from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.machines.providers.registry import make
 from tuchanka.topology.load import load
 
-PROGRAM = Path(sys.executable).with_name("tuchanka")
+PROGRAM = forks.PROGRAM
 CLUSTER = "tuchanka2"
 INSTANCE = "krogan2"
 NODES = ("tuchanka2a", "tuchanka2b")
@@ -142,20 +140,7 @@ class RealLab:
 
     def run(self, *words: str, status: int | None = 0, seconds: float = 2 * HANGS_S, stdin: str = "") -> Done:
         """Run a command of the program to its end and check its exit status."""
-        argv = self.argv_confined(*words)
-        with contextlib.ExitStack() as stack:
-            # Files, not pipes: what a command leaves running may hold its output open.
-            given, out, err = (stack.enter_context(tempfile.TemporaryFile("w+")) for _ in range(3))
-            given.write(stdin)
-            given.seek(0)
-            if argv[0] == str(PROGRAM):
-                exit_status = forks.run(argv, given, out, err, seconds)
-            else:
-                ended = subprocess.run(argv, stdin=given, stdout=out, stderr=err, timeout=seconds, check=False)
-                exit_status = ended.returncode
-            out.seek(0)
-            err.seek(0)
-            done = Done(argv, exit_status, out.read(), err.read())
+        done = forks.capture(self.argv_confined(*words), seconds, stdin)
         self.output += [done.stdout, done.stderr]
         assert status in {None, done.returncode}, (
             f"{words}: status {done.returncode}\n{done.stdout}\n{done.stderr}\n{self.last_words()}"

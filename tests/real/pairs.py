@@ -1,13 +1,18 @@
 """The recommended cluster, on which a test runs unless it has a reason for another cluster."""
 
+import hashlib
 import json
+import os
+import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 from tests.conftest import ROOT
+from tests.long.lane import SNAPSHOTS
 from tests.real.lab import CLUSTER, NODES, UP_S, RealLab, new_lab
+from tuchanka.trials.faults.catalogue import CATALOGUE
 
 HEALING = 'rejoin = "automatic"\n'
 COMMIT_FENCE = "fencing = { commit_fence = true }\n"
@@ -58,6 +63,24 @@ def run_with(lab: RealLab, text: str, *words: str) -> str:
     return lab.run("--topology", str(file), *words, seconds=UP_S).stdout
 
 
+def copy_lab(source: Path, target: Path) -> None:
+    subprocess.run(["cp", "-aT", "--sparse=always", source, target], check=True, timeout=UP_S)
+
+
+def set_up_from_snapshot(lab: RealLab, file: Path, snapshots: Path) -> None:
+    """Give a new lab the machines of an earlier lab of the same topology, as they were before their first start."""
+    snapshot = snapshots / hashlib.sha256(file.read_bytes()).hexdigest()
+    if snapshot.exists():
+        copy_lab(snapshot, lab.folder)
+        return
+    lab.run("--topology", str(file), "up", "--until", "setup", seconds=UP_S)
+    lab.run("rollback", "setup", "--yes")  # which switches the witness off, too
+    snapshots.mkdir(exist_ok=True)
+    copy_lab(lab.folder, snapshots / lab.folder.name)
+    with suppress(OSError):  # another lane was faster
+        (snapshots / lab.folder.name).rename(snapshot)
+
+
 @contextmanager
 def start_pair(text: str, folder: Path) -> Iterator[RealLab]:
     """Give a running lab of a topology, whose file is written to ``folder``."""
@@ -65,6 +88,8 @@ def start_pair(text: str, folder: Path) -> Iterator[RealLab]:
     file.write_text(text)
     with new_lab() as lab:
         try:
+            if SNAPSHOTS in os.environ:
+                set_up_from_snapshot(lab, file, Path(os.environ[SNAPSHOTS]))
             lab.run("--topology", str(file), "up", seconds=UP_S)
         except AssertionError as error:
             for node in NODES:
@@ -81,6 +106,11 @@ def run_trial(lab: RealLab, fault: str, out: Path, *options: str) -> dict[str, A
     assert (trial["fault"], done.returncode) == (fault, int(not trial["recovered"])), done.stderr
     failures = [f"{one['name']}: {one['detail']}" for one in trial["checks"] if one["outcome"] != "kept"]
     return {**trial, "failures": [trial["problem"], *failures]}
+
+
+def omit_included_faults(faults: list[str]) -> list[str]:
+    """Omit the mistakes that another of the faults makes before a failover."""
+    return [fault for fault in faults if CATALOGUE[fault].family != "people" or f"{fault}-then-primary" not in faults]
 
 
 def read_pair(lab: RealLab) -> dict[str, str]:

@@ -171,6 +171,7 @@ def test_status_agrees_with_the_stack(bed: Bed) -> None:
     assert roles(bed) == {node: words[role] for role, node in theirs}
 
 
+@on_each_stack
 def test_reading_changes_nothing(bed: Bed) -> None:
     cluster = load(bed.file).clusters[0]
     for name, node in primaries(bed).items():  # autovacuum's first analysis would take transaction ids
@@ -289,6 +290,7 @@ def test_a_power_loss_is_measured_explained_and_restored(bed: Bed, managed: Bed,
     assert managed.on(node, f"cat {instance.paths.data}.before-*/PG_VERSION")
 
 
+@on_each_stack
 def test_drills(managed: Bed, tmp_path: Path) -> None:
     cluster = load(managed.file).clusters[0]
     for instance in cluster.instances:

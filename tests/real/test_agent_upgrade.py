@@ -9,7 +9,7 @@ from tests.conftest import ROOT
 from tests.real import client
 from tests.real.conftest import Watched
 from tests.real.lab import UP_S, RealLab, new_lab, wait_for
-from tests.real.pairs import EXAMPLE, HEALING, MAX_WAIT, remove_keys
+from tests.real.pairs import HEALING
 from tests.real.test_healing import ask, wait_for_redundancy
 from tests.real.test_old_labs import install
 from tuchanka.stacks.pacemaker.render.helpers import FOLDER
@@ -19,10 +19,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 TABLE = "[clusters.tuchanka3.nodes]\n"
 THREE = (ROOT / "examples/three-sites.toml").read_text().replace('"fast"', '"steady"')
-TOPOLOGIES = {
-    "two": remove_keys(EXAMPLE, MAX_WAIT, reason="that release lacks the key"),
-    "three": THREE.replace(TABLE, f"[clusters.tuchanka3]\n{HEALING}{TABLE}"),
-}
+TOPOLOGIES = {"three": THREE.replace(TABLE, f"[clusters.tuchanka3]\n{HEALING}{TABLE}")}
+"""test_pair_upgrade.py has two nodes."""
 
 
 @pytest.fixture(scope="module")

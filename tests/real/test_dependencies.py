@@ -66,7 +66,7 @@ def find_refusal(cluster: Changing, keys: str = "") -> str:
     return str(json.loads(cluster.lab.run("--topology", str(file), "plan", "--json", status=1).stdout)["refusal"])
 
 
-@pytest.mark.parametrize("stack", LOST)
+@pytest.mark.parametrize("stack", ["pacemaker"])
 def test_postgis_and_pgvector_survive_a_failover_a_new_node_and_pitr(watched: Watched, tmp_path: Path, stack: str):
     assert watched
     with new_lab() as lab:
@@ -92,7 +92,7 @@ def test_postgis_and_pgvector_survive_a_failover_a_new_node_and_pitr(watched: Wa
         assert [lab.sql(node, QUERY, database="shop") for node in ("pga", "pgb")] == [ANSWER, ANSWER]
 
 
-@pytest.mark.parametrize("stack", LOST)
+@pytest.mark.parametrize("stack", ["patroni"])
 def test_what_a_machine_lacks_is_reported_and_supplied(watched: Watched, tmp_path: Path, stack: str):
     assert watched
     with new_lab() as lab:

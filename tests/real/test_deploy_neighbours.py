@@ -20,7 +20,7 @@ def reboot_by_hand(bed: Bed, node: str) -> None:
     wait_for(lambda: bed.run(*asked, check=False).stdout not in {"", before}, "the boot", every=1)
 
 
-@pytest.mark.parametrize("stack", ["pacemaker", "patroni"])
+@pytest.mark.parametrize("stack", ["pacemaker"])
 def test_neighbours_are_named_and_nodes_are_rebooted(stack: str, tmp_path_factory: pytest.TempPathFactory) -> None:
     with new_bed(stack, "beside", tmp_path_factory.mktemp("bed")) as bed:
         bed.on("pg2", "pg_createcluster --port=5432 17 main")

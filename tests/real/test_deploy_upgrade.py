@@ -37,7 +37,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return install(RELEASED, tmp_path_factory.mktemp("released"))
 
 
-@pytest.fixture(params=STACKS)
+@pytest.fixture
 def bed(request: pytest.FixtureRequest, released: Path, tmp_path: Path) -> Iterator[Bed]:
     # Only stock servers show that the update installs the packages that the release did not need.
     stock = request.function is test_one_apply_updates_everything
@@ -139,6 +139,7 @@ def assert_up_to_date(bed: Bed) -> None:
     assert revisions(bed) == dict.fromkeys(("pg1", "pg2", "qw"), REVISION)
 
 
+@pytest.mark.parametrize("bed", ["pacemaker"], indirect=True)
 def test_one_apply_updates_everything(bed: Bed) -> None:
     assert set(revisions(bed).values()) == {1}
     with writing(bed):
@@ -160,12 +161,12 @@ def interrupt_the_migration_of_etcd(bed: Bed) -> None:
     bed.tuchanka("switchover", "shop")
 
 
+@pytest.mark.parametrize("bed", ["patroni"], indirect=True)
 def test_apply_is_killed_at_five_points_and_the_power_is_lost_in_between(bed: Bed) -> None:
     with writing(bed):
         kill_apply(bed, CHANGES)
         kill_apply(bed, CHANGES, 1)
-    if "patroni" in bed.name:
-        interrupt_the_migration_of_etcd(bed)
+    interrupt_the_migration_of_etcd(bed)
     with writing(bed):
         kill_apply(bed, r"✓ update +pg2")
     assert revisions(bed).items() >= {("pg1", 1), ("pg2", REVISION)}

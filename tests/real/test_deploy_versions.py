@@ -34,7 +34,7 @@ INSTANCE = """
 postgresql = {0}
 port = 54{0}
 home = "pg1"
-settings.wal_compression = "off"  # not all builds of conda-forge have lz4
+settings.wal_compression = "on"  # not all builds of conda-forge have lz4
 synchronous = {{ fallback = true }}
 primary_vip = {{ name = "v{0}", address = "10.77.0.2{0}" }}
 """

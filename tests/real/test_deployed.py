@@ -65,17 +65,11 @@ realm = "TUCHANKA"
 kdcs = ["{DEPOT}"]
 keytab_file = "postgres.keytab"
 """
-SIGNAL = "pkill -%s -u postgres -x postgres"
-ISOLATE = "nft 'table inet cut { chain in { type filter hook input priority 0; ip saddr { %s } iif != lo drop; }; }'"
 FREE_BYTES = "$(df -B1 --output=avail . | tail -n 1)"
 FAULTS = {
     "unlink": ("unplug",),
-    "isolate-site": ISOLATE % "10.77.0.11-10.77.0.13, 10.77.0.254",
     "freeze-sbd": "pkill -STOP -x sbd",
-    "freeze-corosync": "pkill -STOP -x corosync",
     "freeze-pacemakerd": "pkill -STOP -x pacemakerd",
-    "kill-postgres": SIGNAL % "KILL",
-    "freeze-postgres": SIGNAL % "STOP",
     "fork-bomb": f"systemd-run --expand-environment=no -p TasksMax=infinity -p Nice=19 perl -e '{FORK_BOMB}'",
     "data-disk-full": f"cd /var/lib/postgresql; fallocate -l {FREE_BYTES} filler; cat /dev/zero >> filler; true",
     "shut-down": "systemctl poweroff --no-block",

@@ -27,7 +27,7 @@ MARK = "/var/lib/tuchanka/superseded"
 STARTS = "systemctl start pacemaker patroni@17-shop; systemctl is-active pacemaker patroni@17-shop; true"
 
 
-@pytest.fixture(params=["pacemaker", "patroni"])
+@pytest.fixture
 def bed(request: pytest.FixtureRequest) -> Iterator[Bed]:
     with open_story(request.function.__name__.split("_")[2], request.param) as made:
         yield made
@@ -105,10 +105,12 @@ def start_abandoned_pair(bed: Bed) -> None:
     assert [query(bed, node, "select 1", check=False) for node in NODES] == ["", ""]
 
 
+@pytest.mark.parametrize("bed", ["patroni"], indirect=True)
 def test_a_planned_detach_can_be_cancelled_and_resumed_and_loses_nothing(bed: Bed) -> None:
     play_chapters(bed, [deploy, cancel_detach, miss_last_wal, boot_everything])
 
 
+@pytest.mark.parametrize("bed", ["pacemaker"], indirect=True)
 def test_an_isolated_pair_stops_when_its_detached_replica_reaches_it(bed: Bed) -> None:
     play_chapters(bed, [deploy, abandon_isolated_pair, boot_everything])
 

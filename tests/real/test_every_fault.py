@@ -14,7 +14,7 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, NODES, RealLab
 from tests.real.messages import CAUSES, ON_CALL, read_time, wait_until_settled
-from tests.real.pairs import LARGE_AND_DISTANT, RECOMMENDED, run_trial, start_pair
+from tests.real.pairs import LARGE_AND_DISTANT, RECOMMENDED, omit_included_faults, run_trial, start_pair
 from tuchanka.api.injecting import explain_unavailable
 from tuchanka.machines.providers.registry import kind
 from tuchanka.topology.load import parse
@@ -30,6 +30,7 @@ TOPOLOGY = parse(TEXT, "pair.toml")
 # The faults of other services and of devices need their own labs: services/test_faults, test_routed, test_fencing.
 FITTING = [fault for fault in CATALOGUE.values() if not unfit(fault, TOPOLOGY, TOPOLOGY.cluster(CLUSTER))]
 POSSIBLE = [fault.name for fault in FITTING if not explain_unavailable(fault, kind(TOPOLOGY.provider).missing())]
+OWN_CHECKS = {"accident": {"point in time"}, "total-loss": {"lost log"}}
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +53,7 @@ def test_a_campaign_takes_every_possible_fault_by_default(started: RealLab) -> N
     assert {trial["fault"] for trial in planned["trials"]} == listed == set(POSSIBLE)
 
 
-@pytest.mark.parametrize("fault", POSSIBLE)
+@pytest.mark.parametrize("fault", omit_included_faults(POSSIBLE))
 def test_the_pair_recovers(pair: RealLab, tmp_path: Path, fault: str) -> None:
     wait_until_settled(pair)
     primary = pair.primary
@@ -60,6 +61,7 @@ def test_the_pair_recovers(pair: RealLab, tmp_path: Path, fault: str) -> None:
     assert not trial["uncounted"]
     assert not trial["lost"] or "commits" in CATALOGUE[fault].exempt, trial["failures"]
     assert trial["recovered"], trial["failures"]
+    assert OWN_CHECKS.get(fault, set()) <= {check["name"] for check in trial["checks"] if check["outcome"] == "kept"}
     assert trial["unattended"] or CATALOGUE[fault].needs_command
     assert pair.state()["problems"] == []
     check_messages(pair, fault, primary, tmp_path)

@@ -30,7 +30,7 @@ ip -oneline address | grep '10.77.0.10[12]' || true
 """
 
 
-@pytest.fixture(params=["pacemaker", "patroni"])
+@pytest.fixture(params=["pacemaker"])
 def bed(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Bed]:
     with deploy_pair(f"leave-{request.param}", tmp_path, request.param, SERVICES) as made:
         yield made

@@ -136,7 +136,7 @@ def test_a_dead_primary_is_replaced_and_locked_out(shape: str, tmp_path: Path) -
             check_replaced(bed, dead)
 
 
-@pytest.mark.parametrize("shape", ["pair", "patroni"])
+@pytest.mark.parametrize("shape", ["pair"])
 def test_a_killed_apply_is_taken_back_or_completed(shape: str, tmp_path: Path) -> None:
     with deploy(shape, tmp_path, "pg3", "pg4") as bed, keep_consuming(bed), keep_writing(bed):
         old, before = find_primary(bed), bed.file.read_text()
@@ -152,7 +152,7 @@ def test_a_killed_apply_is_taken_back_or_completed(shape: str, tmp_path: Path) -
         check_replaced(bed, old)
 
 
-@pytest.mark.parametrize("shape", ["pair", "patroni"])
+@pytest.mark.parametrize("shape", ["patroni"])
 def test_a_power_cut_of_the_primary_loses_nothing(shape: str, tmp_path: Path) -> None:
     with deploy(shape, tmp_path, "pg3") as bed, keep_writing(bed):
         old = find_primary(bed)

@@ -13,7 +13,7 @@ from tests.real.test_routed import EXAMPLE, NODES, PROXIES, TOPOLOGIES, ask, new
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 
-@pytest.mark.parametrize("stack", TOPOLOGIES)
+@pytest.mark.parametrize("stack", ["patroni"])
 def test_apply_moves_the_clients_from_a_vip_to_proxies_and_back(watched: Watched, stack: str, tmp_path: Path) -> None:
     assert watched
     proxied, file = re.sub(r"192\.168\.7[23]\.", "192.168.71.", TOPOLOGIES[stack]), tmp_path / "wanted.toml"
@@ -31,7 +31,7 @@ def test_apply_moves_the_clients_from_a_vip_to_proxies_and_back(watched: Watched
         assert lab.execute("pg2", "ip", "address", "show", "to", vip)
 
 
-@pytest.mark.parametrize("method", ["logical", "link"])
+@pytest.mark.parametrize("method", ["logical"])
 def test_an_upgraded_pair_survives_the_loss_of_its_primary(watched: Watched, method: str, tmp_path: Path) -> None:
     assert watched
     with new_routed_lab(f"{EXAMPLE}postgresql = 15\n") as lab:

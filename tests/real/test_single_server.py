@@ -25,7 +25,7 @@ from tuchanka.topology.load import load
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
-KINDS = {"patroni": ("13", "--data-checksums"), "pacemaker": ("12",)}
+KINDS = {"pacemaker": ("12",)}
 """The stack → the servers' release of Debian, and the options of initdb."""
 SIZE_MB = int(os.environ.get("SINGLE_MB", "64"))
 SLOW_APPLY = (*APPLY, f"--max-rate={max(SIZE_MB // 16, 1)}MB")

@@ -115,7 +115,7 @@ def check_services(bed: Bed) -> None:
 
 @pytest.mark.parametrize(
     ("variant", "stack"),
-    [("el9", "pacemaker"), ("el9", "patroni"), ("ubuntu26", "pacemaker"), ("ubuntu24", "patroni")],
+    [("el9", "pacemaker"), ("ubuntu26", "pacemaker"), ("ubuntu24", "patroni")],
 )
 def test_a_pair_is_deployed_heals_and_is_updated(variant: str, stack: str) -> None:
     with new_bed(f"{variant}-{stack}", variant) as bed:
@@ -137,7 +137,7 @@ def test_a_pair_is_deployed_heals_and_is_updated(variant: str, stack: str) -> No
             check_services(bed)
 
 
-@pytest.mark.parametrize("stack", ["pacemaker", "patroni"])
+@pytest.mark.parametrize("stack", ["patroni"])
 def test_a_single_server_of_red_hats_family_is_taken_over_and_handed_back(stack: str) -> None:
     with new_bed(f"el9-single-{stack}", "el9") as bed:
         for server in SERVERS:

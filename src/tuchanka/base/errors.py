@@ -160,11 +160,11 @@ class CommandFailed(MachineError):
 
     code = "command-failed"
 
-    def __init__(self, node: str, command: str, status: int, output: str) -> None:
+    def __init__(self, node: str, command: str, status: int, output: str, *, reason: str = "") -> None:
         lines = [line.strip() for line in output.splitlines() if line.strip()]
         # Programs say "error" first and give up in other words; without such a line the last one says the most.
         telling = next((line for line in lines if SAYS_WHY.search(line)), lines[-1] if lines else "no output")
-        super().__init__(f"{command!r} ended with status {status}: {telling}", where=node)
+        super().__init__(f"{command!r} ended with status {status}: {reason or telling}", where=node)
         self.status = status
         self.output = output
 

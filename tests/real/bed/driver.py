@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -15,12 +16,14 @@ import pexpect
 from tests.conftest import ROOT
 from tests.long.lane import keep_logs_if_failing, locate_bed
 from tests.patience import HANGS_S
+from tests.real import forks
 from tests.real.lab import PROGRAM
 from tests.real.network import confine, is_client
 from tests.refusals import check_json_error
 from tuchanka.machines.providers.paths import LabPaths
 
 BED = (sys.executable, "-m", "tests.real.bed")
+COMMAND_S = 3600
 SERVERS = {"pair": "srv1:12 srv2:12", "trio": "db1 db2 db3 arbiter", "pat": "pat1 pat2 pat3"}
 BAR = "nft 'table inet own { chain in { type filter hook input priority 0; tcp dport %d iif != lo %s drop; }; }'"
 UNBAR = "nft delete table inet own"
@@ -74,16 +77,19 @@ class Bed:
     def run(self, *argv: str | Path, check: bool = True, inside: bool = True) -> subprocess.CompletedProcess[str]:
         if argv == (*BED, "down"):
             keep_logs_if_failing(self.config.parent)
-        done = subprocess.run(
-            self.argv(*argv, inside=inside),
-            env=self.environment,
-            cwd=ROOT,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=3600,
-            check=False,
-        )
+        if argv[: len(BED) + 1] == (*BED, "console"):  # a test may have hundreds of them
+            done = forks.capture(self.argv(*argv), COMMAND_S, before=partial(forks.set_environment, self.environment))
+        else:
+            done = subprocess.run(
+                self.argv(*argv, inside=inside),
+                env=self.environment,
+                cwd=ROOT,
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                text=True,
+                timeout=COMMAND_S,
+                check=False,
+            )
         assert "Traceback" not in done.stderr
         assert not (check and done.returncode), done.stdout + done.stderr
         return done

@@ -14,17 +14,17 @@ pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 # The example has no proxies; test_routed tries their faults.
 FAULTS = [fault.name for fault in CATALOGUE.values() if fault.family == "services" and fault not in proxies.FAULTS]
-OWN_CHECKS = {"accident": {"point in time"}, "total-loss": {"lost log"}}
+IN_EVERY_FAULT = ("accident", "standby-away", "total-loss")
 
 
-@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("fault", [fault for fault in FAULTS if fault not in IN_EVERY_FAULT])
 def test_every_fault_of_services_is_recovered_from(pair: LabWithServices, tmp_path: Path, fault: str) -> None:
     wait_for(lambda: not pair.run("archive", "status", INSTANCE, status=None).returncode, "a whole archive", every=5)
     pair.run("test", CLUSTER, "--fault", fault, "--out", str(tmp_path), seconds=UP_S)
     (trial,) = json.loads((tmp_path / "summary.json").read_text())["trials"]
     assert trial["fault"] == fault
     kept = {check["name"]: check["detail"] for check in trial["checks"] if check["outcome"] == "kept"}
-    assert {"waiting log", "archive", *OWN_CHECKS.get(fault, ())} <= kept.keys()
-    assert ("unhindered" in kept) == (CATALOGUE[fault].scope == "service" or fault == "accident")
+    assert {"waiting log", "archive"} <= kept.keys()
+    assert ("unhindered" in kept) == (CATALOGUE[fault].scope == "service")
     if fault == "store-corrupted":
         assert "has now been archived" in kept["archive"]

@@ -14,7 +14,7 @@ from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.machines.base import Machine
 
-pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long, pytest.mark.alone]
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 NAME = "witness"
 # An emulated machine may need several seconds for an answer, while other tests run.

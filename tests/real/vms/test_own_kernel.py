@@ -17,7 +17,7 @@ from tuchanka.trials.campaign.clocks import sample
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import Target
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.alone]
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 NAME = "tuchanka2a"
 DATA = "/var/lib/postgresql"

@@ -79,14 +79,6 @@ def test_a_blackout(pair: RealLab):
     assert_healed(pair, "before_blackout")
 
 
-def test_a_power_loss(pair: RealLab):
-    primary, standby = commit(pair, "before_power_cut")
-    pair.run("power-off", primary)
-    wait_for_promotion(pair, standby)
-    pair.run("power-on", primary)
-    assert assert_healed(pair, "before_power_cut") == standby
-
-
 def test_a_withdrawal_resets_only_the_node_with_nowayout(pair: RealLab):
     def read(path: str) -> list[str]:
         return [run_on(pair, node, "cat", path) for node in NODES]

@@ -18,7 +18,7 @@ from tuchanka.machines.providers.virtualbox.machine import VirtualBoxMachine, co
 from tuchanka.machines.providers.virtualbox.provider import VirtualBoxProvider
 from tuchanka.topology.load import load
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.alone]
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 FIRMWARE = Path("/usr/share/OVMF")
 EMULATED = 6.0

@@ -16,7 +16,7 @@ from tuchanka.machines.providers.virtualbox import manage
 from tuchanka.machines.providers.virtualbox.provider import VirtualBoxProvider, destroy
 from tuchanka.topology.load import load
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.alone]
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 BUILD_S = 900
 

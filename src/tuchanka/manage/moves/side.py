@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import REPLICATOR, ROLE_PREFIX, InstancePaths
+from tuchanka.base.queries import TIMELINE
 from tuchanka.base.system_paths import PATHS
 from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.model import Deployment
@@ -18,7 +19,6 @@ from tuchanka.postgres.session import session
 from tuchanka.topology.types import Instance
 
 PASSWORD_FILE = f"{PATHS.home}/.tuchanka-move"
-TIMELINE = "select ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int;\n"
 CONNECT_S = 3
 DISTANCE = 10_000
 
@@ -83,7 +83,7 @@ async def side_of(deployment: Deployment, name: str) -> Side:
         hint = "run 'tuchanka status' for the cause"
         raise DeploymentError("has no primary", where=name, hint=hint, code="no-primary")
     machine = deployment.machine(node)
-    timeline = await psql(machine, instance.port, TIMELINE)
+    timeline = await psql(machine, instance.port, f"select {TIMELINE};\n")
     return Side(
         name,
         instance,

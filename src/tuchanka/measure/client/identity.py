@@ -6,12 +6,12 @@ One server may be reached by many names: its own, a VIP, a proxy. One name may l
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from tuchanka.base.queries import TIMELINE
+
 SERVER = "extract(epoch FROM pg_postmaster_start_time())"
 """Tells one server from another: no two start in the same microsecond."""
 SYSTEM = "(SELECT system_identifier FROM pg_control_system())"
 """Is the same for all copies of one cluster."""
-TIMELINE = "('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int"
-"""The timeline that a primary writes."""
 
 _RECOVERY = "SELECT pg_is_in_recovery()"
 _ON_PRIMARY = f"CASE WHEN NOT pg_is_in_recovery() THEN {TIMELINE} END"

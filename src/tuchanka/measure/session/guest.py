@@ -9,8 +9,9 @@ from dataclasses import dataclass, replace
 
 from tuchanka.base.connections import CONFIGURED_PATH, FOR_TRANSACTION
 from tuchanka.base.errors import InputError
+from tuchanka.base.queries import TIMELINE
 from tuchanka.base.quoting import identifier, literal
-from tuchanka.measure.client.identity import SERVER, TIMELINE
+from tuchanka.measure.client.identity import SERVER
 from tuchanka.measure.client.streams import role_query
 
 SCHEMA = "tuchanka_measure"

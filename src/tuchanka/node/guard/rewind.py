@@ -8,8 +8,9 @@ from pathlib import Path
 from tuchanka.base.connections import format_environment
 from tuchanka.base.errors import TuchankaError
 from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.queries import TIMELINE
 from tuchanka.node.postgres.controldata import parse_controldata
-from tuchanka.node.postgres.discarded_wal import ALL_WAL, TIMELINE, DiscardedWal, find_own_start
+from tuchanka.node.postgres.discarded_wal import ALL_WAL, DiscardedWal, find_own_start
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.written import ORIGINS, written_after
 

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.queries import TIMELINE
 from tuchanka.base.runner import Runner
 from tuchanka.base.sizes import size
 from tuchanka.base.system_paths import PATHS
@@ -20,7 +21,6 @@ KEPT = 10
 FILE_S = 120.0
 HISTORY = "pg_read_file('pg_wal/' || left(pg_walfile_name(pg_current_wal_lsn()), 8) || '.history', 0, 1 << 20, true)"
 """SQL for the history of a primary's timeline."""
-TIMELINE = "('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int"
 ALL_WAL = "0/0"
 # Arguments: pg_wal, the size of a segment, the first LSN that matters, the directory of the saved WAL.
 # A segment is left out only if its first two pages show that it is recycled: they have other positions than its name.

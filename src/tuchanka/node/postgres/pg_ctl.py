@@ -7,6 +7,7 @@ from tuchanka.base.errors import CommandFailed
 from tuchanka.base.instance_paths import RUN_SERVER, InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import UNLIMITED_S, paced
+from tuchanka.node.postgres.complaints import complaints
 from tuchanka.node.postgres.long_work import PROGRAM, SERVER_STILL_S, wait_for_servers
 from tuchanka.node.postgres.psql import AS_POSTGRES
 
@@ -103,7 +104,9 @@ async def _run(machine: Runner, paths: InstancePaths, command: list[str], user: 
     argv, what = explain_start(paths, command), f"the start of {paths.instance}"
     done = await wait_for_servers(machine, argv, [paths.data], what=what, user=user, check=False)
     if done.status:
-        raise CommandFailed(machine.name, "pg_ctl start", done.status, done.stderr or done.stdout)
+        said = done.stderr or done.stdout
+        reasons = (f"{complaint.level}:  {complaint}" for complaint in complaints(said))
+        raise CommandFailed(machine.name, "pg_ctl start", done.status, said, reason=next(reasons, ""))
 
 
 async def stop(machine: Runner, paths: InstancePaths, *, check: bool = True) -> None:

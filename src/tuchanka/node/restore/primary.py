@@ -7,12 +7,12 @@ import json
 from dataclasses import replace
 
 from tuchanka.base.errors import DeploymentError
+from tuchanka.base.queries import TIMELINE
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive.contents import look_at_archive
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.postgres import replicator
 from tuchanka.node.postgres.controldata import lsn, parse_history
-from tuchanka.node.postgres.discarded_wal import TIMELINE
 from tuchanka.node.postgres.long_work import psql_long, run_long
 from tuchanka.node.postgres.pg_rewind import FUNCTIONS, run_rewind
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, segments

@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Iterable, Mapping
 from typing import Any, TypeAlias
 
+from tuchanka.base.queries import TIMELINE
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.base.sizes import size
 from tuchanka.node.postgres import work_state
@@ -25,7 +26,7 @@ SQL = """
 select json_build_object(
  'in_recovery', pg_is_in_recovery(),
  'timeline', case when pg_is_in_recovery() then (select timeline_id from pg_control_checkpoint())
-    else ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int end,
+    else TIMELINE end,
  'received_timeline', (select received_tli from pg_stat_wal_receiver),
  'system', (select system_identifier::text from pg_control_system()),
  'history', case when not pg_is_in_recovery() then HISTORY end,
@@ -42,7 +43,7 @@ select json_build_object(
     'state', state, 'sync_state', sync_state, 'late', extract(epoch from replay_lag),
     'lag', case when pg_is_in_recovery() then null else pg_wal_lsn_diff(pg_current_wal_lsn(), replay_lsn) end
   )), '{}') from pg_stat_replication where application_name <> 'pg_basebackup'))
-""".replace("HISTORY", HISTORY)
+""".replace("HISTORY", HISTORY).replace("TIMELINE", TIMELINE)
 # Only for our own servers: an adopted server may be older than PostgreSQL 13, which has the view.
 BASE_BACKUPS = """\
  'base_backups', (select json_agg(json_build_object('address', host(client_addr), 'done', backup_streamed,

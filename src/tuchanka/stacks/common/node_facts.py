@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+from tuchanka.base.queries import TIMELINE
 from tuchanka.base.sections import limited
 from tuchanka.base.waiting import paced
 from tuchanka.measure.events.facts import ArchiveFacts, CopyFacts, NodeFacts
@@ -22,14 +23,14 @@ select json_build_object(
  'in_recovery', pg_is_in_recovery(),
  'timeline', case when pg_is_in_recovery()
     then coalesce((select received_tli from pg_stat_wal_receiver), (select timeline_id from pg_control_checkpoint()))
-    else ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int end,
+    else TIMELINE end,
  'lsn', (case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_lsn() end
     - '0/0'::pg_lsn)::bigint,
  'streaming', array(select application_name from pg_stat_replication where state = 'streaming'),
  'checksum_failures', (select coalesce(sum(checksum_failures), 0) from pg_stat_database),
  'rows', (select json_build_array(count(*), coalesce(sum(hashtextextended(beat::text, 0)), 0)::text)
     from public.beat where written_at <= to_timestamp(%(cut).3f)));
-"""
+""".replace("TIMELINE", TIMELINE)
 
 # Files that wait, their bytes; the settings; the disk; what was dropped; what the keeper did. A line each, or more.
 ARCHIVE = """\

@@ -70,6 +70,8 @@ class Setting:
             return self.source not in CONFIGURED or (self.source == "command line" and self.value == self.default)
         if self.source in {"override", "default"} and self.means_the_same(wanted, self.default):
             return True  # such as wal_buffers = -1, which the server replaces by a size
+        if self.name == "wal_compression" and boolean(wanted) == "on":
+            return self.value != "off"  # the server shows the method that it has chosen
         if self.name == "datestyle":
             words = {DATE_WORDS.get(word, word) for word in re.findall(r"\w+", wanted.lower())}
             return words <= {*self.value.lower().split(", ")}
