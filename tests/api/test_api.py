@@ -100,7 +100,7 @@ def test_bad_input_is_an_input_error(lab: api.Deployment, tmp_path: Path):
         lambda: lab.restore("tuchanka2", "krogan2"),
         lambda: lab.restore(NODE, max_rate="fast"),
         lambda: lab.apply(confirm="nosuch"),
-        lambda: lab.apply(renew=["keys"]),
+        lambda: lab.apply(renew=["locks"]),
         lambda: api.measure_outages("host=/nonexistent"),
         lambda: api.measure_outages("host=/nonexistent", duration_s=1, rate=0),
     ):

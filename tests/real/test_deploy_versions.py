@@ -56,9 +56,9 @@ def bed(tmp_path: Path) -> Iterator[Bed]:
         yield made
 
 
-def install_conda_build(bed: Bed, version: int) -> None:
+def install_conda_build(bed: Bed, version: int, nodes: tuple[str, ...] = ("pg1", "pg2")) -> None:
     package = ensure_package(version)
-    for node in ("pg1", "pg2"):
+    for node in nodes:
         with package.open("rb") as content:
             assert bed.start(*BED, "console", node, "sh", "-ec", INSTALL, stdin=content).wait(HANGS_S) == 0
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from typing import Protocol, TypeVar
 
 from tuchanka.api.call import Call
-from tuchanka.api.opening import load_applied, lock_lab, lock_servers
+from tuchanka.api.opening import load_applied, lock_lab, lock_servers, open_lab, open_servers
 from tuchanka.api.planning import Proposal, prepare_change
 from tuchanka.api.running import run
 from tuchanka.base.errors import DeploymentError, InputError
@@ -22,9 +22,12 @@ from tuchanka.cluster.logical_slots import describe_slot_losses
 from tuchanka.manage.apply import adopted
 from tuchanka.manage.apply.apply import Outcome, apply_topology, settle_earlier_change, wait_healthy
 from tuchanka.manage.apply.changes import (
+    SUBJECT,
     inherit_timing,
     list_unstarted_clusters,
+    parse_topology,
     read_unfinished_changes,
+    read_unfinished_texts,
     read_unfinished_topologies,
 )
 from tuchanka.manage.apply.planning.model import Difference
@@ -32,10 +35,12 @@ from tuchanka.manage.apply.planning.rehearsal import rehearse_work
 from tuchanka.manage.apply.planning.step import Step
 from tuchanka.manage.apply.planning.steps import Work, decide_steps
 from tuchanka.manage.apply.replication_mode import verify_replication
+from tuchanka.manage.apply.rotation import check_rotation
 from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import Survey, measure_server, plan_with_watchdogs
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.manage.operations.outage import Gap
+from tuchanka.manage.procedure.record import read_open_changes
 from tuchanka.manage.replicas.install import update_replicas
 from tuchanka.manage.replicas.survey import list_replica_steps
 from tuchanka.topology.types import Topology
@@ -53,6 +58,13 @@ class ApplyOptions:
     renew: tuple[Renewable, ...] = ()
     measure_watchdogs: bool = False
     dry_run: bool = False
+    resume: bool = False
+    revert: bool = False
+
+    def format_repeated(self) -> tuple[str, ...]:
+        """Return the options that the command needs again after an interruption."""
+        renewed = (word for kind in self.renew for word in ("--renew", str(kind)))
+        return *["--take-over"] * self.take_over, *["--prune"] * self.prune, *renewed
 
 
 class Reviewer(Protocol):
@@ -95,8 +107,11 @@ def apply_changes(
     if topology.adopted:
         return _apply_to_adopted(call, topology, options, reviewer)
     prepare_change(call, topology)
-    with lock_servers(call) if topology.on_servers else lock_lab(call) as locked:
+    if options.resume or options.revert:
+        topology, text = _recall_topology(call, topology, text, options)
+    with lock_servers(call, topology) if topology.on_servers else lock_lab(call) as locked:
         deployment = _resume_first_deployment(locked)
+        check_rotation(deployment, options.renew)
         change = _Change(call, reviewer, deployment, inherit_timing(deployment, topology), text)
         with call.frontend.show_progress() as progress:
             run(settle_earlier_change(deployment, progress, only_wait=options.dry_run))
@@ -106,15 +121,29 @@ def apply_changes(
             outcome = Outcome(last.plan, _pick_worst_gaps(outcome.gaps, last.gaps)) if last else outcome
         if not options.dry_run:
             run(verify_replication(deployment.at(found.topology), outcome.plan if outcome else found.plan))
-        if not options.dry_run and found.plan.replicas:
+        if not options.dry_run and found.plan.replicas and not outcome:
             with call.frontend.show_progress() as progress:
                 run(update_replicas(with_topology(deployment, found.topology), found.plan.replicas, progress))
-            if list_replica_steps(found.plan):
-                outcome = outcome or Outcome(replace(found.plan, replicas={}), {})
     left = outcome.plan.differences if outcome else work.left
     return ApplyResult(
         Proposal(found.topology, found.plan, (*work.steps, *list_replica_steps(found.plan))), left, outcome
     )
+
+
+def _recall_topology(call: Call, given: Topology, text: str, options: ApplyOptions) -> tuple[Topology, str]:
+    """Return the topology that an unfinished change was to apply, or that was applied last, and its text."""
+    if options.resume and options.revert:
+        what = "--resume and --revert exclude each other"
+        raise InputError(what, hint="pass one of them", code="conflicting-options")
+    deployment = open_servers(call) if given.on_servers else open_lab(call)
+    if isinstance(deployment, Servers) and not deployment.is_deployed:
+        if options.revert:
+            what, hint = "nothing is deployed on these servers", "run 'tuchanka apply'"
+            raise DeploymentError(what, where=given.source, hint=hint, code="not-deployed")
+        return given, text
+    begun = [] if options.revert else [*read_unfinished_texts(deployment)]
+    text = begun[0] if begun else deployment.folder.topology_file.read_text(encoding="utf-8")
+    return parse_topology(deployment, text), text
 
 
 def _resume_first_deployment(deployment: Lab | Servers) -> Lab | Servers:
@@ -148,6 +177,9 @@ def _apply_to_adopted(call: Call, topology: Topology, options: ApplyOptions, rev
     if options.renew or options.measure_watchdogs or options.prune or options.take_over:
         what = "--renew, --prune, --take-over and --measure-watchdogs are not supported on an adopted cluster"
         raise InputError(what, where=topology.source, hint="omit these options", code="unsupported")
+    if options.resume or options.revert:
+        what, hint = "an adopted cluster has no record of its changes", "omit --resume and --revert"
+        raise InputError(what, where=topology.source, hint=hint, code="unsupported")
     if not adopted.can_be_changed(topology):
         what = "apply changes one adopted cluster at a time"
         raise DeploymentError(what, where=topology.source, hint="give each cluster its own topology")
@@ -204,7 +236,8 @@ class _Change:
             options = replace(options, confirmed=confirmed, measure_watchdogs=False)
             found, work = _review_plan(self.call, self.reviewer, options, self._propose)
         topology, plan = found.topology, found.plan
-        if not (work.steps or plan.keys or read_unfinished_changes(deployment.path)):
+        is_open = read_unfinished_changes(deployment.path) or SUBJECT in read_open_changes(deployment.path)
+        if not (work.steps or plan.keys or list_replica_steps(plan) or is_open):
             if isinstance(deployment, Servers) and not (plan.silent or plan.unseen):  # they have these timeouts
                 record_applied(deployment.path, factors_of(topology))
             return found, work, None
@@ -217,7 +250,8 @@ class _Change:
             record_sizes(deployment.path, topology)
             record_inheritance(deployment.path, plan.inheritance)
         with frontend.show_progress() as progress:
-            return found, work, run(apply_topology(deployment, topology, self.text, plan, work, progress))
+            repeated = options.format_repeated()
+            return found, work, run(apply_topology(deployment, topology, self.text, plan, work, repeated, progress))
 
     def _propose(self, options: ApplyOptions) -> tuple[tuple[Survey, Work], Proposal, Sequence[str]]:
         found = self._compare(options)

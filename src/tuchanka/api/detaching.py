@@ -6,9 +6,12 @@ from dataclasses import dataclass, replace
 from tuchanka.api.call import Call
 from tuchanka.api.opening import load_topology, lock_deployment, lock_servers
 from tuchanka.api.running import run
-from tuchanka.base.errors import InputError
+from tuchanka.base.errors import InputError, TuchankaError
 from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.machines.servers import without_login_retries
 from tuchanka.manage.operations.up import stop_cluster
+from tuchanka.manage.procedure.record import end_stopping_changes
+from tuchanka.manage.procedure.tasks import carry_out
 from tuchanka.manage.replicas import disaster, handover, promotion, rescue
 from tuchanka.manage.replicas.keepers import read_mark, write_mark
 from tuchanka.manage.replicas.marks import OLD_AUTHORITY
@@ -49,22 +52,32 @@ def detach_replica(call: Call, name: str, review: Review, *, is_disaster: bool, 
             plan = replace(plan, losses=run(disaster.check_disaster(servers, name, note, force=force)))
         plan = _abandon(call, servers, name, plan, review)
     else:
-        plan = _hand_over(call, name, plan, review)
+        return _hand_over(call, servers, name, plan, review)
     if plan.detached:
         with call.frontend.show_progress() as progress:
             run(promotion.finish_detach(servers, name, progress))
+        if not is_disaster:
+            _end_record(call, cluster.name)
     return plan
 
 
-def _hand_over(call: Call, name: str, plan: Detachment, review: Review) -> Detachment:
+def _end_record(call: Call, cluster: str) -> None:
+    """Tell the old nodes that an interrupted detach is complete. The service no longer depends on them."""
+    try:
+        with without_login_retries(), lock_servers(call) as servers:
+            run(end_stopping_changes(servers, [cluster]))
+    except TuchankaError as error:
+        call.frontend.warn(f"the old nodes may still show the detach as unfinished: {error.what}")
+
+
+def _hand_over(call: Call, replica: Servers, name: str, plan: Detachment, review: Review) -> Detachment:
     with lock_servers(call) as servers:
         first = f"{plan.cluster}: stop the cluster for good", f"{name}: replay all WAL, so that no commit is lost"
         plan = replace(plan, steps=[*first, *plan.steps], losses=run(handover.check_planned(servers, name)))
         if not review(plan):
             return plan
         with call.frontend.show_progress() as progress:
-            run(handover.hand_over(servers, name, progress))
-        run(promotion.commit_detach(servers, name, calls_nodes=False))
+            run(carry_out(servers, handover.describe_detach(servers, replica, name, progress), progress))
     return replace(plan, detached=True)
 
 

@@ -26,6 +26,7 @@ from tuchanka.machines.doctor import require_host
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.manage.operations import up
+from tuchanka.manage.procedure.record import end_stopping_changes
 from tuchanka.manage.replicas.install import update_replicas
 from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.injection import heal_injected
@@ -42,10 +43,12 @@ def bring_up_clusters(call: Call, names: Sequence[str] | None) -> None:
         for cluster in select_clusters(servers.topology, names):
             require_start_permit(call, servers, cluster)
             run(up.bring_up(servers, cluster, progress))
+            run(end_stopping_changes(servers, [cluster.name]))
 
 
 async def _create_with_replicas(lab: Lab, clusters: tuple[Cluster, ...], progress: Progress) -> None:
     await up.create_and_start(lab, clusters, progress, heal=heal_injected)
+    await end_stopping_changes(lab, [cluster.name for cluster in clusters])
     await update_replicas(lab, [replica.name for cluster in clusters for replica in cluster.replicas], progress)
 
 

@@ -4,7 +4,7 @@ import asyncio
 import os
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -39,6 +39,8 @@ from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.machine import track_machines
 from tuchanka.machines.providers.paths import folders_of
 from tuchanka.manage.install.own_files import missing_files
+from tuchanka.manage.procedure.owed import collect_owed
+from tuchanka.manage.procedure.record import abandon_changes
 from tuchanka.topology.differ import differences, in_short
 from tuchanka.topology.load import default_text, load, parse, read
 from tuchanka.topology.types import Cluster, Topology
@@ -61,6 +63,7 @@ DEPLOYED = MANAGED | {
 """The commands that accept servers that ``apply`` has deployed. Other commands fail when they load the topology."""
 BESIDE_REJOIN = frozenset({"test", "fault", "patience", "power-on", "power-off", "reset", "fence", "move"})
 """The commands that hold the lock while nodes may rejoin by themselves."""
+TRIALS = frozenset({"test", "fault", "acceptance"})
 LAB_ACCESS = "access to a lab's machines"
 _CHANGING: dict[str, threading.Lock] = {}
 """By the name of a deployment. The lock on servers excludes other processes only; these exclude other threads."""
@@ -236,7 +239,7 @@ def open_servers(call: Call, hold: Hold | None = None) -> Servers:
     """
     wanted, _ = load_topology(call)
     if hold:
-        run(hold.take(node_names(wanted)))
+        run(hold.take(node_names(hold.topology)))
         folder = hold.folder
     else:
         folder = run(fetch_state(folder_of(wanted), [server_of(wanted, name) for name in node_names(wanted)]))
@@ -322,9 +325,9 @@ def lock_deployment(call: Call) -> Iterator[Lab | Servers]:
 
 
 @contextmanager
-def lock_servers(call: Call) -> Iterator[Servers]:
+def lock_servers(call: Call, wanted: Topology | None = None) -> Iterator[Servers]:
     """Lock the servers against all other administrators and open them; they need not be deployed yet."""
-    wanted, _ = load_topology(call)
+    wanted = wanted or load_topology(call)[0]
     hold = Hold(folder_of(wanted), wanted, call.lock_name, override=call.without_majority)
     with ExitStack() as cleanup:
         changing = _CHANGING.setdefault(wanted.name, threading.Lock())
@@ -344,7 +347,12 @@ def lock_servers(call: Call) -> Iterator[Servers]:
             call.frontend.warn(f"{wanted.name}: {hold.overridden}; continuing as requested")
         outer = HOLD.set(hold)
         try:
-            with log_causes(servers), _pause_rejoin(call, servers), _flush_afterwards(call, servers):
+            with (
+                log_causes(servers),
+                _report_changes(call, servers),
+                _pause_rejoin(call, servers),
+                _flush_afterwards(call, servers),
+            ):
                 yield servers
         finally:
             HOLD.reset(outer)
@@ -370,8 +378,20 @@ def lock_lab(call: Call, *, create: bool = False) -> Iterator[Lab]:
         if folder.profile_was is None and (timeouts := asyncio.run(read_timeouts(lab))):
             folder.keep_profile(profile_timeouts(lab.topology) | timeouts)
             lab = open_lab(call)
-        with log_causes(lab), _pause_rejoin(call, lab), _flush_afterwards(call, lab):
+        with log_causes(lab), _report_changes(call, lab), _pause_rejoin(call, lab), _flush_afterwards(call, lab):
             yield lab
+
+
+@contextmanager
+def _report_changes(call: Call, deployment: Lab | Servers) -> Iterator[None]:
+    """Warn of the unfinished changes of other commands, and afterwards of the work that the block still owes."""
+    for change in abandon_changes(deployment.path):
+        if call.command not in {change.resume[0], *change.undo[:1]}:
+            call.frontend.warn(str(change))
+    with nullcontext(list[str]()) if call.command in TRIALS else collect_owed() as owed:
+        yield
+    for line in owed:
+        call.frontend.warn(line)
 
 
 @contextmanager

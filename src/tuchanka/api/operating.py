@@ -23,6 +23,7 @@ from tuchanka.manage.operations.outage import Watched
 from tuchanka.manage.operations.restore import RestoreRequest
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.manage.operations.up import wait_healthy
+from tuchanka.manage.procedure.record import end_stopping_changes
 from tuchanka.manage.replicas import marks
 from tuchanka.manage.replicas.keepers import restore_replica
 from tuchanka.postgres.prewarm import PREWARM_S
@@ -132,6 +133,7 @@ def restore_target(
             announce(plan.of_node.steps)
         with call.frontend.show_progress() as progress:
             steps = run(restore.restore_copies(deployment, plan, progress))
+        run(end_stopping_changes(deployment, [cluster.name]))
         if is_cluster:
             report_absent_nodes(call, cluster, plan.cold.away if plan.cold else ())
         return RestoreResult(steps, stack_of(cluster).plans_restores and plan.cold is None)

@@ -31,6 +31,7 @@ from tuchanka.manage.apply.planning.step import Step
 from tuchanka.manage.apply.planning.steps import decide_steps
 from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import plan_with_watchdogs
+from tuchanka.manage.procedure.record import read_open_changes
 from tuchanka.manage.replicas.survey import list_replica_steps
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Topology
@@ -61,8 +62,14 @@ def plan_changes(call: Call) -> Proposal:
         return Proposal(topology, adopted.plan, adopted.steps, next(refusals, ""))
     prepare_change(call, topology)
     deployment = open_servers(call) if topology.on_servers else open_lab(call)
+    changes = read_open_changes(deployment.path).values()
+    for change in changes:
+        unless = f"; if that command has ended: {change.abandon().advise()}" * (change.state == "running")
+        call.frontend.warn(f"{change}{unless}")
     with call.frontend.show_progress() as progress, progress.step("compare", topology.name):
         found = run(plan_with_watchdogs(deployment, inherit_timing(deployment, topology)))
+    for change in (change for change in changes if change.has_control):
+        return Proposal(found.topology, found.plan, refusal=f"the {change.subject} has to end first")
     try:
         work = decide_steps(
             found.plan, deployment.topology, found.topology, read_unfinished_topologies(deployment), prune=True

@@ -41,6 +41,7 @@ HELP = {
     "tuchanka_cluster_constraints": "Constraints left by commands such as 'pcs resource ban'.",
     "tuchanka_cluster_unmanaged": "Resources that Pacemaker does not manage.",
     "tuchanka_cluster_maintenance": "1 while the cluster is in maintenance mode.",
+    "tuchanka_cluster_changes_unfinished": "Changes whose command has failed, or has ended before its last step.",
     "tuchanka_cluster_etcd_silent": "etcd members that don't respond.",
     "tuchanka_cluster_etcd_full": "1 if etcd has reached its space quota, or is about to.",
     "tuchanka_cluster_fencing": "1 if fencing is enabled.",
@@ -85,7 +86,7 @@ HELP = {
 }
 COUNTED = (*ADVISORY.values(), "SlotAtRisk")
 """The alarms whose metric is the number of an instance's advisory findings."""
-OF_ONE_NODE = ("NeedsAdministrator", "ServiceFailing", *COUNTED)
+OF_ONE_NODE = ("NeedsAdministrator", "ServiceFailing", "ChangeUnfinished", *COUNTED)
 """The alarms that one node's answer can prove, whatever the other nodes would say."""
 
 
@@ -164,7 +165,10 @@ def _measure_cluster(cluster: Cluster, state: ClusterState, machines: Iterable[s
         yield Figure("tuchanka_machine_problems", {"cluster": state.name, "machine": machine}, 0)
     for instance in state.instances:
         labels = {"cluster": state.name, "instance": instance.name}
-        yield from (Figure(f"tuchanka_instance_{name}", labels, value) for name, value in _of(instance))
+        values = dict(_of(instance))
+        if values["other_servers"] and any(change.has_control for change in state.changes):
+            values = {}  # the servers of the new version, which the nodes' files do not describe yet
+        yield from (Figure(f"tuchanka_instance_{name}", labels, value) for name, value in values.items())
         yield from (Figure(name, labels, 0) for name, alarm in ALARM_OF.items() if alarm in COUNTED)
         gauges = {name: value for copy in instance.copies for name, value in copy.gauges.items()}
         yield from (Figure(f"tuchanka_{name}", labels, value) for name, value in gauges.items())
@@ -193,6 +197,7 @@ def _measure_copy(state: ClusterState, instance: str, copy: Copy) -> Iterator[Fi
 def _whole(state: ClusterState) -> Iterator[tuple[str, float]]:
     yield "quorate", float(state.quorum.quorate)
     yield "maintenance", float(state.maintenance)
+    yield "changes_unfinished", 0
     if state.fencing is not None:
         yield "fencing", float(state.fencing)
     if state.quorum.device is not None:
@@ -376,6 +381,11 @@ ALARMS = (
         *("SettingsDiffer", "warning", "tuchanka_instance_settings_differing", ">", 0, 300),
         says="has ALTER SYSTEM settings that differ between its nodes: a failover would change them",
         todo="run 'tuchanka status' to identify the parameters, then set them in the topology or on every node",
+    ),
+    Alarm(
+        *("ChangeUnfinished", "warning", "tuchanka_cluster_changes_unfinished", ">", 0, 30),
+        says="has a change that no command is working on",
+        todo="run 'tuchanka status' for the commands that continue the change and that go back",
     ),
     Alarm(
         *("ConstraintLeft", "warning", "tuchanka_cluster_constraints", ">", 0, 30),

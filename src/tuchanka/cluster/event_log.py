@@ -11,6 +11,7 @@ from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.incidents.timeline import Outage, find_outages, merge_events
+from tuchanka.cluster.open_changes import SHOW, OpenChange, join_changes
 from tuchanka.machines.base import Node
 from tuchanka.node.events.log import LOG, NodeEvent, parse_events
 from tuchanka.node.events.rules import EventRule, find_event, make_journal_command, name_instances
@@ -28,6 +29,7 @@ class Timeline:
     events: Sequence[NodeEvent]
     outages: Sequence[Outage]
     unread: Mapping[str, str]
+    changes: Sequence[OpenChange] = ()
 
     def describe_outage(self, event: NodeEvent) -> str:
         """Describe the outages that an event has ended, or has begun without an end; empty if there are none."""
@@ -39,24 +41,30 @@ async def read_timeline(deployment: Deployment, cluster: Cluster, since: float) 
     rules = name_instances(stack_of(cluster).event_rules, [instance.name for instance in cluster.instances])
     nodes = deployment.nodes(cluster)
     answers = await together(*(_read_node(node, rules, since) for node in nodes))
-    events = merge_events(event for found, _ in answers for event in found)
+    events = merge_events(event for found, *_ in answers for event in found)
     outages = [outage for outage in find_outages(events) if (outage.ended or since) >= since]
-    unread = {node.name: why for node, (_, why) in zip(nodes, answers, strict=True) if why}
-    return Timeline(cluster.name, [event for event in events if event.time >= since], outages, unread)
+    unread = {node.name: why for node, (_, why, _) in zip(nodes, answers, strict=True) if why}
+    changes = join_changes(cluster.name, (shown for *_, shown in answers))
+    return Timeline(cluster.name, [event for event in events if event.time >= since], outages, unread, changes)
 
 
-async def _read_node(node: Node, rules: Sequence[EventRule], since: float) -> tuple[list[NodeEvent], str]:
-    """Earlier events are read as well, because they say which node had the primary."""
+async def _read_node(node: Node, rules: Sequence[EventRule], since: float) -> tuple[list[NodeEvent], str, str]:
+    """Return the events, why some are missing, and the record of changes.
+
+    Earlier events are read as well, because they say which node had the primary.
+    """
     journal = limited(JOURNAL_S, shlex.join(make_journal_command(rules, max(since - DAY_S, 0))))
-    script = f"""echo @@log; cat {LOG}.1; echo; cat {LOG}; echo; echo @@user; id -u postgres; echo @@journal
+    script = f"""echo @@changes; {SHOW}
+    echo @@log; cat {LOG}.1; echo; cat {LOG}; echo; echo @@user; id -u postgres; echo @@journal
     systemctl is-active --quiet {RECORDER_UNIT} || {journal}; {MARK_TIMEOUT}"""
     try:
         shown = read_sections((await ask(node, script, timeout=2 * JOURNAL_S)).stdout)
     except (MachineError, DeadlineExceeded) as error:
-        return [], error.what
+        return [], error.what, ""
     if "journal" not in shown:
-        return [], "its answer was cut short"
+        return [], "its answer was cut short", ""
     lines = (line for line in shown["journal"].split("\n") if line.startswith("{") and line.endswith("}"))
     found = filter(None, (find_event(rules, node.name, line, shown["user"]) for line in lines))
     is_late = shown["journal"].endswith(TIMED_OUT)
-    return [*parse_events(shown["log"]), *found], "its journal is too long; use a later --since" * is_late
+    why = "its journal is too long; use a later --since" * is_late
+    return [*parse_events(shown["log"]), *found], why, shown.get("changes", "")

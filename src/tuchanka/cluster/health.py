@@ -1,6 +1,6 @@
 """The findings of a cluster, from which its health and its alarms follow; whether standbys would take over. Pure."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 
@@ -30,6 +30,11 @@ ADVISORY: Mapping[Kind, str] = {
 OWN_ALARMS: Mapping[Kind, str] = {"slot": "SlotFailing", "lost": "CommitsLost", "commits": "CommitsBlocked"}
 # The alarms that a missing node or copy may cause.
 OF_ABSENCE = ("Unread", "NoQuorum", "NoPrimary", "StandbyMissing")
+# The alarms that a change may cause while it controls the servers.
+OF_CONTROL = (
+    *(*OF_ABSENCE, "VipAway", "NotReady", "StandbyAhead", "CommitsBlocked", "Maintenance", "Unmanaged"),
+    *("PairWaiting", "RunningAlone", "PairNotReady", "FailuresCounted", "FencingOff", "WatchdogOff"),
+)
 # What keeps no copy from taking over, nor from starting again.
 NO_HINDRANCE = frozenset({"closed", *ADVISORY})
 CATCHING_UP = "is catching up"
@@ -39,7 +44,13 @@ KEEP_IT = "it may have the only copy of commits, which 'tuchanka restore {}' sav
 def list_findings(state: ClusterState, cluster: Cluster) -> tuple[Finding, ...]:
     """Return all that is wrong: for ``status``, ``ready``, the alarms, the notifications and planned work."""
     found = [*_find_problems(state, cluster)]
-    for node in [node for node in state.nodes if found and node.rejoin]:
+    is_controlled = any(change.has_control for change in state.changes)
+    of_changes = [*_of_changes(state, has_problems=bool(found))]
+    if is_controlled:  # the remedies of the other findings could stop the server that a change has put in place
+        lost = (node for node in state.nodes if node.power == "off" or node.silent)
+        facts = [finding for finding in found if not finding.alarms]
+        found = [*(Finding(_describe_absence(node), OF_ABSENCE) for node in lost), *facts]
+    for node in [node for node in state.nodes if found and node.rejoin and not is_controlled]:
         if node.needs_administrator:
             text = f"{node.name} waits for an administrator: {node.rejoin}"
             found.append(Finding(text, ("NeedsAdministrator",), node.name, is_advisory=True))
@@ -50,12 +61,26 @@ def list_findings(state: ClusterState, cluster: Cluster) -> tuple[Finding, ...]:
             found += (_describe_reason(instance, copy, reason) for reason in copy.found if reason.kind in ADVISORY)
         slots = _list_endangered_slots(instance)
         found += (Finding(text, ("SlotAtRisk",), instance.name, is_advisory=True) for text in slots)
-    return tuple(found)
+    return (*of_changes, *found)
+
+
+def _of_changes(state: ClusterState, *, has_problems: bool) -> Iterator[Finding]:
+    for change in state.changes:
+        own = ("ChangeUnfinished",) if change.state == "unfinished" else ()
+        explained = OF_CONTROL if change.has_control and has_problems else ()
+        if own or explained:
+            yield Finding(str(change), (*own, *explained), is_advisory=True)
+
+
+def describe_changes(state: ClusterState, cluster_problems: Collection[str]) -> Iterator[str]:
+    """Yield the open changes that are not among the reported problems."""
+    shown = (change for change in state.changes if change.state != "unfinished")
+    return (text for text in map(str, shown) if text not in cluster_problems)
 
 
 def problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
     """Return the findings that keep the cluster from being healthy; empty if it is."""
-    return tuple(finding.text for finding in list_findings(state, cluster) if not finding.is_advisory)
+    return tuple(finding.text for finding in _find_problems(state, cluster) if not finding.is_advisory)
 
 
 def list_reported_problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:

@@ -10,6 +10,7 @@ from typing import ClassVar, Literal
 
 from tuchanka.base.quorum import QuorumState
 from tuchanka.cluster.findings import Finding
+from tuchanka.cluster.open_changes import OpenChange
 from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.node.postgres.controldata import lsn
@@ -281,6 +282,7 @@ class ClusterState:
     devices: tuple[DeviceState, ...] = ()
     fenced: tuple[Fencing, ...] = ()
     last_write: int | None = None
+    changes: tuple[OpenChange, ...] = ()
 
     def node(self, name: str) -> NodeState:
         """Return the node called ``name``."""

@@ -210,3 +210,17 @@ def test_a_full_disk_is_the_only_cause_of_what_follows_from_it():
     (message,) = pair.got["chat"]
     assert (message["causes"], "promoted" in message["text"]) == ("disk-full", False)
     assert message["action"].startswith(f"To do: free disk space on {A}")
+
+
+@pytest.mark.parametrize(("stopped", "states"), [((A, B), []), ((A,), ["opened warning", "closed info"])])
+def test_a_failed_start_is_planned_only_where_the_command_has_stopped_the_node(stopped: tuple, states: list):
+    pair = Pair()
+    pair.record(A, "command")
+    for node in stopped:
+        pair.record(node, "cluster-stopped")
+        pair.record(node, "cluster-started")
+    pair.record(B, "resource-failed")
+    pair.play(60, ALONE, DOWN)
+    pair.record(A, "command-ended")
+    pair.play(60, PRIMARY, STANDBY)
+    assert pair.list_states() == states

@@ -240,7 +240,7 @@ def test_the_program_needs_only_the_standard_library(tmp_path: Path, stack: str)
 
 def test_only_a_client_with_a_certificate_gets_the_report(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     ca, certificate, key = (
-        secrets._ensure_authority(tmp_path / "ca.pem", "ca"),
+        secrets.ensure_authority(tmp_path / "ca.pem", "ca"),
         tmp_path / "a.pem",
         tmp_path / "a.key",
     )

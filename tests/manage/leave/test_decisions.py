@@ -29,6 +29,7 @@ passphrase_file = "mine"
 """
 TOPOLOGY = parse((ROOT / "examples/servers.toml").read_text() + KEYS, "my.toml", ROOT)
 SHOP = TOPOLOGY.clusters[0].instances[0]
+PEM = "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----"
 
 
 def render(name: str) -> str:
@@ -82,14 +83,14 @@ def test_no_data_is_removed(machine: str):
     ("facts", "is_shared"),
     [
         ({}, False),
-        ({"witnessed": "ours\nours.new", "version": "3 ours abc", "authority": "our CA"}, False),
+        ({"witnessed": "ours\nours.new", "version": "3 ours abc", "authority": PEM.format("ours")}, False),
         ({"witnessed": "ours\ntheirs"}, True),
         ({"version": "3 theirs abc"}, True),
-        ({"authority": "their CA"}, True),
+        ({"authority": PEM.format("theirs")}, True),
     ],
 )
 def test_a_machine_of_another_deployment_is_recognized(facts: dict[str, str], is_shared: bool):
-    assert is_used_by_others(dict.fromkeys(OWNERSHIP, "") | facts, "ours", "our CA\n") == is_shared
+    assert is_used_by_others(dict.fromkeys(OWNERSHIP, "") | facts, "ours", PEM.format("ours") + "\n") == is_shared
 
 
 def test_an_interrupted_leave_must_be_completed(tmp_path: Path):

@@ -18,6 +18,7 @@ from tuchanka.base.errors import MachineError
 from tuchanka.cluster.deployment.power import switch_on
 from tuchanka.machines.base import make_ready
 from tuchanka.machines.servers import LOGIN_S, Server, without_login_retries
+from tuchanka.machines.slowness import wait_for_slow_machines
 from tuchanka.machines.ssh import Destination, SshNode
 from tuchanka.manage.operations import restore
 
@@ -41,8 +42,10 @@ class FakeServer(Server):
 
 
 @pytest.fixture(autouse=True)
-def booted(monkeypatch: pytest.MonkeyPatch) -> None:
+def booted(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr(SshNode, "execute", AsyncMock(return_value=(0, b"active\n", b"")))
+    with wait_for_slow_machines(()):  # an earlier test's call may still be open
+        yield
 
 
 def test_a_lost_server_is_unreachable_after_one_attempt() -> None:

@@ -76,7 +76,7 @@ def test_where_nothing_of_it_is_installed_the_script_still_ends_well_and_has_eve
         env={"PATH": str(tmp_path)},
     )
     assert done.returncode == 0
-    of_cluster = {"stack", "sbd", "quorum", "qdevice", "crm", "fencing", "written", "work"}
+    of_cluster = {"stack", "sbd", "quorum", "qdevice", "crm", "fencing", "written", "work", "changes"}
     assert set(read_sections(done.stdout)) == of_cluster | {"sql krogan2", "other krogan2", "socket krogan2"}
 
 

@@ -171,6 +171,12 @@ class Configuration(Protocol):
     async def take_secrets(self, deployment: Deployment, cluster: Cluster) -> None:
         """Make the running stack use the new passwords, which all nodes and primaries already have."""
 
+    async def take_authority(self, deployment: Deployment, cluster: Cluster) -> None:
+        """Make the running stack trust the CAs that all of its machines already have in their files."""
+
+    async def renew_witness(self, deployment: Deployment, cluster: Cluster, *, is_shared: bool) -> None:
+        """Replace the keys that the witness has made itself; if it ``is_shared``, only those of this cluster."""
+
     async def is_witness_trusted(self, deployment: Deployment, cluster: Cluster) -> bool:
         """Say whether the witness has the certificates that it has made itself, and all nodes trust them."""
 

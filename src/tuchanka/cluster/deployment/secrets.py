@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from tuchanka.base.certificates import list_certificates
 from tuchanka.base.files import File, write_atomically
 from tuchanka.cluster.deployment.archive_ids import ArchiveIds, make_archive_id, write_archive_ids
 from tuchanka.cluster.deployment.folder import StateFolder
@@ -171,10 +172,16 @@ LONGEST_NAME = 64
 
 def authority(folder: StateFolder, topology: Topology) -> Path:
     """Return the file of the authority's certificate, made on the first call; the key beside it is ``ca.key``."""
-    return _ensure_authority(folder.secrets / "ca.pem", f"lab {topology.name}")
+    return ensure_authority(folder.secrets / "ca.pem", f"lab {topology.name}")
 
 
-def _ensure_authority(certificate: Path, name: str) -> Path:
+def locate_next(certificate: Path) -> Path:
+    """Return the file of the CA that is about to replace this CA; see ``authorities``."""
+    return certificate.with_name(f"next_{certificate.name}")
+
+
+def ensure_authority(certificate: Path, name: str) -> Path:
+    """Return the file of a CA, which is made with this name if it is missing."""
     if not certificate.exists():
         certificate.parent.mkdir(exist_ok=True, mode=0o700)
         _make_certificate(certificate, certificate.with_suffix(".key"), name[:LONGEST_NAME], OF_AUTHORITY)
@@ -186,6 +193,7 @@ def role_certificate(folder: StateFolder, topology: Topology, role: str) -> tupl
     certificate = folder.secrets / f"role-{role}.pem"
     if not certificate.exists():
         ca = authority(folder, topology)
+        ca = locate_next(ca) if locate_next(ca).exists() else ca
         extensions = ("basicConstraints=critical,CA:FALSE", "extendedKeyUsage=clientAuth")
         _make_certificate(certificate, certificate.with_suffix(".key"), role, extensions, by=ca)
     return certificate.read_text(), certificate.with_suffix(".key").read_text()
@@ -194,7 +202,7 @@ def role_certificate(folder: StateFolder, topology: Topology, role: str) -> tupl
 def make_session_certificates(address: str, client: str) -> tuple[dict[str, str], dict[str, str]]:
     """Return ca.pem, cert.pem and key.pem of a server at the address and of its client; the CA is not kept."""
     with tempfile.TemporaryDirectory(prefix="tuchanka-") as folder:
-        ca = _ensure_authority(Path(folder, "ca.pem"), "one session")
+        ca = ensure_authority(Path(folder, "ca.pem"), "one session")
 
         def certify(name: str, *extensions: str) -> dict[str, str]:
             certificate, key = Path(folder, f"{name}.pem"), Path(folder, f"{name}.key")
@@ -233,15 +241,16 @@ def certificate_files(folder: StateFolder, topology: Topology, machine: AnyMachi
     has_postgres = topology.is_node(machine.name) or topology.is_replica(machine.name)
     if has_postgres or proxied or (topology.archive and topology.archive.host == machine.name):
         ours = replace(ours, mode=0o640, group="postgres")
-    files = {TLS_CERTIFICATE: File(certificate.read_text() + ca.read_text()), TLS_KEY: ours}
+    files = {TLS_CERTIFICATE: File(certificate.read_text() + list_certificates(ca.read_text())[0]), TLS_KEY: ours}
     for cluster in (topology.cluster_with_instance(instance.name) for instance in proxied):
         if cluster.traits.has_etcd:
-            files[PATRONI_CA_OF.format(cluster.name)] = File(_ensure_patroni_authority(folder, cluster).read_text())
+            files[PATRONI_CA_OF.format(cluster.name)] = File(ensure_patroni_authority(folder, cluster).read_text())
     return files | _patroni_files(folder, topology, machine)
 
 
-def _ensure_patroni_authority(folder: StateFolder, cluster: Cluster) -> Path:
-    return _ensure_authority(folder.secrets / f"patroni_{cluster.name}.pem", f"Patroni {cluster.name}")
+def ensure_patroni_authority(folder: StateFolder, cluster: Cluster) -> Path:
+    """Return the file of the CA for a cluster's etcd and Patroni."""
+    return ensure_authority(folder.secrets / f"patroni_{cluster.name}.pem", f"Patroni {cluster.name}")
 
 
 def _alternative_names(topology: Topology, named: Sequence[AnyMachine | Vip]) -> str:
@@ -253,7 +262,7 @@ def _patroni_files(folder: StateFolder, topology: Topology, machine: AnyMachine)
     cluster = patroni_cluster_of(topology, machine.name)
     if cluster is None:
         return {}
-    ca = _ensure_patroni_authority(folder, cluster)
+    ca = ensure_patroni_authority(folder, cluster)
     certificate = folder.secrets / f"patroni_{cluster.name}_for_{machine.name}.pem"
     if not certificate.exists():
         names = f"subjectAltName={_alternative_names(topology, [machine])},DNS:localhost,IP:127.0.0.1"
@@ -274,6 +283,12 @@ def forget_certificates(folder: StateFolder, machines: Collection[str]) -> None:
     for name in machines:
         for file in (folder.secrets / f"{name}.pem", *folder.secrets.glob(f"patroni_*_for_{name}.pem")):
             file.unlink(missing_ok=True)
+
+
+def forget_role_certificates(folder: StateFolder) -> None:
+    """Have ``role_certificate`` make new certificates."""
+    for file in folder.secrets.glob("role-*.pem"):
+        file.unlink()
 
 
 def authority_files(folder: StateFolder, topology: Topology) -> dict[str, File]:

@@ -35,7 +35,7 @@ RESTORING = re.compile(r"\(state: (restoring|copying);")
 EXPIRY_S, SKEW_S = 7 * DAY_S, 5
 INDEPENDENT = frozenset(
     {*ADVISORY.values(), "CommitsLost", "StandbyAhead", "SlotFailing", "EtcdFull", "QuorumDeviceSilent"}
-    | {"FencingOff", "WatchdogOff", "OtherServer"}
+    | {"FencingOff", "WatchdogOff", "OtherServer", "ChangeUnfinished"}
 )
 """The alarms that neither a failover nor planned work explains."""
 

@@ -61,6 +61,8 @@ class News:
     settled: Mapping[str, int] = field(default_factory=dict)
     undelivered: Sequence[Sequence[str]] = ()
     is_ready: bool = True
+    changes: str = ""
+    """What ``open_changes.SHOW`` would print."""
 
 
 def write_news(news: News) -> str:

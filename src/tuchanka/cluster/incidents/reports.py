@@ -1,6 +1,6 @@
 """What a message about an incident says: the service, the cause, what the cluster did, and what to do."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
@@ -9,6 +9,7 @@ from tuchanka.cluster.findings import COMMAND
 from tuchanka.cluster.incidents.news import News
 from tuchanka.cluster.incidents.service import Service
 from tuchanka.cluster.incidents.timeline import Outage, format_duration
+from tuchanka.cluster.open_changes import OpenChange, join_changes
 from tuchanka.node.events.log import NodeEvent, has_running_command
 from tuchanka.topology.types import Cluster
 
@@ -57,11 +58,18 @@ class Situation:
         return any(has_running_command(news.events) for news in self.news.values())
 
     @property
+    def changes(self) -> tuple[OpenChange, ...]:
+        """The cluster's open changes."""
+        return join_changes(self.cluster.name, (news.changes for news in self.news.values()))
+
+    @property
     def is_planned(self) -> bool:
         """Whether all that has happened follows from an orderly stop or from a command."""
+        if self.down_s and any(change.has_control and change.state == "unfinished" for change in self.changes):
+            return False
         kinds = {event.kind for event in self.story}
         orderly = self.stopped - {event.node for event in self.story if event.kind.startswith("cluster-")}
-        for event in self.story:
+        for event in _skip_restarts(self.story, has_command=self.has_command):
             if event.role == "fault" or (event.kind == "node-silent" and event.machine not in orderly):
                 return False
             if event.kind.startswith("cluster-"):
@@ -108,7 +116,7 @@ def report_service(now: Situation) -> Report:
         *_make_section("Outage", (outage.describe() for outage in now.outages if outage.ended)),
         *_make_section("Now", () if now.service.is_whole else [*state, *now.findings]),
     ]
-    need, action = _choose_action(now, causes)
+    need, action = _follow_change(now) or _choose_action(now, causes)
     machines = [*dict.fromkeys([*(event.machine for event in causes), *absent])]
     kinds = [*dict.fromkeys(event.kind for event in causes)]
     severity = "critical" if now.down_s >= DOWN_S and not now.is_planned else "warning"
@@ -124,6 +132,17 @@ def report_alarm(service: Service, judged: Judged) -> Report:
     return Report(judged.alarm.severity, summary, details, f"To do: {action}", judged.about, judged.alarm.name)
 
 
+def _skip_restarts(story: Sequence[NodeEvent], *, has_command: bool) -> Iterator[NodeEvent]:
+    """Leave out the failed starts on nodes that a running command has stopped; that command repairs or reports."""
+    ended = max((event.time for event in story if event.kind == "command-ended"), default=0.0)
+    stopped = set[str]()
+    for event in story:
+        if event.kind in {"stopped", "cluster-stopped"}:
+            stopped.add(event.machine)
+        if not (event.kind == "resource-failed" and event.machine in stopped and (has_command or event.time < ended)):
+            yield event
+
+
 def _find_causes(story: Sequence[NodeEvent]) -> list[NodeEvent]:
     """Return the first event of each kind for each machine, without those that a more specific event explains."""
     causes: dict[tuple[str, str], NodeEvent] = {}
@@ -135,6 +154,18 @@ def _find_causes(story: Sequence[NodeEvent]) -> list[NodeEvent]:
     faults = [event for event in faults if event.kind != "resource-failed" or event.machine not in explained]
     silent = [event for event in causes.values() if event.kind == "node-silent"]
     return faults or silent or [*causes.values()]
+
+
+def _follow_change(now: Situation) -> tuple[str, str] | None:
+    """Answer for ``_choose_action`` while a change controls the servers."""
+    change = next((change for change in now.changes if change.has_control), None)
+    if change is None:
+        return None
+    return (
+        ("", f"No action is needed yet: {change}.")
+        if change.state == "running"
+        else ("a command", f"To do: {change}.")
+    )
 
 
 def _choose_action(now: Situation, causes: Sequence[NodeEvent]) -> tuple[str, str]:

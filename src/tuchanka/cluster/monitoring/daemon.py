@@ -17,6 +17,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from tuchanka.cluster import open_changes
 from tuchanka.cluster.incidents.desk import Clock
 from tuchanka.cluster.incidents.news import News, read_news, write_news
 from tuchanka.cluster.monitoring import sockets
@@ -33,7 +34,7 @@ from tuchanka.cluster.monitoring.settings import MonitorSettings, read_settings
 from tuchanka.cluster.monitoring.view import UNDELIVERABLE, Join
 from tuchanka.node.events import log
 from tuchanka.node.rejoin.files import REPORT
-from tuchanka.node.rejoin.state import read_text
+from tuchanka.node.rejoin.state import measure_age, read_text
 from tuchanka.node.session import Session
 from tuchanka.node.timers import MISUSED, report_exit
 from tuchanka.services.monitor import PEER_PORT, RECEIVERS, SETTINGS, STATE, UNDELIVERED
@@ -106,7 +107,9 @@ def _watch_peers(monitor: Monitor) -> None:
 
 
 def _read_own_news(monitor: Monitor) -> News:
-    return monitor.gather_news(log.read_recent(log.LOG, NEWS_BYTES), read_text(REPORT))
+    news = monitor.gather_news(log.read_recent(log.LOG, NEWS_BYTES), read_text(REPORT))
+    changes = read_text(open_changes.FILE)
+    return replace(news, changes=f"{measure_age(open_changes.FILE):.0f}\n{changes}") if changes else news
 
 
 def _watch_cluster(monitor: Monitor) -> None:

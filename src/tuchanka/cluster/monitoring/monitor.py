@@ -109,7 +109,10 @@ class Monitor:
     def note_news(self, news: Mapping[str, News], clock: Clock) -> None:
         """Advance the incident of the service, unless the cluster is still being created."""
         with self._turn:
+            before = [change.state for change in self.desk.situation.changes]
             self.desk.hear(news, clock.steady)
+            if before != [change.state for change in self.desk.situation.changes]:
+                self.changed_at = clock.steady
             service, changed = self.desk.situation.service, []
             if self.outbox.memory.get("has run"):
                 changed = self.desk.advance_service(self._findings.get(service, ()), clock)

@@ -1,8 +1,8 @@
 """Takes the steps of a plan while the clusters keep serving, and stops at the first failure."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Literal
 
@@ -17,9 +17,10 @@ from tuchanka.cluster.deployment.progress import Note, Progress, Silent
 from tuchanka.cluster.deployment.revision import stamp_folder
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.health import against
+from tuchanka.cluster.open_changes import Words
 from tuchanka.cluster.proxies import pause_clients
 from tuchanka.cluster.recording import record_shared
-from tuchanka.manage.apply import changes, pending
+from tuchanka.manage.apply import changes, pending, rotation
 from tuchanka.manage.apply.acting import machines, membership_steps, move_steps, replacement_steps, update_steps
 from tuchanka.manage.apply.acting.files import activate_files, reset_and_reload, write_files
 from tuchanka.manage.apply.planning.membership import find_member_changes
@@ -37,9 +38,13 @@ from tuchanka.manage.apply.single_server.credentials import copy_from_primaries
 from tuchanka.manage.apply.transition import Transition, make_transition
 from tuchanka.manage.install import renewal
 from tuchanka.manage.install.firewall import has_firewall, list_openings, open_ports
+from tuchanka.manage.install.renewal import Renewable
 from tuchanka.manage.operations import standby, up, update
-from tuchanka.manage.operations.outage import Gap, watch_outage
+from tuchanka.manage.operations.outage import Gap, watch_outages
 from tuchanka.manage.operations.switchover import switch_over
+from tuchanka.manage.procedure.record import end_stopping_changes
+from tuchanka.manage.procedure.tasks import Act, Procedure, Task, carry_out
+from tuchanka.manage.replicas.install import update_replicas
 from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.checkpoint import checkpoint
@@ -50,7 +55,7 @@ from tuchanka.topology.endpoint import list_proxy_hosts
 from tuchanka.topology.types import AnyMachine, Cluster, Instance, Topology, Vip
 
 READY_S = 60.0
-AGAIN = "check 'tuchanka status', then run apply again to resume"
+SEE_STATUS = "check 'tuchanka status'"
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,14 +113,22 @@ async def wait_healthy(transition: Transition, cluster: str, progress: Progress)
             what=what,
             why_not=lambda: wrong[0],
             remaining=servers.remaining,
-            hint=AGAIN,
+            hint=SEE_STATUS,
         )
 
 
 async def apply_topology(
-    deployment: Lab | Servers, topology: Topology, text: str, plan: Plan, work: Work, progress: Progress
+    deployment: Lab | Servers,
+    topology: Topology,
+    text: str,
+    plan: Plan,
+    work: Work,
+    options: Words,
+    progress: Progress,
 ) -> Outcome:
     """Take the steps while the heartbeat runs, then record the topology and its ``text`` as applied.
+
+    ``options`` are those that the command needs again to resume.
 
     Raises:
         TuchankaError: a step failed; the deployment's topology is the old one still.
@@ -128,41 +141,92 @@ async def apply_topology(
     if isinstance(deployment, Lab):
         keep_image(deployment.folder)
     transition, gaps = make_transition(deployment, topology), dict[str, Gap]()
-    lasting = transition.lasting
-
-    async def measure(cluster: Cluster, instance: Instance, act: Callable[[], Awaitable[None]]) -> None:
-        if gap := (await watch_outage(lasting, cluster, instance, act, progress)).gap:
-            gaps[instance.name] = gap
-
     change = _begin_change(deployment, topology, text, plan, work)
-    # Machines take long to make, and that disturbs no client.
-    first = [step for step in work.steps if step.action == "make"]
-    rest = [step for step in work.steps if step.action != "make"]
-    act = partial(take_steps, transition, plan, work, rest, change.number, progress)
-    for cluster in map(lasting.topology.cluster, work.serving):
-        for instance in cluster.instances:
-            if not is_below_primary(plan, instance.name):  # or the heartbeat would wait for fresh reads
-                act = partial(measure, cluster, instance, act)
+    procedure = describe_apply(transition, plan, work, change, options, progress, gaps.update)
     try:
-        if await _open_firewalls(transition.deployment, plan, "add", progress):
-            await try_network(transition, plan, work, progress, are_opened=True)
-        for step in first:
-            await _make_machines(transition, step.subjects, plan, work, progress)
-        await act()
-        await _open_firewalls(transition.deployment, plan, "only", progress)
+        await carry_out(transition.deployment, procedure, progress)
     except TuchankaError as error:
-        changes.record_outcome(deployment.path, change, f"failed: {error.where and f'{error.where}: '}{error.what}")
-        error.hint = error.hint or AGAIN
+        if changes.read_unfinished_changes(deployment.path):
+            why = f"{error.where and f'{error.where}: '}{error.what}"
+            changes.record_outcome(deployment.path, change, f"failed: {why}")
         raise
-    if plan.keys or deployment.topology.environment.shares_state:
-        keep_topology(deployment.folder, text, deployment.snapshots())
-    await _end_change(transition.deployment, work, change)
+    await end_stopping_changes(transition.deployment, work.clusters)
+    rotation.note_clients(deployment)
     return Outcome(
         await update_steps.stamp_current_machines(
             transition.deployment, await plan_deployment(transition.deployment, topology)
         ),
         gaps,
     )
+
+
+def describe_apply(
+    transition: Transition,
+    plan: Plan,
+    work: Work,
+    change: changes.Change,
+    options: Words,
+    progress: Progress,
+    report: Callable[[dict[str, Gap]], object],
+) -> Procedure:
+    """Return the procedure of a plan's steps; ``report`` gets the outage of each instance."""
+    deployment, lasting = transition.deployment, transition.lasting
+    renewed = [step.subjects[0] for step in work.steps if step.action == "renew"]
+
+    async def prepare() -> None:
+        if await _open_firewalls(deployment, plan, "add", progress):
+            await try_network(transition, plan, work, progress, are_opened=True)
+        for step in (step for step in work.steps if step.action == "make"):  # that takes long, and disturbs no client
+            await _make_machines(transition, step.subjects, plan, work, progress)
+        if Renewable.PASSWORDS in renewed:
+            await renewal.begin_passwords(deployment, [*map(deployment.topology.cluster, work.serving)])
+
+    async def measure(act: Act) -> None:
+        serving = (instance for name in work.serving for instance in lasting.topology.cluster(name).instances)
+        # The heartbeat would wait for fresh reads from a standby that cannot replay.
+        instances = [instance for instance in serving if not is_below_primary(plan, instance.name)]
+        report(await watch_outages(lasting, instances, act, progress))
+
+    async def record() -> None:
+        await _open_firewalls(deployment, plan, "only", progress)
+        if plan.keys or deployment.topology.environment.shares_state:
+            keep_topology(deployment.folder, change.topology, deployment.at(transition.topologies[0]).snapshots())
+        await _end_change(deployment, work, change)
+
+    steps = [step for step in work.steps if step.action != "make"]
+    tasks = [
+        Task("prepare", prepare),
+        *(task for step in steps for task in _list_tasks(transition, plan, work, step, change.number, progress)),
+        Task("healthy", partial(_wait_for_service, transition, plan, work, steps, progress), is_measured=True),
+        Task("record", record),
+    ]
+    if plan.keys and work.serving:
+        tasks = [replace(task, undo=("apply", "--revert", "--prune")) for task in tasks]
+    tasks += (
+        Task(f"replica {name}", partial(update_replicas, deployment, [name], progress)) for name in plan.replicas
+    )
+    clusters = tuple(
+        own.name for own in deployment.topology.clusters if own.name in work.clusters or own.name not in plan.idle
+    )
+    resume = ("apply", "--resume", *options)
+    procedure = Procedure(changes.SUBJECT, clusters, resume, tasks, lambda: deployment, measure=measure)
+    if any(kind in renewed for kind in rotation.KINDS):
+        return replace(
+            procedure, subject=rotation.SUBJECT, find_rest=partial(rotation.find_rest, deployment, clusters)
+        )
+    return procedure
+
+
+def _list_tasks(
+    transition: Transition, plan: Plan, work: Work, step: Step, change: int, progress: Progress
+) -> list[Task]:
+    deployment = transition.deployment
+    if step.action == "renew" and step.subjects[0] in rotation.KINDS:
+        clusters = [*map(deployment.topology.cluster, work.serving)]
+        return rotation.list_tasks(deployment, Renewable(step.subjects[0]), clusters, plan.replicas, progress)
+    holds = ("a node in standby mode",) if step.action in {"restart stack", "move primaries"} else ()
+    act = partial(_take_step, transition, plan, work, step, change, progress)
+    return [Task(f"{step.action} {step.where}", act, holds, is_measured=True)]
 
 
 async def _open_firewalls(
@@ -221,27 +285,33 @@ async def _make_machines(
             changes.record_note(deployment.path, "machine", name, changes.MADE)
 
 
-async def take_steps(
-    transition: Transition, plan: Plan, work: Work, steps: Sequence[Step], change: int, progress: Progress
+async def _take_step(
+    transition: Transition, plan: Plan, work: Work, step: Step, change: int, progress: Progress
 ) -> None:
-    """Take the steps of the change with this number, and wait until the clusters are healthy."""
+    """Take a step of the change with this number."""
     deployment, lasting = transition.deployment, transition.lasting
-    for step in steps:
-        if take := membership_steps.STEPS.get(step.action) or move_steps.STEPS.get(step.action):
-            await take(transition, step, change, progress)
-        elif step.action in replacement_steps.STEPS:
-            await replacement_steps.take_step(transition, step, progress)
-        elif step.action in update_steps.STEPS:
-            await _take_update_step(transition, plan, step, progress)
-        elif step.action == "renew":
-            renewal.renew(deployment, renewal.Renewable(step.subjects[0]))
-            for cluster in map(deployment.topology.cluster, work.serving):
-                await renewal.complete(deployment, cluster, progress)
-        elif step.action == "restart stack":
-            await _restart_stack(deployment, lasting, step, progress)
-        else:
-            with progress.step(step.action.removeprefix("run ").split()[0], step.where) as note:
-                await _take_step_in_place(transition, step, plan, work, note)
+    if take := membership_steps.STEPS.get(step.action) or move_steps.STEPS.get(step.action):
+        await take(transition, step, change, progress)
+    elif step.action in replacement_steps.STEPS:
+        await replacement_steps.take_step(transition, step, progress)
+    elif step.action in update_steps.STEPS:
+        await _take_update_step(transition, plan, step, progress)
+    elif step.action == "renew":
+        if step.subjects[0] == Renewable.CERTIFICATES:  # new passwords are made before the heartbeat starts
+            renewal.renew(deployment, Renewable.CERTIFICATES)
+        for cluster in map(deployment.topology.cluster, work.serving):
+            await renewal.complete(deployment, cluster, progress)
+    elif step.action == "restart stack":
+        await _restart_stack(deployment, lasting, step, progress)
+    else:
+        with progress.step(step.action.removeprefix("run ").split()[0], step.where) as note:
+            await _take_step_in_place(transition, step, plan, work, note)
+
+
+async def _wait_for_service(
+    transition: Transition, plan: Plan, work: Work, steps: Sequence[Step], progress: Progress
+) -> None:
+    deployment = transition.deployment
     for cluster in map(deployment.topology.cluster, work.serving):
         if find_member_changes(cluster, transition.topologies):  # a copy that was made long ago may need a restore
             await up.bring_up(deployment, cluster, progress)
@@ -412,7 +482,11 @@ async def _checkpoint(deployment: Deployment, instance: Instance, primary: str, 
     if node != primary:
         what = f"the replay of a checkpoint on {node}"
         await wait_until(
-            has_replayed, deadline_s=READY_S, what=what, remaining=lambda: {node: position - replayed}, hint=AGAIN
+            has_replayed,
+            deadline_s=READY_S,
+            what=what,
+            remaining=lambda: {node: position - replayed},
+            hint=SEE_STATUS,
         )
         await checkpoint(deployment.machine(node), instance.paths, instance.port)
 
@@ -435,7 +509,7 @@ async def _wait_ready(
             raise DeploymentError(
                 f"the primary has moved to {seen.primary} meanwhile",
                 where=instance.name,
-                hint=AGAIN,
+                hint=SEE_STATUS,
                 code="primary-moved",
             )
         reasons = [] if seen.primary else ["there is no primary"]
@@ -450,7 +524,7 @@ async def _wait_ready(
         return not why
 
     what = f"readiness for a restart on {node}"
-    await wait_until(is_ready, deadline_s=READY_S, interval_s=1, what=what, why_not=lambda: why, hint=AGAIN)
+    await wait_until(is_ready, deadline_s=READY_S, interval_s=1, what=what, why_not=lambda: why, hint=SEE_STATUS)
 
 
 async def _wait_in_force(
@@ -473,4 +547,4 @@ async def _wait_in_force(
         return not why
 
     what = f"the change of {instance.name} on {node}"
-    await wait_until(is_in_force, deadline_s=READY_S, interval_s=0.5, what=what, why_not=lambda: why, hint=AGAIN)
+    await wait_until(is_in_force, deadline_s=READY_S, interval_s=0.5, what=what, why_not=lambda: why, hint=SEE_STATUS)

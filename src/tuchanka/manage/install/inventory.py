@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import PurePosixPath
 
 from tuchanka.base.instance_paths import HELPERS_RUN, SPARE_PGPASS
+from tuchanka.cluster import open_changes
 from tuchanka.cluster.contract.blueprint import blueprint_of
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import machine_files
@@ -108,6 +109,7 @@ def _list_installed(topology: Topology, machine: str) -> Iterator[OwnedPath]:
         for path in (*(instance.paths.pgpass for instance in cluster.instances), SPARE_PGPASS):
             yield OwnedPath(path, "the file with the replication password", "installed")
         yield OwnedPath(PASSWORD_FILE, "the password file of moves and upgrades")
+        yield OwnedPath(f"{open_changes.FILE}*", "the record of open changes")
         yield OwnedPath(SAVED, "the WAL that restores have saved")
     yield from (OwnedPath(path, "a file with tuchanka's secrets", "installed") for path in secrets)
     certificates = [LAB_CA] if needs_authority(topology, machine) else []

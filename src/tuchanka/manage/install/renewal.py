@@ -12,14 +12,23 @@ from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.files import File, write_atomically
 from tuchanka.base.waiting import apart, together
 from tuchanka.cluster.contract.configuration import configuration_of
-from tuchanka.cluster.contract.stack import stack_of
+from tuchanka.cluster.contract.stack import find_primary_node, stack_of
 from tuchanka.cluster.deployment.model import Deployment, needed_by
-from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.deployment.secrets import OF_ALL, certificate_files, ensure_secrets, forget_certificates
+from tuchanka.cluster.deployment.progress import Progress, Silent
+from tuchanka.cluster.deployment.secrets import (
+    OF_ALL,
+    authority_files,
+    certificate_files,
+    ensure_secrets,
+    forget_certificates,
+    forget_role_certificates,
+)
 from tuchanka.machines.base import Node, make_ready
+from tuchanka.manage.install.needs import needs_authority
 from tuchanka.services import heartbeat, registry
 from tuchanka.services.proxy import service as proxy
-from tuchanka.stacks.common.instance import password_files, set_passwords
+from tuchanka.stacks.common.instance import password_files, set_heartbeat_password, set_passwords
+from tuchanka.stacks.common.replication_tls import renew_trust
 from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.types import Cluster, Instance
 
@@ -32,6 +41,8 @@ class Renewable(StrEnum):
 
     PASSWORDS = "passwords"
     CERTIFICATES = "certificates"
+    AUTHORITY = "authority"
+    KEYS = "keys"
 
 
 def _owed(deployment: Deployment, what: Renewable) -> Path:
@@ -59,18 +70,29 @@ def went_back(deployment: Deployment, machine: str) -> None:
             _mark(deployment, what, [machine])
 
 
+def mark_all(deployment: Deployment, what: Renewable) -> None:
+    """Have all machines owe the passwords, their certificates, or the trusted CAs."""
+    _mark(deployment, what, [*filter(deployment.made, (machine.name for machine in deployment.topology.machines))])
+
+
 def renew(deployment: Deployment, what: Renewable) -> None:
-    """Make new ones, and have all machines owe them."""
-    machines = [machine.name for machine in deployment.topology.machines]
-    _mark(deployment, what, [name for name in machines if deployment.made(name)])
+    """Make new passwords or certificates, and have all machines owe them."""
+    mark_all(deployment, what)
     if what is Renewable.CERTIFICATES:
-        forget_certificates(
-            deployment.folder, [*machines, *(file.stem for file in deployment.folder.secrets.glob("role-*.pem"))]
-        )
+        forget_certificates(deployment.folder, [machine.name for machine in deployment.topology.machines])
+        forget_role_certificates(deployment.folder)
     else:
         of_stacks = (name for cluster in deployment.topology.clusters for name in cluster.traits.secrets)
         of_proxies = [proxy.SECRET] if proxy.ProxyService().used(deployment.topology) else []
         ensure_secrets(deployment.folder, (), anew=(*OF_ALL, heartbeat.PASSWORD, *of_stacks, *of_proxies))
+
+
+async def begin_passwords(deployment: Deployment, clusters: Collection[Cluster]) -> None:
+    """Make new passwords. That of the heartbeat is in force at once, so that the heartbeat can watch the rest."""
+    renew(deployment, Renewable.PASSWORDS)
+    for cluster in clusters:
+        for instance in cluster.instances:
+            await set_heartbeat_password(deployment, instance, await find_primary_node(deployment, cluster, instance))
 
 
 async def catch_up(
@@ -83,15 +105,20 @@ async def catch_up(
     """
     nodes = _owing(deployment, Renewable.PASSWORDS, [node.name for node in cluster.nodes])
     certified = _owing(deployment, Renewable.CERTIFICATES, needed_by(deployment.topology, [cluster]))
-    if not (nodes or certified):
+    trusting = _owing(deployment, Renewable.AUTHORITY, needed_by(deployment.topology, [cluster]))
+    if not (nodes or certified or trusting):
         return await _catch_up_proxies(deployment, cluster.instances, wake)
     state = await stack_of(cluster).observe(deployment, cluster)
     primaries = {instance.name: primary for instance in state.instances if (primary := instance.primary)}
     if len(primaries) < len(cluster.instances):
         what = "gave no answer about its primary" if state.is_undetermined else "has no primary"
         return [DeploymentError(what, where=cluster.name)]
-    await together(*(make_ready(deployment.machine(name)) for name in {*nodes, *certified} if name in wake))
+    await together(
+        *(make_ready(deployment.machine(name)) for name in {*nodes, *certified, *trusting} if name in wake)
+    )
     _, failed = await apart(*(_certify(deployment, name, progress) for name in certified))
+    if trusting:
+        failed += (await apart(_trust(deployment, cluster, trusting, progress)))[1]
     # A running node that keeps the old key while the others load the new key is cut off from them.
     members = {node.name for node in state.nodes if node.online or node.stack_running} & {*nodes}
     staged, silent = await apart(*(_stage_passwords(deployment, name, progress) for name in nodes))
@@ -149,6 +176,27 @@ async def _certify(deployment: Deployment, name: str, progress: Progress) -> Non
             )
             await deployment.machine(name).run(["sh", "-ec", registry.recertify(topology, name)], timeout=RELOAD_S)
     (_owed(deployment, Renewable.CERTIFICATES) / name).unlink(missing_ok=True)
+
+
+async def _trust(deployment: Deployment, cluster: Cluster, names: Collection[str], progress: Progress) -> None:
+    """Put the trusted CAs in force on these machines, and then in the cluster's stack."""
+    topology = deployment.topology
+
+    async def give(machine: Node) -> None:
+        if needs_authority(topology, machine.name):
+            await _replace(machine, authority_files(deployment.folder, topology))
+        for instance in (instance for instance in cluster.instances if machine.name in instance.nodes):
+            await renew_trust(deployment, machine, instance)
+        await _certify(deployment, machine.name, Silent())
+        if list_proxied(topology, machine.name):
+            await machine.run(["sh", "-ec", proxy.RELOAD], timeout=RELOAD_S)
+
+    with progress.step("trust", cluster.name):
+        for failure in (await apart(*(give(deployment.machine(name)) for name in names)))[1]:
+            raise failure
+        await configuration_of(cluster).take_authority(deployment, cluster)
+    for name in names:
+        (_owed(deployment, Renewable.AUTHORITY) / name).unlink()
 
 
 async def _stage_passwords(deployment: Deployment, node: str, progress: Progress) -> str:

@@ -9,17 +9,18 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
+from tuchanka.base.certificates import share_certificate
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, TuchankaError
 from tuchanka.base.sections import read_sections, side_by_side
 from tuchanka.base.waiting import together
 from tuchanka.cluster.archive.backup import push_all
 from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.contract.stack import stack_of
+from tuchanka.cluster.deployment.authorities import read_all_authorities
 from tuchanka.cluster.deployment.leaving import Leaving, read_leaving, record_leaving, refuse_while_leaving
 from tuchanka.cluster.deployment.majority import version_in
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.record import RECORD
-from tuchanka.cluster.deployment.secrets import authority
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.shared_state import STATE, WITNESSED
 from tuchanka.cluster.deployment.state_copy import read_version
@@ -29,6 +30,7 @@ from tuchanka.manage.apply.single_server.hand_back import stop_around_servers
 from tuchanka.manage.apply.single_server.hand_over import is_primary
 from tuchanka.manage.leave import removal
 from tuchanka.manage.leave.plain_server import describe_plain_server, make_plain_server
+from tuchanka.manage.procedure.tasks import STOPPED, Procedure, Task, carry_out
 from tuchanka.node.archive.paths import SECRETS
 from tuchanka.node.postgres import data_files, trial_start
 from tuchanka.node.postgres.recover import is_standby
@@ -81,7 +83,7 @@ def is_used_by_others(facts: Mapping[str, str], deployment: str, own_authority: 
     witnessed = (name.partition(".")[0] for name in facts["witnessed"].split())
     if {version_in(facts["version"]).deployment, *witnessed} - {"", deployment}:
         return True
-    return facts["authority"].strip() not in {"", own_authority.strip()}
+    return bool(facts["authority"].strip()) and not share_certificate(facts["authority"], own_authority)
 
 
 async def plan_departure(servers: Servers, *, keeps_servers: bool) -> Departure:
@@ -126,7 +128,7 @@ async def _find_reason_to_skip(servers: Servers, name: str) -> str:
     if topology.is_node(name):  # the lock has checked whose it is
         return ""
     facts = dict.fromkeys(OWNERSHIP, "") | read_sections(shown.stdout)
-    own_authority = authority(servers.folder, topology).read_text(encoding="utf-8")
+    own_authority = read_all_authorities(servers.folder, topology)
     if is_used_by_others(facts, read_version(servers.folder).deployment, own_authority):
         return SHARED
     for cluster in topology.clusters if is_witness else ():
@@ -180,15 +182,7 @@ async def depart(servers: Servers, planned: Departure, progress: Progress) -> No
         TuchankaError: a step has failed; no data is lost, and the next call goes on.
     """
     topology = servers.topology
-    if read_leaving(servers.path) is None:
-        for instance, node in planned.list_primaries():
-            await _archive_last_wal(servers, instance, node, progress)
-        await together(*(_stop_stack(servers, cluster, planned.record, progress) for cluster in topology.clusters))
-        record_leaving(servers.path, planned.record)
-    for instance, node in planned.list_primaries():
-        with progress.step("restart", instance.name):
-            await make_plain_server(topology, servers.machine(node), instance)
-    await together(*(_clean_machine(servers, planned.record, name, progress) for name in planned.cleaned))
+    await carry_out(servers, describe_departure(servers, planned, progress), progress)
     with progress.step("forget", topology.name):
         if topology.witness and topology.witness.name in planned.skipped:
             file = f"{WITNESSED}/{read_version(servers.folder).deployment}"
@@ -197,6 +191,30 @@ async def depart(servers: Servers, planned: Departure, progress: Progress) -> No
             await removal.remove_state(servers.machine(name))
         shutil.rmtree(servers.path)
         servers.path.mkdir()  # the lock removes it
+
+
+def describe_departure(servers: Servers, planned: Departure, progress: Progress) -> Procedure:
+    """Return the procedure of ``leave``, up to the deletion of the state, which holds its record."""
+    topology, record = servers.topology, planned.record
+
+    async def stop() -> None:
+        if read_leaving(servers.path) is None:
+            for instance, node in planned.list_primaries():
+                await _archive_last_wal(servers, instance, node, progress)
+            await together(*(_stop_stack(servers, cluster, record, progress) for cluster in topology.clusters))
+            record_leaving(servers.path, record)
+
+    async def restart() -> None:
+        for instance, node in planned.list_primaries():
+            with progress.step("restart", instance.name):
+                await make_plain_server(topology, servers.machine(node), instance)
+
+    async def remove() -> None:
+        await together(*(_clean_machine(servers, record, name, progress) for name in planned.cleaned))
+
+    tasks = [Task(act.__name__, act, (STOPPED,), has_control=True) for act in (stop, restart, remove)]
+    resume = ("leave",) if record.primaries else ("leave", "--no-server")
+    return Procedure("removal of tuchanka", tuple(cluster.name for cluster in topology.clusters), resume, tasks, None)
 
 
 async def _archive_last_wal(servers: Servers, instance: Instance, node: str, progress: Progress) -> None:

@@ -466,17 +466,13 @@ def _must_have_no_rival(deployment: Deployment, request: Request) -> None:
         raise InputError(what, where=request.name, hint=hint, code="move-in-progress")
 
 
-async def examine(request: Request, *, is_starting: bool = False) -> tuple[Point, ...]:
-    """Return everything that there is to say about the move.
-
-    A move that ``is_starting`` restores its schemas at once, so only materialized views, which would fail after the
-    whole copy, need a rehearsal.
-    """
+async def examine(request: Request) -> tuple[Point, ...]:
+    """Return everything that there is to say about the move, and rehearse its schemas on the target."""
     names = tuple(request.limits)
     source, target = await together(ask_server(request.source, names), ask_server(request.target, ()))
     points = plan(source, target)
     refused = {point.where for point in points if point.weight == "no"}
-    chosen = [name for name in names if name not in refused and (source.databases[name]["views"] or not is_starting)]
+    chosen = [name for name in names if name not in refused]
     if not chosen:
         return points
     errors = await rehearse_schemas(request.source, request.target, chosen, source.beside)
@@ -496,7 +492,7 @@ async def begin_move(deployment: Deployment, request: Request) -> Move:
         DeploymentError: it can't be done without a loss.
     """
     _must_have_no_rival(deployment, request)
-    for point in await examine(request, is_starting=True):
+    for point in await examine(request):
         if point.weight == "no":
             raise DeploymentError(f"{point.where} {point.what}", where=request.name, hint=point.todo)
     record.write(deployment.path, request.move)

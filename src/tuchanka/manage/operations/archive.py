@@ -1,6 +1,6 @@
 """Makes backups, and restores from the archive: to a temporary server, in place (PITR), or after a total loss."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -19,6 +19,7 @@ from tuchanka.manage.moves import record
 from tuchanka.manage.moves.engine import end_revived
 from tuchanka.manage.moves.guards import must_not_undo_hand_over
 from tuchanka.manage.operations.up import prepare_boot
+from tuchanka.manage.procedure.tasks import Procedure, Task, carry_out
 from tuchanka.node.archive import aside as temporary
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.aside import Aside
@@ -175,6 +176,7 @@ class RecoveryPlan:
     sources: Mapping[str, StoredArchive] = field(default_factory=dict)
     away: tuple[str, ...] = ()
     """The nodes without which the cluster is recovered."""
+    is_forced: bool = False
 
     @property
     def discards(self) -> str:
@@ -202,7 +204,7 @@ async def plan_total_loss(
     reachable = [refill.leave_nodes_out(instance, away) for instance in cluster.instances]
     sources = await ownership.find_foreign_sources(deployment, reachable, paths)
     planned = await refill.plan_total_loss(deployment, cluster, progress, force=force, sources=sources, away=away)
-    return replace(_make_plan(deployment, cluster, planned, sources), away=away)
+    return replace(_make_plan(deployment, cluster, planned, sources), away=away, is_forced=force)
 
 
 async def plan_point_in_time(
@@ -229,24 +231,44 @@ async def recover_from_archive(
     deployment: Deployment, plan: RecoveryPlan, progress: Progress
 ) -> dict[str, Recovered]:
     """Carry out a recovery, wait until the cluster is healthy, and return the result for each instance."""
-    names, warnings = [copy.instance for copy in plan.refills], []
-    for name in names:  # an interrupted restore may have left the node reading another archive
-        if name not in plan.sources:
-            await ownership.end_reading(deployment, refill.leave_nodes_out(plan.cluster.instance(name), plan.away))
-    if plan.target is not None:
-        # The commits after the target stay in the archive, if the archive takes them.
-        with progress.step("push", names[0]) as note:
-            if failure := await refill.archive_current_wal(deployment, plan.cluster.instance(names[0]), note):
-                warnings.append(f"{failure}, so its commits can't be recovered any more")
-    results = await stack_of(plan.cluster).start_from_archive(
-        deployment, plan.cluster, plan.refills, progress, plan.away
+    results: dict[str, Recovered] = {}
+    await carry_out(deployment, describe_recovery(deployment, plan, progress, results.update), progress)
+    return results
+
+
+def describe_recovery(
+    deployment: Deployment, plan: RecoveryPlan, progress: Progress, report: Callable[[dict[str, Recovered]], object]
+) -> Procedure:
+    """Return the procedure of a recovery; ``report`` gets the result for each instance."""
+    cluster, names, warnings = plan.cluster, [copy.instance for copy in plan.refills], []
+
+    async def push() -> None:
+        for name in names:  # an interrupted restore may have left the node reading another archive
+            if name not in plan.sources:
+                await ownership.end_reading(deployment, refill.leave_nodes_out(cluster.instance(name), plan.away))
+        if plan.target is not None:
+            # The commits after the target stay in the archive, if the archive takes them.
+            with progress.step("push", names[0]) as note:
+                if failure := await refill.archive_current_wal(deployment, cluster.instance(names[0]), note):
+                    warnings.append(f"{failure}, so its commits can't be recovered any more")
+
+    async def recover() -> None:
+        results = await stack_of(cluster).start_from_archive(deployment, cluster, plan.refills, progress, plan.away)
+        if plan.target is not None:
+            warnings.extend(await end_revived(deployment, names[0]))
+        warned = (replace(result, warnings=(*result.warnings, *warnings)) for result in results)
+        report(dict(zip(names, warned, strict=True)))
+
+    if plan.target is None:
+        resume, undo = ["restore", cluster.name, "--from-archive", *["--force"] * plan.is_forced], list[str]()
+    else:
+        resume, undo = ["archive", "restore", names[0], *plan.target.format_options()], ["restore", cluster.name]
+    resume += dict.fromkeys(f"--archive-path={source.path}" for source in plan.sources.values())
+    tasks = (
+        Task("push", push, undo=(*undo,), is_preparation=True),
+        Task("recover", recover, ("stopped servers", "paused healing"), (*undo,), has_control=True),
     )
-    if plan.target is not None:
-        warnings += await end_revived(deployment, names[0])
-    return {
-        name: replace(result, warnings=(*result.warnings, *warnings))
-        for name, result in zip(names, results, strict=True)
-    }
+    return Procedure(f"recovery of {cluster.name}", (cluster.name,), (*resume,), tasks, lambda: deployment)
 
 
 def _make_plan(

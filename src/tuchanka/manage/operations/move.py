@@ -1,18 +1,128 @@
 """Moves databases to another instance or version while they serve, and moves them back."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from tuchanka.base.errors import InputError
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.logical_slots import refuse_leaving_slots
+from tuchanka.cluster.open_changes import OpenChange, Words
 from tuchanka.cluster.recording import record_nodes
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.plan import begin_move, find_request
 from tuchanka.manage.moves.record import Move
-from tuchanka.manage.moves.side import side_of
+from tuchanka.manage.moves.side import in_other_version, side_of
+from tuchanka.manage.procedure.record import read_open_changes
+from tuchanka.manage.procedure.tasks import MAINTENANCE, Act, Procedure, Task, carry_out
 from tuchanka.manage.upgrade import in_place, logical, vip_exchange
+from tuchanka.manage.upgrade.new_version import remove_servers
+
+REPLICATING = ("a block on DDL", "replication slots")
+"""What a move holds on the side that serves."""
+
+
+@dataclass(slots=True)
+class Moving:
+    """One command's work on a move. A cutover changes the ``deployment``; ``handed`` is that cutover's result."""
+
+    deployment: Deployment
+    move: Move
+    progress: Progress
+    handed: Handed | None = None
+
+    @property
+    def subject(self) -> str:
+        """The name of the change."""
+        return f"{'upgrade' if self.move.upgrades else 'move'} of {self.move.name}"
+
+    @property
+    def clusters(self) -> tuple[str, ...]:
+        """The names of the clusters that take part."""
+        topology = self.deployment.topology
+        return tuple(sorted({topology.cluster_with_instance(name).name for name in self.move.instances}))
+
+    def describe(self, resume: Words, tasks: Sequence[Task], *, is_copying: bool = False) -> Procedure:
+        """Return the procedure of these tasks."""
+        release = partial(self._release, is_copying=is_copying)
+        return Procedure(
+            self.subject, self.clusters, resume, tasks, lambda: self.deployment, release, self._find_rest
+        )
+
+    def make_task(self, name: str, act: Act) -> Task:
+        """Return a task during which one side follows the other."""
+        is_moved = self.move.serving == self.move.target or self.move.state in {"handing over", "swapping"}
+        return Task(name, act, REPLICATING, ("move", "back" if is_moved else "finish", self.move.name))
+
+    def make_cutover_task(self, name: str, act: Act, *, is_in_place: bool) -> Task:
+        """Return a task during which the clients change sides."""
+        holds = (MAINTENANCE if is_in_place else "closed databases", *REPLICATING)
+        return Task(name, act, holds, ("move", "back", self.move.name), has_control=is_in_place)
+
+    async def settle(self) -> None:
+        """Finish an interrupted cutover."""
+        if place := in_place.endpoint_of(self.deployment, self.move):
+            self.deployment, self.move = await in_place.settle(self.deployment, self.move, place, self.progress)
+        else:
+            self.move = await engine.settle(self.deployment, self.move)
+
+    async def copy(self, *, by_files: bool = False) -> None:
+        """Copy until the other side follows."""
+        if self.move.upgrades:
+            self.move = await logical.ensure(self.deployment, self.move, self.progress)
+        if by_files and not self.move.timelines:
+            self.move = await logical.copy_data_files(self.deployment, self.move, self.progress)
+        self.move = await engine.follow(self.deployment, self.move, self.progress)
+
+    async def hand_over(self, budget_s: float) -> None:
+        """Let the side that follows serve."""
+        deployment, move, progress = self.deployment, self.move, self.progress
+        if endpoint := in_place.endpoint_of(deployment, move):
+            self.deployment, self.move, gap_s = await in_place.hand(deployment, move, endpoint, budget_s, progress)
+            self.handed = Handed(gap_s, 0, ())
+        else:
+            self.move, self.handed = await engine.hand(deployment, move, budget_s, progress)
+
+    async def compare(self) -> None:
+        """Record the nodes' files, and compare both sides after a cutover in place; another cutover has done so."""
+        deployment = self.deployment
+        if self.handed and in_place.endpoint_of(deployment, self.move):
+            for name in self.clusters:
+                await record_nodes(deployment, deployment.topology.cluster(name))
+            self.handed = Handed(
+                self.handed.gap_s, *await engine.compare_served(deployment, self.move, self.progress)
+            )
+
+    async def finish(self) -> None:
+        """Remove the side that doesn't serve, and all that the move has made."""
+        with self.progress.step("finish", self.move.name) as note:
+            await (logical.finish if self.move.upgrades else engine.finish)(self.deployment, self.move, note)
+
+    async def _release(self, *, is_copying: bool) -> bool:
+        """End a move whose first copy would have to begin anew. A copy that can go on is worth its holds."""
+        move = record.known(self.deployment.path, self.move.name)
+        if move is None:  # the rehearsal of an upgrade has failed
+            both = logical.versions(self.deployment, self.move)
+            await remove_servers(self.deployment, in_other_version(both.serving, both.following.postgresql))
+            return True
+        self.move = move
+        if is_copying and move.state == "copying" and not (move.timelines or move.handed_at):
+            await self.finish()
+        return move.state in {"copying", "following"}
+
+    def _find_rest(self) -> OpenChange | None:
+        move = record.known(self.deployment.path, self.move.name)
+        if move is None:
+            return None
+        start, cut, back, finish = (("move", verb, move.name) for verb in ("start", "cut", "back", "finish"))
+        is_moved = move.serving == move.target
+        if move.state == "copying":
+            undo = () if is_moved else finish
+            return OpenChange(self.subject, self.clusters, start, undo, REPLICATING, "unfinished", step="copy")
+        ways = (finish, back) if is_moved else (cut, finish)
+        return OpenChange(self.subject, self.clusters, *ways, REPLICATING, "waiting")
 
 
 async def start_move(deployment: Deployment, what: str, to: str | None, progress: Progress) -> Move:
@@ -25,27 +135,27 @@ async def start_move(deployment: Deployment, what: str, to: str | None, progress
     if move is None:
         if to is None:
             raise InputError("no target instance", where=what, hint="pass --to INSTANCE")
-        move = await begin_move(deployment, await find_request(deployment, what, to))
-    deployment, move = await settle_move(deployment, move, progress)
-    if move.upgrades:
-        move = await logical.ensure(deployment, move, progress)
-    return await engine.follow(deployment, move, progress)
+        with progress.step("rehearse", what):
+            move = await begin_move(deployment, await find_request(deployment, what, to))
+    moving = Moving(deployment, move, progress)
+    await carry_out(deployment, describe_start(moving), progress)
+    return moving.move
+
+
+def describe_start(moving: Moving) -> Procedure:
+    """Return the procedure of ``move start``."""
+    tasks = moving.make_task("settle", moving.settle), moving.make_task("copy", moving.copy)
+    return moving.describe(("move", "start", moving.move.name), tasks, is_copying=True)
 
 
 async def settle_move(deployment: Deployment, move: Move, progress: Progress) -> tuple[Deployment, Move]:
-    """Finish an interrupted step of a move; after an upgrade the deployment may have another topology."""
-    if place := in_place.endpoint_of(deployment, move):
-        return await in_place.settle(deployment, move, place, progress)
-    return deployment, await engine.settle(deployment, move)
-
-
-@dataclass(frozen=True, slots=True)
-class Cutover:
-    """The deployment and the move after a cutover, and its outage; ``handed`` is empty if nothing had to change."""
-
-    deployment: Deployment
-    move: Move
-    handed: Handed | None
+    """Finish an interrupted cutover before ``move finish``; after an upgrade the deployment has another topology."""
+    moving = Moving(deployment, move, progress)
+    earlier = read_open_changes(deployment.path).get(moving.subject)
+    resume = earlier.resume if earlier else ("move", "finish", move.name)
+    procedure = moving.describe(resume, [moving.make_task("settle", moving.settle)])
+    await carry_out(deployment, replace(procedure, find_result=None), progress)
+    return moving.deployment, moving.move
 
 
 async def cut_over(
@@ -56,28 +166,54 @@ async def cut_over(
     *,
     back: bool = False,
     take_vip: bool = False,
-) -> Cutover:
-    """Make the target serve, or with ``back`` the source, and compare both sides.
+) -> Moving:
+    """Make the target serve, or with ``back`` the source, and compare both sides, unless that side serves already.
 
     Raises:
         DeadlineExceeded: over budget; who served goes on.
     """
-    deployment, move = await settle_move(deployment, record.find(deployment.path, what), progress)
-    if move.serving == (move.source if back else move.target):
-        return Cutover(deployment, move, None)
-    serving = await side_of(deployment, move.serving)
-    await refuse_leaving_slots(serving.machine, serving.instance, move.databases)
-    if not back and not move.upgrades:
-        move = replace(move, vips=await vip_exchange.vip_pairs(deployment, move) if take_vip else {})
-    if endpoint := in_place.endpoint_of(deployment, move):
-        deployment, move, gap_s = await in_place.hand(deployment, move, endpoint, budget_s, progress)
-        for cluster in {deployment.topology.cluster_with_instance(side).name for side in move.instances}:
-            await record_nodes(deployment, deployment.topology.cluster(cluster))
-        return Cutover(deployment, move, Handed(gap_s, *await engine.compare_served(deployment, move, progress)))
-    return Cutover(deployment, *await engine.hand(deployment, move, budget_s, progress))
+    moving = Moving(deployment, record.find(deployment.path, what), progress)
+    await carry_out(deployment, describe_cutover(moving, budget_s, back=back, take_vip=take_vip), progress)
+    return moving
+
+
+def describe_cutover(moving: Moving, budget_s: float, *, back: bool, take_vip: bool) -> Procedure:
+    """Return the procedure of ``move cut`` or of ``move back``."""
+
+    async def hand_over() -> None:
+        deployment, move = moving.deployment, moving.move
+        if move.serving == (move.source if back else move.target):
+            return
+        serving = await side_of(deployment, move.serving)
+        await refuse_leaving_slots(serving.machine, serving.instance, move.databases)
+        if not back and not move.upgrades:
+            moving.move = replace(move, vips=await vip_exchange.vip_pairs(deployment, move) if take_vip else {})
+        await moving.hand_over(budget_s)
+
+    name, is_in_place = moving.move.name, moving.move.upgrades or (bool(moving.move.vips) if back else take_vip)
+    undo = () if back else ("move", "back", name)
+    tasks = (
+        moving.make_task("settle", moving.settle),
+        moving.make_cutover_task("cutover", hand_over, is_in_place=is_in_place),
+        moving.make_task("compare", moving.compare),
+    )
+    resume = (
+        "move",
+        "back" if back else "cut",
+        name,
+        "--budget",
+        f"{budget_s:g}",
+        *["--take-vip"] * (take_vip and not back),
+    )
+    return moving.describe(resume, [replace(task, undo=undo) for task in tasks])
 
 
 async def finish_move(deployment: Deployment, move: Move, progress: Progress) -> None:
     """End a settled move, and remove the side that doesn't serve."""
-    with progress.step("finish", move.name) as note:
-        await (logical.finish if move.upgrades else engine.finish)(deployment, move, note)
+    await carry_out(deployment, describe_finish(Moving(deployment, move, progress)), progress)
+
+
+def describe_finish(moving: Moving) -> Procedure:
+    """Return the procedure of ``move finish``."""
+    resume, tasks = ("move", "finish", moving.move.name), [Task("finish", moving.finish, REPLICATING)]
+    return Procedure(moving.subject, moving.clusters, resume, tasks, lambda: moving.deployment)

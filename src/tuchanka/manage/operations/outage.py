@@ -1,19 +1,21 @@
 """Follows the heartbeat, to tell whether the service is stable, and to measure the outage of a planned operation."""
 
 import time
-from collections.abc import Awaitable, Callable, Iterable
-from contextlib import AsyncExitStack
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Generic, TypeVar
 
-from tuchanka.base.errors import DeploymentError, NoWay
+from tuchanka.base.errors import DeploymentError, NoWay, TuchankaError
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.contract.stack import primary_of, stack_of
+from tuchanka.cluster.deployment.hold import LockLost
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.machines.base import Node
 from tuchanka.manage.heartbeat import configure, recording
+from tuchanka.manage.procedure.owed import note_owed
 from tuchanka.measure.analysis.beats import STABLE_S, OpenBeats, find_lost
 from tuchanka.measure.analysis.outages import is_fresh, longest_without, outages
 from tuchanka.measure.events.kinds import CommitsCounted, Event, Read, Write
@@ -130,15 +132,58 @@ async def watch_outage(
 ) -> Watched[T]:
     """Run an operation while the instance's heartbeat runs, and return its result with its outage.
 
-    Without ``measure`` it is only done: a trial has its own heartbeat. So it is where no way leads to the servers.
+    Without ``measure`` it is only done: a trial has its own heartbeat. A measurement that fails does not stop the
+    operation, and leaves the outage unknown.
 
     Raises:
-        DeadlineExceeded: the service was not there before, or did not come back.
-        NoWay: no way leads to the servers, and ``must_measure`` is set.
+        TuchankaError: the operation has failed; or the measurement has, and ``must_measure`` is set.
     """
-    if not measure:
+    done: list[Watched[T]] = []
+    failures: list[BaseException] = []
+
+    async def act_once() -> T:
         began = time.monotonic()
-        return Watched(await act(), began, None)
+        try:
+            done.append(Watched(await act(), began, None))
+        except BaseException as failure:
+            failures.append(failure)
+            raise
+        return done[0].result
+
+    if measure:
+        try:
+            return await _measure(deployment, cluster, instance, act_once, progress)
+        except TuchankaError as error:
+            if failures and failures[0] is not error:
+                raise failures[0] from error
+            if failures or must_measure or isinstance(error, LockLost):
+                raise
+            with progress.step("heartbeat", instance.name) as note:
+                note(f"not measured: {error}")
+            if not isinstance(error, NoWay):
+                note_owed(f"the outage of {instance.name} is unknown, so check your clients: {error.what}")
+    if not done:
+        await act_once()
+    return done[0]
+
+
+async def watch_outages(
+    deployment: Deployment, instances: Sequence[Instance], work: Callable[[], Awaitable[object]], progress: Progress
+) -> dict[str, Gap]:
+    """Do the work while the heartbeat writes to each of the instances, and return the outages that were measured."""
+    if not instances:
+        await work()
+        return {}
+    *others, last = instances
+    cluster = deployment.topology.cluster_with_instance(last.name)
+    inner = partial(watch_outages, deployment, others, work, progress)
+    done = await watch_outage(deployment, cluster, last, inner, progress)
+    return done.result | ({last.name: done.gap} if done.gap else {})
+
+
+async def _measure(
+    deployment: Deployment, cluster: Cluster, instance: Instance, act: Callable[[], Awaitable[T]], progress: Progress
+) -> Watched[T]:
     watch = ServiceWatch(instance.name, tuple(vip.name for vip in instance.standby_vips))
     events: list[Event] = []
 
@@ -157,15 +202,7 @@ async def watch_outage(
         return watch.describe_missing() + (f" ({error})" if error else "")
 
     config = configure(deployment, [(cluster, instance)], rate=2 * deployment.topology.heartbeat.rate)
-    async with AsyncExitStack() as recorder:
-        try:
-            await recorder.enter_async_context(recording(deployment, config, sink))
-        except NoWay as why:
-            if must_measure:
-                raise
-            with progress.step("heartbeat", instance.name) as note:
-                note(f"not measured: {why}")
-            return await watch_outage(deployment, cluster, instance, act, progress, measure=False)
+    async with recording(deployment, config, sink):
         with progress.step("heartbeat", instance.name):
             await wait_until(steady, deadline_s=STEADY_S, what="a steady heartbeat", why_not=why_not)
         since = time.monotonic()

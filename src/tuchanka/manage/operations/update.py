@@ -7,6 +7,7 @@ that a run that was killed can be gone on with: that node comes first then.
 import json
 import math
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -22,15 +23,21 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import Node, Power
 from tuchanka.machines.systems import find_upgrades, system_of
 from tuchanka.machines.systems.system import Change, Upgrades
-from tuchanka.manage.operations.outage import Gap, watch_outage
+from tuchanka.manage.operations.outage import Gap, watch_outages
 from tuchanka.manage.operations.reboot import (
     needs_reboot,
     reboot_machine,
     refuse_without_spare_vote,
     wait_for_clusters,
 )
+from tuchanka.manage.procedure.owed import note_owed
+from tuchanka.manage.procedure.record import read_open_changes
+from tuchanka.manage.procedure.tasks import Act, Procedure, Task, carry_out
+from tuchanka.manage.replicas.keepers import find_silence, restart_keeper
+from tuchanka.node.replica.server import stop_server
 from tuchanka.services.archive import repository
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.services.replicas import describe_copy
+from tuchanka.topology.types import Cluster
 
 
 def order_nodes(state: ClusterState, begun: str | None = None) -> tuple[str, ...]:
@@ -61,51 +68,94 @@ async def plan_update(
     return {name: changes for name, changes in found.items() if changes or name in {begun, *due}}
 
 
+@dataclass(frozen=True, slots=True)
+class UpdateRequest:
+    """The ``nodes`` and the ``others``, which are replicas or the witness, in the order of their updates.
+
+    Unless it ``fetches``, each node goes through the update with the packages that it has. With ``reboot`` each
+    machine is rebooted; a lab's is also where a package asks for that.
+    """
+
+    cluster: Cluster
+    nodes: Sequence[str]
+    others: Sequence[str] = ()
+    fetches: bool = True
+    measure: bool = True
+    reboot: bool = False
+
+
 async def update_cluster(
     deployment: Deployment,
     cluster: Cluster,
     planned: Collection[str] | None,
     progress: Progress,
     *,
+    others: Collection[str] = (),
     measure: bool = True,
     reboot: bool = False,
 ) -> dict[str, Gap]:
-    """Update the nodes that ``plan_update`` has named, and return the outage of each instance.
+    """Update the nodes that ``plan_update`` has named, or without a plan all; return the outage of each instance.
 
-    Without a plan every node goes through the same with the packages that it has. A cluster that isn't healthy,
-    because a run was killed, is updated to its end without a measurement. With ``reboot`` each of the nodes is
-    rebooted; a lab's is also where a package asks for that.
+    A cluster that isn't healthy, because a run was killed, is updated to its end without a measurement.
 
     Raises:
         SwitchoverRefused: no standby could take over what a node has.
         CommandFailed: the installation failed; its node is in standby, and the next run goes on there.
     """
     names = order_nodes(await observe_for_decision(deployment, cluster)) if planned is None else planned
-    await check_slots_before_absence(deployment, cluster, names, progress)
+    if names:
+        await check_slots_before_absence(deployment, cluster, names, progress)
     gaps: dict[str, Gap] = {}
 
-    async def update_nodes(leave: Callable[[Absence], Awaitable[object]]) -> None:
-        for count, name in enumerate(names, 1):
-            if planned is not None and count == len(names):
-                # The primary is about to move to an updated node. A repository host that is away stops no update:
-                # its step is shown as failed, and 'status' names the versions.
-                await apart(update_repository_host(deployment, progress))
-            await _update_node(deployment, cluster, name, leave, progress, fetch=planned is not None, reboot=reboot)
+    def keep_worst(found: dict[str, Gap]) -> None:
+        gaps.update({name: max(gap, gaps.get(name, gap), key=rank_gap) for name, gap in found.items()})
 
-    async def leave_measured(absence: Absence) -> None:
-        for name, gap in (
-            await measure_work(deployment, cluster, partial(absence.leave, progress), progress)
-        ).items():
-            gaps[name] = max(gap, gaps.get(name, gap), key=rank_gap)
-
-    unmeasured = partial(update_nodes, lambda absence: absence.leave(progress))
-    if not measure:
-        await unmeasured()
-    elif reboot:  # on servers the heartbeat goes through a node, so only the hand-overs can be measured
-        await update_nodes(leave_measured)
-    else:
-        gaps = await measure_work(deployment, cluster, unmeasured, progress)
+    request = UpdateRequest(cluster, [*names], [*others], planned is not None, measure, reboot)
+    await carry_out(deployment, describe_update(deployment, request, progress, keep_worst), progress)
     return gaps
+
+
+def describe_update(
+    deployment: Deployment, request: UpdateRequest, progress: Progress, report: Callable[[dict[str, Gap]], object]
+) -> Procedure:
+    """Return the procedure of an update; ``report`` gets the outages of each measurement."""
+    cluster, reboot = request.cluster, request.reboot
+    # On servers the heartbeat goes through a node, so only the hand-overs can be measured before reboots.
+    is_measured = request.measure and not reboot
+
+    async def measure(act: Act) -> None:
+        report(await measure_work(deployment, cluster, act, progress))
+
+    async def leave(absence: Absence) -> None:
+        await (measure(partial(absence.leave, progress)) if request.measure and reboot else absence.leave(progress))
+
+    async def prepare(name: str) -> None:
+        if name == request.nodes[-1]:
+            # The primary is about to move to an updated node. A repository host that is away stops no update:
+            # its step is shown as failed, and 'status' names the versions.
+            await apart(update_repository_host(deployment, progress))
+        with progress.step("fetch", name):
+            await _upgrades(deployment, name).fetch(deployment.machine(name))
+
+    tasks = []
+    for name in request.nodes:
+        if request.fetches:
+            tasks.append(Task(f"fetch {name}", partial(prepare, name), is_preparation=True, is_measured=is_measured))
+        check = partial(stack_of(cluster).plan_absence, deployment, cluster, name)
+        act = partial(_update_node, deployment, cluster, name, leave, progress, fetch=request.fetches, reboot=reboot)
+        tasks.append(Task(f"check {name}", check, is_preparation=True, is_measured=is_measured))
+        tasks.append(Task(f"update {name}", act, (f"{name} in standby mode",), is_measured=is_measured))
+    for name in request.others:
+        update = _update_replica if deployment.topology.is_replica(name) else update_witness
+        tasks.append(Task(f"update {name}", partial(update, deployment, name, progress, reboot=reboot)))
+    has_witness = not all(map(deployment.topology.is_replica, request.others))
+    resume = ("update", cluster.name, *["--reboot"] * reboot, *["--witness"] * has_witness)
+    return Procedure(name_change(cluster), (cluster.name,), resume, tasks, lambda: deployment, measure=measure)
+
+
+def name_change(cluster: Cluster) -> str:
+    """Return the subject of a cluster's update."""
+    return f"update of {cluster.name}"
 
 
 def rank_gap(gap: Gap) -> tuple[int, float]:
@@ -133,18 +183,7 @@ async def measure_work(
 ) -> dict[str, Gap]:
     """Do the work while the heartbeat writes to each instance, if the cluster is healthy."""
     state = await stack_of(cluster).observe(deployment, cluster)
-    gaps: dict[str, Gap] = {}
-
-    async def watch(instances: Sequence[Instance]) -> None:
-        if instances:
-            *others, last = instances
-            if gap := (await watch_outage(deployment, cluster, last, partial(watch, others), progress)).gap:
-                gaps[last.name] = gap
-        else:
-            await work()
-
-    await watch(() if problems(state, cluster) else cluster.instances)
-    return gaps
+    return await watch_outages(deployment, () if problems(state, cluster) else cluster.instances, work, progress)
 
 
 async def _update_node(
@@ -159,9 +198,6 @@ async def _update_node(
 ) -> None:
     """Install a node's packages while others serve, and wait until the cluster is healthy with it again."""
     machine = deployment.machine(name)
-    if fetch:
-        with progress.step("fetch", name):
-            await _upgrades(deployment, name).fetch(machine)
     absence = await stack_of(cluster).plan_absence(deployment, cluster, name)
     write_atomically(_memory(deployment, cluster), json.dumps(name))
     await leave(absence)
@@ -201,8 +237,40 @@ async def update_repository_host(deployment: Deployment, progress: Progress) -> 
     upgrades.clean_up()
 
 
+async def plan_others(
+    deployment: Deployment, cluster: Cluster, witnesses: Sequence[str], progress: Progress, *, reboot: bool
+) -> dict[str, tuple[Change, ...]]:
+    """Return the packages that would change on the replicas and these witnesses, like ``plan_update``."""
+    names = []
+    for name in filter(deployment.made, (replica.name for replica in cluster.replicas)):
+        if silence := await find_silence(deployment.machine(name)):
+            note_owed(
+                f"still owed: the replica {name} does not answer ({silence}): repeat the update when it is back"
+            )
+        else:
+            names.append(name)
+    found = {name: await plan_witness(deployment, name, progress) for name in (*names, *witnesses)}
+    due = await find_reboots_due(deployment, [*found]) if reboot else []
+    begun = read_open_changes(deployment.path).get(name_change(cluster))
+    due += (name for name in found if begun and begun.step == f"update {name}")
+    return {name: changes for name, changes in found.items() if changes or name in due}
+
+
+async def _update_replica(deployment: Deployment, name: str, progress: Progress, *, reboot: bool) -> None:
+    """Install a replica's packages, and restart its servers."""
+    machine, topology = deployment.machine(name), deployment.topology
+    with progress.step("fetch", name):
+        await _upgrades(deployment, name).fetch(machine)
+    await _install(deployment, machine, progress, reboot=reboot)
+    for instance in () if reboot else topology.find_replica(name)[0].instances:
+        with progress.step("restart", name):
+            await stop_server(machine, describe_copy(topology, instance, name))
+            await restart_keeper(machine, instance)
+    _upgrades(deployment, name).clean_up()
+
+
 async def plan_witness(deployment: Deployment, name: str, progress: Progress) -> tuple[Change, ...]:
-    """Return the packages that would change on the witness; nothing is changed."""
+    """Return the packages that would change on the witness, or on a replica; nothing is changed."""
     with progress.step("packages", name):
         return await _upgrades(deployment, name).find_changes(deployment.machine(name))
 

@@ -1,27 +1,35 @@
 """Upgrades an instance to a newer major version: by logical replication, or by ``pg_upgrade --link``."""
 
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Literal
 
 from tuchanka.base.errors import InputError
 from tuchanka.base.waiting import apart
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.folder import keep_topology, with_version
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.recorded import as_applied
 from tuchanka.cluster.logical_slots import refuse_leaving_slots
+from tuchanka.cluster.open_changes import Words
 from tuchanka.cluster.recording import record_nodes
-from tuchanka.manage.moves import engine, record
+from tuchanka.manage.moves import record
 from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.record import Move
-from tuchanka.manage.moves.side import side_of
+from tuchanka.manage.moves.side import in_other_version, side_of
 from tuchanka.manage.operations.archive import back_up
+from tuchanka.manage.operations.move import Moving
 from tuchanka.manage.operations.outage import Gap, Watched, watch_outage
-from tuchanka.manage.upgrade import in_place, link, logical
+from tuchanka.manage.procedure.record import NodeCopies, read_open_changes, record_change
+from tuchanka.manage.procedure.tasks import MAINTENANCE, Procedure, Task, carry_out
+from tuchanka.manage.upgrade import link, logical
 from tuchanka.manage.upgrade.by_hand import ByHand, set_by_hand
 from tuchanka.manage.upgrade.link import Upgrade
+from tuchanka.manage.upgrade.new_version import remove_servers
+from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.logical_slots import TRANSIENT
 from tuchanka.topology.load import parse
@@ -78,18 +86,45 @@ def _render_new_topology(deployment: Deployment, request: UpgradeRequest) -> str
     return with_version(text, request.cluster.name, replace(request.instance, postgresql=request.to))
 
 
-async def _begin(deployment: Deployment, request: UpgradeRequest, progress: Progress) -> Move:
+async def _check_new(deployment: Deployment, request: UpgradeRequest) -> None:
+    """Refuse a new upgrade before it changes anything."""
+    instance = request.instance
+    await _remove_trial_servers(deployment, request)
     if request.method == "physical":
-        await logical.check_data_files(deployment, request.instance, request.to)
-    await link.plan(deployment, request.cluster, request.instance, request.to)
+        await logical.check_data_files(deployment, instance, request.to)
+    await link.plan(deployment, request.cluster, instance, request.to)
     _render_new_topology(deployment, request)
-    return await logical.begin_upgrade(deployment, request.instance, request.to, progress)
+
+
+async def _remove_trial_servers(deployment: Deployment, request: UpgradeRequest) -> None:
+    """Remove the empty data directories that a lost command has left before its upgrade began."""
+    instance, subject = request.instance, f"upgrade of {request.instance.name}"
+    change = read_open_changes(deployment.path).get(subject)
+    is_left = change and _name_trial_servers(request) in change.holds
+    if not is_left or request.to <= instance.postgresql or link.is_begun(deployment, instance):
+        return
+    if await pg_ctl.port((await side_of(deployment, instance.name)).machine, instance.paths) == instance.port:
+        await remove_servers(deployment, in_other_version(instance, request.to))
+        record_change(deployment.path, subject, None)
+        await NodeCopies(deployment).send_last()
+
+
+def _name_trial_servers(request: UpgradeRequest) -> str:
+    return f"a data directory for PostgreSQL {request.to}"
+
+
+def _format_command(request: UpgradeRequest) -> Words:
+    budget = () if request.method == "link" else ("--budget", f"{request.budget_s:g}")
+    return "upgrade", request.instance.name, "--to", str(request.to), "--method", request.method, *budget
 
 
 async def check_online(deployment: Deployment, request: UpgradeRequest, progress: Progress) -> None:
     """Refuse an upgrade that ``upgrade_online`` would refuse; the check leaves nothing behind."""
     if _find_begun_move(deployment, request) is None:
-        await logical.finish(deployment, await _begin(deployment, request, progress))
+        await _check_new(deployment, request)
+        await logical.finish(
+            deployment, await logical.begin_upgrade(deployment, request.instance, request.to, progress)
+        )
 
 
 async def upgrade_online(
@@ -99,26 +134,47 @@ async def upgrade_online(
 
     The old version follows then; ``move`` has the way back, and the end.
     """
-    move = _find_begun_move(deployment, request)
+    move, name = _find_begun_move(deployment, request), request.instance.name
     if move is None:
-        await _refuse_leaving_slots(deployment, request.instance.name)
-        move = await _begin(deployment, request, progress)
-    deployment, move = await in_place.settle(deployment, move, logical.versions(deployment, move), progress)
-    if move.serving == move.target:
-        cutover = Watched((deployment, move, 0.0), time.monotonic(), None)
+        await _refuse_leaving_slots(deployment, name)
+        await _check_new(deployment, request)
+        source = f"{name}@{request.instance.postgresql}"
+        move = Move(name, source, f"{name}@{request.to}", (), source)
+    moving, cutovers = Moving(deployment, move, progress, Handed(0.0, 0, ())), [Watched(None, time.monotonic(), None)]
+    await carry_out(deployment, describe_online(moving, request, cutovers.append, measure=measure), progress)
+    assert moving.handed is not None  # noqa: S101 - see above
+    return Watched((moving.move, moving.handed), cutovers[-1].began, cutovers[-1].gap)
+
+
+def describe_online(
+    moving: Moving, request: UpgradeRequest, report: Callable[[Watched[None]], object], *, measure: bool
+) -> Procedure:
+    """Return the procedure of an online upgrade; ``report`` gets the outage of its cutover."""
+    name, command = request.instance.name, _format_command(request)
+
+    async def rehearse() -> None:
+        moving.move = await logical.begin_upgrade(moving.deployment, request.instance, request.to, moving.progress)
+
+    async def copy() -> None:
+        if moving.move.serving != moving.move.target:
+            await _refuse_leaving_slots(moving.deployment, moving.move.serving)
+            await moving.copy(by_files=request.method == "physical")
+
+    async def cut_over() -> None:
+        deployment, act = moving.deployment, partial(moving.hand_over, request.budget_s)
+        cluster = deployment.topology.cluster_with_instance(name)
+        if moving.move.serving != moving.move.target:
+            report(
+                await watch_outage(deployment, cluster, cluster.instance(name), act, moving.progress, measure=measure)
+            )
+
+    if record.known(moving.deployment.path, name):
+        first = moving.make_task("settle", moving.settle)
     else:
-        await _refuse_leaving_slots(deployment, move.serving)
-        move = await logical.ensure(deployment, move, progress)
-        if request.method == "physical" and not move.timelines:
-            move = await logical.copy_data_files(deployment, move, progress)
-        move = await engine.follow(deployment, move, progress)
-        cluster = deployment.topology.cluster_with_instance(move.name)
-        act = partial(in_place.hand, deployment, move, logical.versions(deployment, move), request.budget_s, progress)
-        cutover = await watch_outage(deployment, cluster, cluster.instance(move.name), act, progress, measure=measure)
-    deployment, move, gap_s = cutover.result
-    await record_nodes(deployment, deployment.topology.cluster_with_instance(move.name))
-    handed = Handed(gap_s, *await engine.compare_served(deployment, move, progress))
-    return Watched((move, handed), cutover.began, cutover.gap)
+        first = Task("rehearse", rehearse, (_name_trial_servers(request),), (*command, "--dry-run"))
+    cutover = moving.make_cutover_task("cutover", cut_over, is_in_place=True)
+    last = replace(moving.make_task("compare", moving.compare), undo=cutover.undo)
+    return moving.describe(command, (first, moving.make_task("copy", copy), cutover, last), is_copying=True)
 
 
 async def _refuse_leaving_slots(deployment: Deployment, serving: str) -> None:
@@ -138,6 +194,7 @@ class LinkPlan:
 async def plan_link(deployment: Deployment, request: UpgradeRequest, progress: Progress) -> LinkPlan:
     """Have pg_upgrade check the running server; ``upgrade_by_link`` or ``drop_link`` has to follow."""
     _find_begun_move(deployment, request)
+    await _remove_trial_servers(deployment, request)
     upgrade = await link.plan(deployment, request.cluster, request.instance, request.to)
     _render_new_topology(deployment, request)
     if upgrade.begun:
@@ -154,16 +211,40 @@ async def drop_link(deployment: Deployment, plan: LinkPlan) -> None:
 
 async def upgrade_by_link(deployment: Deployment, plan: LinkPlan, progress: Progress) -> Gap | None:
     """Make a backup, and upgrade irreversibly; return the outage, unless an earlier call began the upgrade."""
+    gaps: list[Gap | None] = [None]
+    await carry_out(deployment, describe_link(deployment, plan, progress, gaps.append), progress)
+    return gaps[-1]
+
+
+def describe_link(
+    deployment: Deployment, plan: LinkPlan, progress: Progress, report: Callable[[Gap | None], object]
+) -> Procedure:
+    """Return the procedure of an upgrade by ``pg_upgrade --link``; ``report`` gets its outage."""
     cluster, instance, upgrade = plan.request.cluster, plan.request.instance, plan.upgrade
     text = _render_new_topology(deployment, plan.request)
+    topology = parse(text, deployment.topology.source, deployment.folder.topology_folder, existing=True)
+    upgraded = deployment.at(replace(as_applied(deployment.folder, topology), ssh=deployment.topology.ssh))
+
+    async def convert() -> None:
+        act = partial(link.carry_out, deployment, cluster, instance, upgrade, progress)
+        report((await watch_outage(deployment, cluster, instance, act, progress, measure=not upgrade.begun)).gap)
+        keep_topology(deployment.folder, text, deployment.snapshots())
+
+    async def clean() -> None:
+        await record_nodes(upgraded, cluster)
+        await link.clean(deployment, instance, upgrade, progress)
+
+    async def release() -> bool:
+        if link.is_begun(deployment, instance):
+            return False
+        await link.take_back(deployment, instance, upgrade)
+        return not (await stack_of(cluster).observe(deployment, cluster)).maintenance
+
+    directory = _name_trial_servers(plan.request)
+    tasks = [Task("convert", convert, (MAINTENANCE, directory), has_control=True), Task("clean", clean)]
     if not upgrade.begun and deployment.topology.archive is not None and instance.archive:
-        await back_up(deployment, instance, upgrade.node, "diff", progress)
-    act = partial(link.carry_out, deployment, cluster, instance, upgrade, progress)
-    done = await watch_outage(deployment, cluster, instance, act, progress, measure=not upgrade.begun)
-    keep_topology(deployment.folder, text, deployment.snapshots())
-    upgraded = parse(text, deployment.topology.source, deployment.folder.topology_folder, existing=True)
-    await record_nodes(
-        deployment.at(replace(as_applied(deployment.folder, upgraded), ssh=deployment.topology.ssh)), cluster
-    )
-    await link.clean(deployment, instance, upgrade, progress)
-    return done.gap
+        tasks.insert(
+            0, Task("backup", partial(back_up, deployment, instance, upgrade.node, "diff", progress), (directory,))
+        )
+    subject, command = f"upgrade of {instance.name}", _format_command(plan.request)
+    return Procedure(subject, (cluster.name,), command, tasks, lambda: upgraded, release)

@@ -1,6 +1,7 @@
 """A planned detach: stops the cluster, and gives the replica all of its WAL."""
 
 from contextlib import suppress
+from functools import partial
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.base.quoting import literal
@@ -11,7 +12,9 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.machines.base import Node
 from tuchanka.manage.operations.up import stop_cluster
+from tuchanka.manage.procedure.tasks import STOPPED, Procedure, Task
 from tuchanka.manage.replicas.keepers import read_mark, write_mark
+from tuchanka.manage.replicas.promotion import commit_detach, finish_detach
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.controldata import lsn, position_text
 from tuchanka.node.postgres.psql import psql
@@ -67,8 +70,23 @@ async def check_planned(servers: Servers, name: str) -> list[str]:
     return losses
 
 
-async def hand_over(servers: Servers, name: str, progress: Progress) -> None:
-    """Stop the cluster for good, and return when the replica has replayed all of its WAL."""
+def describe_detach(servers: Servers, replica: Servers, name: str, progress: Progress) -> Procedure:
+    """Return the procedure of a planned detach; ``replica`` is what ``open_replica`` has returned."""
+
+    async def promote() -> None:
+        await commit_detach(servers, name, calls_nodes=False)
+        await finish_detach(replica, name, progress)
+
+    cluster = servers.topology.find_replica(name)[0].name
+    tasks = (
+        Task("catch up", partial(_catch_up, servers, name, progress), undo=("up", cluster), is_preparation=True),
+        Task("stop", partial(_stop, servers, name, progress), (STOPPED,), ("up", cluster), has_control=True),
+        Task("promote", promote, (STOPPED,), has_control=True),
+    )
+    return Procedure(f"detach of {name}", (cluster,), ("detach", name), tasks, None)
+
+
+async def _catch_up(servers: Servers, name: str, progress: Progress) -> None:
     cluster = servers.topology.find_replica(name)[0]
     with progress.step("catch up", name):
         for instance in () if await is_stopping(servers, name) else cluster.instances:
@@ -78,6 +96,11 @@ async def hand_over(servers: Servers, name: str, progress: Progress) -> None:
             kept = describe_copy(servers.topology, instance, name)
             await wait_for_replay(servers.machine(name), kept, lsn(position.strip()), REPLAY_S)
             await checkpoint(servers.machine(name), instance.paths, instance.port)
+
+
+async def _stop(servers: Servers, name: str, progress: Progress) -> None:
+    """Stop the cluster for good, and return when the replica has replayed all of its WAL."""
+    cluster = servers.topology.find_replica(name)[0]
     await write_mark(servers.machine(name), files.DETACHING, "planned")
     await together(*(write_mark(node, files.SUPERSEDED, name) for node in servers.nodes(cluster)))
     await stop_cluster(servers, cluster, progress)

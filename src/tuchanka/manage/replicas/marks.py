@@ -3,11 +3,12 @@
 import uuid
 from collections.abc import Collection
 
+from tuchanka.base.certificates import share_certificate
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import stack_of
+from tuchanka.cluster.deployment.authorities import read_all_authorities
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.cluster.deployment.secrets import authority
 from tuchanka.machines.base import Node
 from tuchanka.manage.replicas.keepers import find_silence, read_mark, read_reports, write_mark
 from tuchanka.node.replica import files
@@ -49,9 +50,9 @@ async def permit_start(deployment: Deployment, cluster: Cluster) -> list[str]:
     marked = {*await together(*(read_mark(node, files.SUPERSEDED) for node in nodes))} - {""}
     if not marked and all(instance.writable_primary for instance in state.instances):
         return []
-    answering, own = await list_answering(successors), authority(deployment.folder, deployment.topology).read_text()
+    answering, own = await list_answering(successors), read_all_authorities(deployment.folder, deployment.topology)
     for replica in answering:
-        is_detached = await read_mark(replica, OLD_AUTHORITY) == own.strip()
+        is_detached = share_certificate(await read_mark(replica, OLD_AUTHORITY), own)
         if is_detached or (replica.name in marked and not await read_mark(replica, files.DETACHING)):
             await together(*(write_mark(node, files.SUPERSEDED, replica.name) for node in nodes))
             what = f"the detached replica {replica.name} has taken its place"

@@ -279,6 +279,11 @@ async def clean(deployment: Deployment, instance: Instance, upgrade: Upgrade, pr
     _memory(deployment, instance).unlink(missing_ok=True)
 
 
+def is_begun(deployment: Deployment, instance: Instance) -> bool:
+    """Say whether the instance's data may be partly converted."""
+    return _memory(deployment, instance).exists()
+
+
 def _remember(deployment: Deployment, upgrade: Upgrade) -> None:
     write_atomically(
         deployment.path / f"upgrade-{upgrade.instance}.json", json.dumps(asdict(replace(upgrade, begun=True)))

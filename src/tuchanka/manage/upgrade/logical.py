@@ -123,12 +123,13 @@ async def begin_upgrade(deployment: Deployment, instance: Instance, to: int, pro
         DeploymentError: it can't be done without a loss.
     """
     source = await side_of(deployment, f"{instance.name}@{instance.postgresql}")
-    await _make(deployment, replace(instance, postgresql=to), source.machine.name, progress)
-    target = await side_of(deployment, f"{instance.name}@{to}")
-    limits = await databases_of(source)
-    del limits["postgres"]
     try:
-        return await begin_move(deployment, Request(instance.name, source, target, limits))
+        await _make(deployment, replace(instance, postgresql=to), source.machine.name, progress)
+        target = await side_of(deployment, f"{instance.name}@{to}")
+        limits = await databases_of(source)
+        del limits["postgres"]
+        with progress.step("rehearse", target.name):
+            return await begin_move(deployment, Request(instance.name, source, target, limits))
     except TuchankaError:
         await servers.remove_servers(deployment, in_other_version(instance, to))
         raise

@@ -37,6 +37,13 @@ class Target:
             return f"{self.at:%Y-%m-%d %H:%M:%S.%f}".rstrip("0").rstrip(".") + f" UTC{on}"
         return (self.position or "the end of the archive") + on
 
+    def format_options(self) -> list[str]:
+        """Return the options of ``tuchanka archive restore`` that name this target."""
+        point = (
+            ["--at", self.at.isoformat()] if self.at else ["--lsn", self.position] if self.position else ["--latest"]
+        )
+        return [*point, "--timeline", str(self.timeline)] if self.timeline else point
+
 
 LATEST = Target("latest")
 

@@ -51,7 +51,8 @@ KINDS: Mapping[str, tuple[Role, str]] = {
     "cluster-started": ("note", "The cluster software has started on this node."),
     "booted": ("note", "The machine has booted."),
     "command": ("note", "A tuchanka command has begun to change the cluster."),
-    "command-ended": ("note", "That command has ended."),
+    "change": ("note", "A recorded change has begun, has failed or has ended."),
+    "command-ended": ("note", "A tuchanka command has ended."),
 }
 
 

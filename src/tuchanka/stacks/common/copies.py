@@ -10,6 +10,7 @@ from typing import Any, TypeAlias
 from tuchanka.base.queries import TIMELINE
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.base.sizes import size
+from tuchanka.cluster import open_changes
 from tuchanka.node.postgres import work_state
 from tuchanka.node.postgres.controldata import lsn, parse_history
 from tuchanka.node.postgres.discarded_wal import HISTORY
@@ -83,8 +84,8 @@ def replays(instance: Instance) -> str:
 
 
 def sections(cluster: Cluster, node: str) -> dict[str, str]:
-    """Return section → the shell command that asks a copy of the node, or shows the long work there."""
-    found = {} if cluster.found else {"work": work_state.SHOW}
+    """Return section → the shell command that asks a copy of the node, or shows long work or open changes."""
+    found = {} if cluster.found else {"work": work_state.SHOW, "changes": open_changes.SHOW}
     for instance in cluster.instances:
         if node in instance.nodes:
             psql = shlex.join(

@@ -84,6 +84,16 @@ async def set_passwords(deployment: Deployment, instance: Instance, primary: str
         roles |= {instance.role_prefix + role: secrets.services[secret] for role, secret in of_stack.items()}
     statements = "".join(ALTER.format(role, verifier(password, os.urandom(16))) for role, password in roles.items())
     statements += render_lookup(instance, secrets.services)  # data from the archive may be older than the proxy
+    await _commit_locally(machine, instance, statements)
+
+
+async def set_heartbeat_password(deployment: Deployment, instance: Instance, primary: str) -> None:
+    """Give the heartbeat's role its password."""
+    hashed = verifier(deployment.secrets().services[heartbeat.PASSWORD], os.urandom(16))
+    await _commit_locally(deployment.machine(primary), instance, ALTER.format(instance.paths.heartbeat, hashed))
+
+
+async def _commit_locally(machine: Runner, instance: Instance, statements: str) -> None:
     local = f"begin read write;\nset local synchronous_commit = local;\n{statements}commit;\n"
     await psql(machine, instance.port, local, programs=instance.paths.programs)
 

@@ -5,15 +5,16 @@ Only then may a standby ask for TLS: rendered files do so from the next step of 
 as soon as their node has the authorities.
 """
 
-import re
 import shlex
 from collections.abc import Iterable, Sequence
 from importlib.resources import files
 
+from tuchanka.base.certificates import join_certificates
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.base.files import File
 from tuchanka.base.waiting import apart, together, wait_until
 from tuchanka.cluster.contract.configuration import Migration, WriteFiles
+from tuchanka.cluster.deployment.authorities import read_retired
 from tuchanka.cluster.deployment.edits import filter_file, replace_file
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
@@ -30,7 +31,6 @@ OFFER_S = 20.0
 TO_OFFER = ("ssl", "ssl_cert_file", "ssl_key_file")
 NO_ROOT = 3
 """The exit status of tls_anchors.sh for a certificate that can't be verified."""
-CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
 # Arguments: the data directory and ssl_cert_file. The authorities are its input.
 VERIFY = """\
 cd "$1" 2> /dev/null
@@ -139,10 +139,12 @@ async def admit(deployment: Deployment, cluster: Cluster, name: str) -> None:
         await _edit_settings(node, instance, "sed", f"s|{verifying(instance.name)}||")
 
 
-def join_certificates(texts: Iterable[str]) -> str:
-    """Return each certificate of these texts once. Pure."""
-    found = dict.fromkeys(block for text in texts for block in CERTIFICATE.findall(text))
-    return "".join(f"{block}\n" for block in found)
+async def renew_trust(deployment: Deployment, node: Node, instance: Instance) -> None:
+    """Give a node's trust file the deployment's present CAs in place of the retired CAs; the user's CAs stay."""
+    path, folder = trust_file(instance.name), deployment.folder
+    if held := (await node.run(["sh", "-c", '[ ! -e "$0" ] || cat "$0"', path])).stdout:
+        text = join_certificates([authority(folder, deployment.topology).read_text(), held], read_retired(folder))
+        await replace_file(node, path, File(text))
 
 
 async def _write_trust(deployment: Deployment, instance: Instance, anchors: Iterable[str]) -> None:

@@ -48,7 +48,7 @@ from tuchanka.stacks.pacemaker.render.files import (
 from tuchanka.stacks.pacemaker.render.pairs import PAIR_PATHS, RESTART_KEEPERS
 from tuchanka.stacks.pacemaker.render.pcs import scripts
 from tuchanka.stacks.pacemaker.render.rejoin import ACTIVATE_REJOIN, REJOIN_PATHS
-from tuchanka.stacks.pacemaker.render.role_checks import RESTART_ROLE_CHECKS, ROLE_CHECK_PATHS
+from tuchanka.stacks.pacemaker.render.role_checks import RESTART_ROLE_CHECKS, ROLE_CHECK_PATHS, list_checked
 from tuchanka.stacks.pacemaker.render.withdrawal import WITHDRAWAL_PATHS
 from tuchanka.stacks.pacemaker.timing import between
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
@@ -153,6 +153,15 @@ class PacemakerConfiguration:
         running = [node.name for node in (await observe_for_decision(deployment, cluster)).nodes if node.online]
         for name in running[:1]:
             await deployment.machine(name).run(RELOAD.split())
+
+    async def take_authority(self, deployment: Deployment, cluster: Cluster) -> None:
+        """Restart the role checks, which ask each other."""
+        for node in (node for node in deployment.nodes(cluster) if list_checked(cluster, node.name)):
+            await node.run(["sh", "-ec", RESTART_ROLE_CHECKS, "role-check"])
+
+    async def renew_witness(self, deployment: Deployment, cluster: Cluster, *, is_shared: bool) -> None:
+        """Replace the certificates of the quorum device."""
+        await membership.renew_witness(deployment, cluster, is_shared=is_shared)
 
     async def admit(self, deployment: Deployment, cluster: Cluster, machine: str) -> None:
         """Give it the trust of the other nodes and of the witness."""

@@ -35,6 +35,7 @@ from tuchanka.stacks.patroni import (
     etcd_tls,
     etcd_witness,
     lease,
+    new_authority,
     operate,
     planned_work,
     render,
@@ -122,6 +123,10 @@ class PatroniConfiguration:
     move_vote = staticmethod(etcd_witness.move_vote)
     dismiss_witness = staticmethod(etcd_witness.dismiss_witness)
     take_secrets = staticmethod(planned_work.start_anew)
+    take_authority = staticmethod(new_authority.take_authority)
+
+    async def renew_witness(self, deployment: Deployment, cluster: Cluster, *, is_shared: bool) -> None:
+        """The witness has made no key itself."""
 
     def needs(self, topology: Topology, cluster: Cluster, machine: str) -> Needs:
         """Return etcd for its members, and for nodes the rest."""

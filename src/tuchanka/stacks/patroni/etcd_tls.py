@@ -176,7 +176,7 @@ async def _advance(
     if await _has_reached(machine, phase):
         return
     with progress.step("etcd TLS", member.name):
-        await _wait_healthy(deployment, voters)
+        await wait_for_members(deployment, voters)
         rendered = render.etcd_config(cluster, member, voters, phase)
         await machine.put(
             {ETCD_CONFIG + NEW: File(keep_added_settings(rendered, await read_text(machine, ETCD_CONFIG)))}
@@ -189,10 +189,11 @@ async def _advance(
             script += SERVES_PLAIN
         arguments = [ETCD_CONFIG, record_line(ETCD_CONFIG, rendered)]
         await run_to_its_end(machine, "restart of etcd", script, arguments, RESTART_S)
-        await _wait_healthy(deployment, voters)
+        await wait_for_members(deployment, voters)
 
 
-async def _wait_healthy(deployment: Deployment, voters: Sequence[Member]) -> None:
+async def wait_for_members(deployment: Deployment, voters: Sequence[Member]) -> None:
+    """Wait until each member of etcd is healthy."""
     ailing: list[str] = []
 
     async def are_healthy() -> bool:

@@ -17,6 +17,7 @@ from tuchanka.base.sizes import size
 from tuchanka.base.system_paths import PATHS
 from tuchanka.base.waiting import paced
 from tuchanka.cluster.findings import Finding
+from tuchanka.cluster.open_changes import join_changes
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState, VipState
 from tuchanka.machines.base import PowerState
 from tuchanka.node.postgres.psql import as_owner
@@ -195,6 +196,7 @@ class NodeReport:
     views: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     why_silent: str = ""
     work: tuple[WorkState, ...] = ()
+    changes: str = ""
     leaderless: bool = False
     is_api_late: bool = False
 
@@ -256,6 +258,7 @@ def read_report(text: str, power: PowerState = "on") -> NodeReport:
         quota=int(quota) if (quota := shown.get("quota", "")).isdecimal() else QUOTA,
         addresses=tuple(re.findall(r"\binet ([0-9.]+)", shown.get("addresses", ""))),
         answers=read_answers(shown),
+        changes=shown.get("changes", ""),
         work=read_running(shown.get("work", "")),
         inspected=readiness.read_inspected(shown),
         places=tuple(readiness.read_places(shown.get("places", ""))),
@@ -350,6 +353,7 @@ def join_reports(topology: HasWitness, cluster: Cluster, reports: Mapping[str, N
         fencing=None,
         maintenance=whole,
         known=known is not None,
+        changes=join_changes(cluster.name, (report.changes for report in reports.values())),
         absent=tuple(name for name, at in etcds.items() if leads and at not in leads),
         unsynchronised=tuple(
             one.name

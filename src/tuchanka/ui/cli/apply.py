@@ -40,9 +40,14 @@ def apply(
     renew: Annotated[
         list[Renewable] | None,
         typer.Option(
-            "--renew", metavar="WHAT", help="Rotate the passwords or the certificates.", show_default="none"
+            "--renew",
+            metavar="WHAT",
+            help="Rotate the passwords, the certificates, or first the authority and then all keys.",
+            show_default="none",
         ),
     ] = None,
+    resume: Annotated[bool, typer.Option("--resume", help="Apply the topology of the unfinished change.")] = False,
+    revert: Annotated[bool, typer.Option("--revert", help="Go back to the topology that was applied last.")] = False,
     measure_watchdogs: Annotated[
         bool, typer.Option("--measure-watchdogs", help="Reset each new server once, to measure its watchdog.")
     ] = False,
@@ -64,6 +69,8 @@ def apply(
         take_over=take_over,
         prune=prune,
         renew=[kind.value for kind in renew or ()],
+        resume=resume,
+        revert=revert,
         measure_watchdogs=measure_watchdogs,
         dry_run=dry_run,
     )

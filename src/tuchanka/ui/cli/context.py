@@ -3,8 +3,9 @@
 import os
 import shutil
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -12,7 +13,7 @@ import typer
 from tuchanka.api.call import Call, Frontend
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.ui.cli.options import settings
+from tuchanka.ui.cli.options import settings, worded
 from tuchanka.ui.cli.output import sure
 
 Clusters = Annotated[list[str] | None, typer.Argument(help="The names of clusters.", show_default="all")]
@@ -22,8 +23,8 @@ Targets = Annotated[list[str] | None, typer.Argument(help="The names of clusters
 class TerminalFrontend(Frontend):
     """Prints on standard error, and asks at the terminal unless ``--yes`` was given."""
 
-    def __init__(self, *, yes: bool) -> None:
-        self._yes = yes
+    def __init__(self, *, yes: bool, reword: Callable[[str], str] = str) -> None:
+        self._yes, self._reword = yes, reword
 
     def show_progress(self) -> AbstractContextManager[Progress]:
         """Return live progress lines for a ``with`` block."""
@@ -33,7 +34,7 @@ class TerminalFrontend(Frontend):
 
     def warn(self, text: str) -> None:
         """Print a warning."""
-        sys.stderr.write(f"tuchanka: warning: {text}\n")
+        sys.stderr.write(f"tuchanka: warning: {self._reword(text)}\n")
 
     def inform(self, text: str) -> None:
         """Print a line."""
@@ -57,7 +58,7 @@ def call_of(context: typer.Context, *, yes: bool = False) -> Call:
     call.lock_name = context.info_name or ""
     is_first = not isinstance(call.frontend, TerminalFrontend)
     if yes or is_first:
-        call.frontend = TerminalFrontend(yes=yes)
+        call.frontend = TerminalFrontend(yes=yes, reword=partial(worded, call))
     if is_first:
         from tuchanka.ui.cli.lab_choice import choose_lab  # noqa: PLC0415 - measure needs nothing of labs
 

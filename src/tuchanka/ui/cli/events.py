@@ -1,6 +1,7 @@
 """``tuchanka events``: one time line of what has happened on a cluster's nodes."""
 
 import time
+from dataclasses import asdict
 from datetime import UTC, datetime
 from itertools import groupby
 from typing import Annotated, Any
@@ -14,7 +15,7 @@ from tuchanka.api.watching import watch_clusters
 from tuchanka.base.waiting import together
 from tuchanka.cluster.event_log import Timeline, read_timeline
 from tuchanka.ui.cli.context import Clusters, call_of
-from tuchanka.ui.cli.options import moment_of, settings
+from tuchanka.ui.cli.options import moment_of, settings, worded
 from tuchanka.ui.cli.output import show, show_json
 
 STYLES = {"fault": "bold red", "symptom": "yellow", "action": "", "note": "dim"}
@@ -43,6 +44,8 @@ def events(
     else:
         for timeline in timelines:
             _show_timeline(timeline, moment)
+            for change in timeline.changes:
+                show(Text(worded(settings(context), str(change)), "yellow"))
     if any(timeline.unread for timeline in timelines):
         raise typer.Exit(1)
 
@@ -91,4 +94,5 @@ def _describe_timeline(timeline: Timeline) -> dict[str, Any]:
             for outage in timeline.outages
         ],
         "unread": timeline.unread,
+        "changes": [*map(asdict, timeline.changes)],
     }

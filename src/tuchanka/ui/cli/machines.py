@@ -25,6 +25,7 @@ from tuchanka.manage.apply import changes
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.moves import record
 from tuchanka.manage.operations import power
+from tuchanka.manage.procedure.record import write_open_changes
 from tuchanka.trials.faults.injection import heal_all
 from tuchanka.trials.faults.marks import forget
 from tuchanka.ui.cli.context import Clusters, Targets, call_of
@@ -186,6 +187,7 @@ async def _go_on(lab: Lab, targets: dict[str, str], progress: Progress) -> None:
     await heal_all(lab, power=False)
     forget(lab)
     record.forget_all(lab.path)
+    write_open_changes(lab.path, ())
     await pipeline.go_on_running(lab, targets, progress)
 
 

@@ -38,7 +38,7 @@ def update(
     witness: Annotated[bool, typer.Option("--witness", help="Also update the witness, after the nodes.")] = False,
     yes: LoseSlots = False,
 ) -> None:
-    """Update a cluster's packages node by node, the primary last.
+    """Update a cluster's packages node by node, the primary last, and then its replicas.
 
     Example: [bold]tuchanka update tuchanka2[/]
     """
@@ -50,16 +50,12 @@ def update(
         gaps: dict[str, Gap] = {}
         with TerminalProgress() as progress:
             nodes = run(rolling_update.plan_update(deployment, chosen, progress, reboot=reboot))
-            due = run(rolling_update.find_reboots_due(deployment, included)) if reboot else []
-            others = {name: run(rolling_update.plan_witness(deployment, name, progress)) for name in included}
-        others = {name: changes for name, changes in others.items() if changes or name in due}
-        if nodes and not dry_run:
-            work = partial(rolling_update.update_cluster, deployment, chosen, nodes, reboot=reboot)
+            others = run(rolling_update.plan_others(deployment, chosen, included, progress, reboot=reboot))
+        if not dry_run:
+            work = partial(rolling_update.update_cluster, deployment, chosen, nodes, others=others, reboot=reboot)
             gaps = run_planned_work(call, work)
-        for name in () if dry_run else others:
-            with TerminalProgress() as progress:
-                run(rolling_update.update_witness(deployment, name, progress, reboot=reboot))
-        due = run(rolling_update.find_reboots_due(deployment, [*(node.name for node in chosen.nodes), *included]))
+        asked = dict.fromkeys((*(node.name for node in chosen.nodes), *included, *others))
+        due = run(rolling_update.find_reboots_due(deployment, [*asked]))
     planned = nodes | others
     if settings(context).json:
         show_json(
@@ -74,7 +70,8 @@ def update(
     else:
         _show_update(cluster, planned, gaps, dry_run=dry_run)
         for name in due:
-            show(f"{name} needs a reboot: run 'tuchanka reboot {name}'")
+            command = f"update {cluster} --reboot" if deployment.topology.is_replica(name) else f"reboot {name}"
+            show(f"{name} needs a reboot: run 'tuchanka {command}'")
         for name in skipped:
             show(f"the witness {name} was skipped: pass --witness to update it")
     if any(gap.lost for gap in gaps.values()):

@@ -125,5 +125,3 @@ def _online(context: typer.Context, deployment: Deployment, request: UpgradeRequ
 def _remind(request: UpgradeRequest) -> None:
     key = version_key(request.cluster.name, request.instance.name)
     show(f"  also set this in your topology file: {key} = {request.to}")
-    if request.cluster.replicas:
-        show("  then run 'tuchanka apply', which gives the replicas a new copy")

@@ -6,7 +6,7 @@ from typing import Literal
 
 from tuchanka.cluster.alarms import figures_of, judged
 from tuchanka.cluster.findings import COMMAND
-from tuchanka.cluster.health import against, describe_pairs, list_reported_problems, restarts
+from tuchanka.cluster.health import against, describe_changes, describe_pairs, list_reported_problems, restarts
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState
 from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.types import Cluster, Topology
@@ -113,7 +113,7 @@ def findings(
         picture=None if unknown else seen(topology, cluster, state, wrong, when=""),
         alarms=tuple(alarms),
         problems=wrong,
-        notes=(*describe_pairs(state), *restarts(state)),
+        notes=(*describe_changes(state, wrong), *describe_pairs(state), *restarts(state)),
         unready=unready,
     )
 

@@ -8,7 +8,7 @@ from rich.table import Table
 from rich.text import Text
 
 from tuchanka.cluster.deployment.service_health import MachineHealth
-from tuchanka.cluster.health import against, describe_pairs, restarts
+from tuchanka.cluster.health import against, describe_changes, describe_pairs, restarts
 from tuchanka.cluster.state import ClusterState, Copy, NodeState
 
 # The program that wanted a node fenced, where that is the cluster itself; nothing where no line tells it yet.
@@ -41,6 +41,7 @@ def state_view(state: ClusterState, problems: Sequence[str]) -> RenderableType:
             for doubt in own.doubts
             if doubt.kind == "unknown"
         ),
+        *(Text(f"  {change}", "yellow") for change in describe_changes(state, problems)),
         *(Text(f"  {pair}") for pair in describe_pairs(state)),
         *(
             Text(f"  the slot {slot.name} of {instance.name} {slot.says}", "" if slot.survives else "yellow")

@@ -185,6 +185,8 @@ def compare_settings(wanted: WantedSettings, server: Server) -> Iterator[Differe
     ignored = {*wanted.ignored, *(SLOT_PARAMETERS if has_slot_sync else ())}
     of_daemons = TIMEOUT_OVERRIDES, PairFiles(wanted.instance).names
     ignored |= {line.name for line in server.lines if line.file.startswith(of_daemons)}
+    # A daemon may have emptied its file since the server's last reload.
+    ignored |= {name for name, setting in server.settings.items() if setting.file.startswith(of_daemons)}
     for name in sorted({*wanted.values, *server.settings, *(line.name for line in server.lines)}):
         setting, value = server.setting(name), wanted.values.get(name)
         by_stack = name in wanted.of_stack or name in ignored

@@ -19,7 +19,8 @@ select json_build_object(
   'primary', not pg_is_in_recovery(),
   'loaded', extract(epoch from pg_conf_load_time()),
   'settings', (select json_object_agg(lower(name), json_build_array(
-      coalesce(reset_val, ''), vartype, coalesce(unit, ''), context, source, coalesce(boot_val, '')))
+      coalesce(reset_val, ''), vartype, coalesce(unit, ''), context, source, coalesce(boot_val, ''),
+      coalesce(sourcefile, '')))
     from pg_settings where context <> 'internal' and name !~ '{hidden}'),
   'lines', (select coalesce(json_agg(json_build_array(sourcefile, lower(name), setting) order by seqno), '[]')
     from pg_file_settings where name !~* '{hidden}' and setting is not null));
@@ -43,6 +44,7 @@ class Setting:
     context: str = "user"
     source: str = "default"
     default: str = ""
+    file: str = ""
 
     def number(self, text: str) -> float:
         """Return a value in the parameter's unit; NaN for what is no number."""

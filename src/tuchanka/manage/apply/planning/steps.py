@@ -302,7 +302,8 @@ def _plan_renewal(plan: Plan, now: Topology, clusters: Sequence[str], what: Sequ
             hint="run 'tuchanka up' to start it",
             code="node-unavailable",
         )
-    steps = tuple(Step("renew", now.name, subjects=(str(one),)) for one in dict.fromkeys(what))
+    kinds = {*what, Renewable.PASSWORDS} - {Renewable.CERTIFICATES} if Renewable.KEYS in what else {*what}
+    steps = tuple(Step("renew", now.name, subjects=(str(kind),)) for kind in Renewable if kind in kinds)
     return Work(steps, (), plan.differences, tuple(clusters), tuple(clusters))
 
 

@@ -73,6 +73,10 @@ PLAIN = {
     "retire": "leave the deployment; its data is kept until 'tuchanka forget'",
 }
 """What the steps do that name no files."""
+ROTATIONS = {
+    "authority": "generate a new CA, and have all machines trust it beside the present CA",
+    "keys": "replace all certificates and the witness's keys, and end the trust in the old CA",
+}
 NAMED = 3
 """Of more files a step says only how many: the plan has them."""
 
@@ -155,6 +159,8 @@ def describe_step(step: Step, topology: Topology) -> str:
     resets = ", ".join(name for _, name in step.resets)
     if step.action == "found" and (sources := _list_sources(topology.cluster(step.where))):
         return f"{step.where}: copy from {sources} while it serves, restart it once, and start the cluster"
+    if step.action == "renew" and names in ROTATIONS:
+        return f"{step.where}: {ROTATIONS[names]}"
     if step.action in PLAIN:
         return f"{step.where}: {PLAIN[step.action].format(step=step, subjects=', '.join(step.subjects))}"
     match step.action:

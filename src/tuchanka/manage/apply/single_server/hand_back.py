@@ -22,6 +22,8 @@ from tuchanka.manage.apply.acting import copies, machines
 from tuchanka.manage.apply.single_server import access, standbys
 from tuchanka.manage.apply.single_server.exchange import is_handed_over, locate_own_config, restart_as
 from tuchanka.manage.apply.single_server.hand_over import is_primary
+from tuchanka.manage.procedure.record import record_change
+from tuchanka.manage.procedure.tasks import STOPPED, Procedure, Task, carry_out
 from tuchanka.node.postgres import data_files, pg_ctl, storage
 from tuchanka.node.postgres.long_work import psql_long
 from tuchanka.node.postgres.psql import psql
@@ -167,26 +169,10 @@ async def hand_back(servers: Servers, planned: HandBack, progress: Progress) -> 
     Raises:
         TuchankaError: a step has failed; the server serves, with its own configuration or with the cluster's.
     """
-    cluster, instance, source = planned.cluster, planned.instance, servers.machine(planned.node)
     text = servers.folder.topology_file.read_text(encoding="utf-8")
-    change = changes.begin_change(servers.path, [f"{instance.name}: handed back to {planned.node}"], text)
-    if changes.is_set_up(servers, cluster):
-        await _stop_stack(servers, planned, progress)
-    if planned.restarts:
-        with progress.step("hand back", planned.node):
-            if await is_primary(servers, instance, planned.node):
-                await checkpoint(source, instance.paths, instance.port)
-            await restart_as(servers, instance, planned.record, "single")
-    await access.end_units(source, instance, "relay", "hold-wal")
-
-    async def clear(name: str) -> None:
-        with progress.step("remove", name):
-            await _clear_node(servers, planned, name, change.number)
-
-    await together(*(clear(node.name) for node in cluster.nodes))
-    with progress.step("roles", planned.node):
-        await access.remove_rules(source, planned.record.hba_file)
-        await _drop_objects(servers, planned)
+    change = changes.begin_change(servers.path, [f"{planned.instance.name}: handed back to {planned.node}"], text)
+    record_change(servers.path, changes.SUBJECT, None)  # a takeover that has not ended
+    await carry_out(servers, describe_hand_back(servers, planned, change.number, progress), progress)
     changes.drop_notes(servers.path)
     for name in filter(servers.made, (machine.name for machine in servers.topology.machines)):
         servers.keep_stages(name, CLAIMED)
@@ -194,6 +180,36 @@ async def hand_back(servers: Servers, planned: HandBack, progress: Progress) -> 
             changes.record_note(servers.path, "machine", name, changes.BEGUN)
     changes.record_outcome(servers.path, change, changes.DONE)
     record_inheritance(servers.path, {})
+
+
+def describe_hand_back(servers: Servers, planned: HandBack, number: int, progress: Progress) -> Procedure:
+    """Return the procedure of the change with this number."""
+    cluster, instance, source = planned.cluster, planned.instance, servers.machine(planned.node)
+
+    async def stop() -> None:
+        if changes.is_set_up(servers, cluster):
+            await _stop_stack(servers, planned, progress)
+
+    async def restart() -> None:
+        if planned.restarts:
+            with progress.step("hand back", planned.node):
+                if await is_primary(servers, instance, planned.node):
+                    await checkpoint(source, instance.paths, instance.port)
+                await restart_as(servers, instance, planned.record, "single")
+        await access.end_units(source, instance, "relay", "hold-wal")
+
+    async def clear(name: str) -> None:
+        with progress.step("remove", name):
+            await _clear_node(servers, planned, name, number)
+
+    async def remove() -> None:
+        await together(*(clear(node.name) for node in cluster.nodes))
+        with progress.step("roles", planned.node):
+            await access.remove_rules(source, planned.record.hba_file)
+            await _drop_objects(servers, planned)
+
+    tasks = [Task(act.__name__, act, (STOPPED,), has_control=True) for act in (stop, restart, remove)]
+    return Procedure(f"hand-back of {instance.name}", (cluster.name,), ("hand-back",), tasks, None)
 
 
 async def stop_around_servers(

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 
 from tuchanka.base.quorum import QuorumState
 from tuchanka.base.sections import read_sections
+from tuchanka.cluster.open_changes import join_changes
 from tuchanka.cluster.state import (
     DeviceState,
     InstanceState,
@@ -63,6 +64,7 @@ class NodeReport:
     keepers: dict[str, KeeperReport] = field(default_factory=dict)
     unprotected: tuple[str, ...] = ()
     rejoin: str = ""
+    changes: str = ""
 
 
 def read_report(
@@ -85,6 +87,7 @@ def read_report(
         sql=read_answers(sections),
         work=read_running(sections.get("work", "")),
         rejoin=sections.get("rejoin", ""),
+        changes=sections.get("changes", ""),
         inspected=read_inspected(sections),
         keepers=read_keepers(sections),
         unprotected=tuple(sections.get("unprotected", "").split()),
@@ -135,6 +138,7 @@ def join_reports(cluster: Cluster, looks: dict[str, NodeReport]) -> PacemakerSta
         constraints=constraints,
         unprotected=tuple(sorted({name for look in looks.values() for name in look.unprotected})),
         last_write=max(look.written for look in looks.values()) or None,
+        changes=join_changes(cluster.name, (look.changes for look in looks.values())),
         unmanaged=() if view.maintenance else tuple(sorted(view.unmanaged)),
     )
 

@@ -21,15 +21,17 @@ from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
-from tuchanka.stacks.pacemaker.operate.control import START_S, start_node, stop_node
+from tuchanka.stacks.pacemaker.operate.control import START_S, start_node, stop_node, wait_healthy
 from tuchanka.stacks.pacemaker.operate.setup import (
     CLIENT,
     SERVER,
     WORK,
+    enroll_nodes,
     enroll_strangers,
     find_strangers,
     has_certificates,
     install_qnetd,
+    revoke_earlier_certificates,
 )
 from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
 from tuchanka.stacks.pacemaker.render.helpers import FOLDER
@@ -129,6 +131,21 @@ async def admit(deployment: Deployment, cluster: Cluster, machine: str) -> None:
         await enroll_strangers(witness, deployment.nodes(cluster), cluster)
         for node in deployment.nodes(cluster) if machine == deployment.topology.witness.name else ():
             await node.run(["systemctl", "try-restart", QDEVICE], timeout=START_S)
+
+
+async def renew_witness(deployment: Deployment, cluster: Cluster, *, is_shared: bool) -> None:
+    """Replace the quorum device's certificates, while all nodes together can do without its vote."""
+    assert deployment.topology.witness  # noqa: S101 - the cluster has a witness
+    witness, nodes = deployment.machine(deployment.topology.witness.name), deployment.nodes(cluster)
+    await wait_healthy(deployment, cluster)
+    if not is_shared:  # the running server keeps the files that it has opened
+        await install_qnetd(witness, anew=True)
+    await enroll_nodes(witness, nodes, cluster)
+    if is_shared:
+        await revoke_earlier_certificates(witness, cluster)
+    else:
+        await witness.run(["systemctl", "restart", QNETD], timeout=START_S)
+    await together(*(node.run(["systemctl", "try-restart", QDEVICE], timeout=START_S) for node in nodes))
 
 
 async def regroup(deployment: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]) -> None:

@@ -1,0 +1,24 @@
+"""Collects the work that a change has left undone, for the end of its command."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+
+OWED: ContextVar[list[str] | None] = ContextVar("owed", default=None)
+
+
+@contextmanager
+def collect_owed() -> Iterator[list[str]]:
+    """Collect the lines of ``note_owed`` inside the block."""
+    lines: list[str] = []
+    outer = OWED.set(lines)
+    try:
+        yield lines
+    finally:
+        OWED.reset(outer)
+
+
+def note_owed(*lines: str) -> None:
+    """Have the command warn of these lines at its end."""
+    if (owed := OWED.get()) is not None:
+        owed += (line for line in lines if line not in owed)

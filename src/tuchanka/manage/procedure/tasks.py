@@ -1,0 +1,141 @@
+"""Takes the tasks of a procedure in order, and records each before it begins.
+
+Every task is safe to repeat, and the command that resumes a change plans its tasks anew.
+"""
+
+import getpass
+import os
+import platform
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from functools import partial
+from itertools import groupby
+
+from tuchanka.base.errors import TuchankaError
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.open_changes import OpenChange, Words
+from tuchanka.manage.procedure.members import verify_members
+from tuchanka.manage.procedure.record import NodeCopies, read_open_changes, record_change
+
+Act = Callable[[], Awaitable[object]]
+MAINTENANCE = "maintenance mode (no failover)"
+STOPPED = "a stopped cluster (no failover)"
+LONGEST_ERROR = 200
+
+
+@dataclass(frozen=True, slots=True)
+class Task:
+    """One step, with what stays held and the command that goes back if the command is lost in that step.
+
+    A task that ``is_preparation`` changes nothing that would have to be completed.
+    See ``OpenChange`` for ``has_control``.
+    """
+
+    name: str
+    act: Act
+    holds: tuple[str, ...] = ()
+    undo: Words = ()
+    has_control: bool = False
+    is_preparation: bool = False
+    is_measured: bool = False
+
+
+async def _release_nothing() -> bool:
+    return False
+
+
+@dataclass(frozen=True, slots=True)
+class Procedure:
+    """A change of ``clusters``, which the command ``resume`` continues from any computer.
+
+    ``find_result`` returns the deployment whose members are verified at the end; a dissolved cluster has none.
+    After a failure, ``release`` releases the holds, and says whether that was safe. ``find_rest`` returns what stays
+    open after the end or after that release. ``measure`` runs adjacent measured tasks beside the heartbeat.
+    """
+
+    subject: str
+    clusters: tuple[str, ...]
+    resume: Words
+    tasks: Sequence[Task]
+    find_result: Callable[[], Deployment] | None
+    release: Callable[[], Awaitable[bool]] = _release_nothing
+    find_rest: Callable[[], OpenChange | None] = lambda: None
+    measure: Callable[[Act], Awaitable[object]] = lambda act: act()
+
+
+async def carry_out(deployment: Deployment, procedure: Procedure, progress: Progress) -> None:
+    """Take the tasks, and verify the members. An error's hint says what remains, and how to go on."""
+    await _Run(deployment, procedure).take_all()
+    if procedure.find_result:
+        await verify_members(procedure.find_result(), procedure.clusters, progress)
+
+
+class _Run:
+    def __init__(self, deployment: Deployment, procedure: Procedure) -> None:
+        self.folder, self.procedure, self.copies = deployment.path, procedure, NodeCopies(deployment)
+        self.earlier = read_open_changes(self.folder).get(procedure.subject)
+        user = f"{os.environ.get('SUDO_USER') or getpass.getuser()} on {platform.node()}"
+        began = f"{datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC"
+        self.change = OpenChange(procedure.subject, procedure.clusters, procedure.resume, user=user, began=began)
+        self.has_changed = False
+
+    async def take_all(self) -> None:
+        procedure = self.procedure
+        try:
+            async with self.copies.keep_fresh():
+                await self._take_or_release()
+        finally:
+            left = read_open_changes(self.folder).get(procedure.subject)
+            await self.copies.send_last(str(left or f"the {procedure.subject} has ended"))
+
+    async def _take_or_release(self) -> None:
+        procedure = self.procedure
+        try:
+            for is_measured, tasks in groupby(procedure.tasks, lambda task: task.is_measured):
+                act = partial(self._take, [*tasks])
+                await (procedure.measure(act) if is_measured else act())
+        except TuchankaError as error:
+            why = f"{error.where and f'{error.where}: '}{error.what}"
+            left = self._record_failure(why)
+            try:
+                if self.has_changed and await procedure.release():
+                    left = self._record_rest()
+            except TuchankaError as second:
+                error.hint = "; ".join(filter(None, (error.hint, f"going back has failed, too ({second.what})")))
+            if left and self.has_changed:
+                error.hint = "; ".join(filter(None, (error.hint, f"the {left.subject} stays open: {left.advise()}")))
+            raise
+        except BaseException:
+            self._record_failure("its command was interrupted")
+            raise
+        self._record_rest()
+
+    async def _take(self, tasks: Iterable[Task]) -> None:
+        for task in tasks:
+            before = self.change
+            self.change = replace(
+                before, step=task.name, holds=task.holds, undo=task.undo, has_control=task.has_control
+            )
+            if self.earlier and not self.has_changed:  # the holds of a lost command last until a task has ended them
+                holds = tuple(dict.fromkeys((*self.earlier.holds, *task.holds)))
+                has_control, undo = self.earlier.has_control or task.has_control, task.undo or self.earlier.undo
+                self.change = replace(self.change, holds=holds, has_control=has_control, undo=undo)
+            self.has_changed |= not task.is_preparation
+            record_change(self.folder, self.procedure.subject, self.change)
+            await self.copies.send("" if before.step else str(self.change))
+            await task.act()
+
+    def _record_failure(self, why: str) -> OpenChange | None:
+        # A quoted command in the error would pass for the remedy.
+        self.change = replace(self.change, error=" ".join(why.replace("'", '"').split())[:LONGEST_ERROR])
+        left = self.change.abandon() if self.has_changed else self.earlier
+        record_change(self.folder, self.procedure.subject, left)
+        return left
+
+    def _record_rest(self) -> OpenChange | None:
+        change, rest = self.change, self.procedure.find_rest()
+        rest = rest and replace(rest, user=change.user, began=change.began, error=change.error)
+        record_change(self.folder, self.procedure.subject, rest)
+        return rest

@@ -1,0 +1,146 @@
+"""Each task of each operation fails, times out, is interrupted and is killed. The tasks' bodies are stand-ins."""
+
+import asyncio
+import shlex
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from itertools import product
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import ROOT
+from tests.docs.commands import parse
+from tests.fake_machines import FakeProvider
+from tests.manage.procedure.operations import build_procedures, find_builders
+from tuchanka.base.errors import DeadlineExceeded, MachineError, TuchankaError
+from tuchanka.cluster.deployment.folder import STAGES, StateFolder
+from tuchanka.cluster.deployment.model import Lab
+from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.cluster.open_changes import LEASE_S, OpenChange, join_changes
+from tuchanka.manage.procedure import record
+from tuchanka.manage.procedure.tasks import Procedure, Task, carry_out
+from tuchanka.topology.load import load
+
+TEXT = (ROOT / "examples/servers.toml").read_text().replace('provider = "servers"\n', "")
+TEXT = TEXT.replace("[network]\n", '[network]\nhost = "10.77.0.254"\n')
+TEXT += '[clusters.prod.replicas.reports]\naddress = "10.77.0.14"\nsite = "dc3"\n[archive]\nhost = "qw"\n'
+BUILDERS = [*find_builders()]
+
+
+class Killed(BaseException):
+    """Nothing that the command writes afterwards counts."""
+
+
+ENDS = partial(MachineError, "it broke"), partial(DeadlineExceeded, "it hangs"), asyncio.CancelledError, Killed
+
+
+class Cluster:
+    """A lab whose nodes keep the record that they were sent last."""
+
+    def __init__(self, folder: Path) -> None:
+        StateFolder(folder).found(TEXT, "nspawn")
+        self.copies, self.away, self.taken = dict[str, str](), set[str](), list[str]()
+        self.lab = Lab(StateFolder(folder), load(StateFolder(folder).topology_file), FakeProvider())
+        for node in ("pg1", "pg2"):
+            self.lab.keep_stages(node, STAGES)
+            self.lab.machine(node).run = partial(self._write, node)
+
+    async def _write(self, node: str, argv: list[str], **_: object) -> bool:
+        if node in self.away:
+            raise MachineError("no route to host", where=node)
+        self.copies[node] = argv[-2]
+        return True
+
+    def show(self, age_s: int = LEASE_S) -> tuple[OpenChange, ...]:
+        return join_changes("prod", (f"{age_s}\n{text}" for text in self.copies.values()))
+
+    def run(self, procedure: Procedure, last: str = "", end: Callable[[], BaseException] = Killed) -> None:
+        file, left = self.lab.path / record.RECORD, []
+
+        async def take(task: Task) -> None:
+            (change,) = self.show(0)
+            assert (change.state, change.step) == ("running", task.name)
+            self.taken.append(task.name)
+            if task.name == last:
+                left.extend((file.read_text(), {**self.copies}))
+                raise end()
+
+        tasks, self.taken = (
+            [replace(task, act=partial(take, task), is_measured=False) for task in procedure.tasks],
+            [],
+        )
+        record.abandon_changes(self.lab.path)
+        try:
+            asyncio.run(carry_out(self.lab, replace(procedure, tasks=tasks), Silent()))
+        except Killed:
+            file.write_text(left[0])
+            self.copies = left[1]
+            raise
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    monkeypatch.setattr(record, "write_atomically", Path.write_text)
+    return Cluster(tmp_path / "lab")
+
+
+def test_every_operation_is_found(cluster: Cluster):
+    found = {procedure.resume[0] for builder in BUILDERS for procedure in build_procedures(builder, cluster.lab)}
+    assert found >= {"apply", "update", "upgrade", "move", "archive", "restore", "detach", "hand-back", "leave"}
+
+
+@pytest.mark.parametrize("builder", BUILDERS)
+def test_an_operation_goes_back_or_is_shown_with_the_command_that_ends_it(cluster: Cluster, builder: Callable):
+    for index, built in enumerate(build_procedures(builder, cluster.lab)):
+        can_release = bool(index % 2)
+        procedure = replace(built, release=partial(asyncio.sleep, 0, can_release))
+        for words in filter(None, {procedure.resume, *(task.undo for task in procedure.tasks)}):
+            parse(words)
+        for (number, task), end in product(enumerate(procedure.tasks), ENDS):
+            with pytest.raises(type(end())) as raised:
+                cluster.run(procedure, task.name, end)
+            is_error = isinstance(raised.value, TuchankaError)
+            is_unchanged = all(earlier.is_preparation for earlier in procedure.tasks[: number + 1])
+            if end is not Killed and (is_unchanged or (is_error and can_release)):
+                assert cluster.show() == ()
+                continue
+            (change,) = cluster.show()
+            assert (change.state, change.step, change.holds) == ("unfinished", task.name, task.holds)
+            assert f"'tuchanka {shlex.join(procedure.resume)}'" in str(change)
+            assert not is_error or change.advise() in raised.value.hint
+            cluster.run(procedure)
+            assert (cluster.taken, cluster.show()) == ([task.name for task in procedure.tasks], ())
+
+
+def make_procedure(**more: Callable) -> Procedure:
+    tasks = Task("check", repr, is_preparation=True), Task("stop", repr, ("a hold",), has_control=True)
+    return Procedure("update of prod", ("prod",), ("update", "prod"), tasks, None, **more)
+
+
+def test_a_second_attempt_that_fails_early_keeps_the_holds_of_the_first(cluster: Cluster):
+    for last, end in ("stop", Killed), ("check", ENDS[0]), ("check", Killed):
+        with pytest.raises(type(end())):
+            cluster.run(make_procedure(), last, end)
+        assert [(change.holds, change.has_control) for change in cluster.show()] == [(("a hold",), True)]
+
+
+def test_a_failed_release_is_named_beside_the_first_error(cluster: Cluster):
+    async def release() -> bool:
+        raise MachineError("pg1 is off")
+
+    with pytest.raises(MachineError, match="it broke") as raised:
+        cluster.run(make_procedure(release=release), "stop", ENDS[0])
+    assert "(pg1 is off); the update of prod stays open: it holds a hold" in raised.value.hint
+
+
+def test_a_node_that_has_missed_the_end_is_overruled_and_told_at_the_next_start(cluster: Cluster):
+    with pytest.raises(Killed):
+        cluster.run(make_procedure(), "stop")
+    cluster.away = {"pg2"}
+    cluster.run(make_procedure())
+    assert ("a hold" in cluster.copies["pg2"], cluster.show()) == (True, ())
+    cluster.away = set()
+    asyncio.run(record.end_stopping_changes(cluster.lab, ["prod"]))
+    assert cluster.copies == {"pg1": "", "pg2": ""}
