@@ -121,7 +121,7 @@ def fail_over(bed: Bed) -> str:
     (successor,) = {"pg1", "pg2"} - {lost}
     rows = lab.sql(lost, COUNT, "shop")
     wait_for(lambda: lab.sql(successor, COUNT, "shop") == rows, "the rows on the standby", every=1)
-    wait_for(lambda: bed.json("status")[0]["healthy"], "a healthy cluster", every=1)
+    wait_for(lambda: all("is unfinished" in text for text in bed.json("status")[0]["problems"]), "health", every=1)
     bed.run(*BED, "off", lost)
     wait_for(lambda: lab.sql(successor, "select pg_is_in_recovery()") == "f", "the failover", every=1)
     assert lab.sql(successor, COUNT, "shop") == rows

@@ -54,5 +54,7 @@ def test_each_ends_with_one_version_that_serves_and_one_that_follows(old: RealLa
             if file.exists():
                 old.run("move", "start", INSTANCE, seconds=UP_S)
                 assert record()["state"] == "following", name
+            else:  # the rehearsal was killed
+                old.run(*words, "--dry-run", seconds=UP_S)
             wait_for(old.is_healthy, f"a healthy cluster after the kill when {name}", every=0.5)
         assert writes.lost(old.primary) == set()
