@@ -23,7 +23,7 @@ from tests.real.lab import wait_for
 from tests.real.messages import FILE as MESSAGES
 from tests.real.messages import ON_CALL
 from tests.real.test_deploy_versions import install_conda_build
-from tests.real.test_second_life import VIP, read_written
+from tests.real.test_second_life import VIP
 from tests.real.test_single_server import holds, kill_when, writing
 from tuchanka.cluster.open_changes import FILE, LEASE_S
 
@@ -33,7 +33,7 @@ ADDRESSES = {"pg1": "10.77.0.11", "pg2": "10.77.0.12", "qw": "10.77.0.13", "repo
 NODES, COPIES = ("pg1", "pg2"), ("pg1", "pg2", "reports")
 REPLICA = 'replicas.reports = { address = "10.77.0.14", site = "dc3", promotable = true }\n'
 UPGRADE = ("upgrade", "shop", "--to", "18", "--budget", "60", "--yes")
-YES = ("--yes", "prod")
+YES, IN_SHOP = ("--yes", "prod"), r"\connect shop"
 STEAL = "rm -rf /root/old; cp -r /etc/tuchanka /root/old; cp -r /etc/corosync /root/old; true"
 OLD_LOGIN = (
     "PGPASSWORD=$(cut -d : -f 5 /root/old/pgpass | head -n 1) "
@@ -52,9 +52,13 @@ def bed(request: pytest.FixtureRequest) -> Iterator[Bed]:
         yield made
 
 
+def read_written(bed: Bed, server: str) -> set[int]:
+    return {*map(int, query(bed, server, IN_SHOP, "select seq from written").split())}
+
+
 @contextmanager
-def losing_nothing(bed: Bed, **options: str) -> Iterator[None]:
-    with writing(bed, VIP, dbname="postgres", every_s="0.2", **options) as written:
+def losing_nothing(bed: Bed) -> Iterator[None]:
+    with writing(bed, VIP, every_s="0.2") as written:
         yield
     assert written.acknowledged <= read_written(bed, wait_for_health(bed)[0])
 
@@ -101,7 +105,7 @@ def deploy(bed: Bed) -> None:
     edit(bed, "witness = true\n", f"witness = true\n{REPLICA}")
     edit(bed, "[network]\n", f"{ON_CALL}[network]\n")
     bed.tuchanka(*APPLY)
-    query(bed, "pg1", "create role clerk superuser login password 'clerk'")
+    query(bed, "pg1", "create role clerk superuser login password 'clerk'", "create database shop")
 
 
 def kill_apply(bed: Bed) -> None:
@@ -211,11 +215,12 @@ def kill_recovery(bed: Bed) -> None:
 def fail_upgrade(bed: Bed) -> None:
     install_conda_build(bed, 18, COPIES)
     primary = wait_for_health(bed)[0]
-    query(bed, primary, "create or replace view exporter_wal as select wal_write from pg_stat_wal")
+    query(bed, primary, "drop table if exists marks")
+    query(bed, primary, IN_SHOP, "create or replace view exporter_wal as select wal_write from pg_stat_wal")
     failed = bed.tuchanka(*UPGRADE, check=False)
     assert failed.returncode
-    assert "exporter_wal" in failed.stderr
-    query(bed, primary, "drop view exporter_wal", "drop table if exists marks")
+    assert "exporter_wal" in failed.stderr, failed.stderr
+    query(bed, primary, IN_SHOP, "drop view exporter_wal")
     assert bed.json("status")[0]["healthy"]
 
 
@@ -237,8 +242,10 @@ def kill_move(bed: Bed) -> None:
         advice = kill_in(bed, "cutover", "move", "back", "shop", "--budget", "60")
         run_elsewhere(bed, *advice["continue"])
         run_elsewhere(bed, "move", "finish", "shop", "--yes")
-    assert query(bed, primary, "create table after_move ()", "show server_version").startswith("17")
-    wait_for_answer(bed, "reports", "select count(*) from after_move", "0")
+    assert query(
+        bed, primary, IN_SHOP, "create schema after_move", "create role after_move", "show server_version"
+    ).startswith("17")
+    wait_for_answer(bed, "reports", "select to_regrole('after_move') is not null")
 
 
 def kill_detach(bed: Bed) -> None:
