@@ -9,11 +9,11 @@ import pytest
 
 from tests.real.conftest import Watched
 from tests.real.servers import NODE, ask, instances, servers
-from tuchanka.base.errors import CommandFailed, DeploymentError, InputError
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, InputError
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.manage.moves import engine, record
+from tuchanka.manage.moves import engine, hand_over, record
 from tuchanka.manage.moves.global_objects import let_follow
 from tuchanka.manage.moves.plan import begin_move, examine, find_request
 from tuchanka.manage.moves.record import Move
@@ -88,11 +88,30 @@ def test_one_side_serves_after_a_kill_also_where_a_database_was_closed_by_its_ow
             limits = "select datname, datconnlimit from pg_database where datname in ('shop', 'retired') order by 1;"
             assert await ask(lab, "v17", limits, "postgres") == ["retired|0", "shop|-1"]
             await ask(lab, "v17", "insert into t values (1);")
+            with pytest.raises(CommandFailed, match="not currently accepting connections"):
+                await ask(lab, "v15", "insert into t values (2);")  # as a superuser
             move = await engine.settle(lab, record.find(lab.path, "v15"))
             assert move.serving == "v17"
             assert await ask(lab, "v15", limits, "postgres") == ["retired|0", "shop|0"]
             await engine.finish(lab, move)
             assert await ask(lab, "v17", "table t;") == ["1"]
+
+    asyncio.run(go())
+
+
+def test_a_comparison_with_a_side_that_does_not_follow_ends_without_a_lock(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def go() -> None:
+        async with world(lab, inside="create table t (a int primary key);"):
+            move = await begin(lab)
+            assert await engine.compare_served(lab, move, Silent()) == (0, ())
+            for side in ("v17", "v15"):
+                await ask(lab, side, "insert into t values (1);")
+            monkeypatch.setattr(hand_over, "ANSWER_S", 1)
+            monkeypatch.delattr(hand_over, "LOCK")
+            with pytest.raises(DeadlineExceeded, match="the replication of shop"):
+                await engine.compare_served(lab, move, Silent())
 
     asyncio.run(go())
 

@@ -33,6 +33,7 @@ ADDRESSES = {"pg1": "10.77.0.11", "pg2": "10.77.0.12", "qw": "10.77.0.13", "repo
 NODES, COPIES = ("pg1", "pg2"), ("pg1", "pg2", "reports")
 REPLICA = 'replicas.reports = { address = "10.77.0.14", site = "dc3", promotable = true }\n'
 UPGRADE = ("upgrade", "shop", "--to", "18", "--budget", "60", "--yes")
+NEW_VERSION = "postgresql = 18\n"
 YES, IN_SHOP = ("--yes", "prod"), r"\connect shop"
 STEAL = "rm -rf /root/old; cp -r /etc/tuchanka /root/old; cp -r /etc/corosync /root/old; true"
 OLD_LOGIN = (
@@ -232,8 +233,11 @@ def kill_upgrade(bed: Bed) -> None:
         advice = kill_in(bed, "cutover", *UPGRADE, when=serves, node=primary)
         wait_for(lambda: any("is unfinished" in text for text in read_messages(bed)), "the message", every=2)
         assert "stop that server" not in str([read_messages(bed), bed.json("status")[0]["problems"]])
-        run_elsewhere(bed, *advice["continue"], "--yes")
-    assert query(bed, primary, "show server_version").startswith("18")
+        assert re.search("still owed: .*reports", run_elsewhere(bed, *advice["continue"], "--yes"))
+        assert "if shop was upgraded" in bed.json("status")[0]["problems"][0]
+        edit(bed, "port = 5432\n", f"port = 5432\n{NEW_VERSION}")
+        bed.tuchanka(*APPLY)
+    assert query(bed, "reports", "show server_version").startswith("18")
 
 
 def kill_move(bed: Bed) -> None:
@@ -242,6 +246,8 @@ def kill_move(bed: Bed) -> None:
         advice = kill_in(bed, "cutover", "move", "back", "shop", "--budget", "60")
         run_elsewhere(bed, *advice["continue"])
         run_elsewhere(bed, "move", "finish", "shop", "--yes")
+        edit(bed, NEW_VERSION, "")
+        bed.tuchanka(*APPLY)
     assert query(
         bed, primary, IN_SHOP, "create schema after_move", "create role after_move", "show server_version"
     ).startswith("17")

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState, PairState
-from tuchanka.node.postgres.identity import STOP_IT, describe_other_server
+from tuchanka.node.postgres.identity import advise_on_other_server, describe_other_server
 from tuchanka.postgres.readiness import Kind, Reason
 from tuchanka.topology.types import Cluster
 
@@ -331,7 +331,11 @@ def _find_plain_reason(state: ClusterState, instance: str, copy: Copy) -> Reason
     plain = (
         (node.power == "off", "is off", back),
         (node.silent, "does not answer", f"look at {copy.node}"),
-        (copy.other_server, describe_other_server(copy.other_server), STOP_IT),
+        (
+            copy.other_server,
+            describe_other_server(copy.other_server),
+            advise_on_other_server(instance, copy.other_server),
+        ),
         (copy.diverged, copy.diverged, KEEP_IT.format(copy.node)),
         (not node.stack_running or not node.online, "does not run the cluster", back),
         (node.standby, "is in standby", f"'tuchanka unstandby {copy.node}'"),

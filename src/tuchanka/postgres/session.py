@@ -3,7 +3,7 @@
 import asyncio
 import secrets
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded
 from tuchanka.base.runner import ENVIRONMENT, Runner
@@ -94,5 +94,9 @@ async def session(machine: Runner, port: int, database: str = "postgres") -> Asy
             async with asyncio.timeout(CLOSE_S):
                 await process.wait()
         except TimeoutError:
-            process.kill()
-            await process.wait()
+            with suppress(ProcessLookupError):
+                process.kill()
+            # The wait includes the pipes, which a shared SSH connection keeps open until the statement has ended.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CLOSE_S):
+                    await process.wait()

@@ -104,7 +104,8 @@ class Report:
 def report_service(now: Situation) -> Report:
     """Describe the trouble of the service."""
     causes, absent = _find_causes(now.story), now.absent
-    lines = [*map(_format_event, causes)] or ["planned work" if now.is_planned else "no node has recorded a cause"]
+    lines = [*map(_format_event, causes), *(f"the {change.subject}" for change in now.changes if change.has_control)]
+    lines = lines or ["planned work" if now.is_planned else "no node has recorded a cause"]
     futile = () if now.service.has_writes else ("promoted", "rejoined")
     actions = (event for event in now.story if event.role == "action" and event.kind not in futile)
     deeds = {(event.kind, event.machine, event.text[:24]): event for event in actions}
@@ -159,7 +160,7 @@ def _find_causes(story: Sequence[NodeEvent]) -> list[NodeEvent]:
 def _follow_change(now: Situation) -> tuple[str, str] | None:
     """Answer for ``_choose_action`` while a change controls the servers."""
     change = next((change for change in now.changes if change.has_control), None)
-    if change is None:
+    if change is None or (change.state == "running" and now.service.is_whole):
         return None
     return (
         ("", f"No action is needed yet: {change}.")

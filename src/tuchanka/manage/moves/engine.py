@@ -326,7 +326,7 @@ async def hand(deployment: Deployment, move: Move, budget_s: float, progress: Pr
 
 async def turn_round(deployment: Deployment, move: Move, old: Side, new: Side) -> Move:
     """Let what served follow what serves now, from the slot that the hand-over has made; safe to repeat."""
-    await psql(old.machine, old.port, let_follow(move.databases))
+    await psql(old.machine, old.port, sql.close(move.databases) + let_follow(move.databases))
     for database in move.databases:
         await psql(new.machine, new.port, sql.OURS + sql.UNSUBSCRIBE, database=database)
     await forget_slots(old, move.databases)

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, TuchankaError
 from tuchanka.base.quoting import literal
-from tuchanka.base.waiting import together
+from tuchanka.base.waiting import paced, together, wait_until
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.manage.moves import statements as sql
 from tuchanka.manage.moves.copying import SECURE
@@ -29,7 +29,7 @@ from tuchanka.manage.moves.guards import must_have_no_more
 from tuchanka.manage.moves.record import Job, Move
 from tuchanka.manage.moves.side import Side, patiently
 from tuchanka.manage.moves.statements import MARK, PIN, USER_TABLES, wait_for_mark
-from tuchanka.node.postgres.psql import psql
+from tuchanka.node.postgres.psql import ANSWER_S, psql
 from tuchanka.postgres.session import Session, session
 
 # --- The jobs of pg_cron: they go along with their databases, and rest during the cut, for they would write on
@@ -112,7 +112,9 @@ set statement_timeout = 0;
 # Writers queue behind a lock that is waited for. An autovacuum makes way for it after deadlock_timeout, so that has
 # to be the shorter one.
 LOCK = "set lock_timeout = '500ms'; set deadlock_timeout = '100ms'; begin;"
-TRIES = 20
+TRIES, LOCKED_S = 20, 5.0
+UNCONFIRMED = """select coalesce(max({} - confirmed_flush_lsn), 0) from pg_replication_slots
+ where database = current_database() and slot_name ~ '^tuchanka_';"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,19 +136,35 @@ async def pin_together(publisher: Side, database: str, there: Session, here: Ses
 
     Raises:
         CommandFailed: the tables were never free for so short a time.
+        DeadlineExceeded: the other side does not follow.
     """
     tables = await there.ask(USER_TABLES)
     for left in reversed(range(TRIES)):
+        await _catch_up(database, there, here)
         try:
             async with session(publisher.machine, publisher.port, database) as locking:
                 await locking.ask(f"{LOCK} lock table {', '.join(tables)} in share mode;" if tables else "select 1;")
                 (mark,) = await there.ask(MARK)
-                await here.ask(wait_for_mark(int(mark)))
+                await here.ask(wait_for_mark(int(mark)), timeout=paced(LOCKED_S))
                 await together(there.ask(PIN), here.ask(PIN))
                 return
-        except CommandFailed:
+        except (CommandFailed, DeadlineExceeded):
             if not left:
                 raise
+
+
+async def _catch_up(database: str, there: Session, here: Session) -> None:
+    """Wait, without a lock, until the side that follows has what is committed now."""
+    mark, end = await there.ask(f"{MARK}select pg_current_wal_lsn();")
+    behind = {database: 0}
+
+    async def has_mark() -> bool:
+        behind[database] = int((await there.ask(UNCONFIRMED.format(f"{literal(end)}::pg_lsn")))[0])
+        return bool(await here.ask(f"select 1 from {sql.NAME}.mark where n >= {int(mark)};"))
+
+    hint = f"the clients are served; see 'tuchanka logs {here.machine}' for the cause"
+    what = f"the replication of {database} to the inactive side"
+    await wait_until(has_mark, deadline_s=ANSWER_S, what=what, remaining=behind.copy, hint=hint)
 
 
 async def compare_rows(database: str, sides: Mapping[str, Session]) -> tuple[int, tuple[Difference, ...]]:
@@ -305,7 +323,7 @@ async def _take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Al
     bounds = f"set statement_timeout = {int((budget_s + 1) * 1000)};"
     bounded = (old.roles, *old.databases.values(), *new.databases.values())
     await together(*(one.ask(bounds) for one in bounded))
-    await old.admin.ask(let_jobs_rest(old.databases) + sql.close(old.databases))
+    await old.admin.ask(let_jobs_rest(old.databases) + sql.close(old.databases, seals=True))
     # A client that was connecting is there a moment later.
     while await old.admin.ask(sql.end_clients(old.databases, old.pids) + sql.A_MOMENT):
         pass

@@ -236,15 +236,22 @@ def forget_copies() -> str:
     return f"select format('drop publication %I', pubname) from pg_publication where pubname ~ '^{NAME}_' \\gexec\n"
 
 
-def limit(limits: Iterable[tuple[str, int]]) -> str:
-    """Return the statements that set the databases' limits of connections, all at once."""
-    each = "".join(f"alter database {identifier(name)} connection limit {number};\n" for name, number in limits)
+def limit(limits: Iterable[tuple[str, int]], *, seals: bool = False) -> str:
+    """Return the statements that set the databases' limits of connections, all at once.
+
+    No limit binds a superuser, but a database that it ``seals`` takes no new session at all.
+    """
+    each = "".join(
+        f"alter database {identifier(name)} connection limit {number}"
+        f" allow_connections {not seals or name == 'postgres'};\n"
+        for name, number in limits
+    )
     return f"begin;\n{each}commit;\n"
 
 
-def close(databases: Iterable[str]) -> str:
-    """Return the statements that let only superusers connect."""
-    return limit((name, 0) for name in databases)
+def close(databases: Iterable[str], *, seals: bool = False) -> str:
+    """Return the statements that let only superusers connect; see ``limit``."""
+    return limit(((name, 0) for name in databases), seals=seals)
 
 
 def end_clients(databases: Iterable[str], own: Collection[int]) -> str:

@@ -28,13 +28,19 @@ def describe_other_server(directory: str) -> str:
     return f"has another PostgreSQL server on its port, with the data directory {directory}"
 
 
+def advise_on_other_server(instance: str, directory: str) -> str:
+    """Return the remedy. To a topology file of before an upgrade, the instance's own server is another server."""
+    if instance in directory.split("/"):
+        return f"if {instance} was upgraded, set its present version in your topology file; otherwise {STOP_IT}"
+    return STOP_IT
+
+
 async def refuse_other_server(machine: "Runner", paths: InstancePaths, port: int) -> None:
     """Raise ``DeploymentError`` if the server on the instance's port has another data directory."""
     found = await machine.run(["sh", "-c", other_server_command(paths, port), "identity"], check=False)
     if directory := found.stdout.strip():
-        raise DeploymentError(
-            f"{paths.instance} {describe_other_server(directory)}", where=machine.name, hint=STOP_IT
-        )
+        hint = advise_on_other_server(paths.instance, directory)
+        raise DeploymentError(f"{paths.instance} {describe_other_server(directory)}", where=machine.name, hint=hint)
 
 
 async def forget_identifier(machine: "Runner", instance: str) -> None:

@@ -14,7 +14,11 @@ from tuchanka.cluster import open_changes
 from tuchanka.node.postgres import work_state
 from tuchanka.node.postgres.controldata import lsn, parse_history
 from tuchanka.node.postgres.discarded_wal import HISTORY
-from tuchanka.node.postgres.identity import STOP_IT, describe_other_server, other_server_command
+from tuchanka.node.postgres.identity import (
+    advise_on_other_server,
+    describe_other_server,
+    other_server_command,
+)
 from tuchanka.node.postgres.pg_ctl import runs
 from tuchanka.node.postgres.psql import as_owner, command, skip_to_json
 from tuchanka.node.postgres.work_state import WorkState
@@ -113,7 +117,8 @@ def read_answers(shown: Mapping[str, str]) -> dict[str, Answer]:
         if kind != "sql":
             continue
         if directory := shown.get(f"other {name}"):
-            answers[name] = {"refused": f"{describe_other_server(directory)}: {STOP_IT}", "other_server": directory}
+            refused = f"{describe_other_server(directory)}: {advise_on_other_server(name, directory)}"
+            answers[name] = {"refused": refused, "other_server": directory}
             continue
         if socket := shown.get(f"socket {name}"):
             why = (
