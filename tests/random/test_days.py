@@ -12,7 +12,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="real servers need roo
 
 FOUND = (72, 217)
 """With 0.3.0, a foreign timeline keeps the pair down, and a failed read of the WAL discards the sole copy."""
-ONCE_WRONG = (85, 130, 147, 236, 289)
+ONCE_WRONG = (85, 130, 147, 236, 289, 1005)
 IN_LAB = (2, *FOUND)
 SEEDS = [*FOUND, *(pytest.param(seed, marks=pytest.mark.long) for seed in (*range(1, 16), *ONCE_WRONG))]
 Search = Callable[[int], Result]

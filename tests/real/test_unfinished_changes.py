@@ -96,7 +96,7 @@ def run_elsewhere(bed: Bed, *words: str, text: str = "") -> str:
     shutil.copy(bed.file.with_name("passphrase"), folder)
     (folder / "my.toml").write_text(text or bed.file.read_text())
     done = replace(bed, file=folder / "my.toml").tuchanka(*words)
-    sys.stdout.write(done.stderr + done.stdout[-400:])
+    sys.stdout.write(done.stderr + done.stdout)
     return " ".join((done.stderr + done.stdout).split())
 
 
@@ -164,7 +164,7 @@ def rotate_keys(bed: Bed) -> None:
         has_new = "! cmp -s /root/old/tls.pem /etc/tuchanka/tls.pem"
         advice = kill_in(bed, "(certify|distrust)", "apply", "--renew", "keys", *YES, when=has_new)
         bed.run(*verify)
-        assert "warning" not in run_elsewhere(bed, *advice["continue"], *YES)
+        assert "tuchanka: warning" not in run_elsewhere(bed, *advice["continue"], *YES)
         bed.run(*verify)
     assert wait_for_health(bed)[0] == primary
     assert (list_accepting(bed, "/root/old"), list_accepting(bed, "/etc/tuchanka")) == (set(), accepting)

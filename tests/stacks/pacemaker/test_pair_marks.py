@@ -149,3 +149,9 @@ def test_a_refusal_has_at_most_300_characters(copies: tuple[Found, Found]):
 def test_a_sole_copy_with_an_unreadable_control_file_is_lost():
     cold = make_cold_plan(CLUSTER, {("krogan2", A): Found(marks=ALONE), ("krogan2", B): at("0/5", STANDBY)})
     assert re.fullmatch(f"krogan2: {A} no longer has its data; .* position 0/5", cold.losses["krogan2"])
+
+
+@pytest.mark.parametrize(("timeline", "loss"), [(1, "after WAL position 0/9"), (2, f"since {B} was promoted")])
+def test_the_loss_begins_where_the_histories_have_parted(timeline: int, loss: str):
+    found = {("krogan2", A): Found(away=True), ("krogan2", B): at("0/9", PRIMARY, timeline=timeline)}
+    assert loss in make_cold_plan(CLUSTER, found).rankings["krogan2"].loss

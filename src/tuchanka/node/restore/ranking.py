@@ -48,6 +48,12 @@ class Found:
         """Orders copies by their WAL: a standby's last record ends where its primary's next record begins."""
         return (*self.reached, lsn(self.log.last or "0/0"))
 
+    @property
+    def has_own_timeline(self) -> bool:
+        """Whether the copy was a primary on a timeline that the pair's keeper has not seen."""
+        was_primary = self.data is not None and (self.data.crashed or self.data.state == "shut down")
+        return self.stray or (was_primary and self.marks.watched_timeline not in {None, self.reached[0]})
+
     def may_be_ahead_of(self, other: "Found") -> bool:
         """Say whether WAL that can't be read may go beyond the other copy's.
 
@@ -199,6 +205,8 @@ def _describe_loss(copies: Mapping[str, Found], best: str, disputes: Mapping[str
     if not lost:
         return ""
     fate = "cannot be reached" if copies[lost].away else "no longer has its data"
+    if first.has_own_timeline:  # the two histories have parted before its last position
+        return f"{lost} {fate}; promoting {best} may lose every commit since {best} was promoted outside the cluster"
     position = position_text(first.reached[1]) + (first.written and f" (written at {first.written})")
     return f"{lost} {fate}; promoting {best} loses every commit after WAL position {position}"
 
