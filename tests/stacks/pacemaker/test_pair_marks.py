@@ -147,7 +147,7 @@ def test_a_refusal_has_at_most_300_characters(copies: tuple[Found, Found]):
 
 
 def test_a_sole_copy_with_an_unreadable_control_file_is_lost():
-    cold = make_cold_plan(CLUSTER, {("krogan2", A): Found(marks=ALONE), ("krogan2", B): at("0/5", STANDBY)})
+    cold = make_cold_plan(CLUSTER, {("krogan2", A): Found(marks=ALONE), ("krogan2", B): at("0/5", PRIMARY)})
     assert re.fullmatch(f"krogan2: {A} no longer has its data; .* position 0/5", cold.losses["krogan2"])
 
 

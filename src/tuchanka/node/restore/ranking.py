@@ -52,7 +52,8 @@ class Found:
     def has_own_timeline(self) -> bool:
         """Whether the copy was a primary on a timeline that the pair's keeper has not seen."""
         was_primary = self.data is not None and (self.data.crashed or self.data.state == "shut down")
-        return self.stray or (was_primary and self.marks.watched_timeline not in {None, self.reached[0]})
+        watched = self.marks.watched_timeline
+        return self.stray or (was_primary and watched is not None and watched < self.reached[0])
 
     def may_be_ahead_of(self, other: "Found") -> bool:
         """Say whether WAL that can't be read may go beyond the other copy's.
