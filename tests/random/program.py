@@ -5,13 +5,14 @@ from pathlib import Path
 from typing import Any
 
 from tests.real.servers import NODE, Container, Servers
+from tuchanka.base.errors import MachineError
 from tuchanka.base.quorum import QuorumState
 from tuchanka.cluster.contract import stack
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment import folder
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.state import ClusterState, Copy, InstanceState
+from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState
 from tuchanka.machines.providers import registry
 from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.postgres import pg_ctl
@@ -25,6 +26,11 @@ class Place(Servers):
     def __getattr__(self, name: str) -> Any:
         return getattr(PACEMAKER, name)
 
+    def machine(self, name: str) -> Container:
+        if name != NODE:
+            raise MachineError("only the topology has this machine", where=name)
+        return self.node
+
     async def tidy(self) -> None:
         """Nothing runs on beside the node."""
 
@@ -34,7 +40,10 @@ class Place(Servers):
     async def observe(self, lab: Deployment, cluster: Cluster, *, thorough: bool = False) -> ClusterState:
         del thorough
         found = [InstanceState(one.name, (await self.copy(one),)) for one in cluster.instances]
-        return ClusterState(cluster.name, (), QuorumState(True, 1, 1, None, 1), tuple(found), (), NODE, None, False)
+        node = NodeState(NODE, cluster.nodes[0].site, "on", True, True, False, False, False, "armed")
+        return ClusterState(
+            cluster.name, (node,), QuorumState(True, 1, 1, None, 1), tuple(found), (), NODE, None, False
+        )
 
     async def copy(self, instance: Instance) -> Copy:
         role = (await self.read_roles(None, None, instance))[NODE]  # type: ignore[arg-type]

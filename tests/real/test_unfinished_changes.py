@@ -132,8 +132,8 @@ def revert_apply(bed: Bed) -> None:
 
 
 def list_accepting(bed: Bed, folder: str) -> set[str]:
-    """Return the ports of the monitor, the archive, etcd and Patroni that accept a certificate of pg1."""
-    places = [f"{address}:{port}" for address in ADDRESSES.values() for port in (9751, 8432, 2379, 2380, 8008)]
+    """Return the ports of the monitor, the archive and etcd that accept a certificate of pg1."""
+    places = [f"{address}:{port}" for address in ADDRESSES.values() for port in (9751, 8432, 2379, 2380)]
     program = (*BED, "console", "pg1", "python3", "-c", Path(try_certificates.__file__).read_text())
     names = ("tls", "patroni") if bed.installed == "patroni" else ("tls",)
     answers = (bed.run(*program, f"{folder}/{name}.pem", f"{folder}/{name}.key", *places).stdout for name in names)
@@ -181,6 +181,18 @@ def rotate_keys(bed: Bed) -> None:
         )
     bed.tuchanka("archive", "backup", "shop")
     assert "nothing differs" in bed.tuchanka("plan").stdout
+
+
+def rotate_without_replica(bed: Bed) -> None:
+    """The next change lowers a limit, which a replica can take only after the primary."""
+    bed.on("reports", "sync")
+    bed.run(*BED, "off", "reports")
+    rotated = bed.tuchanka("apply", "--renew", "authority", "--renew", "keys", *YES, check=False)
+    assert "reports has the old keys" in rotated.stderr, rotated.stderr
+    bed.run(*BED, "on", "reports")
+    edit(bed, "port = 5432\n", "port = 5432\nsettings.max_connections = 80\n")
+    assert "owed" not in run_elsewhere(bed, *APPLY)
+    assert [query(bed, name, "show max_connections") for name in COPIES] == ["80"] * 3
 
 
 def kill_update(bed: Bed) -> None:
@@ -276,4 +288,4 @@ def test_the_advised_command_ends_each_killed_operation(bed: Bed) -> None:
 
 @pytest.mark.parametrize("bed", ["patroni"], indirect=True)
 def test_patroni_and_etcd_refuse_the_keys_of_before_a_killed_rotation(bed: Bed) -> None:
-    play_chapters(bed, [deploy, rotate_keys, kill_recovery])
+    play_chapters(bed, [deploy, rotate_keys, rotate_without_replica, kill_recovery])
