@@ -12,8 +12,9 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import problems
 from tuchanka.manage.procedure.owed import OWED, note_owed
 from tuchanka.manage.replicas.keepers import find_silence, read_mark, read_reports
+from tuchanka.node.postgres.controldata import least_settings
 from tuchanka.node.replica import files
-from tuchanka.node.replica.server import observe_server
+from tuchanka.node.replica.server import ReplicaSeen, is_outdated, observe_server, read_control_file
 from tuchanka.services.replicas import describe_copy
 from tuchanka.topology.types import Cluster
 
@@ -50,23 +51,33 @@ async def _verify_replica(deployment: Deployment, cluster: Cluster, name: str) -
     if silence := await find_silence(machine):
         return [f"the replica {name} does not answer ({silence}): run 'tuchanka apply' when it is back"]
     text = await read_mark(machine, files.SETTINGS)
-    copies = (
-        {(kept.name, kept.postgresql) for kept in files.parse_replica_settings(text).instances} if text else set()
-    )
-    if not copies >= {(instance.name, instance.postgresql) for instance in cluster.instances}:
+    settings = files.parse_replica_settings(text) if text else None
+    wanted = {(instance.name, instance.postgresql) for instance in cluster.instances}
+    if settings is None or wanted - {(kept.name, kept.postgresql) for kept in settings.instances}:
         return [f"the replica {name} lacks a copy of the present version: run 'tuchanka apply'"]
 
     async def has_settled() -> bool:
-        reports, wrong = await read_reports(deployment, name), []
+        reports, wrong, lasting = await read_reports(deployment, name), list[str](), list[str]()
         for report in reports:
-            seen = await observe_server(machine, describe_copy(topology, cluster.instance(report.instance), name))
-            is_following = report.state == "following"
-            if not (is_following and (seen.streams or topology.find_replica(name)[1].delay_s)):
+            kept = describe_copy(topology, cluster.instance(report.instance), name)
+            seen, is_following = await observe_server(machine, kept), report.state == "following"
+            if not (is_following and (seen.streams or settings.delay_s)):
                 why = "it does not stream" if is_following else report.reason
-                wrong.append(f"{report.instance} on {name} does not follow ({why}): run 'tuchanka restore {name}'")
-        lines[:] = wrong
-        return not lines or any(report.state in {"waiting", "rescued"} for report in reports)
+                wrong.append(f"{kept.name} on {name} does not follow ({why}): run 'tuchanka restore {name}'")
+            elif is_outdated(seen, control := await read_control_file(machine, kept)):
+                wrong.append(f"{kept.name} on {name} has not restarted with its settings: run 'tuchanka replicas'")
+            elif higher := _list_higher_limits(seen, control, settings):
+                restart = f"run 'systemctl restart {files.SERVER.format(kept.name)}' there"
+                lasting.append(f"{kept.name} on {name} keeps its higher {', '.join(higher)}: {restart}")
+        lines[:] = [*wrong, *lasting]
+        return not wrong or any(report.state in {"waiting", "rescued"} for report in reports)
 
     with suppress(DeadlineExceeded):  # the lines say why
         await wait_until(has_settled, deadline_s=FOLLOW_S, interval_s=2, what=f"the replica {name}")
     return lines
+
+
+def _list_higher_limits(seen: ReplicaSeen, control: str, settings: files.ReplicaSettings) -> list[str]:
+    """Return the limits that the primary has lowered; the keeper ends no query for these."""
+    least = least_settings(control).items()
+    return [key for key, value in least if seen.limits.get(key, 0) > max(value, settings.limits.get(key, 0))]
