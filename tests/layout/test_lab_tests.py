@@ -22,6 +22,7 @@ FILES = sorted(
 NAMES = r"shop|prod|qw|depot|vault|alice|b"
 PHRASE = re.compile(r"(?<![^\s(])[a-z']+(?: [a-z']+)+(?![^\s,;:)])")
 ASSEMBLED = {
+    "reports has the old keys",
     "'tuchanka apply' of root",
     "acts on a cluster",
     "all were started",
