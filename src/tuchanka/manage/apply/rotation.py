@@ -46,8 +46,7 @@ END_STRANGERS = """select pg_terminate_backend(pid) from pg_stat_activity
 
 def check_rotation(deployment: Deployment, kinds: Collection[Renewable]) -> None:
     """Refuse to replace the certificates before the clients could get the new CA."""
-    is_begun = SUBJECT in read_open_changes(deployment.path)
-    if Renewable.KEYS not in kinds or Renewable.AUTHORITY in kinds or is_begun:
+    if Renewable.KEYS not in kinds or Renewable.AUTHORITY in kinds or SUBJECT in read_open_changes(deployment.path):
         return
     if not authorities.has_two_authorities(deployment.folder, deployment.topology):
         what = "clients that verify the CA would refuse the new certificates"

@@ -24,6 +24,11 @@ REPLICATING = ("a block on DDL", "replication slots")
 """What a move holds on the side that serves."""
 
 
+def name_upgrade(instance: str) -> str:
+    """Return the subject of an instance's upgrade, by any method."""
+    return f"upgrade of {instance}"
+
+
 @dataclass(slots=True)
 class Moving:
     """One command's work on a move. A cutover changes the ``deployment``; ``handed`` is that cutover's result."""
@@ -36,7 +41,7 @@ class Moving:
     @property
     def subject(self) -> str:
         """The name of the change."""
-        return f"{'upgrade' if self.move.upgrades else 'move'} of {self.move.name}"
+        return name_upgrade(self.move.name) if self.move.upgrades else f"move of {self.move.name}"
 
     @property
     def clusters(self) -> tuple[str, ...]:

@@ -21,9 +21,9 @@ from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import in_other_version, side_of
 from tuchanka.manage.operations.archive import back_up
-from tuchanka.manage.operations.move import Moving
+from tuchanka.manage.operations.move import Moving, name_upgrade
 from tuchanka.manage.operations.outage import Gap, Watched, watch_outage
-from tuchanka.manage.procedure.record import NodeCopies, read_open_changes, record_change
+from tuchanka.manage.procedure.record import end_change, read_open_changes
 from tuchanka.manage.procedure.tasks import MAINTENANCE, Procedure, Task, carry_out
 from tuchanka.manage.upgrade import link, logical
 from tuchanka.manage.upgrade.by_hand import ByHand, set_by_hand
@@ -98,15 +98,14 @@ async def _check_new(deployment: Deployment, request: UpgradeRequest) -> None:
 
 async def _remove_trial_servers(deployment: Deployment, request: UpgradeRequest) -> None:
     """Remove the empty data directories that a lost command has left before its upgrade began."""
-    instance, subject = request.instance, f"upgrade of {request.instance.name}"
+    instance, subject = request.instance, name_upgrade(request.instance.name)
     change = read_open_changes(deployment.path).get(subject)
     is_left = change and _name_trial_servers(request) in change.holds
     if not is_left or request.to <= instance.postgresql or link.is_begun(deployment, instance):
         return
     if await pg_ctl.port((await side_of(deployment, instance.name)).machine, instance.paths) == instance.port:
         await remove_servers(deployment, in_other_version(instance, request.to))
-        record_change(deployment.path, subject, None)
-        await NodeCopies(deployment).send_last()
+        await end_change(deployment, subject)
 
 
 def _name_trial_servers(request: UpgradeRequest) -> str:
@@ -246,5 +245,5 @@ def describe_link(
         tasks.insert(
             0, Task("backup", partial(back_up, deployment, instance, upgrade.node, "diff", progress), (directory,))
         )
-    subject, command = f"upgrade of {instance.name}", _format_command(plan.request)
+    subject, command = name_upgrade(instance.name), _format_command(plan.request)
     return Procedure(subject, (cluster.name,), command, tasks, lambda: upgraded, release)

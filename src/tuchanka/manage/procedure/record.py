@@ -61,6 +61,12 @@ def abandon_changes(folder: Path) -> list[OpenChange]:
     return [change for change in changes if change.state == "unfinished"]
 
 
+async def end_change(deployment: Deployment, subject: str) -> None:
+    """End a change that was taken back outside its procedure, and tell the nodes."""
+    record_change(deployment.path, subject, None)
+    await NodeCopies(deployment).send_last()
+
+
 async def end_stopping_changes(deployment: Deployment, clusters: Iterable[str]) -> None:
     """End the changes that have stopped these clusters, and tell the nodes that have missed a record."""
     names = {*clusters}

@@ -15,7 +15,7 @@ from tuchanka.machines.base import Power
 from tuchanka.manage.operations import restart as restarts
 from tuchanka.manage.operations import restore, standby, switchover, up
 from tuchanka.manage.operations import update as updates
-from tuchanka.manage.procedure.record import NodeCopies, record_change
+from tuchanka.manage.procedure.record import end_change
 from tuchanka.topology.traits import StackName
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.faults.conditions import needs_standby, survives
@@ -54,8 +54,7 @@ async def take_back(target: Target) -> None:
         if has_mark(deployment, "update", cluster.name):
             node = updates.read_unfinished_node(deployment, cluster)
             if node is None or await standby.end_planned_work(deployment, cluster, "standby", node):
-                record_change(deployment.path, updates.name_change(cluster), None)
-                await NodeCopies(deployment).send_last()
+                await end_change(deployment, updates.name_change(cluster))
                 unmark(deployment, "update", cluster.name)
         possible: list[tuple[Unfinished, str]] = [("standby", node) for node in nodes(target, cluster)]
         possible += [("maintenance", cluster.name), ("restart", cluster.name)]
