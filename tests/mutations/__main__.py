@@ -29,7 +29,7 @@ class Scratch:
     """A copy of the repository in which files are mutated."""
 
     def __init__(self, root: Path) -> None:
-        ignored = shutil.ignore_patterns(".*", "__pycache__", "site")
+        ignored = shutil.ignore_patterns("out", ".*", "__pycache__", "site")
         shutil.copytree(ROOT, root, ignore=ignored, dirs_exist_ok=True)
         self.root, self.package = root, root / "src/tuchanka"
         self.texts = {
