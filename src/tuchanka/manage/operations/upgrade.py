@@ -100,7 +100,7 @@ async def _remove_trial_servers(deployment: Deployment, request: UpgradeRequest)
     """Remove the empty data directories that a lost command has left before its upgrade began."""
     instance, subject = request.instance, name_upgrade(request.instance.name)
     change = read_open_changes(deployment.path).get(subject)
-    is_left = change and _name_trial_servers(request) in change.holds
+    is_left = change and _name_trial_servers(request) in change.holds and MAINTENANCE not in change.holds
     if not is_left or request.to <= instance.postgresql or link.is_begun(deployment, instance):
         return
     if await pg_ctl.port((await side_of(deployment, instance.name)).machine, instance.paths) == instance.port:
