@@ -20,6 +20,7 @@ from tests.manage.apply.single_topology import complete_topology
 from tests.patience import HANGS_S, until
 from tests.real.bed.driver import BED, Bed, roles
 from tests.real.lab import wait_for
+from tests.real.messages import ON_CALL
 from tests.real.test_deploy import APPLY
 from tuchanka.topology.load import load
 
@@ -146,7 +147,7 @@ def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
             ask(made, "pg1", "select pg_create_logical_replication_slot('reader', 'pgoutput')")
             made.on("pg1", "sync --file-system / /var/lib/postgresql")
         printed = made.tuchanka("adopt", "--ssh-config", str(made.config), "pg1").stdout
-        made.file.write_text(complete_topology(printed, request.param))
+        made.file.write_text(ON_CALL + complete_topology(printed, request.param))
         yield made
     finally:
         if not keep:
@@ -191,6 +192,7 @@ def test_a_single_server_becomes_a_pair_and_is_handed_back(bed: Bed) -> None:
         bed.tuchanka("hand-back", "--yes", "prod")
     assert (find_lost(bed, "pg1", written), bed.on("pg1", OWN_FILES)) == (set(), files)
     bed.run(*BED, "cycle", "pg1")
+    wait_for(lambda: not bed.run(*BED, "console", "pg1", "true", check=False).returncode, "the boot", every=1)
     is_ready = f"systemctl is-active --quiet {unit_of(bed)} && pg_isready --quiet --port=5432"
     until(holds(bed, "pg1", is_ready), "Debian's unit")
     assert ask(bed, "pg1", SETTINGS) == settings
