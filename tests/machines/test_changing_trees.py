@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tuchanka.base.files import find_paths
-from tuchanka.cluster.archive.refill import ROOM
+from tuchanka.cluster.archive.placement import ROOM
 from tuchanka.machines.providers import cgroups
 from tuchanka.postgres.page_cache import find_relation_files
 
@@ -55,4 +55,4 @@ def test_the_relations_of_the_other_databases_are_found(root: Path) -> None:
 def test_the_size_of_data_is_one_line_although_du_misses_a_file(tmp_path: Path, name: str) -> None:
     script = f'du() {{ command du "$@" {tmp_path}/vanished; }}\n{ROOM}'
     shown = subprocess.run(["sh", "-c", script, "room", tmp_path / name], capture_output=True, check=False).stdout
-    assert [line.split()[0].isdigit() for line in shown.splitlines()] == [True, True]
+    assert [word.isdigit() for word in shown.split()] == [True, True]

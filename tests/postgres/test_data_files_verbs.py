@@ -94,7 +94,9 @@ CASES = {
 """The verb, the topology's WAL directory if there is one, and the case → the disk before and afterwards."""
 
 
-def run_verb(root: Path, before: Disk, verb: str, wal: str = "", *, functions: str = "") -> tuple[Disk, list[str]]:
+def run_verb(
+    root: Path, before: Disk, verb: str, wal: str = "", *, functions: str = "", more: tuple = ()
+) -> tuple[Disk, list[str]]:
     for name, text in before.items():
         (path := root / name).parent.mkdir(parents=True, exist_ok=True)
         if text == EMPTY:
@@ -103,7 +105,7 @@ def run_verb(root: Path, before: Disk, verb: str, wal: str = "", *, functions: s
             path.symlink_to(root / text[1:])
         else:
             path.write_text(text)
-    arguments = verb, root / "d", 17, wal and root / wal
+    arguments = verb, root / "d", 17, wal and root / wal, *more
     status, output = run_script(root, f"{FUNCTIONS}\n{functions}", data_files.SCRIPT, *arguments)
     assert status == 0, output
     after = {}
@@ -119,6 +121,32 @@ def run_verb(root: Path, before: Disk, verb: str, wal: str = "", *, functions: s
 def test_a_verb_keeps_each_data_directory_whole(tmp_path: Path, case: str):
     before, after = CASES[case]
     assert run_verb(tmp_path, before, *case.partition(":")[0].split())[0] == after
+
+
+LIVE = DATA | {"d/global/pg_control": "a"}
+RECOVERED = {"d.new/pg_tblspc/1": ">own/t", "own/t/PG_17_1": "b", "d.new/file": "b", "d.new/pg_wal/segment": "b"}
+KILLED_AT = 'left={}; mv() {{ left=$((left - 1)); [ $left != 0 ] || exit 0; command mv "$@"; }}'
+
+
+def spread(root: Path, before: Disk, functions: str = "") -> Disk:
+    return run_verb(root, before, "spread", "w", functions=functions, more=(root / "d.new", 1, root / "t"))[0]
+
+
+@pytest.mark.parametrize("rename", range(5))
+def test_a_recovered_copy_is_spread_beside_the_live_data_and_swapped(tmp_path: Path, rename: int):
+    assert spread(tmp_path, LIVE | RECOVERED, KILLED_AT.format(rename)).items() >= LIVE.items()
+    spread(tmp_path, {})
+    after = run_verb(tmp_path, {}, "swap", "w", more=(tmp_path / "d.new",))[0]
+    assert after == NEW | OLD | {"d.old/global/pg_control": "a", "own": EMPTY}
+
+
+@pytest.mark.parametrize("rename", range(1, 11))
+def test_the_old_data_comes_back_after_a_power_cut_during_the_swap(tmp_path: Path, rename: int):
+    spread(tmp_path, LIVE | RECOVERED)
+    run_verb(tmp_path, {}, "swap", "w", functions=KILLED_AT.format(rename), more=(tmp_path / "d.new",))
+    run_verb(tmp_path, {}, "put-back", "w")
+    after = run_verb(tmp_path, {}, "drop-spread", "w", more=(tmp_path / "d.new",))[0]
+    assert {path: text for path, text in after.items() if not path.startswith(("d.new", "own"))} == LIVE
 
 
 def test_data_says_that_it_is_deleted_before_any_file_goes(tmp_path: Path):

@@ -1,6 +1,7 @@
 """What a command of the program finds where there is no cluster: a lab whose only node is a container."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,6 @@ from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState
 from tuchanka.machines.providers import registry
-from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.psql import psql
 from tuchanka.topology.types import Cluster, Instance
@@ -49,21 +49,32 @@ class Place(Servers):
         role = (await self.read_roles(None, None, instance))[NODE]  # type: ignore[arg-type]
         return Copy(NODE, role, role == "standby", None, None, None, None, None)
 
-    async def start_from_archive(
-        self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress, away: Sequence[str]
-    ) -> list[Recovered]:
-        """Do what a cluster does: stop, fill, start as a standby, promote."""
+    def plan_swap(self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], away: Sequence[str]) -> "Swap":
         assert not away
-        recovered = []
-        for one in refills:
-            instance = cluster.instance(one.instance)
-            if await pg_ctl.port(self.node, instance.paths):
-                await pg_ctl.stop(self.node, instance.paths)
-            with progress.step("refill", one.node) as note:
-                recovered.append(await one.fill(note))
-            await pg_ctl.start(self.node, instance.paths)
-            await psql(self.node, instance.port, "select pg_promote();")
-        return recovered
+        (copy,) = refills
+        return Swap(self.node, cluster.instance(copy.instance))
+
+
+@dataclass
+class Swap:
+    """Does what a cluster does: stop, start as a standby, promote."""
+
+    node: Container
+    instance: Instance
+
+    async def check(self) -> None:
+        """Nothing suspends a plain server."""
+
+    async def stop(self, _: Progress) -> None:
+        if await pg_ctl.port(self.node, self.instance.paths):
+            await pg_ctl.stop(self.node, self.instance.paths)
+
+    async def promote(self, _: Progress) -> None:
+        await pg_ctl.start(self.node, self.instance.paths)
+        await psql(self.node, self.instance.port, "select pg_promote();")
+
+    async def rebuild(self, _: Progress) -> None:
+        """There is no standby."""
 
 
 PACEMAKER = stack.stack_of.__globals__["_stack"]("pacemaker")

@@ -1,11 +1,11 @@
-"""Fifty recoveries of random histories: each gives exactly the commits up to its target, or leaves the old data."""
+"""Recoveries of random histories: each gives exactly the commits up to its target, or leaves the old data."""
 
 import os
 from collections.abc import Iterator
 
 import pytest
 
-from tests.random import recoveries
+from tests.random import damaged_archives, recoveries
 from tests.random.ground import Ground, ground
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="real servers need root")]
@@ -48,3 +48,59 @@ def test_lost_data_is_recovered_with_a_tablespace_that_the_backup_lacks(
         done = history.command("restore", recoveries.INSTANCE, "--at", history.moments[-1].time, "--yes")
         assert done.returncode == 0, done.stderr
         assert history.sql("select count(*) from t") == "1"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [2, 3, 4, 7])
+def test_a_recovery_succeeds_whenever_a_damaged_archive_allows_it(servers: Ground, seed: int) -> None:
+    assert damaged_archives.play(servers, seed).startswith(("exact", "failed"))
+
+
+@pytest.mark.long
+def test_a_temporary_server_needs_nothing_of_the_live_data(servers: Ground) -> None:
+    """The archive is another deployment's, and its files have come back from a tape with new times."""
+    lost, data = f"{recoveries.REPOSITORY}/deployments/lost", recoveries.DATA
+    with servers.episode() as (node, lab):
+        history = recoveries.begin(node, lab, SEED)
+        history.mark(history.insert())
+        history.insert()
+        history.back_up()
+        history.shell(f"{recoveries.PROGRAMS}/pg_ctl stop -D {data} -s; rm -r {data}; cp -r ~postgres/17/n17 {data}")
+        history.shell(
+            f"mkdir -p {lost}; cd {recoveries.REPOSITORY}; cp -r archive backup {lost}; rm -r archive backup"
+        )
+        moment, options = history.moments[-1], ("--aside", f"one:{recoveries.COPY_PORT}", "--archive-path", lost)
+        for target, contents in ((["--at", moment.time], moment.contents), (["--latest"], history.contents)):
+            done = history.command("restore", recoveries.INSTANCE, *target, *options)
+            assert done.returncode == 0, done.stderr
+            history._compare(frozenset(contents), port=recoveries.COPY_PORT)
+            history.command("discard", recoveries.INSTANCE, "one")
+
+
+@pytest.mark.long
+def test_a_temporary_server_that_was_written_to_is_not_taken_over(servers: Ground) -> None:
+    with servers.episode() as (node, lab):
+        history = recoveries.begin(node, lab, SEED)
+        history.mark(history.insert())
+        restore = ("restore", recoveries.INSTANCE, "--at", history.moments[-1].time)
+        history.command(*restore, "--aside", f"one:{recoveries.COPY_PORT}")
+        assert "temporary server" in history.command(*restore, "--dry-run").stdout
+        history.sql("delete from ledger", "select pg_switch_wal()", port=recoveries.COPY_PORT)
+        assert history.command(*restore, "--yes").returncode == 0
+        history._compare(history.moments[-1].contents)
+        history._compare(frozenset(), port=recoveries.COPY_PORT)
+
+
+@pytest.mark.long
+def test_a_verification_repairs_what_exists_twice(servers: Ground) -> None:
+    with servers.episode() as (node, lab):
+        history = recoveries.begin(node, lab, SEED)
+        history.fail_over()
+        garble = "printf 1234 | dd conv=notrunc bs=1 seek=20 of="
+        history.shell(
+            f"cd {recoveries.REPOSITORY}; rm backup/m17/*F/backup.manifest; : > backup/m17/backup.info.copy"
+        )
+        history.shell(f"cd {recoveries.REPOSITORY}/archive/m17; {garble}archive.info; {garble}17-1/00000002.history")
+        first, second = (history.command("verify", recoveries.INSTANCE) for _ in range(2))
+        assert [done.stderr.count(": repaired ") for done in (first, second)] == [4, 0], first.stderr + first.stdout
+        assert second.returncode == 0, second.stdout

@@ -110,11 +110,13 @@ class Archived:
             await push_all(self.node, servers.NODE, "v17", PORT)
             point = await resolve_target(self.node, self.instance.paths, target)
             await pg_ctl.stop(self.node, self.instance.paths)
-            await restore.refill(self.node, self.instance.paths, PORT, point, _silent)
+            recovered = await restore.refill(self.node, self.instance.paths, PORT, point, _silent)
+            await restore.publish_recovery(self.node, self.instance.paths, recovered, _silent)
             await servers.start(self.lab, self.instance, settings=ARCHIVED)
 
         asyncio.run(done())
         self.sql("select pg_promote()")
+        self.sql("select pg_current_xact_id()")
 
 
 _silent: Note = lambda _: None  # noqa: E731 - a function of one word

@@ -102,6 +102,27 @@ def test_the_standbys_and_a_later_proxy_find_a_primary_from_the_archive(lab: Rea
     assert lab.inside(*psql, "-c", "select count(*) from kept").stdout == "1000\n"
 
 
+@pytest.mark.parametrize(("other", "recovered"), [("pg3", "pg3"), ("pg3", "pg1"), ("pg2", "pg1")])
+def test_a_recovery_leaves_the_other_instance_alone(lab: RealLab, other: str, recovered: str) -> None:
+    def list_other_servers() -> list[str]:
+        return [
+            lab.execute(node, "head", "-n3", "/var/lib/postgresql/17/other/postmaster.pid") for node in ("pg2", "pg3")
+        ]
+
+    if ask(lab, "select pg_read_file('/etc/hostname')", "other", "postgres") != other:
+        lab.run("switchover", "other", "--to", other)
+    lab.run("archive", "backup", "shop", seconds=UP_S)
+    ask(lab, "update kept set id = id where id = 1")
+    servers, restore = list_other_servers(), ("archive", "restore", "shop", "--yes", "--at", ask(lab, "select now()"))
+    ask(lab, "delete from kept")
+    if recovered != "pg1":
+        lab.run(*restore, "--aside", f"{recovered}:5499", seconds=UP_S)
+    lab.run(*restore, seconds=UP_S)
+    assert (wait_for_followers(lab, {*NODES}), list_other_servers()) == (recovered, servers)
+    assert {lab.sql(node, "select count(*) from kept", database="app") for node in NODES} == {"1000"}
+    lab.run("status")
+
+
 def test_a_database_moves_and_comes_back(lab: RealLab) -> None:
     lab.run("move", "start", "shop.app", "--to", "other", seconds=UP_S)
     lab.run("move", "cut", "shop.app", seconds=UP_S)
@@ -112,8 +133,17 @@ def test_a_database_moves_and_comes_back(lab: RealLab) -> None:
 
 
 def test_an_upgraded_instance_survives_the_loss_of_its_primary(lab: RealLab) -> None:
+    before = ("archive", "restore", "shop", "--yes", "--at", ask(lab, "select now()"))
     assert json.loads(lab.run("--json", "upgrade", "shop", "--to", "17", seconds=UP_S).stdout)["lost"] == 0
     lab.run("move", "finish", "shop", "--yes", seconds=UP_S)
+    lab.refuse(*before, code="target-before-backup", status=2)
+    lab.run(*before, "--aside", "pg2:5499", seconds=UP_S)
+    question = "select count(*), left(version(), 13) from kept"
+    assert (
+        lab.execute("pg2", "runuser", "-u", "postgres", "--", "psql", "-Atp5499", "-c", question, "app")
+        == "1000|PostgreSQL 15"
+    )
+    lab.run("archive", "discard", "shop", "pg2")
     lost = wait_for_followers(lab, {*NODES})
     lab.run("power-off", lost)
     primary = wait_for_followers(lab, {*NODES} - {lost})

@@ -17,6 +17,7 @@ ARCHIVE = '\n[archive]\nhost = "witness"\n'
 REPOSITORY = "/var/lib/postgresql/archive"
 RESTORE = ("archive", "restore", INSTANCE, "--yes", "--at")
 FETCHING = ("sh", "-c", "pgrep -f 'tuchanka[.]fetch 0000.*[0-9A-F] '")
+STARTED = "select pg_postmaster_start_time()"
 ORDERS = "select string_agg(id::text, ' ' order by id) from orders"
 
 
@@ -66,23 +67,61 @@ def test_a_recovery_outlasts_an_outage_of_the_repository_during_its_replay(pair:
     assert_recovered(pair)
 
 
-def test_a_recovery_that_fails_leaves_the_old_data_to_go_on_with(pair: RealLab) -> None:
+def test_a_damaged_backup_is_passed_over_recorded_and_replaced(pair: RealLab) -> None:
+    label = json.loads(pair.run("--json", "archive", "backup", INSTANCE, "--full").stdout)["label"]
+    pair.execute("witness", "find", REPOSITORY, "-path", f"*/{label}/bundle/1", "-delete")
+    target, started = have_accident(pair), pair.sql(pair.primary, STARTED)
+    for options in ((), ("--in-place",)):
+        pair.refuse(*RESTORE, target, "--backup", label, *options, code="backup-damaged")
+    assert (pair.sql(pair.primary, STARTED), pair.is_healthy()) == (started, True)
+    pair.run(*RESTORE, target, "--in-place", seconds=UP_S)
+    assert_recovered(pair)
+
+    def list_later_full_backups() -> list[bool]:
+        (status,) = json.loads(pair.run("--json", "archive", "status", status=None).stdout)
+        return [own["damaged"] for own in status["backups"] if own["label"] >= label and own["kind"] == "full"]
+
+    wait_for(lambda: list_later_full_backups() == [True, False], "the replacement", every=3)
+
+
+def test_an_inspected_copy_takes_over_with_its_tablespaces(pair: RealLab) -> None:
+    for name in ("early", "late"):
+        for node in NODES:
+            pair.execute(node, "install", "-d", "-o", "postgres", "-m", "700", f"/srv/{name}")
+        pair.sql(pair.primary, f"create tablespace {name} location '/srv/{name}'")
+        pair.sql(pair.primary, f"create table {name} tablespace {name} as select 1 as id")
+        if name == "early":
+            pair.run("archive", "backup", INSTANCE)
+    target = have_accident(pair)
+    pair.sql(pair.primary, "delete from early; delete from late")
+    pair.run(*RESTORE, target, "--aside", f"{NODES[1]}:5499", seconds=UP_S)
+    assert pair.execute(NODES[1], "runuser", "-u", "postgres", "--", "psql", "-Atp5499", "-c", ORDERS) == "1 2 3"
+    file = pair.execute(NODES[1], "stat", "-c%i", f"/{DATA}.aside/PG_VERSION")
+    pair.run(*RESTORE, target, seconds=UP_S)
+    assert (pair.primary, pair.execute(NODES[1], "stat", "-c%i", f"/{DATA}/PG_VERSION")) == (NODES[1], file)
+    assert_recovered(pair)
+    assert [pair.sql(node, "select count(*) from early, late") for node in NODES] == ["1", "1"]
+    assert pair.execute(NODES[1], "sh", "-c", f"ls -d /{DATA}.* /srv/*/{INSTANCE}* 2> /dev/null; true") == ""
+    for statement in ("drop table early, late", "drop tablespace early", "drop tablespace late"):
+        pair.sql(pair.primary, statement)
+
+
+def test_a_recovery_that_fails_after_the_stop_leaves_the_old_data_to_go_on_with(pair: RealLab) -> None:
     target = have_accident(pair)
     histories = ("sh", "-c", f"ls /{DATA}/pg_wal | grep history")
     before = pair.execute(NODES[1], *histories, status=None)
     bundles = f"find {REPOSITORY} -path '*/backup/*' -name bundle"
     pair.execute("witness", "sh", "-c", f"{bundles} -exec chmod 000 {{}} +")
     try:
-        failed = pair.run(*RESTORE, target, status=3, seconds=UP_S)
+        failed = pair.run(*RESTORE, target, "--stop-clients", status=3, seconds=UP_S)
     finally:
         pair.execute("witness", "sh", "-c", f"{bundles} -prune -exec chmod 750 {{}} +")
     assert f"tuchanka restore {CLUSTER}" in failed.stderr
     assert pair.execute(NODES[1], *histories, status=None) == before, "the standby has taken over"
-    pair.execute(NODES[0], "systemctl", "start", f"patroni@17-{INSTANCE}", status=None)
-    assert pair.execute(NODES[0], "systemctl", "is-active", f"patroni@17-{INSTANCE}", status=None) == "inactive"
     pair.run("restore", CLUSTER, "--yes", seconds=UP_S)
     wait_for(pair.is_healthy, "health", every=2)
     assert [pair.sql(node, ORDERS) for node in NODES] == ["-1", "-1"]
+    pair.run("archive", "verify", status=None)  # it withdraws the entries of the backups that are whole
 
 
 def test_an_archive_that_can_not_be_written_is_enough_for_a_recovery(pair: RealLab) -> None:
@@ -106,7 +145,7 @@ def test_a_killed_recovery_is_finished_after_its_replay_has_ended_unattended(pai
     restore = pair.start(*RESTORE, target)
     restore.wait_for(lambda: pair.execute(NODES[0], *FETCHING, status=None), "the replay")
     restore.kill()
-    signal = ("sh", "-c", f"test -e /{DATA}/recovery.signal || echo ended")
+    signal = ("sh", "-c", f"test -e /{DATA}.recovered/recovery.signal || echo ended")
     wait_for(lambda: pair.execute(NODES[0], *signal), "the end of the replay", every=1)
     pair.run(*RESTORE, target, seconds=UP_S)
     assert_recovered(pair)

@@ -18,7 +18,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.logical_slots import MAY_BE_LOST, SlotLossNotConfirmed
 from tuchanka.machines.servers import without_login_retries
-from tuchanka.manage.operations import archive, restore
+from tuchanka.manage.operations import recovery, restore
 from tuchanka.manage.operations.outage import Watched
 from tuchanka.manage.operations.restore import RestoreRequest
 from tuchanka.manage.operations.switchover import switch_over
@@ -133,6 +133,7 @@ def restore_target(
             announce(plan.of_node.steps)
         with call.frontend.show_progress() as progress:
             steps = run(restore.restore_copies(deployment, plan, progress))
+        run(recovery.discard_successors(deployment, cluster))
         run(end_stopping_changes(deployment, [cluster.name]))
         if is_cluster:
             report_absent_nodes(call, cluster, plan.cold.away if plan.cold else ())
@@ -178,7 +179,7 @@ def _restore_from_archive(
     call: Call, deployment: Deployment, request: RestoreRequest, paths: Sequence[str], *, dry_run: bool
 ) -> RestoreResult:
     with call.frontend.show_progress() as progress:
-        plan = run(archive.plan_total_loss(deployment, request.cluster, progress, force=request.force, paths=paths))
+        plan = run(recovery.plan_total_loss(deployment, request.cluster, progress, force=request.force, paths=paths))
     for name, point in plan.points.items():
         call.frontend.inform(f"{name}: {point.describe()}")
     if not dry_run:
@@ -187,7 +188,7 @@ def _restore_from_archive(
         off = f". {' and '.join(plan.away)} must be off, or there are two primaries" if plan.away else ""
         call.frontend.confirm(f"restore {request.cluster.name} from {whose}; this discards {plan.discards}{off}")
         with call.frontend.show_progress() as progress:
-            results = run(archive.recover_from_archive(deployment, plan, progress))
+            results = run(recovery.recover_from_archive(deployment, plan, progress))
         for name, result in results.items():
             call.frontend.inform(f"{name}: {result}")
         for name in plan.sources:

@@ -17,7 +17,15 @@ from tuchanka.services.templating import fill
 from tuchanka.topology.types import Instance, Topology
 
 FETCH_S = 60
-OF_READER = frozenset({archive.CONF, archive.FETCH, archive.BOUNDED, archive.PROBE})
+OF_READER = frozenset(
+    {
+        archive.CONF,
+        archive.FETCH,
+        archive.BOUNDED,
+        archive.PROBE,
+        *map(archive.SECOND.locate, (archive.CONF, archive.SETTINGS)),
+    }
+)
 KEEPER = f"""\
 [Unit]
 Description=Keeps the replica of %i following its primary

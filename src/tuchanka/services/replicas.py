@@ -152,7 +152,7 @@ class ReplicaService(Service):
         """Yield a replica's secrets and state."""
         if topology.is_replica(machine):
             secrets = [topology.find_replica(machine)[0].instances[0].paths.pgpass, SPARE_PGPASS]
-            secrets += [SECRETS] if topology.archive else []
+            secrets += [place.locate(SECRETS) for place in topology.archive.repositories] if topology.archive else []
             yield from (OwnedPath(path, "a file with tuchanka's secrets", "installed") for path in secrets)
             yield OwnedPath(files.STATE, "tuchanka's state")
             yield OwnedPath(SAVED, "the WAL that restores have saved")

@@ -13,7 +13,7 @@ from pydantic import ValidationError
 from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.base.files import printable, read_text
 from tuchanka.base.limits import parse_toml
-from tuchanka.base.system_paths import PATHS
+from tuchanka.topology.archive_places import FILE_KEYS, check_archive, resolve_place
 from tuchanka.topology.explain import EXAMPLE, Problem, dotted, problems, shown
 from tuchanka.topology.failover import (
     BMC_USER,
@@ -32,19 +32,16 @@ from tuchanka.topology.model import Table, TopologyInput
 from tuchanka.topology.monitoring import Notify
 from tuchanka.topology.network import ANYWHERE, PROXY, TLS_FILE_KEYS
 from tuchanka.topology.receivers import check_receivers
-from tuchanka.topology.service_hosts import check_proxy_hosts, check_repository_host, list_running
+from tuchanka.topology.service_hosts import check_proxy_hosts, list_running
 from tuchanka.topology.services import Accounts, Archive, Directory, Realm
 from tuchanka.topology.shorthands import expand_shorthands
 from tuchanka.topology.storage import find_conflicts
 from tuchanka.topology.traits import traits_of
 from tuchanka.topology.types import (
-    BUCKET,
-    DAY_S,
     DIRECTORY,
     KDC,
     NO_VIP,
     REPOSITORY,
-    STORE,
     Cluster,
     Node,
     Topology,
@@ -92,12 +89,6 @@ NOT_ADOPTED: Words = dict.fromkeys(
     ("needs the table [network]", "add it, with the subnet of the nodes and the VIP"),
 )
 LARGEST_LAB_DISK = 2**40
-HTTPS, PGBACKREST_PORT = 443, 8432
-ON_REPOSITORY_HOST = f"{PATHS.home}/archive"
-"""The default of ``archive.directory`` on a repository host; a lab's machine has its data disk there."""
-ARCHIVE_PLACES = (
-    "set one of store (a lab's S3 store), endpoint (an S3 service), host (a repository host) and directory"
-)
 BMC_AGENT = "fence_ipmilan"
 BMC_PARAMETERS: Mapping[str, str] = {
     "username": BMC_USER,
@@ -207,7 +198,7 @@ def _contradictions(model: Table) -> Iterator[Problem]:
     for machine, its_own in model.services.items():
         yield from _site(model, its_own.site, dotted(("services", machine, "site")))
     yield from check_receivers(model.notify) if model.notify else ()
-    yield from _archive_contradictions(model)
+    yield from check_archive(model)
     yield from _accounts_contradictions(model)
     for name, cluster in model.clusters.items():
         yield from _fencing_contradictions(dotted(("clusters", name, "fencing")), cluster, model)
@@ -308,61 +299,6 @@ def _instance_contradictions(key: str, cluster: Table, instance: Table) -> Itera
     if instance.home not in nodes:
         what = f"the instance has no node {shown(instance.home)}"
         yield Problem(f"{key}.home", what, f"choose from: {', '.join(nodes)}")
-
-
-def _archive_contradictions(model: Table) -> Iterator[Problem]:
-    """Yield what leaves the archive without a meaning."""
-    asked = model.archive
-    if asked is None:
-        yield from check_repository_host(model, "")
-        return
-    places = [place for place in (asked.store, asked.endpoint, asked.host or asked.directory) if place]
-    if len(places) != 1:
-        yield Problem("archive", "specifies two stores" if places else "specifies no store", ARCHIVE_PLACES)
-    elif asked.store is not None:
-        yield from _of_the_lab(model, asked, asked.store)
-    elif asked.endpoint is None:
-        yield from _of_directory(model, asked)
-    else:
-        for key in ("bucket", "key_file"):
-            if getattr(asked, key) is None:
-                yield Problem(f"archive.{key}", "this key is missing", "add the key, which an S3 endpoint requires")
-    yield from check_repository_host(model, (asked.host or "").partition(":")[0])
-    if asked.keep_s % DAY_S:
-        yield Problem("archive.keep", "is not a whole number of days", 'use a value such as "14d"')
-    if asked.differential_s > asked.full_s:
-        yield Problem("archive.differential", "is longer than archive.full", "set it to at most archive.full")
-    for key, interval in (("backup_at", "full"), ("verify_at", "verify"), ("test_restore_at", "test_restore")):
-        if getattr(asked, key) and (getattr(asked, f"{interval}_s") or 1) % DAY_S:
-            yield Problem(
-                f"archive.{key}", "needs an interval of whole days", f'set {interval} to a value such as "7d"'
-            )
-
-
-def _of_directory(model: Table, asked: Table) -> Iterator[Problem]:
-    """Yield what doesn't fit an archive in a shared directory or on a repository host."""
-    for key in ("bucket", "region", "key_file", "ca_file"):
-        if key in asked.model_fields_set:
-            yield Problem(f"archive.{key}", "belongs to an S3 service", "remove it")
-    if asked.host is None and model.provider != SERVERS:
-        hint = "add host, a machine of [services] that keeps the directory"
-        yield Problem("archive.directory", "the nodes of a lab share no file system", hint)
-    if asked.host and asked.backup_from == "standby" and "backup_from" in asked.model_fields_set:
-        what = "pgBackRest on a node can't use a standby and a repository host in one backup"
-        yield Problem("archive.backup_from", what, "remove the key; backups are then read from the primary's disk")
-
-
-def _of_the_lab(model: Table, asked: Table, store: str) -> Iterator[Problem]:
-    if store not in model.services:
-        machines = ", ".join(model.services) or "there is none yet"
-        yield Problem(
-            "archive.store", f"there is no machine {shown(store)} in [services]", f"choose from: {machines}"
-        )
-    elif STORE not in model.services[store].runs:
-        yield Problem("archive.store", f"no store runs on {store}", f'set runs = ["{STORE}"] for that machine')
-    for key in ("bucket", "key_file", "ca_file", "passphrase_file"):
-        if getattr(asked, key) is not None:
-            yield Problem(f"archive.{key}", "is valid only with an endpoint, not with a lab's store", "remove it")
 
 
 def _accounts_contradictions(model: Table) -> Iterator[Problem]:
@@ -550,21 +486,18 @@ def _archive(model: Table, folder: Path) -> Archive | None:
     asked = model.archive
     if asked is None:
         return None
-    address = f"{asked.store}.{model.domain}" if asked.store else asked.endpoint or asked.host or ""
-    host, _, port = address.partition(":")
-    directory = asked.directory or (ON_REPOSITORY_HOST if asked.host else None)
+
+    def locate_files(table: Table) -> dict[str, str | None]:
+        return _files(folder, {key: getattr(table, key) for key in FILE_KEYS})
+
     made: Archive = _build(
         asked,
-        endpoint="" if directory else host,
-        host=host if asked.host else None,
-        port=int(port or (PGBACKREST_PORT if asked.host else HTTPS)),
-        directory=directory,
-        path=f"{directory or ''}/{model.name}",
+        host=asked.host and asked.host.partition(":")[0],
         backup_from="primary" if asked.host else asked.backup_from,
-        bucket=asked.bucket or BUCKET,
-        key_file=_file(folder, asked.key_file),
-        ca_file=_file(folder, asked.ca_file),
-        passphrase_file=_file(folder, asked.passphrase_file),
+        second=asked.second
+        and _build(asked.second, **resolve_place(model, asked.second), **locate_files(asked.second)),
+        **resolve_place(model, asked, asked.host),
+        **locate_files(asked),
     )
     return made
 

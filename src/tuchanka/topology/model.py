@@ -38,6 +38,7 @@ TABLES: Mapping[type, str] = {
     found.Drills: "``[drills]``.",
     failover.Helpers: "``[helpers]``.",
     services.Archive: "``[archive]``.",
+    services.SecondRepository: "``[archive.second]``.",
     services.Directory: "``[accounts.directory]``.",
     services.Realm: "``[accounts.kerberos]``.",
     services.Accounts: "``[accounts]``.",

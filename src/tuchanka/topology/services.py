@@ -1,14 +1,35 @@
 """The tables of the topology for what is around the clusters: the archive, accounts, jobs, the heartbeat."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from ipaddress import IPv4Address
 from typing import Annotated, Literal
 
-from tuchanka.node.archive.paths import VERIFY_S
+from tuchanka.node.archive.estimate import Retention
+from tuchanka.node.archive.paths import FIRST, SECOND, VERIFY_S, Repository
 from tuchanka.topology.key import Key
 
-NEW_ARCHIVE = "remove [archive] with one apply, then add the new archive with a second"
+NEW_ARCHIVE = "add the new place as [archive.second] with one apply, then move its keys to [archive] with a second"
+
+
+@dataclass(frozen=True, slots=True)
+class SecondRepository:
+    """The place of a second repository; see ``Archive`` for the fields."""
+
+    endpoint: Annotated[str, Key("the address of an S3 service, as host or host:port", "Endpoint", default=None)]
+    port: int
+    bucket: Annotated[str, Key("the name of an existing S3 bucket; only with `endpoint`", "Bucket", default=None)]
+    region: Annotated[str, Key("the region of the S3 bucket", "Region", default="us-east-1")]
+    path: str
+    store: Annotated[str | None, Key("the machine of `[services]` that runs a lab's S3 store", "HostName")] = None
+    directory: Annotated[
+        str | None, Key("a directory that all nodes have mounted, as an alternative to S3", "ArchiveDirectory")
+    ] = None
+    key_file: Annotated[str | None, Key("a file with the S3 access key and secret key", "FilePath")] = None
+    ca_file: Annotated[str | None, Key("a PEM file with the CA certificates of the S3 service", "FilePath")] = None
+    passphrase_file: Annotated[
+        str | None, Key("a file with this repository's passphrase; by default that of `[archive]`", "FilePath")
+    ] = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,6 +230,43 @@ class Archive:
         Key("the time of day of test restores, in the topology's `timezone`", "TimeOfDay", change="services"),
     ] = None
     path: str = ""
+    block_incremental: Annotated[
+        bool,
+        Key(
+            "store only the changed blocks of a file in a differential backup, from the next full backup on",
+            change="services",
+        ),
+    ] = False
+    second: Annotated[
+        SecondRepository | None,
+        Key("a second repository, which gets all WAL and has backups of its own", all_keys="services"),
+    ] = None
+
+    @property
+    def repositories(self) -> Mapping[Repository, "Archive"]:
+        """Each repository, as an archive with only that repository."""
+        first = replace(self, second=None)
+        if self.second is None:
+            return {FIRST: first}
+        inherited = None if self.second.store else self.passphrase_file
+        own = asdict(self.second) | {"passphrase_file": self.second.passphrase_file or inherited}
+        return {FIRST: first, SECOND: replace(first, host=None, backup_from="primary", **own)}
+
+    @property
+    def place(self) -> str:
+        """Where the first repository is; two repositories at the same place are the same."""
+        if self.directory:
+            return f"{self.host}:{self.path}" if self.host else self.path
+        return f"{self.endpoint}:{self.port}/{self.bucket}"
+
+    @property
+    def retention(self) -> Retention:
+        """The schedule of the backups."""
+        return Retention(self.full_s, self.differential_s, self.keep_s)
+
+    def describe_space(self) -> str:
+        """Say how much space each repository needs."""
+        return self.retention.describe(is_block_incremental=self.block_incremental)
 
 
 LDAPS = 636

@@ -51,7 +51,7 @@ EFFECTS = {
     "push history": "archive-push /",
     "standby": r"^touch \S+standby\.signal",
     "permit": r"^rm -f \S+archive-permit",
-    **{verb: f"sh -s {verb} " for verb in ("put-aside-marked", "put-back", "drop-old", "prepare", "link-wal")},
+    **{verb: f"sh -s {verb} " for verb in ("put-back", "drop-old", "prepare", "link-wal")},
 }
 STOP = ["stop unit", "stop server"]
 COPY = ["own data", "chmod", "forget", "restore"]

@@ -20,7 +20,7 @@ from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.owner import IDENTIFIER
 from tuchanka.node.archive.pgbackrest import Unavailable, parse_info
 from tuchanka.node.archive.recovery import delta_restore
-from tuchanka.node.archive.restore import refill
+from tuchanka.node.archive.restore import Recovered, publish_recovery, refill
 from tuchanka.node.archive.timelines import publish_timeline
 from tuchanka.node.archive.verify import verify_files
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
@@ -140,16 +140,14 @@ def test_a_server_that_accepts_writes_elsewhere_than_at_the_target_is_a_failure(
     assert asked(made, ("standby.signal", "&& rm -f ", "archive-push", "put-back")) == []
 
 
-def test_a_failed_replay_is_reported_by_its_first_cause_and_the_old_data_is_put_back():
+def test_a_failed_replay_is_reported_by_its_first_cause():
     log = "FATAL:  000000020000000000000004 can't be fetched: refused\nFATAL:  could not restore file\n"
     made = recovering("", ("wait_for_replay", Completed(1, "", "")), ("tail -n 200", says(log)))
-    answer, marks = made.provider.script, [says("old"), says("")]
-    made.provider.script = lambda step: marks.pop() if "echo old" in step.what else answer(step)
     with raises_code(
         DeploymentError, "target-not-reached", "the end of the archive: 0+20+4 can't be fetched: refused; "
     ):
-        clock.run(refill(made, PATHS, 5432, POINT, nothing, keeps_old=True))
-    words = ["sh -s put-aside", "--type=lsn", "sh -s put-back"]
+        clock.run(refill(made, PATHS, 5432, POINT, nothing))
+    words = ["--type=lsn"]
     assert asked(made, [*words, "standby.signal"]) == words
 
 
@@ -158,9 +156,8 @@ def test_an_archive_that_can_not_be_written_does_not_fail_a_recovery():
         recovering(EXACT, NOT_SET_ASIDE, ("archive-push", BROKEN), ("histories", says("00000004.history"))),
         [],
     )
-    clock.run(refill(made, PATHS, 5432, POINT, notes.append))
+    clock.run(publish_recovery(made, PATHS, Recovered(POINT, way=Lineage(4)), notes.append))
     assert "can't be written: unable to open" in notes[-1]
-    assert asked(made, ("&& rm -f ",))
 
 
 def test_a_database_that_was_being_dropped_at_the_target_is_named():
@@ -298,7 +295,7 @@ def test_a_backup_that_fails_says_why(recovers: str, code: str, why: str):
 
 def test_a_store_that_refuses_is_asked_for_no_backup():
     made = machine((" info", BROKEN))
-    for work in (make_backup(made, "a", "krogan2", "full", 17), verify_files(made, "a", "krogan2")):
+    for work in (make_backup(made, "a", "krogan2", "full", 17), verify_files(made, "krogan2", PATHS.data)):
         with raises_code(DeploymentError, "archive-unreadable", r"^a: .*krogan2.*unable to open; "):
             clock.run(work)
     assert asked(made, (" backup", " verify")) == []
@@ -317,9 +314,9 @@ def test_log_that_does_not_get_to_the_archive_has_a_deadline(monkeypatch: pytest
 
 
 def test_an_archive_that_can_not_be_verified_says_why():
-    made = machine((" info", says(INFO)), ("verify", Completed(25, "", "ERROR: [049]: unable to connect\n")))
+    made = machine(*STORE, ("verify", Completed(25, "", "ERROR: [049]: unable to connect\n")))
     with pytest.raises(DeploymentError, match="can't be verified: unable to connect"):
-        clock.run(verify_files(made, "a", "krogan2"))
+        clock.run(verify_files(made, "krogan2", PATHS.data))
 
 
 @pytest.mark.parametrize(

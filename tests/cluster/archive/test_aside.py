@@ -18,7 +18,7 @@ NAMES = {
     "serve": "^systemd-run",
     "delete config": "rm -rf -- /etc",
     "delete data": r"rm -rf -- \S+shop\.aside ",
-    "begin": r"^touch \S+\.making",
+    "begin": r"\.making 17$",
     "end": r"rm -rf -- \S+\.making",
     "configure": r"^\S+/postgresql\.conf",
     "cut off": "update pg_subscription",
@@ -43,7 +43,7 @@ def make(node: RecordingNode) -> list[str]:
         ({}, ANEW),
         (IS_RESTORED, []),
         (IS_RESTORED | {"sed -n 4p": "5499"}, []),
-        (IS_RESTORED | {"sed -n 4p": "5500"}, ANEW),
+        (IS_RESTORED | {"sed -n 4p": "5500"}, ["stop server", *ANEW]),
         (IS_RESTORED | {"later-1$": ""}, ANEW),
     ],
 )
@@ -65,7 +65,7 @@ def test_a_replay_that_no_new_tablespace_cures_has_failed(log: str, replays: int
     with raises_code(DeploymentError, "target-not-reached", "read-only"):
         make(node)
     effects = node.list_effects(NAMES)
-    assert (effects.count("start server"), effects[-2:]) == (replays, FORGET)
+    assert (effects.count("start server"), effects[-3:]) == (replays, DELETE)
 
 
 def test_its_servers_stop_before_its_files_are_deleted():

@@ -79,7 +79,7 @@ def test_the_primary_verifies_its_own_archive_when_that_is_due(
     kept: KeptInstance, replies: Mapping[str, Any], interval_s: int, stored: list[Outcome], published: list[Outcome]
 ):
     node = RecordingNode(replies, PRIMARY)
-    assert (run(node, kept, "verify", interval_s), node.find_all("rm -r?f")) == ((stored, published), [])
+    assert (run(node, kept, "verify", interval_s), node.find_all("rm -r?f [^\"]")) == ((stored, published), [])
 
 
 def test_a_check_can_be_forced_and_turned_off(kept: KeptInstance, capsys: pytest.CaptureFixture[str]):
@@ -93,7 +93,7 @@ def test_a_check_can_be_forced_and_turned_off(kept: KeptInstance, capsys: pytest
     ("reports", "later_info", "has_passed", "doubts_newest"),
     [
         ([DAMAGE.format(FULL.label), "status: ok"], INFO, False, True),
-        ([DAMAGE.format(DIFF.label)], INFO, False, False),
+        ([DAMAGE.format(DIFF.label) + f"\n  backup: {FULL.label}, status: valid,"], INFO, False, False),
         ([DAMAGE.format(DIFF.label), "status: ok"], INFO.replace(DIFF.label, "newer"), True, False),
     ],
     ids=["newest full", "another", "changed meanwhile"],
@@ -128,7 +128,7 @@ def test_a_promotion_ends_the_test_restore_before_its_files_are_deleted(
 ):
     node: Any = RecordingNode(STANDBY, PRIMARY)
 
-    async def restore(*_: object) -> None:
+    async def restore(*_: object, **__: object) -> None:
         await asyncio.sleep(3 * checker.WATCH_S)
         Path(kept.data_directory, "standby.signal").unlink()
         try:

@@ -13,6 +13,7 @@ from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.node.archive import contents
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.pgbackrest import NOTHING, Unavailable
+from tuchanka.node.archive.status import archive_status
 from tuchanka.node.archive.timelines import publish_timeline, read_timelines
 from tuchanka.node.archive.verify import verify_files
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
@@ -35,7 +36,7 @@ def test_an_archive_that_has_not_begun_is_neither_listed_nor_written():
     node = RecordingNode(EMPTY)
     assert clock.run(read_timelines(node, "shop", NOTHING)).own == {1}
     assert clock.run(contents.look_at_archive(node, "shop", Lineage(1), 3, 9, size=16)) == contents.ArchiveSeen()
-    assert clock.run(verify_files(node, "a", "shop")) == ()
+    assert clock.run(verify_files(node, "shop", "/data")).lines == ()
     clock.run(publish_timeline(node, "shop", "/data", Lineage(2)))
     assert node.find_all("repo-ls|archive-push") == []
 
@@ -89,7 +90,7 @@ def test_the_status_has_the_gaps_since_a_backup(info: Reply, whole: bool, gaps: 
     written = {"current": f"00000001{7:016X}", "segment": SEGMENT_BYTES, "history": "", "archived": "", "age": 2.04}
     primary = {"pg_stat_archiver": json.dumps(written | {"waiting": [f"00000001{6:016X}"], "failing": False})}
     node = RecordingNode(primary, {" info$": info, "repo-ls": list_files(3, 4)})
-    status = clock.run(contents.archive_status(node, "a", "shop", 5432, whole=whole))
+    status = clock.run(archive_status(node, "a", "shop", 5432, whole=whole))
     assert ([int(gap.first[8:]) for gap in status.gaps], status.age_s) == (gaps, 2.0)
     assert all(words in finding for words, finding in zip(findings, status.findings, strict=True))
     assert replace(status, unowned="foreign").findings == ("foreign",)

@@ -137,7 +137,12 @@ class Node:
             found = {"current": self.current, "segment": 1 << 24, "waiting": self.waiting, "failing": False}
             found |= {"history": file.read_text() if file.exists() else "", "archived": "", "age": None}
             return json.dumps(found)
-        if "pgbackrest-probe" in step.what or words[0] in {"ls", "sed"} or step.stdin == IDENTIFIER:
+        if (
+            "pgbackrest-probe" in step.what
+            or " mend " in step.what
+            or words[0] in {"ls", "sed"}
+            or step.stdin == IDENTIFIER
+        ):
             return "14" if "retention" in step.what else self.identifier if step.stdin else ""
         self.asked.append(step.stdin or step.what.partition("--stanza=k ")[2])
         if words[-2:-1] == ["archive-push"]:
@@ -287,7 +292,9 @@ def test_a_backup_that_fails_says_why(node: Node):
     node.archived -= {NAMES[1]}
     failure = CommandFailed("", "pgbackrest", 25, "2026 P00  ERROR: [025]: unable to open\n")
     answer = node.answer
-    node.machine.provider.script = lambda step: failure if " backup" in step.what else Completed(0, answer(step), "")
+    node.machine.provider.script = lambda step: (
+        failure if step.what.endswith(" backup") else Completed(0, answer(step), "")
+    )
     with raises_code(DeploymentError, "backup-failed", r"'pgbackrest backup'.*unable to open$"):
         node.keep()
 

@@ -27,7 +27,7 @@ def test_the_newest_full_backup_that_is_older_than_keep_stays():
     found = replace(BACKED_UP, backups=(FULL, DIFF, LATER))
     plans = [plan_expiry(found, WEEK_S, FULL.ended + WEEK_S + late_s) for late_s in (0, 1, DAY_S + 1, 99 * DAY_S)]
     assert plans == [None, NOTHING_EXPIRED, Expiry(LATER, (FULL, DIFF)), Expiry(LATER, (FULL, DIFF))]
-    upgraded = replace(BACKED_UP, earlier=(FULL,), backups=(LATER,))
+    upgraded = replace(BACKED_UP, former=(replace(BACKED_UP, backups=(FULL,)),), backups=(LATER,))
     assert plan_expiry(upgraded, WEEK_S, 99 * DAY_S) == Expiry(LATER, (FULL,))
 
 

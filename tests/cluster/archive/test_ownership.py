@@ -18,7 +18,6 @@ from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, InputError, RestoreRefused
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.archive import ownership
-from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.archive_ids import ArchiveIds, read_archive_ids, write_archive_ids
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import ensure_secrets
@@ -116,18 +115,11 @@ def test_an_unknown_path_and_an_unreadable_source_are_refused(tmp_path: Path, mo
         find_sources(deployment, monkeypatch, UNREADABLE)
 
 
-def test_all_nodes_have_a_new_archive_before_another_is_read_and_a_failure_ends_the_reading(tmp_path: Path):
+def test_all_nodes_get_the_new_archive(tmp_path: Path):
     deployment, instance = make_deployment(tmp_path, ""), TOPOLOGY.clusters[0].instances[0]
-    before = list[str]()
-
-    async def fail(_: object) -> Any:
-        before.extend(f"{step.machine} {step.what}" for step in deployment.steps if step.verb == "put")
-        raise DeploymentError("the WAL ends")
-
-    with pytest.raises(DeploymentError, match="the WAL ends"):
-        asyncio.run(ownership.fill_from(deployment, instance, BASE, Refill("shop", "pg1", "", fail), print))
-    assert sorted(before[:-1]) == [f"{node} {own_conf('shop')}" for node in instance.nodes]
-    assert ("source-shop" in before[-1], "rm " in deployment.steps[-1].what) == (True, True)
+    asyncio.run(ownership.switch_archive(deployment, instance, BASE))
+    written = sorted(f"{step.machine} {step.what}" for step in deployment.steps if step.verb == "put")
+    assert written == [f"{node} {own_conf('shop')}" for node in instance.nodes]
     assert ownership.locate_own_archive(deployment, "shop").startswith(f"{BASE.path}/deployments/")
 
 

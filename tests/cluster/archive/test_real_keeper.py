@@ -21,7 +21,6 @@ from tuchanka.node.archive.paths import KeptInstance, locate_archive
 from tuchanka.services.archive.service import (
     LEAST_VERSION_WITH_HOST,
     render_own_conf,
-    render_source_conf,
     secrets_conf,
 )
 
@@ -91,22 +90,6 @@ def test_an_empty_instance_does_not_begin_an_archive_beside_that_of_another_depl
     with raises_code(DeploymentError, "no-own-archive", f"of shop in {node.path}; .*--from-archive"):
         keep(node)
     assert (list_backups(node), list_base_files(node)) == ([], before)
-
-
-def test_a_node_that_reads_another_archive_does_not_write_there(node: Archived):
-    before = become_another_deployment(node)
-    asyncio.run(node.put(render_source_conf(STANZA, BASE)))
-    shutil.rmtree(node.server.data)
-    node.pgbackrest("--type=none", "restore")
-    node.pgbackrest("--no-online", "stanza-create")
-    (node.server.data / "recovery.signal").touch()
-    node.server.start()
-    until(lambda: node.sql("select pg_is_in_recovery()") == [(False,)], "the end of the recovery")
-    node.write_files(2)
-    node.wait_for_archive()
-    with raises_code(DeploymentError, "no-own-archive", "has not ended"):
-        keep(node)
-    assert list_base_files(node) == before
 
 
 @contextlib.contextmanager

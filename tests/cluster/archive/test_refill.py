@@ -1,18 +1,29 @@
 """When a recovery in place has to keep the home node's old data, and which timelines it has to avoid."""
 
+import re
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from tests import clock
-from tests.cluster.archive.recoveries import PATHS
+from tests.cluster.archive.recoveries import PATHS, POINT
 from tests.postgres.recording import FAILS, RecordingNode, Reply
-from tuchanka.cluster.archive.refill import _find_newest_timeline, is_only_current_copy
+from tuchanka.cluster.archive.placement import Room
+from tuchanka.cluster.archive.refill import PlannedRefill, RecoveryOptions, is_only_current_copy, order_steps
+from tuchanka.cluster.archive.refiller import Refiller
+from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.state import Copy, InstanceState
+from tuchanka.node.archive.aside import Aside
+from tuchanka.node.archive.lineage import Lineage
+from tuchanka.node.archive.restore import Recovered
+from tuchanka.node.archive.target import LATEST, Target
 from tuchanka.node.postgres.controldata import ControlData
 
 STOPPED = ControlData("shut down in recovery", 2, "0/5000")
+PLACE, EARLIER = Aside("shop", 17, "a", 5432, kind="recovered"), Target("lsn", position="0/4000100")
+PLANNED = PlannedRefill(Refill("shop", "a"), POINT, place=PLACE)
 
 
 def make_state(primary: str, replication: str | None) -> InstanceState:
@@ -52,4 +63,39 @@ def test_the_timeline_that_an_interrupted_recovery_has_begun_is_still_new(is_rec
     }
     deployment: Any = SimpleNamespace(machine=nodes.get)
     instance: Any = SimpleNamespace(nodes=[*nodes], paths=PATHS)
-    assert clock.run(_find_newest_timeline(deployment, instance)) == newest
+    refiller = Refiller(deployment, instance, PLANNED)
+    assert clock.run(refiller._add_known_timelines(replace(POINT, newest_timeline=1))).newest_timeline == newest
+
+
+@pytest.mark.parametrize(
+    ("place", "target", "stops_clients", "order", "risk"),
+    [
+        (PLACE, EARLIER, False, (True, False), ", including the commits during the recovery [^;]*"),
+        (PLACE, EARLIER, True, (False, False), "; shop does not serve [^;]*"),
+        (PLACE, LATEST, False, (False, True), "; shop does not serve [^;]*"),
+        (None, EARLIER, False, (False, True), ", including .* does not serve .* on a is overwritten.*"),
+        (None, EARLIER, True, (False, True), "; shop does not serve .* on a is overwritten.*"),
+    ],
+)
+def test_a_copy_is_built_or_verified_before_the_service_or_the_data_is_at_risk(
+    place, target, stops_clients, order, risk
+):
+    options, copies = RecoveryOptions(stops_clients=stops_clients), {"a": STOPPED, "b": STOPPED}
+    planned = order_steps(replace(PLANNED, place=place), target, options, make_state("a", "streaming"), copies)
+    assert (planned.is_built_first, planned.is_verified, planned.refill.alone) == (*order, target == LATEST)
+    assert re.fullmatch(risk, planned.discards)
+
+
+def test_a_second_copy_needs_a_reserve_on_every_disk():
+    rooms = Room(112 << 30, 0), Room(109 << 30, 1 << 40), Room(1 << 40, 0, has_tight_tablespace=True)
+    assert [room.holds_both(100 << 30) for room in rooms] == [True, False, False]
+
+
+def test_a_copy_is_built_again_if_a_failover_has_taken_its_timeline(monkeypatch: pytest.MonkeyPatch):
+    async def build(_machine, _place, point, _note, **_):
+        return Recovered(point, way=Lineage(point.newest_timeline + 1))
+
+    monkeypatch.setattr("tuchanka.cluster.archive.refiller.build_successor", build)
+    node = RecordingNode({"histories /": ["00000003.history", "00000004.history"], "": FAILS})
+    refiller = Refiller(SimpleNamespace(machine=lambda _: node), SimpleNamespace(nodes=["a"], paths=PATHS), PLANNED)
+    assert clock.run(refiller.build(print)).way.timeline == 5

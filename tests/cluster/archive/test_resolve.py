@@ -54,6 +54,8 @@ class Archive:
     notes: list[str] = field(default_factory=list)
 
     def answer(self, step: Step) -> Answer | None:
+        if step.what.startswith("ls "):
+            return None
         self.calls += 1
         if self.calls in self.away:
             return BROKEN
@@ -161,7 +163,7 @@ def test_a_fetch_that_fails_without_a_word_has_failed():
         Archive({(1, 5): [10, 20]}, damaged={5}, complaint="").resolve(at(15))
 
 
-@pytest.mark.parametrize("first", [1, 2, 4, 5, 6])
+@pytest.mark.parametrize("first", [1, 2, 3, 5, 6, 7])
 def test_an_outage_is_waited_out_but_not_without_end(first: int):
     files = {(1, 5): [10, 20]}
     assert Archive(files, away=range(first, first + 20)).find_commits(LATEST) == (20, None, 1)

@@ -1,4 +1,4 @@
-"""A recovery in place: no cluster starts unverified data, and the only copy outlives a failure."""
+"""A recovery in place: no cluster starts unverified data."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -13,29 +13,22 @@ from tuchanka.base.errors import DeploymentError, MachineError
 from tuchanka.node.archive.restore import refill
 
 HAS_OLD = {"set-aside.* echo old": "old"}
-SET_ASIDE = [*STOP, "drop-old", "make parents", "put-aside-marked"]
 RESTORE = ["await unit", *STOP, "make parents", "mark", "tell", *COPY, "prune tablespaces", "remember"]
-FINISH = ["verify", "stop server", *FORGET, "strip", "standby", "permit", "unmark", "push history"]
-PUT_BACK = ["tell", *STOP, "put-back"]
+FINISH = ["verify", "stop server", *FORGET, "strip", "standby", "permit", "unmark"]
 ELSEWHERE = {"pg_walfile_name": "00000004|2\t0/4000128\tno recovery target specified\n"}
 
 
 @pytest.mark.parametrize(
-    ("replies", "keeps_old", "effects"),
+    ("replies", "effects"),
     [
-        ({}, False, [*RESTORE, *REPLAY, *FINISH]),
-        (IS_RESTORED, False, ["await unit", *REPLAY, *FINISH]),
-        ({"^cat ": "the key of another target"}, False, [*RESTORE, *REPLAY, *FINISH]),
-        (HAS_OLD, True, [*RESTORE, *REPLAY, *FINISH, "drop-old"]),
-        ({}, True, [*SET_ASIDE, *RESTORE, *REPLAY, *FINISH, "drop-old"]),
-        (HAS_OLD | IS_RESTORED, False, ["await unit", *REPLAY, *FINISH, "drop-old"]),
+        ({}, [*RESTORE, *REPLAY, *FINISH]),
+        (IS_RESTORED, ["await unit", *REPLAY, *FINISH]),
+        ({"^cat ": "the key of another target"}, [*RESTORE, *REPLAY, *FINISH]),
     ],
 )
-def test_data_is_marked_until_it_is_verified_and_old_data_goes_last(
-    replies: Mapping[str, Any], keeps_old: bool, effects: list[str]
-):
+def test_data_is_marked_until_it_is_verified(replies: Mapping[str, Any], effects: list[str]):
     node = RecordingNode(replies, RECOVERS)
-    recovered = clock.run(refill(node, PATHS, 5432, POINT, node.note, keeps_old=keeps_old))
+    recovered = clock.run(refill(node, PATHS, 5432, POINT, node.note))
     assert node.list_effects(EFFECTS) == effects
     assert str(recovered).startswith("the recovery has ended on timeline 2 at LSN 0/4000100")
 
@@ -44,14 +37,11 @@ def test_data_is_marked_until_it_is_verified_and_old_data_goes_last(
     ("replies", "why", "effects"),
     [
         (ELSEWHERE, "instead of 0/4000100", ["verify", "stop server", *FORGET]),
-        (ELSEWHERE | HAS_OLD, "instead of 0/4000100", ["verify", "stop server", *FORGET, *PUT_BACK]),
         ({" wait_for_replay ": FAILS}, "the server has not started", FORGET),
         ({" wait_for_replay ": FAILS, "^tail": "LOG:  redo done"}, "the server has stopped; see /", FORGET),
     ],
 )
-def test_a_failed_recovery_stays_marked_or_gives_way_to_the_old_data(
-    replies: Mapping[str, Any], why: str, effects: list[str]
-):
+def test_a_failed_recovery_stays_marked(replies: Mapping[str, Any], why: str, effects: list[str]):
     node = RecordingNode(replies, IS_RESTORED, RECOVERS)
     with raises_code(DeploymentError, "target-not-reached", why):
         clock.run(refill(node, PATHS, 5432, POINT, node.note))

@@ -3,8 +3,8 @@
 from dataclasses import replace
 from pathlib import Path
 
-from tuchanka.node.archive.contents import ArchiveStatus, Gap, group_gaps
 from tuchanka.node.archive.pgbackrest import parse_info
+from tuchanka.node.archive.status import ArchiveStatus, Gap, group_gaps
 from tuchanka.node.archive.verify import damaged
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment
 

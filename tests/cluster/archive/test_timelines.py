@@ -85,7 +85,9 @@ def test_a_copy_that_a_recovery_has_set_aside_is_found_and_never_dropped(tmp_pat
 
     (data := tmp_path / "shop").mkdir()
     (data / "rows").touch()
-    assert [*map(handle, ("put-aside-marked", "drop-old", "put-back"))] == [(0, True), (1, True), (0, False)]
+    (data / SET_ASIDE).touch()
+    data.rename(f"{data}.old")
+    assert [*map(handle, ("drop-old", "put-back"))] == [(1, True), (0, False)]
     assert [file.name for file in data.iterdir()] == ["rows"]
     (data / SET_ASIDE).touch()  # as after a kill before the renaming
     assert [*map(handle, ("put-aside", "drop-old"))] == [(0, False), (0, False)]

@@ -18,6 +18,7 @@ from tuchanka.manage.apply.planning.step import Step
 from tuchanka.manage.apply.planning.steps import Work
 from tuchanka.manage.apply.transition import Transition, make_transition
 from tuchanka.manage.procedure.tasks import Procedure
+from tuchanka.node.archive.pgbackrest import NOTHING, Info
 from tuchanka.node.archive.target import Target, make_target
 from tuchanka.topology.types import Cluster, Instance, Topology
 
@@ -55,6 +56,7 @@ class Samples:
             Transition: make_transition(lab, lab.topology),
             Work: Work(steps, (), (), ("prod",), ("prod",)),
             Target: make_target(at=then, position=None, latest=False, timezone=""),
+            Info: NOTHING,
             bool: is_on,
             int: 18,
             float: 2.0,

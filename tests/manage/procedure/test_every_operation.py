@@ -96,7 +96,9 @@ def test_an_operation_goes_back_or_is_shown_with_the_command_that_ends_it(cluste
     for index, built in enumerate(build_procedures(builder, cluster.lab)):
         can_release = bool(index % 2)
         procedure = replace(built, release=partial(asyncio.sleep, 0, can_release))
-        for words in filter(None, {procedure.resume, *(task.undo for task in procedure.tasks)}):
+        for words in filter(
+            None, {procedure.resume, *(way for task in procedure.tasks for way in (task.undo, task.resume))}
+        ):
             parse(words)
         for (number, task), end in product(enumerate(procedure.tasks), ENDS):
             with pytest.raises(type(end())) as raised:
@@ -108,7 +110,7 @@ def test_an_operation_goes_back_or_is_shown_with_the_command_that_ends_it(cluste
                 continue
             (change,) = cluster.show()
             assert (change.state, change.step, change.holds) == ("unfinished", task.name, task.holds)
-            assert f"'tuchanka {shlex.join(procedure.resume)}'" in str(change)
+            assert f"'tuchanka {shlex.join(task.resume or procedure.resume)}'" in str(change)
             assert not is_error or change.advise() in raised.value.hint
             cluster.run(procedure)
             assert (cluster.taken, cluster.show()) == ([task.name for task in procedure.tasks], ())

@@ -65,6 +65,8 @@ class Pacemaker:
         self.ring: set[str] = set()
         self.members: dict[str, Member] = {}
         self.attributes: dict[tuple[str, str], str] = {}
+        self.bans: dict[str, str] = {}
+        """Node → its constraint; all nodes' files have the same."""
         self.vip, self.has_ended = "", False
         self._lock, self._woken = threading.RLock(), threading.Event()
         self._monitor_at, self._interval_s, self._gather_until = math.inf, MONITOR_S, 0.0
@@ -155,7 +157,9 @@ class Pacemaker:
             elif member.is_leaving:
                 self._stop(member)
                 self._remove(member.name)
-            elif member.role == "Stopped" and member.failures < MIGRATION_THRESHOLD:
+            elif member.name in self.bans and member.role != "Stopped":
+                self._stop(member)
+            elif member.role == "Stopped" and member.failures < MIGRATION_THRESHOLD and member.name not in self.bans:
                 status, member.role = self._call(member, "start"), "Unpromoted"
                 if status:
                     self._stop(member)
@@ -252,11 +256,12 @@ class Pacemaker:
     def _read_score(self, member: Member) -> int:
         return int(self.attributes.get((member.name, f"master-{self.instance.name}"), -1))
 
-    # --- The CIB, which has only the nodes' attributes
+    # --- The CIB, which has only the nodes' attributes and bans
 
     def _render_cib(self, attributes: Mapping[tuple[str, str], str]) -> str:
         nodes = self._render_attributes(attributes, "uname", "nvpair")
-        return f'<cib epoch="1"><configuration><nodes>{nodes}</nodes></configuration></cib>\n'
+        bans = f"<constraints>{''.join(self.bans.values())}</constraints>"
+        return f'<cib epoch="1"><configuration><nodes>{nodes}</nodes>{bans}</configuration></cib>\n'
 
     def _render_attributes(self, attributes: Mapping[tuple[str, str], str], key: str, tag: str) -> str:
         pairs = dict.fromkeys(self.instance.nodes, "")
@@ -285,6 +290,8 @@ class Pacemaker:
                 return NOT_CONNECTED
             if program == "crm_attribute":
                 return self._answer_crm_attribute(node, words)
+            if program == "cibadmin" and "--query" not in words:
+                self._change_bans(node, words)
             if program == "attrd_updater":
                 return self._answer_attrd_updater(words)
             if program == "crm_resource" and "--cleanup" in words:
@@ -293,6 +300,14 @@ class Pacemaker:
             if program == "crm_node":
                 return 0, node if "--name" in words else " ".join(self.members)
             return 0, self._render_status() if program == "crm_mon" else self._render_cib(self.attributes)
+
+    def _change_bans(self, node: str, words: Sequence[str]) -> None:
+        named = {found[1]: found[0] for found in re.finditer(r'<rsc_location [^>]*node="(.*?)".*?>', words[-1])}
+        kept = {name: ban for name, ban in self.bans.items() if name not in named and "--delete-all" not in words}
+        self.bans = kept | named if "--modify" in words else kept
+        for name in {node, *self.members}:
+            self._write_cib(name, self._read_cib(name))
+        self.wake()
 
     def _answer_crm_attribute(self, node: str, words: Sequence[str]) -> Answer:
         attributes = self._read_cib(node) if "--file" in words else self.attributes

@@ -26,7 +26,7 @@ from tuchanka.machines.providers.machine import Executor, not_ended
 from tuchanka.manage.operations import up
 from tuchanka.stacks.pacemaker.observe import nodes
 from tuchanka.stacks.pacemaker.operate import reconfigure, setup
-from tuchanka.topology import load
+from tuchanka.topology import archive_places
 from tuchanka.topology.types import Cluster
 
 CLONE_NEWNET, RLIMIT_LOCKS = 0x40000000, 10
@@ -138,7 +138,7 @@ def use_plain_servers(folder: Path) -> None:
         registry: {"make": lambda *_, **__: PlainProvider(folder)},
         state_folder: {"RUN": folder},
         labs: {"require_host": lambda *_, **__: None, "heal_injected": skip},
-        load: {"_of_directory": lambda *_: ()},  # these machines do share a file system
+        archive_places: {"_check_directory": lambda *_: ()},  # these machines do share a file system
         nodes: {"report_sections": partial(answer_probes, folder, nodes.report_sections)},
         asyncio: {"create_subprocess_exec": partial(asyncio.create_subprocess_exec, start_new_session=True)},
         up: {"record_shared": skip},

@@ -31,7 +31,7 @@ from tests.real.lab import CLUSTER, INSTANCE, NODES, VIPS, wait_for
 from tuchanka.machines.providers import registry
 from tuchanka.node.postgres.pg_ctl import start_command
 from tuchanka.node.rejoin.files import PAUSED, STANDALONE
-from tuchanka.topology import load
+from tuchanka.topology import archive_places, load
 from tuchanka.topology.types import Topology
 
 HERE, MEMORY, PREFIX = Path(__file__).parent, Path("/dev/shm"), "tuchanka-plain-"  # noqa: S108 - for mkdtemp
@@ -64,7 +64,7 @@ if sys.argv[0].endswith(("/rejoin", "/replica")):
 
 
 def load_topology() -> Topology:
-    with patch.object(load, "_of_directory", return_value=()):  # these machines do share a file system
+    with patch.object(archive_places, "_check_directory", return_value=()):  # these machines do share a file system
         return load.parse(TOPOLOGY, "plain")
 
 

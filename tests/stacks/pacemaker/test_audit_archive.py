@@ -13,8 +13,8 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.measure.events.facts import ArchiveFacts, CopyFacts, NodeFacts
 from tuchanka.measure.events.kinds import Audited
-from tuchanka.node.archive.contents import ArchiveStatus, Gap
 from tuchanka.node.archive.pgbackrest import Backup
+from tuchanka.node.archive.status import ArchiveStatus, Gap
 from tuchanka.stacks.common import audit
 from tuchanka.stacks.common.audit import Baseline
 from tuchanka.stacks.pacemaker.observe import audit_facts

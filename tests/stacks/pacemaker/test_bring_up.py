@@ -4,6 +4,7 @@ import time
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -141,6 +142,7 @@ def test_a_slow_machine_is_waited_for_as_long_as_it_gets_on(tmp_path: Path, monk
     began = 0.0
     made = World(tmp_path, NOBODY)
     monkeypatch.setattr(module, "observe", observe)
+    monkeypatch.setattr(module, "read_bans", AsyncMock(return_value=set()))
     assert clock.run(settled()).instance("krogan2").primary == A
     del steps[100], steps[155]
     with pytest.raises(DeadlineExceeded, match="did not happen within 60 s of the last progress"):
@@ -244,4 +246,5 @@ def test_restore_takes_no_refused_promotion_for_a_primary(
 
     monkeypatch.setattr(offers, "observe", observe)
     lab = World(tmp_path, promoting).lab
-    assert clock.run(offers._gets_primary(lab, CLUSTER, "restore", Silent())) != is_refused
+    state = clock.run(offers._observe_outcome(lab, CLUSTER))
+    assert clock.run(offers._gets_primary(lab, CLUSTER, state, "restore", Silent())) != is_refused

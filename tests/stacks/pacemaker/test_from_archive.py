@@ -1,10 +1,9 @@
 """A cluster that starts from copies of its archive: what is stopped how, and when the others' data is given up."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -12,7 +11,7 @@ from tests.fake_machines import FakeProvider
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.cluster.deployment.progress import Note, Silent
+from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.stacks.pacemaker.restore import from_archive
 from tuchanka.topology.load import load
 
@@ -21,43 +20,39 @@ PAIR = TOPOLOGY.cluster("tuchanka2")
 
 
 @pytest.mark.parametrize(
-    ("has_old_data", "alone", "away", "expected"),
+    ("is_running", "has_old_data", "away", "expected"),
     [
-        (False, True, ("tuchanka2b",), ["off", "fill", "aside", "plan", "start", "restore"]),
-        (False, True, (), ["off", "off", "fill", "aside", "plan", "start", "restore", "healthy"]),
-        (True, True, (), ["stop", "fill", "aside", "plan", "start", "restore", "healthy"]),
-        (True, False, (), ["stop", "fill", "plan", "start", "restore", "healthy"]),
+        (True, True, (), ["ban", "promote", "rebuild", "healthy"]),
+        (True, False, ("tuchanka2b",), ["off", "plan", "start", "restore"]),
+        (False, False, (), ["off", "off", "plan", "start", "ban", "rebuild", "restore", "healthy"]),
+        (False, True, (), ["stop", "plan", "start", "ban", "rebuild", "restore", "healthy"]),
     ],
 )
-def test_a_copy_is_filled_while_nothing_runs(
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    has_old_data: bool,
-    alone: bool,
-    away: tuple[str, ...],
-    expected: list[str],
-) -> None:
+def test_a_running_cluster_only_bans_the_instance(
+    tmp_path: Path, monkeypatch, is_running, has_old_data, away, expected
+):
     done: list[str] = []
 
-    def does(name: str) -> Callable[..., Awaitable[Any]]:
-        async def one(*_: object, **__: object) -> None:
-            done.append(name)
+    def does(name: str) -> AsyncMock:
+        return AsyncMock(side_effect=lambda *_, **__: done.append(name))
 
-        return one
-
-    async def fill(note: Note) -> None:
-        note("copying")
-        done.append("fill")
-
-    monkeypatch.setattr(
-        from_archive, "control", SimpleNamespace(stop_nodes=does("stop"), wait_healthy=does("healthy"))
-    )
-    starts = SimpleNamespace(start_from_nothing=does("start"), restore_all=does("restore"))
-    monkeypatch.setattr(from_archive, "bring_up", starts)
-    monkeypatch.setattr(from_archive, "cold_start", SimpleNamespace(plan=does("plan")))
-    monkeypatch.setattr(from_archive, "put_others_aside", does("aside"))
+    node = SimpleNamespace(name="tuchanka2a", stack_running=is_running, online=is_running)
+    state = SimpleNamespace(nodes=[node], node=lambda _: node, quorum=SimpleNamespace(quorate=is_running))
+    replaced = {
+        **dict.fromkeys(("observe", "observe_until_known"), AsyncMock(return_value=state)),
+        "problems": lambda *_: (),
+        "control": AsyncMock(stop_nodes=does("stop"), wait_healthy=does("healthy")),
+        "bring_up": AsyncMock(start_from_nothing=does("start"), restore_all=does("restore")),
+        "cold_start": AsyncMock(plan=does("plan")),
+        "bans": AsyncMock(ban_copies=does("ban")),
+        "promote_copy": does("promote"),
+        "RemoteRestorer": lambda *_, **__: AsyncMock(make_standbys=does("rebuild")),
+    }
+    for name, value in replaced.items():
+        monkeypatch.setattr(from_archive, name, value)
     provider = FakeProvider(before=lambda step: done.append("off") if step.verb == "power_off" else None)
-    lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
-    refill = Refill("krogan2", "tuchanka2a", "the end", fill, alone=alone, has_old_data=has_old_data)
-    asyncio.run(from_archive.start_from(lab, PAIR, [refill], Silent(), away))
+    refill = Refill("krogan2", "tuchanka2a", has_old_data=has_old_data)
+    swap = from_archive.PacemakerSwap(Lab(StateFolder(tmp_path), TOPOLOGY, provider), PAIR, [refill], away)
+    for step in (swap.stop, swap.promote, swap.rebuild):
+        asyncio.run(step(Silent()))
     assert done == expected

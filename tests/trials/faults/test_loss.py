@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from hypothesis import given
@@ -17,9 +18,9 @@ from tests.postgres.test_controldata import PRIMARY
 from tests.trials.faults.test_services import target_of
 from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.runner import Completed
+from tuchanka.cluster.archive.refiller import Refiller
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.measure.events.kinds import CopiesLost, Event, PointRestored, RestoreStarted
 from tuchanka.node.archive.restore import Recovered
 from tuchanka.stacks.pacemaker.stack import Pacemaker
@@ -101,7 +102,7 @@ def test_an_accident_is_looked_at_and_taken_away(tmp_path: Path, monkeypatch: py
         asyncio.run(fault.heal(target))
         return [step.machine for step in provider.steps if "rm -rf" in step.what or step.stdin == accident.DROP]
 
-    assert taken_away() == ["tuchanka2b", "tuchanka2b", "tuchanka2a"]  # the configuration, the data, the table
+    assert taken_away() == [*["tuchanka2b"] * 4, "tuchanka2a"]  # both places' configuration and data, then the table
     assert taken_away() == []
 
 
@@ -119,12 +120,10 @@ class Restores(Pacemaker):
     def __init__(self) -> None:
         self.asked: list[Refill] = []
 
-    async def start_from_archive(
-        self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], progress: Progress, away: Sequence[str]
-    ) -> list[Recovered]:
-        del lab, cluster, progress
+    def plan_swap(self, lab: Lab, cluster: Cluster, refills: Sequence[Refill], away: Sequence[str]) -> AsyncMock:
+        del lab, cluster, away
         self.asked += refills
-        return [Recovered(POINT) for _ in refills]
+        return AsyncMock()
 
     async def observe(self, *_: object) -> SimpleNamespace:
         return SimpleNamespace(nodes=(), instance=lambda _: SimpleNamespace(primary=None))
@@ -132,6 +131,7 @@ class Restores(Pacemaker):
 
 def test_everything_is_lost_at_once_and_restored_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(archive, "MOST_S", 0.0)
+    monkeypatch.setattr(Refiller, "replace_data", AsyncMock(return_value=Recovered(POINT)))
     fault, stack = CATALOGUE["total-loss"], Restores()
 
     def answers(step: Step) -> Completed | None:

@@ -1,6 +1,8 @@
 """Backups on request, and what is refused or checked before: pgBackRest on the primary's node."""
 
-from tuchanka.base.errors import CommandFailed, DeploymentError
+from functools import partial
+
+from tuchanka.base.errors import CommandFailed, DeploymentError, UnknownName
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.quoting import literal
 from tuchanka.base.runner import Runner
@@ -14,11 +16,13 @@ from tuchanka.node.archive.contents import (
     push_file,
     read_written_wal,
 )
+from tuchanka.node.archive.damage import add_damage
 from tuchanka.node.archive.owner import refuse_foreign_write
-from tuchanka.node.archive.paths import keeper_unit
+from tuchanka.node.archive.paths import Repository, keeper_unit
 from tuchanka.node.archive.permit import refuse_without_permit
 from tuchanka.node.archive.pgbackrest import Backup, Kind
 from tuchanka.node.archive.recovery import REPORTING
+from tuchanka.node.archive.repositories import get_repository, list_repositories, try_each, use_repository
 from tuchanka.node.archive.timelines import publish_timeline
 from tuchanka.node.postgres.long_work import STILL_S, Meter, psql_long
 from tuchanka.node.postgres.psql import psql
@@ -26,6 +30,17 @@ from tuchanka.node.postgres.wal import parse_segment, segment_name
 from tuchanka.node.postgres.work_state import Note, ignore_note
 from tuchanka.node.postgres.work_unit import Command, Work, find_work, run_work, wait_for_work
 from tuchanka.topology.types import Instance
+
+
+async def find_repository(machine: Runner, instance: str, name: str = "") -> Runner:
+    """Return a client of the named repository, or else of the first repository that answers."""
+    repositories = await list_repositories(machine)
+    if name and Repository(name) not in repositories:
+        raise UnknownName("repository", name, [repository.name for repository in repositories])
+    if not name and repositories[1:]:
+        ask = partial(must_answer, node=machine.name, instance=instance)
+        repositories = (*(await try_each(machine, ask, repositories))[0],)
+    return use_repository(machine, Repository(name) if name else repositories[0])
 
 
 def must_be_archived(deployment: Deployment, instance: Instance) -> None:
@@ -70,6 +85,7 @@ async def make_backup(
     Raises:
         DeploymentError: it failed; why.
     """
+    repository = get_repository(machine)
     paths, others = InstancePaths(postgresql, instance), Meter(machine, commands=[BACKING_UP.format(instance)])
 
     async def made() -> bool:
@@ -102,20 +118,32 @@ async def make_backup(
     for _ in range(2):  # the first start may merely join a run that still asks the archive's former host
         if found.version == str(postgresql):
             break
-        keeper = ["systemctl", "start", f"{keeper_unit(instance)}.service"]
+        keeper = ["systemctl", "start", f"{keeper_unit(repository.qualify(instance))}.service"]
         await others.watch(machine.run(keeper, timeout=UNLIMITED_S, check=False), what="the first backup")
         found = await must_answer(machine, node, instance)
         if found.last_full:
             return found.last_full
+    try:
+        full = (await add_damage(machine, instance, found)).last_full
+    except pgbackrest.Unavailable as error:
+        raise cannot_ask(node, instance, error) from error
+    kind = "full" if full and full.damaged else kind
     name = f"{kind} backup"
-    if (running := await find_work(machine, paths, lane=LANE)) and running.kind != name:
-        await wait_for_work(machine, paths, note, lane=LANE)
+    if (running := await find_work(machine, paths, lane=repository.qualify(LANE))) and running.kind != name:
+        await wait_for_work(machine, paths, note, lane=repository.qualify(LANE))
     await psql_long(machine, port, pgbackrest.BEFORE, what="the checkpoint")
     total = int((await psql_long(machine, port, SIZE, what="the size")).stdout or 0) if kind == "full" else 0
     program, *arguments = pgbackrest.backup_command(instance, kind)
-    backup = [Command([program, REPORTING, *arguments])]
+    backup = [Command(repository.redirect([program, REPORTING, *arguments]))]
     work = Work(
-        name, paths, backup, lane=LANE, program="pgbackrest", counter="rchar", total_bytes=total, throttled=True
+        name,
+        paths,
+        backup,
+        lane=repository.qualify(LANE),
+        program="pgbackrest",
+        counter="rchar",
+        total_bytes=total,
+        throttled=True,
     )
     what = "the end of another backup"
     await wait_until(made, deadline_s=STILL_S, interval_s=1.0, what=what, remaining=lambda: others.remaining)
@@ -146,7 +174,7 @@ async def list_skipped_wal(machine: Runner, instance: str, port: int) -> list[st
 
 
 async def push_all(machine: Runner, node: str, instance: str, port: int, still_s: float = PUSH_S) -> None:
-    """Have everything that was written up to now archived.
+    """Have everything that was written up to now archived, in at least one repository.
 
     Raises:
         DeploymentError: the archive refuses a timeline's history or a segment.
@@ -154,9 +182,14 @@ async def push_all(machine: Runner, node: str, instance: str, port: int, still_s
     """
     waiting = (await psql(machine, port, SWITCH)).stdout.split()
     data = (await psql(machine, port, DATA)).stdout.strip()
-    await publish_timeline(machine, instance, data, (await read_written_wal(machine, port)).way)
-    for name in await list_skipped_wal(machine, instance, port):
-        await push_file(machine, instance, f"{data}/pg_wal/{name}", PUSH_S)
+    way = (await read_written_wal(machine, port)).way
+
+    async def push_skipped(client: Runner) -> None:
+        await publish_timeline(client, instance, data, way)
+        for name in await list_skipped_wal(client, instance, port):
+            await push_file(client, instance, f"{data}/pg_wal/{name}", PUSH_S)
+
+    await try_each(machine, push_skipped)
     if not waiting:
         return
     question = PUSHED.format(names=",".join(map(literal, waiting)))

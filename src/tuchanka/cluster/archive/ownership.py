@@ -4,21 +4,20 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from tuchanka.base.errors import DeadlineExceeded, InputError, RestoreRefused, TuchankaError
+from tuchanka.base.errors import DeadlineExceeded, InputError, RestoreRefused
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
-from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.archive_ids import make_archive_id, read_archive_ids, write_archive_ids
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
 from tuchanka.node.archive.contents import cannot_ask, info
 from tuchanka.node.archive.owner import StoredArchive, create_stanza, list_archives
-from tuchanka.node.archive.paths import keeper_unit, locate_archive, source_conf
+from tuchanka.node.archive.paths import FIRST, Repository, keeper_unit, locate_archive, source_conf
 from tuchanka.node.archive.pgbackrest import Unavailable
-from tuchanka.node.archive.restore import Recovered, publish_recovery
-from tuchanka.services.archive.service import archive_of, archived_here, render_own_conf, render_source_conf
+from tuchanka.node.archive.repositories import try_each
+from tuchanka.services.archive.service import archive_of, archived_here, render_own_conf
 from tuchanka.topology.types import Instance
 
 IDENTIFIER = 'LC_ALL=C "$1/pg_controldata" -D "$2" | sed -n "s/^Database system identifier: *//p"'
@@ -30,9 +29,12 @@ rm -f "$3"-*
 """Ends the work on an instance's former archive, and removes the reports about that archive."""
 
 
-def locate_own_archive(deployment: Deployment, instance: str) -> str:
+def locate_own_archive(deployment: Deployment, instance: str, repository: Repository = FIRST) -> str:
     """Return the path of the archive that the instance writes to."""
-    return locate_archive(archive_of(deployment.topology).path, read_archive_ids(deployment.folder).find_id(instance))
+    return locate_archive(
+        archive_of(deployment.topology).repositories[repository].path,
+        read_archive_ids(deployment.folder).find_id(instance),
+    )
 
 
 def _describe(archive: StoredArchive) -> str:
@@ -53,11 +55,11 @@ def choose_source(
     Raises:
         RestoreRefused: several archives may be meant.
     """
-    candidates = [archive for archive in archives if archive.path in asked]
-    if not candidates and any(archive.path == own for archive in archives):
+    candidates = [archive for archive in archives if archive.paths & {*asked}]
+    if not candidates and any(own in archive.paths for archive in archives):
         path, newest = origin or ("", "")
-        grown = [archive for archive in archives if archive.path == path and archive.found.newest > newest]
-        candidates = [*grown, *(archive for archive in archives if archive.path == own)]
+        grown = [archive for archive in archives if path in archive.paths and archive.found.newest > newest]
+        candidates = [*grown, *(archive for archive in archives if own in archive.paths)]
     candidates = candidates or [*archives]
     if len(candidates) > 1:
         raise RestoreRefused(
@@ -82,8 +84,8 @@ async def find_foreign_sources(
         return {}
     instances = [instance for instance in instances if instance.archive]
     base, ids = deployment.topology.archive.path, read_archive_ids(deployment.folder)
-    stored = {instance.name: await _list_for(deployment, instance, base) for instance in instances}
-    known = dict.fromkeys(archive.path for archives in stored.values() for archive in archives)
+    stored = {instance.name: await _list_for(deployment, instance) for instance in instances}
+    known = sorted({path for archives in stored.values() for archive in archives for path in archive.paths})
     if unknown := [path for path in asked if path not in known]:
         hint = f"choose from: {', '.join(known)}" if known else f"check that the archive is in {base}"
         raise InputError(f"there is no backup in {unknown[0]}", hint=hint, code="no-backup")
@@ -96,14 +98,14 @@ async def find_foreign_sources(
         if source.problem:
             raise cannot_ask(instance.home, instance.name, Unavailable(source.problem))
         # Deployments without an ID share the base path. It is not the own archive of another database cluster.
-        if source.path != own or (own == base and await _has_other_data(deployment, instance, source)):
+        if own not in source.paths or (own == base and await _has_other_data(deployment, instance, source)):
             sources[instance.name] = source
     return sources
 
 
-async def _list_for(deployment: Deployment, instance: Instance, base: str) -> list[StoredArchive]:
+async def _list_for(deployment: Deployment, instance: Instance) -> list[StoredArchive]:
     try:
-        return await list_archives(deployment.machine(instance.home), instance.name, base)
+        return await list_archives(deployment.machine(instance.home), instance.name)
     except Unavailable as error:
         raise cannot_ask(instance.home, instance.name, error) from error
 
@@ -121,7 +123,8 @@ def render_own_confs(deployment: Deployment, node: str) -> dict[str, File]:
     topology, files = deployment.topology, dict[str, File]()
     for instance in archived_here(topology.cluster_of(node), node) if topology.archive else ():
         if instance.name in read_archive_ids(deployment.folder).instances:
-            files |= render_own_conf(instance.name, locate_own_archive(deployment, instance.name))
+            for place in archive_of(topology).repositories:
+                files |= render_own_conf(instance.name, locate_own_archive(deployment, instance.name, place), place)
     return files
 
 
@@ -136,47 +139,27 @@ async def switch_archive(deployment: Deployment, instance: Instance, origin: Sto
 
     async def switch(node: Node) -> None:
         await node.put(render_own_confs(deployment, node.name))
-        reports = f"{PG_SOCKETS}/{instance.name}.archive"
-        await node.run(["sh", "-c", FORGET, "forget", keeper_unit(instance.name), instance.name, reports])
+        for name in (place.qualify(instance.name) for place in archive_of(deployment.topology).repositories):
+            await node.run(["sh", "-c", FORGET, "forget", keeper_unit(name), name, f"{PG_SOCKETS}/{name}.archive"])
 
     await together(*(switch(deployment.machine(node)) for node in instance.nodes))
 
 
 async def create_archive(machine: Node, instance: str, *, is_running: bool) -> str:
     """Create the instance's own archive from a node with its data; return why that has failed, or an empty string."""
+
+    async def create(client: Runner) -> None:
+        await info(client, instance)  # it refuses an empty mount point
+        await create_stanza(client, instance, *([] if is_running else ["--no-online"]))
+
     try:
-        await info(machine, instance)  # it refuses an empty mount point
-        await create_stanza(machine, instance, *([] if is_running else ["--no-online"]))
+        await try_each(machine, create)
     except (Unavailable, DeadlineExceeded) as error:
         return str(error)
     return ""
 
 
 async def end_reading(deployment: Deployment, instance: Instance) -> None:
-    """Let the instance's home node read its own archive again."""
+    """Let the instance's home node read its own archive again, after an interrupted restore of tuchanka 0.3.0."""
     script = '[ ! -e "$1" ] || { rm "$1" && sync "${1%/*}"; }'
     await deployment.machine(instance.home).run(["sh", "-c", script, "own", source_conf(instance.name)])
-
-
-async def fill_from(
-    deployment: Deployment, instance: Instance, source: StoredArchive, copy: Refill, note: Note
-) -> Recovered:
-    """Fill the copy from an archive that is not the instance's own, and begin a new archive for its data.
-
-    After an interruption the home node goes on reading the source, as does the recovery that it may still run.
-    """
-    machine = deployment.machine(instance.home)
-    await switch_archive(deployment, instance, source)
-    await machine.put(render_source_conf(instance.name, source.path))
-    try:
-        recovered = await copy.fill(note)
-    except TuchankaError:
-        await end_reading(deployment, instance)
-        raise
-    await end_reading(deployment, instance)
-    # The data is recovered even if nothing can be written. The keeper tries again, and raises the alarm.
-    if problem := await create_archive(machine, instance.name, is_running=False):
-        warning = f"nothing is archived, because the new archive can't be created: {problem}"
-        return replace(recovered, warnings=(*recovered.warnings, warning))
-    await publish_recovery(machine, instance.paths, recovered, note)
-    return recovered

@@ -1,43 +1,40 @@
 """Which copies are filled from an archive, and up to where: an earlier time, or the end where no copy is left.
 
-What happens around that is the stack's: ``Stack.start_from_archive``.
+``refiller`` carries the plan out, and what happens around that is the stack's: ``Stack.plan_swap``.
 """
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from tuchanka.base.errors import DeploymentError, InputError, MachineError, RestoreRefused, TuchankaError
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
-from tuchanka.base.sizes import size
 from tuchanka.base.waiting import together
 from tuchanka.cluster.archive.backup import list_skipped_wal, must_be_archived, push_all
+from tuchanka.cluster.archive.placement import check_node, choose_place
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.contract.stack import observe_for_decision, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.state import ClusterState, InstanceState
 from tuchanka.machines.base import Node
-from tuchanka.node.archive.owner import ArchiveReader, StoredArchive
+from tuchanka.node.archive.aside import Aside
+from tuchanka.node.archive.owner import StoredArchive
 from tuchanka.node.archive.paths import FETCH
 from tuchanka.node.archive.pgbackrest import CHOICE
-from tuchanka.node.archive.recovery import BEGUN, RESTORED
-from tuchanka.node.archive.resolve import check_archive, resolve_target
+from tuchanka.node.archive.repositories import try_each
+from tuchanka.node.archive.resolve import EVERYTHING, Scope, check_archive, resolve_target
 from tuchanka.node.archive.restore import (
-    RESERVE_BYTES,
-    Recovered,
     abandon_recovery,
     has_old_data,
     locate_copy,
-    refill,
 )
 from tuchanka.node.archive.target import LATEST, RecoveryPoint, Target
-from tuchanka.node.archive.timelines import list_histories
-from tuchanka.node.postgres import storage, trial_start
+from tuchanka.node.postgres import storage
 from tuchanka.node.postgres.controldata import ControlData, lsn, parse_controldata
 from tuchanka.node.postgres.data_files import handle
-from tuchanka.node.postgres.long_work import run_long
 from tuchanka.node.postgres.psql import psql
 from tuchanka.services.archive.service import read_resource
 from tuchanka.topology.types import Cluster, Instance
@@ -50,21 +47,37 @@ bytes=$(stat -c %s "$3/global/pg_control") || exit
 """
 NO_RESPONSE = 2
 """The exit status of pg_isready."""
-USABLE = BEGUN + ' || test -z "$(ls -A "$1" 2>/dev/null)"'
-# What is free there, and what the data has that is changed.
-ROOM = """
-folder=$1; while [ ! -e "$folder" ]; do folder=${folder%/*}; done
-df -B1 --output=avail "$folder" | tail -n 1
-du -scB1 "$1" 2>/dev/null | tail -n 1
-"""
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryOptions:
+    """The administrator's choices: another deployment's archive, a stop at once, and no second copy."""
+
+    archive_path: str = ""
+    stops_clients: bool = False
+    is_in_place: bool = False
+
+
+USUAL = RecoveryOptions()
 
 
 @dataclass(frozen=True, slots=True)
 class PlannedRefill:
-    """A ``refill`` and its ``point``, which is ``None`` in a dry run whose target has not been archived yet."""
+    """A ``refill`` and its ``point``, which is ``None`` in a dry run whose target has not been archived yet.
+
+    The new copy is built at the ``place`` beside the old data, before the stop if it ``is_built_first``; without a
+    place, it overwrites the old data. Its files are read once more beforehand if it ``is_verified``. ``source`` is
+    another deployment's archive, and ``discards`` describes the losses and the risks.
+    """
 
     refill: Refill
     point: RecoveryPoint | None
+    discards: str = ""
+    source: StoredArchive | None = None
+    place: Aside | None = None
+    primary: str | None = None
+    is_built_first: bool = False
+    is_verified: bool = False
 
 
 async def plan_total_loss(
@@ -100,8 +113,8 @@ async def plan_total_loss(
             await _permit_absence(deployment, instance, node, force=force, is_foreign=bool(source))
         point = await resolve_in(deployment, instance, source, LATEST, progress)
         discards = f"the data on {', '.join([*left, *absent])}" if left or absent else ""
-        plan = await _plan(deployment, instance, LATEST, point, point.backup.size, discards, is_foreign=bool(source))
-        planned.append(replace(plan, refill=replace(plan.refill, has_old_data=bool(left))))
+        copy = PlannedRefill(Refill(instance.name, instance.home, has_old_data=bool(left)), point, discards, source)
+        planned.append(await _place_copy(deployment, instance, copy, LATEST, point.backup.size, USUAL))
     return tuple(planned)
 
 
@@ -136,17 +149,17 @@ async def resolve_in(
 ) -> RecoveryPoint:
     """Resolve the target in the instance's archive or in the ``source``, without archiving any WAL first."""
     must_be_archived(deployment, instance)
-    home = deployment.machine(instance.home)
-    machine = ArchiveReader(home, source.path) if source else home
-    await check_archive(machine, instance.name, target)
+    machine, scope = deployment.machine(instance.home), Scope(source.repositories if source else ())
+    await check_archive(machine, instance.paths, target, scope)
     with progress.step("target", instance.name) as note:
-        return await resolve_target(machine, instance.paths, target, note)
+        return await resolve_target(machine, instance.paths, target, note, scope=scope)
 
 
 async def plan_point_in_time(
     deployment: Deployment,
     instance: Instance,
     target: Target,
+    options: RecoveryOptions,
     progress: Progress,
     *,
     dry_run: bool,
@@ -158,24 +171,43 @@ async def plan_point_in_time(
         InputError: the archive can't have the target.
         DeploymentError: the instance isn't archived, the store doesn't answer, or the node can't hold the copy.
     """
+    point: RecoveryPoint | None
     if source:
-        found = await resolve_in(deployment, instance, source, target, progress)
-        discards = "the instance's present data"
-        return await _plan(deployment, instance, target, found, found.backup.size, discards, is_foreign=True)
-    backup_bytes = await check_backups(deployment, instance, instance.home, target)
-    point = await find_point(deployment, instance, instance.home, target, progress, dry_run=dry_run)
-    discards = f"everything that was written after {target}"
-    return await _plan(deployment, instance, target, point, point.backup.size if point else backup_bytes, discards)
+        point = await resolve_in(deployment, instance, source, target, progress)
+        discards, backup_bytes = "the instance's present data", 0
+    else:
+        backup_bytes = await check_backups(deployment, instance, instance.home, target)
+        point = await find_point(deployment, instance, instance.home, target, progress, dry_run=dry_run)
+        discards = f"everything that was written after {target}"
+    if point and point.version != instance.postgresql:
+        what = (
+            f"{instance.name} runs PostgreSQL {instance.postgresql}, but ran PostgreSQL {point.version} at {target}"
+        )
+        hint = f"pass '--aside {instance.home}:5499', and copy the data from that temporary server"
+        raise InputError(what, hint=hint, code="target-before-backup")
+    copy = PlannedRefill(Refill(instance.name, instance.home), point, discards, source)
+    return await _place_copy(
+        deployment, instance, copy, target, point.backup.size if point else backup_bytes, options
+    )
 
 
-async def check_backups(deployment: Deployment, instance: Instance, node: str, target: Target) -> int:
+async def check_backups(
+    deployment: Deployment, instance: Instance, node: str, target: Target, scope: Scope = EVERYTHING
+) -> int:
     """Refuse at once a target that no backup can lead to; return the size of the last backup before it, in bytes."""
     must_be_archived(deployment, instance)
-    return (await check_archive(deployment.machine(node), instance.name, target)).size
+    return (await check_archive(deployment.machine(node), instance.paths, target, scope)).size
 
 
 async def find_point(
-    deployment: Deployment, instance: Instance, node: str, target: Target, progress: Progress, *, dry_run: bool
+    deployment: Deployment,
+    instance: Instance,
+    node: str,
+    target: Target,
+    progress: Progress,
+    *,
+    dry_run: bool,
+    scope: Scope = EVERYTHING,
 ) -> RecoveryPoint | None:
     """Resolve the target on a node. The primary archives its current WAL only if the target needs that WAL.
 
@@ -185,7 +217,7 @@ async def find_point(
     with progress.step("target", instance.name) as note:
         if dry_run or target.kind != "latest":
             try:
-                return await resolve_target(machine, instance.paths, target, note)
+                return await resolve_target(machine, instance.paths, target, note, scope=scope)
             except (InputError, DeploymentError) as error:
                 if not await _can_primary_supply(deployment, instance, error):
                     raise
@@ -193,7 +225,7 @@ async def find_point(
                 return None
         failure = await archive_current_wal(deployment, instance, note)
         try:
-            return await resolve_target(machine, instance.paths, target, note)
+            return await resolve_target(machine, instance.paths, target, note, scope=scope)
         except (InputError, DeploymentError) as error:
             error.what += f", and {failure}" if failure else ""
             raise
@@ -207,7 +239,10 @@ async def _can_primary_supply(deployment: Deployment, instance: Instance, refusa
     if primary is None:
         return False
     if refusal.code == "archive-gap":
-        return bool(await list_skipped_wal(deployment.machine(primary), instance.name, instance.port))
+        list_skipped = partial(list_skipped_wal, instance=instance.name, port=instance.port)
+        return ".history" in refusal.what or any(
+            (await try_each(deployment.machine(primary), list_skipped))[0].values()
+        )
     return True
 
 
@@ -260,79 +295,54 @@ async def stays_behind(machine: Runner, port: int) -> tuple[str, ...]:
     )
 
 
-async def _check_node(machine: Node, instance: Instance, backup_bytes: int) -> bool:
-    """Refuse a node that could not hold or start the copy; return whether the old data fits beside the copy."""
-    node, paths = machine.name, instance.paths
-    await storage.run_as_root(machine, "mount", paths.storage)
-    done = await machine.run(["sh", "-c", USABLE, "usable", paths.data], check=False)
-    if done.status != 0:
-        # Whose files they are isn't known.
-        what = f"{paths.data} isn't empty, and isn't a data directory"
-        raise DeploymentError(what, where=node, hint="move that directory away", code="directory-not-empty")
-    shown = await run_long(
-        machine, ["sh", "-c", ROOM, "room", paths.data], what="the measurement of the data's size", check=False
-    )
-    free, used = (int(line.split()[0]) for line in shown.stdout.splitlines())
-    if free + used < backup_bytes + RESERVE_BYTES:
-        raise DeploymentError(
-            f"the backup needs {size(backup_bytes)}, "
-            f"but only {size(free + used)} would be free after deleting the old data",
-            where=node,
-            hint="free disk space",
-            code="no-space",
-        )
-    if said := await trial_start.refusal(machine, paths):
-        raise DeploymentError(
-            f"{instance.name} can't start: {said}",
-            where=node,
-            hint="correct the cause on that node, then repeat the command",
-        )
-    return free >= backup_bytes + RESERVE_BYTES
-
-
-async def _plan(
+async def _place_copy(
     deployment: Deployment,
     instance: Instance,
+    copy: PlannedRefill,
     target: Target,
-    point: RecoveryPoint | None,
     backup_bytes: int,
-    discards: str,
-    *,
-    is_foreign: bool = False,
+    options: RecoveryOptions,
 ) -> PlannedRefill:
-    """Plan the recovery on the home node, so that the old data outlasts a failure, there or on another node.
-
-    The other copies are put aside afterwards if they may be further than the archive, or of another system.
-    """
-    is_alone = is_foreign or target == LATEST
-    node, paths = instance.home, instance.paths
-    machine, cluster = deployment.machine(node), deployment.topology.cluster_with_instance(instance.name)
-    has_space = await _check_node(machine, instance, backup_bytes)
+    """Choose the node and the order of the steps, so that the old data and the service outlast a failure."""
+    cluster, place = deployment.topology.cluster_with_instance(instance.name), None
     state = await stack_of(cluster).observe(deployment, cluster)
-    copies = await read_copies(deployment, instance, _list_reachable(state, instance, node))
-    is_only = is_only_current_copy(node, state.instance(instance.name), copies)
-    is_at_risk = is_only and not has_space
+    reachable = replace(instance, nodes=(*_list_reachable(state, instance, instance.home),))
+    copies = await read_copies(deployment, instance, reachable.nodes)
+    if copies and not options.is_in_place:
+        fixed = copy.point if copy.source or target.kind != "latest" else None
+        place = await choose_place(deployment, reachable, fixed, backup_bytes)
+    node = place.node if place else instance.home
+    await check_node(deployment.machine(node), instance, 0 if place else backup_bytes)
+    copy = replace(copy, refill=replace(copy.refill, node=node), place=place)
+    return order_steps(copy, target, options, state.instance(instance.name), copies)
 
-    async def fill(note: Note) -> Recovered:
-        try:
-            # The end of the archive moves until the primary has stopped.
-            final = point if point and target.kind != "latest" else await resolve_target(machine, paths, target, note)
-            if not is_alone:
-                newest = max(final.newest_timeline, await _find_newest_timeline(deployment, instance))
-                final = replace(final, newest_timeline=newest)
-            return await refill(
-                machine, paths, instance.port, final, note, keeps_old=is_only and has_space, is_foreign=is_foreign
-            )
-        except TuchankaError as error:
-            if discards and not is_at_risk:
-                back = f"to go on with the old data instead, run 'tuchanka restore {cluster.name}'"
-                error.hint = f"{error.hint or 'repeat the command'}; {back}"
-            raise
 
-    if is_at_risk:
+def order_steps(
+    copy: PlannedRefill,
+    target: Target,
+    options: RecoveryOptions,
+    state: InstanceState,
+    copies: Mapping[str, ControlData],
+) -> PlannedRefill:
+    """Decide what precedes the stop, and say what that costs. Pure.
+
+    The end of the own archive moves until the primary has stopped, so that copy can't be built first. The other
+    copies are put aside afterwards if they may be further than the archive, or of another system.
+    """
+    name, node, keeps_serving = copy.refill.instance, copy.refill.node, state.primary and not options.stops_clients
+    is_built_first = bool(copy.place) and not options.stops_clients and bool(copy.source or target.kind != "latest")
+    is_verified = not is_built_first and bool(keeps_serving or (copy.place is None and node in copies))
+    is_alone, discards = bool(copy.source) or replace(target, backup="") == LATEST, copy.discards
+    if keeps_serving and target.kind != "latest":
+        discards += ", including the commits during the recovery (--stop-clients stops the clients at once)"
+    if state.primary and not is_built_first:
+        discards += f"; {name} does not serve while its backup is restored"
+    if copy.place is None and is_only_current_copy(node, state, copies):
         discards += f"; if the recovery fails, the only current copy is lost, because {node} has no space to keep it"
-    copy = Refill(instance.name, node, str(target), fill, alone=is_alone, discards=discards)
-    return PlannedRefill(copy, point)
+    elif copy.place is None and node in copies:
+        discards += f"; the data on {node} is overwritten, so after a failure {name} stays down until it is restored"
+    copy = replace(copy, is_built_first=is_built_first, is_verified=is_verified, primary=state.primary)
+    return replace(copy, refill=replace(copy.refill, alone=is_alone), discards=discards)
 
 
 def _list_reachable(state: ClusterState, instance: Instance, node: str) -> list[str]:
@@ -370,19 +380,6 @@ async def abandon_recoveries(deployment: Deployment, cluster: Cluster, node: str
             raise DeploymentError(what, where=node, hint="repeat the recovery", code="no-usable-data")
         note(f"removing the unfinished recovery of {instance.name} from {node}")
         await abandon_recovery(machine, paths)
-
-
-async def _find_newest_timeline(deployment: Deployment, instance: Instance) -> int:
-    """Return the highest timeline that a node knows, which an archive that can't be written may lack."""
-    data = instance.paths.data
-
-    async def list_known(machine: Runner) -> list[int]:
-        # An interrupted recovery may have ended its replay unattended, and its own timeline is still new.
-        is_recovering = (await machine.run(["test", "-e", f"{data}/{RESTORED}"], check=False)).status == 0
-        return [] if is_recovering else await list_histories(machine, data)
-
-    histories = await together(*(list_known(deployment.machine(node)) for node in instance.nodes))
-    return max((timeline for timelines in histories for timeline in timelines), default=1)
 
 
 async def read_copies(deployment: Deployment, instance: Instance, nodes: Sequence[str]) -> dict[str, ControlData]:

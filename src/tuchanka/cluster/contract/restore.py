@@ -6,8 +6,7 @@ from typing import Literal, Protocol
 
 from tuchanka.cluster.contract.operate import Work
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.node.archive.restore import Recovered
+from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.topology.types import Cluster, Instance
 
 Purpose = Literal["up", "restore", "start"]
@@ -57,20 +56,32 @@ class ColdStart:
 
 @dataclass(frozen=True, slots=True)
 class Refill:
-    """The copy of an instance on ``node``, which ``fill`` restores from the archive while the instance is stopped.
+    """The copy of an instance on ``node``, which is recovered from the archive.
 
-    ``until`` describes the recovery target, and ``discards`` the data that is lost. With ``alone``, the copies on
-    other nodes are not used any more, even if they look newer.
+    With ``alone``, the copies on other nodes are not used any more, even if they look newer.
     """
 
     instance: str
     node: str
-    until: str
-    fill: Callable[[Note], Awaitable[Recovered]]
     alone: bool = False
-    discards: str = ""
     has_old_data: bool = True
     """False if none of the nodes that can be reached has a copy."""
+
+
+class Swap(Protocol):
+    """A stack's part of a recovery, in this order. After an interruption, all of it can be repeated."""
+
+    async def check(self) -> None:
+        """Refuse a cluster that would not promote the recovered copies."""
+
+    async def stop(self, progress: Progress) -> None:
+        """Stop all copies of the instances; other instances keep serving. The caller then replaces the data."""
+
+    async def promote(self, progress: Progress) -> None:
+        """Make the recovered copies primaries."""
+
+    async def rebuild(self, progress: Progress) -> None:
+        """Make the other copies their standbys."""
 
 
 class Restorer(Protocol):
@@ -79,10 +90,6 @@ class Restorer(Protocol):
     @property
     def plans_restores(self) -> bool:
         """Whether the stack lists the steps of a restore beforehand, and accepts an instance and ``force``."""
-
-    @property
-    def refills_stop_cluster(self) -> bool:
-        """Whether a restore from the archive stops the whole cluster, not only the restored instances."""
 
     @property
     def reinitialise(self) -> Reinitialise | None:
@@ -118,22 +125,11 @@ class Restorer(Protocol):
     ) -> tuple[PlannedStep, ...]:
         """Restore every node that needs it, except the nodes that are ``away``, and return the steps."""
 
-    async def start_from_archive(
-        self,
-        deployment: Deployment,
-        cluster: Cluster,
-        refills: Sequence[Refill],
-        progress: Progress,
-        away: Sequence[str] = (),
-    ) -> list[Recovered]:
-        """Stop the instances, restore their copies from the archive, and make the cluster healthy with them.
+    def plan_swap(
+        self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], away: Sequence[str]
+    ) -> Swap:
+        """Return how the stack goes on with copies from the archive, without the nodes that are ``away``.
 
-        No other copy of an instance is changed before its ``fill`` has returned. The result has what each ``fill``
-        has returned. After an interruption, the call can be repeated.
-
-        The recovery goes on without the nodes that are ``away``. Only a stack that ``plans_restores`` gets such
-        nodes, because its rejoin saves their WAL before it overwrites their data.
-
-        Raises:
-            DeploymentError: a recovery has not ended at its target.
+        Only a stack that ``plans_restores`` gets such nodes, because its rejoin saves their WAL before it overwrites
+        their data.
         """

@@ -62,12 +62,16 @@ def sources_of(topology: Topology) -> Iterator[Source]:
         (directory and directory.password_file, DIRECTORY_PASSWORD, ()),
         (directory and directory.ca_file, DIRECTORY_CA, ()),
         (realm and realm.keytab_file, SERVER_KEYTAB, ()),
-        (archive and archive.key_file, SECRETS, ("repo1-s3-key", "repo1-s3-key-secret")),
-        (archive and archive.passphrase_file, SECRETS, ("repo1-cipher-pass",)),
-        (archive and archive.ca_file, STORE_CA, ()),
         *((local, remote, ()) for _, local, remote in monitor.list_secret_files(topology)),
     )
     yield from (Source(local, remote, options) for local, remote, options in others if local)
+    for repository, place in archive.repositories.items() if archive else ():
+        own = (
+            (place.key_file, SECRETS, ("repo1-s3-key", "repo1-s3-key-secret")),
+            (place.passphrase_file, SECRETS, ("repo1-cipher-pass",)),
+            (place.ca_file, STORE_CA, ()),
+        )
+        yield from (Source(local, repository.locate(remote), options) for local, remote, options in own if local)
 
 
 async def borrow_missing(deployment: Deployment) -> None:

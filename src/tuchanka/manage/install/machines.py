@@ -74,6 +74,14 @@ def archive_secrets(deployment: Deployment, archive: Archive) -> dict[str, File]
     Raises:
         InputError: a file that the topology names can't be used.
     """
+    return {
+        repository.locate(path): file
+        for repository, place in archive.repositories.items()
+        for path, file in _render_repository_secrets(deployment, place).items()
+    }
+
+
+def _render_repository_secrets(deployment: Deployment, archive: Archive) -> dict[str, File]:
     secrets = deployment.secrets().services
     passphrase = password_in(Path(archive.passphrase_file)) if archive.passphrase_file else secrets[PASSPHRASE]
     own_id = read_archive_ids(deployment.folder).default

@@ -235,10 +235,11 @@ def named_files(topology: Topology) -> Iterator[tuple[str, str, Callable[[Path],
         files.append(("accounts.directory.ca_file", accounts.directory.ca_file, certificates_in))
     if accounts.realm:
         files.append(("accounts.kerberos.keytab_file", accounts.realm.keytab_file, keytab_in))
-    if archive:
-        files.append(("archive.key_file", archive.key_file, keys_in))
-        files.append(("archive.passphrase_file", archive.passphrase_file, password_in))
-        files.append(("archive.ca_file", archive.ca_file, certificates_in))
+    for table, place in (("archive", archive), ("archive.second", archive.second if archive else None)):
+        if place:
+            files.append((f"{table}.key_file", place.key_file, keys_in))
+            files.append((f"{table}.passphrase_file", place.passphrase_file, password_in))
+            files.append((f"{table}.ca_file", place.ca_file, certificates_in))
     files += ((key, path, partial(read_receiver_secret, key)) for key, path, _ in list_secret_files(topology))
     yield from ((key, path, read) for key, path, read in files if path is not None)
 

@@ -138,11 +138,11 @@ async def _find_reason_to_skip(servers: Servers, name: str) -> str:
 
 
 def _require_passphrase(topology: Topology) -> None:
-    file = topology.archive.passphrase_file if topology.archive else None
-    if file and not os.access(file, os.R_OK):
-        what = "can't be read, and the nodes are about to lose the archive's passphrase"
-        hint = f"save the value of repo1-cipher-pass from a node's {SECRETS} in that file"
-        raise DeploymentError(what, where=file, hint=hint, code="file-unreadable")
+    for repository, place in topology.archive.repositories.items() if topology.archive else ():
+        if place.passphrase_file and not os.access(place.passphrase_file, os.R_OK):
+            what = "can't be read, and the nodes are about to lose the archive's passphrase"
+            hint = f"save the value of repo1-cipher-pass from a node's {repository.locate(SECRETS)} in that file"
+            raise DeploymentError(what, where=place.passphrase_file, hint=hint, code="file-unreadable")
 
 
 def _list_members(topology: Topology) -> set[str]:

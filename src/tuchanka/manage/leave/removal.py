@@ -24,7 +24,7 @@ from tuchanka.machines.systems.system import UNITS
 from tuchanka.manage.install.firewall import open_ports
 from tuchanka.manage.install.inventory import SETTINGS, list_installed_files, list_paths
 from tuchanka.manage.leave.plain_server import runs_plain_server
-from tuchanka.node.archive.aside import Aside, discard_aside
+from tuchanka.node.archive.aside import KINDS, Aside, discard_aside
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.long_work import run_long, wait_for_servers
 from tuchanka.node.postgres.work_unit import stop_work
@@ -112,7 +112,7 @@ async def remove_installation(topology: Topology, machine: Node) -> None:
         await stop_work(machine, instance.paths)
         if not await runs_plain_server(topology, machine, instance):
             await pg_ctl.stop(machine, instance.paths, check=False)
-        for kind in ("aside", "check"):
+        for kind in KINDS:
             await discard_aside(
                 machine, Aside(instance.name, instance.postgresql, machine.name, 0, instance.paths.found, kind)
             )

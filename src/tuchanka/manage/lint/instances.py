@@ -212,6 +212,11 @@ def archive_is_of_use(topology: Topology) -> Iterator[Remark]:
     if archive.keep_s < archive.full_s:
         what = "is shorter than archive.full: a backup would expire before the next full backup"
         yield Remark("error", "archive.keep", what, "increase archive.keep, or decrease archive.full")
+    if archive.second is None and topology.on_servers:
+        what = (
+            f"all backups are {f'on {archive.host}' if archive.host else 'in one place'}, and would be lost with it"
+        )
+        yield Remark("warning", "archive", what, "add a second repository as [archive.second]")
     if machine := archive.store or archive.host:
         site = topology.machine(machine).site
         if any(node.site == site for cluster in topology.clusters for node in cluster.nodes):

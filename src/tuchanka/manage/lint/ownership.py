@@ -81,7 +81,7 @@ def _has_chosen_paths(topology: Topology) -> bool:
     instances = (instance for cluster in topology.clusters for instance in cluster.instances)
     if any(instance.requires or instance.data_directory or instance.wal_directory for instance in instances):
         return True
-    return bool(topology.archive and topology.archive.directory)
+    return bool(topology.archive and any(place.directory for place in topology.archive.repositories.values()))
 
 
 def _is_rival(chosen: OwnedPath, other: OwnedPath) -> bool:

@@ -15,6 +15,7 @@ from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.plan import begin_move, find_request
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import in_other_version, side_of
+from tuchanka.manage.operations.archive import archive_last_wal
 from tuchanka.manage.procedure.record import read_open_changes
 from tuchanka.manage.procedure.tasks import MAINTENANCE, Act, Procedure, Task, carry_out
 from tuchanka.manage.upgrade import in_place, logical, vip_exchange
@@ -84,6 +85,8 @@ class Moving:
     async def hand_over(self, budget_s: float) -> None:
         """Let the side that follows serve."""
         deployment, move, progress = self.deployment, self.move, self.progress
+        if move.upgrades:
+            await archive_last_wal(deployment, move.name, progress)
         if endpoint := in_place.endpoint_of(deployment, move):
             self.deployment, self.move, gap_s = await in_place.hand(deployment, move, endpoint, budget_s, progress)
             self.handed = Handed(gap_s, 0, ())

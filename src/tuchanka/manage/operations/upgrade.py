@@ -20,7 +20,7 @@ from tuchanka.manage.moves import record
 from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import in_other_version, side_of
-from tuchanka.manage.operations.archive import back_up
+from tuchanka.manage.operations.archive import archive_last_wal, back_up
 from tuchanka.manage.operations.move import Moving, name_upgrade
 from tuchanka.manage.operations.outage import Gap, Watched, watch_outage
 from tuchanka.manage.procedure.record import end_change, read_open_changes
@@ -225,6 +225,8 @@ def describe_link(
     upgraded = deployment.at(replace(as_applied(deployment.folder, topology), ssh=deployment.topology.ssh))
 
     async def convert() -> None:
+        if not upgrade.begun:
+            await archive_last_wal(deployment, instance.name, progress)
         act = partial(link.carry_out, deployment, cluster, instance, upgrade, progress)
         report((await watch_outage(deployment, cluster, instance, act, progress, measure=not upgrade.begun)).gap)
         keep_topology(deployment.folder, text, deployment.snapshots())

@@ -30,7 +30,7 @@ class Task:
     """One step, with what stays held and the command that goes back if the command is lost in that step.
 
     A task that ``is_preparation`` changes nothing that would have to be completed.
-    See ``OpenChange`` for ``has_control``.
+    A task with its own ``resume`` is continued by that command. See ``OpenChange`` for ``has_control``.
     """
 
     name: str
@@ -40,6 +40,7 @@ class Task:
     has_control: bool = False
     is_preparation: bool = False
     is_measured: bool = False
+    resume: Words = ()
 
 
 async def _release_nothing() -> bool:
@@ -116,7 +117,12 @@ class _Run:
         for task in tasks:
             before = self.change
             self.change = replace(
-                before, step=task.name, holds=task.holds, undo=task.undo, has_control=task.has_control
+                before,
+                step=task.name,
+                resume=task.resume or before.resume,
+                holds=task.holds,
+                undo=task.undo,
+                has_control=task.has_control,
             )
             if self.earlier and not self.has_changed:  # the holds of a lost command last until a task has ended them
                 holds = tuple(dict.fromkeys((*self.earlier.holds, *task.holds)))

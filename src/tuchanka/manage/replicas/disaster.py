@@ -108,7 +108,7 @@ async def check_disaster(servers: Servers, name: str, note: Note, *, force: bool
 async def drain_archive(replica: Runner, kept: KeptInstance, timeout_s: float, note: Note, *, force: bool) -> str:
     """Replay the archive to its end, and return any doubt. An isolated primary archives within ``timeout_s``."""
     try:
-        newest = (await contents.info(replica, kept.name)).newest
+        newest = (await contents.choose_repository(replica, kept.name))[1].newest
     except Unavailable as error:
         return f"the archive can't be read ({error}); it may have later commits, or a primary that still writes"
     doubt = await _replay_archived_wal(replica, kept, note, force=force)
@@ -116,7 +116,7 @@ async def drain_archive(replica: Runner, kept: KeptInstance, timeout_s: float, n
     quiet_s = max(time.time() - committed_at, 0) if committed_at and not doubt else 0
     note("waiting to see whether the archive still grows")
     await asyncio.sleep(timeout_s + PUSH_S - quiet_s)
-    if (await contents.must_answer(replica, replica.name, kept.name)).newest > newest:
+    if (await contents.read_any_repository(replica, kept.name)).newest > newest:
         raise _refuse_running(replica.name, f"the archive of {kept.name} grows")
     return doubt
 

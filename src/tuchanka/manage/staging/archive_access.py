@@ -6,12 +6,14 @@ the user gives a key that can only read. The host has these secrets only in /run
 
 import contextlib
 from collections.abc import AsyncIterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from tuchanka.base.errors import DeploymentError, InputError
 from tuchanka.base.files import File
 from tuchanka.base.quoting import with_variables
+from tuchanka.cluster.archive.backup import must_be_archived
 from tuchanka.cluster.archive.ownership import locate_own_archive
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.secrets import make_session_certificates
@@ -20,7 +22,11 @@ from tuchanka.machines.logbook import hide
 from tuchanka.manage.install.own_files import certificates_in, keys_in, password_in
 from tuchanka.manage.staging.layout import StagingCopy
 from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive.contents import must_answer
+from tuchanka.node.archive.paths import FIRST, Repository
+from tuchanka.node.archive.repositories import try_each
 from tuchanka.services.archive.service import KEEP_ALIVE, archive_of, pgbackrest_conf
+from tuchanka.topology.types import Instance
 
 SERVE = Path(__file__).with_name("serve_archive.sh").read_text(encoding="utf-8")
 READER_PORT = 8434
@@ -45,6 +51,17 @@ class Access:
 
     port: int = READER_PORT
     key_file: Path | None = None
+    repository: Repository = FIRST
+
+
+async def choose_access(deployment: Deployment, node: Node, instance: Instance, access: Access) -> Access:
+    """Choose the first repository that answers: of those in S3 if there is a key, and otherwise of the others."""
+    must_be_archived(deployment, instance)
+    places = archive_of(deployment.topology).repositories
+    fitting = [name for name, place in places.items() if bool(place.directory) != bool(access.key_file)] or [FIRST]
+    if fitting[1:]:
+        fitting = [*(await try_each(node, partial(must_answer, node=node.name, instance=instance.name), fitting))[0]]
+    return replace(access, repository=fitting[0])
 
 
 async def check_access(deployment: Deployment, node: Node, instance: str, access: Access, *, dry_run: bool) -> None:
@@ -53,7 +70,7 @@ async def check_access(deployment: Deployment, node: Node, instance: str, access
     Raises:
         InputError, DeploymentError: the key is missing or superfluous, or is not known to be read-only.
     """
-    if archive_of(deployment.topology).directory:
+    if archive_of(deployment.topology).repositories[access.repository].directory:
         if access.key_file:
             raise InputError("the archive is not in S3", where="--key-file", hint="omit the option")
         return
@@ -65,7 +82,9 @@ async def check_access(deployment: Deployment, node: Node, instance: str, access
     if dry_run:
         return
     lines = "".join(f"{key}\n" for key in keys).encode()
-    done = await node.run(["sh", "-c", TRY_WRITE, instance], stdin=lines, user="postgres", check=False)
+    done = await node.run(
+        access.repository.redirect(["sh", "-c", TRY_WRITE, instance]), stdin=lines, user="postgres", check=False
+    )
     if done.status == 0:
         raise InputError("can write to the archive", where=str(access.key_file), hint=hint, code="key-not-read-only")
     if "failed with 403" not in done.stdout + done.stderr:
@@ -89,11 +108,11 @@ async def lend_archive(
     deployment: Deployment, node: Node, host: Node, copy: StagingCopy, access: Access
 ) -> AsyncIterator[str]:
     """Give the path of a pgbackrest.conf on the host, with which it can read the archive until the block ends."""
-    archive, directory = archive_of(deployment.topology), copy.secrets
+    archive, directory = archive_of(deployment.topology).repositories[access.repository], copy.secrets
     passphrase = password_in(Path(str(archive.passphrase_file)))
     hide([passphrase])
     lines = [
-        f"repo1-path={locate_own_archive(deployment, copy.instance.name)}",
+        f"repo1-path={locate_own_archive(deployment, copy.instance.name, access.repository)}",
         "repo1-cipher-type=aes-256-cbc",
         f"repo1-cipher-pass={passphrase}",
         f"process-max={archive.processes}",
@@ -102,25 +121,26 @@ async def lend_archive(
     ]
     async with contextlib.AsyncExitStack() as cleanup:
         if access.key_file:
-            options, files = _describe_store(deployment, node, access.key_file, directory)
+            options, files = _describe_store(deployment, node, access.repository, access.key_file, directory)
         else:
             server = deployment.machine(archive.host) if archive.host else node
-            options, files = await cleanup.enter_async_context(
-                _serve(deployment, server, copy, access.port, directory)
-            )
+            options, files = await cleanup.enter_async_context(_serve(deployment, server, copy, access, directory))
         cleanup.push_async_callback(host.run, ["rm", "-rf", directory])
         await _put_private(host, directory, {**files, "pgbackrest.conf": _render_conf(*lines, *options)})
         yield f"{directory}/pgbackrest.conf"
 
 
 def _describe_store(
-    deployment: Deployment, node: Node, key_file: Path, directory: str
+    deployment: Deployment, node: Node, repository: Repository, key_file: Path, directory: str
 ) -> tuple[list[str], dict[str, str]]:
     """Return a client's options and files for S3."""
-    of_node, (key, secret) = pgbackrest_conf(deployment.topology, node.name).splitlines(), keys_in(key_file)
+    of_node, (key, secret) = (
+        pgbackrest_conf(deployment.topology, node.name, repository).splitlines(),
+        keys_in(key_file),
+    )
     options = [line for line in of_node if line.startswith(("repo1-type", "repo1-s3-", "repo1-storage-port"))]
     options += (f"repo1-s3-key={key}", f"repo1-s3-key-secret={secret}")
-    if ca_file := archive_of(deployment.topology).ca_file:
+    if ca_file := archive_of(deployment.topology).repositories[repository].ca_file:
         return [*options, f"repo1-storage-ca-file={directory}/ca.pem"], {"ca.pem": certificates_in(Path(ca_file))}
     return options, {}
 
@@ -131,11 +151,13 @@ def _list_tls_options(prefix: str, directory: str) -> list[str]:
 
 @contextlib.asynccontextmanager
 async def _serve(
-    deployment: Deployment, server: Node, copy: StagingCopy, port: int, client_directory: str
+    deployment: Deployment, server: Node, copy: StagingCopy, access: Access, client_directory: str
 ) -> AsyncIterator[tuple[list[str], dict[str, str]]]:
     """Run the read-only server, and give its client's options and files."""
+    port = access.port
     unit, stanza = f"tuchanka-archive-reader-{port}", copy.instance.name
-    address, path = str(deployment.topology.machine(server.name).address), locate_own_archive(deployment, stanza)
+    address = str(deployment.topology.machine(server.name).address)
+    path = locate_own_archive(deployment, stanza, access.repository)
     purpose, directory = f"Read-only archive of {copy.source} for {copy.host}", f"/run/{unit}"
     script = with_variables(SERVE, unit=unit, purpose=purpose, port=port, path=path, stanza=stanza).encode()
     if taken := (await server.run(["sh", "-es", "free"], stdin=script)).stdout.strip():

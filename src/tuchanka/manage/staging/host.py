@@ -1,6 +1,7 @@
 """Locks, inspects and prepares the server of a staging copy, and starts and deletes the copy's generations."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentBusy, DeploymentError
@@ -103,16 +104,16 @@ async def measure_space(host: Node, copy: StagingCopy, serving: str) -> tuple[in
 async def prepare_host(deployment: Deployment, host: Node, copy: StagingCopy) -> None:
     """Install what the copy needs, and claim its directory."""
     system = system_of(deployment.topology)
-    known = system.packages
+    known, instance = system.packages, replace(copy.instance, postgresql=copy.version or copy.instance.postgresql)
     names = (known.server, *known.node_tools, *known.everywhere, *known.prerequisites.values())
     names += (known.certificate_authorities, "openssl", "pgbackrest")
-    wanted = [*dict.fromkeys(name.format(copy.instance.postgresql) for name in names)]
+    wanted = [*dict.fromkeys(name.format(instance.postgresql) for name in names)]
     if missing := await system.installer.find_missing(host, wanted):
         await system.installer.install(host, missing)
     if "pgbackrest" in missing:  # the package's server fails every second without a configuration
         await host.run(["systemctl", "disable", "--quiet", "--now", SERVER])
     await host.run(["sh", "-ec", system.commands.adapt, "adapt"], timeout=SUPPLY_S)
-    await supply_outside_server(deployment, copy.instance, host)
+    await supply_outside_server(deployment, instance, host)
     await storage.run_as_root(host, "give", (copy.directory,))
     name = copy.host.rpartition("@")[2][:64]
     await host.run(["sh", "-ec", CLAIM, copy.directory, copy.marker, copy.source, name], user="postgres")

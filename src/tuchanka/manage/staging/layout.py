@@ -62,6 +62,8 @@ class StagingCopy:
     port: int
     directory: str
     networks: tuple[str, ...]
+    version: int = 0
+    """The major version of the backup, once that is known."""
 
     @property
     def source(self) -> str:
@@ -91,7 +93,7 @@ class StagingCopy:
     def locate(self, generation: str) -> InstancePaths:
         """Return the directories of a generation."""
         found = {name: f"{self.directory}/{generation}/{name}" for name in ("data", "config")}
-        return InstancePaths(self.instance.postgresql, f"{self.name}.{generation}", found=found)
+        return InstancePaths(self.version or self.instance.postgresql, f"{self.name}.{generation}", found=found)
 
 
 def describe_copy(

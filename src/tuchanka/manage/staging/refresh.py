@@ -1,9 +1,11 @@
 """Makes, refreshes and removes a staging copy. The deployment is not locked, because a refresh may take hours."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.files import File
+from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import apart as gather_apart
 from tuchanka.cluster.archive.refill import check_backups, find_point
 from tuchanka.cluster.contract.stack import machine_files
@@ -15,24 +17,24 @@ from tuchanka.machines.servers import Server
 from tuchanka.manage.leave.plain_server import render_role_removal
 from tuchanka.manage.staging import host as hosts
 from tuchanka.manage.staging import layout
-from tuchanka.manage.staging.archive_access import Access, check_access, lend_archive
+from tuchanka.manage.staging.archive_access import Access, check_access, choose_access, lend_archive
 from tuchanka.manage.staging.layout import GENERATIONS, StagingCopy
 from tuchanka.node.archive import apart
+from tuchanka.node.archive.attempts import try_backups
 from tuchanka.node.archive.contents import info
-from tuchanka.node.archive.owner import ArchiveReader
+from tuchanka.node.archive.isolated import IsolatedCopy, find_free_port, select_known_settings
+from tuchanka.node.archive.paths import Repository
 from tuchanka.node.archive.pgbackrest import Unavailable
-from tuchanka.node.archive.recovery import restore_backup
-from tuchanka.node.archive.restore import Recovered, Recovery, list_options
+from tuchanka.node.archive.repositories import get_repository, use_repository
+from tuchanka.node.archive.resolve import Scope
+from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.archive.target import RecoveryPoint, Target
-from tuchanka.node.postgres import pg_ctl, storage
+from tuchanka.node.postgres import storage
 from tuchanka.node.postgres.long_work import psql_long, run_long
-from tuchanka.node.postgres.work_unit import Command
 from tuchanka.postgres.single_server import read_as_postgres
 
 FORGET_PUBLISHERS = "update pg_subscription set subconninfo = '';\n"
 """Follows ``apart.CUT_OFF``; the connection strings may have passwords."""
-# The replaying server listens on no address, so this port only names its socket.
-FIND_PORT = 'port=$1; while [ -e "$0/.s.PGSQL.$port.lock" ]; do port=$((port % 65535 + 1)); done; echo "$port"'
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,10 +63,13 @@ async def plan_refresh(
         serving = layout.find_serving_generation(copy, facts)
         node = await _find_node(deployment, copy)
         await hosts.check_host(node, copy, facts)
-        backup_bytes = await check_backups(deployment, instance, node.name, target)
+        access = await choose_access(deployment, node, instance, access)
+        scope = Scope((access.repository,))
+        backup_bytes = await check_backups(deployment, instance, node.name, target, scope)
         await check_access(deployment, node, instance.name, access, dry_run=dry_run)
         free, used = await hosts.measure_space(host, copy, serving)
-    point = await find_point(deployment, instance, node.name, target, progress, dry_run=dry_run)
+    point = await find_point(deployment, instance, node.name, target, progress, dry_run=dry_run, scope=scope)
+    copy = replace(copy, version=point.version if point else 0)
     needed = point.backup.size if point else backup_bytes
     return Refresh(copy, access, node.name, point, serving, layout.has_space_for_both(copy, needed, free, used))
 
@@ -93,14 +98,17 @@ async def refresh_copy(deployment: Deployment, planned: Refresh, progress: Progr
         await hosts.delete_generation(host, copy, new)
     with progress.step("recover", copy.host) as note:
         async with lend_archive(deployment, deployment.machine(planned.node), host, copy, planned.access) as conf:
-            reader = ArchiveReader(host, conf, "CONFIG")
+            reader = use_repository(host, replace(planned.access.repository, config=conf))
             await _require_backups(reader, planned)
             if not planned.has_space_for_both:
                 await hosts.remove_unit(host, copy)
             if not (planned.serving and planned.has_space_for_both):
                 await hosts.delete_generation(host, copy, old)
             try:
-                recovered = await _recover(deployment, host, reader, planned, new, note)
+                assert planned.point is not None  # noqa: S101 - only a dry run leaves a target unresolved
+                attempt = partial(_recover, deployment, host, get_repository(reader), planned, new, note)
+                node = deployment.machine(planned.node)
+                recovered = await try_backups(node, copy.instance.paths, planned.point, attempt, note)
             except TuchankaError:
                 await hosts.lock_copy(host, copy)
                 await hosts.delete_generation(host, copy, new)  # it may have filled the old copy's disk
@@ -112,9 +120,9 @@ async def refresh_copy(deployment: Deployment, planned: Refresh, progress: Progr
     return recovered
 
 
-async def _require_backups(reader: ArchiveReader, planned: Refresh) -> None:
+async def _require_backups(reader: Runner, planned: Refresh) -> None:
     try:
-        why = "" if (await info(reader, planned.copy.instance.name)).backups else "it finds no backup"
+        why = "" if (await info(reader, planned.copy.instance.name)).exists else "it finds no backup"
     except Unavailable as error:
         why = str(error)
     if why:
@@ -127,23 +135,27 @@ async def _require_backups(reader: ArchiveReader, planned: Refresh) -> None:
 
 
 async def _recover(
-    deployment: Deployment, host: Server, reader: ArchiveReader, planned: Refresh, generation: str, note: Note
+    deployment: Deployment,
+    host: Server,
+    lent: Repository,
+    planned: Refresh,
+    generation: str,
+    note: Note,
+    point: RecoveryPoint,
 ) -> Recovered:
     """Leave a stopped generation that is verifiably at the point, and has no ties to production."""
-    copy, point = planned.copy, planned.point
-    assert point is not None  # noqa: S101 - only a dry run leaves a target unresolved
+    copy = planned.copy
     instance, paths = copy.instance, copy.locate(generation)
-    await storage.run_as_root(host, "give", (paths.config,))
-    note(f"copying the backup {point.backup.label}")
-    options = (f"--config={reader.path}", *list_options(point))
-    await restore_backup(
-        reader, instance.paths, options, note, total_bytes=point.backup.size, afterwards=(), aside=paths
-    )
-    auto_conf = f"{paths.data}/postgresql.auto.conf"
-    altered = await read_as_postgres(host, auto_conf)
+    isolated = IsolatedCopy(host, instance.paths, paths, replace(point, repositories=(lent,)), note)
+    await hosts.delete_generation(host, copy, generation)
+    await isolated.restore()
+    auto_conf, altered = f"{paths.data}/postgresql.auto.conf", await read_as_postgres(host, apart.altered(paths))
+    await storage.remove(host, apart.altered(paths))  # it may have secrets
     rendered = machine_files(deployment.topology, planned.node)[f"{instance.paths.config}/postgresql.conf"]
     production = f"{rendered.content}\n{altered}"
-    port = int((await host.run(["sh", "-c", FIND_PORT, paths.sockets, str(copy.port // 2 + 32768)])).stdout)
+    if paths.version != instance.postgresql:
+        production = await select_known_settings(host, paths.programs, production)
+    port = await find_free_port(host, copy.port)
     texts = {
         auto_conf: layout.select_recovery_settings(altered),
         f"{paths.config}/postgresql.conf": layout.render_conf(copy, paths, production, port, serves=False),
@@ -151,17 +163,13 @@ async def _recover(
         f"{paths.config}/pg_ident.conf": "",
     }
     await _write(host, texts)
-    replay = ["env", f"PGBACKREST_CONFIG={reader.path}", f"PGBACKREST_PG1_PATH={paths.data}"]
-    recovery = Recovery(host, paths, instance.name, port, point, f"{paths.data}/server.log", note)
-    async with recovery.resumable():
-        later = await recovery.replay_with_tablespaces(
-            lambda known: Command([*replay, *apart.replay(paths, known)], user=None)
-        )
-        recovered = await recovery.verify()
-    statements = apart.CUT_OFF + FORGET_PUBLISHERS + render_role_removal(deployment.topology, instance)
-    await psql_long(host, port, statements, what="the removal of the cluster's roles")
-    await pg_ctl.stop(host, paths)
-    await host.run(apart.lead_home(paths, later), user="postgres")
+
+    async def cut_off(recovered: Recovered) -> Recovered:
+        statements = apart.CUT_OFF + FORGET_PUBLISHERS + render_role_removal(deployment.topology, instance)
+        await psql_long(host, port, statements, what="the removal of the cluster's roles")
+        return recovered
+
+    recovered = await isolated.replay(port, cut_off)
     conf = layout.render_conf(copy, paths, production, copy.port, serves=True)
     await _write(host, {auto_conf: "", f"{paths.config}/postgresql.conf": conf})
     await run_long(host, ["sync", "--file-system", paths.data], what="sync")

@@ -31,7 +31,7 @@ ALONE = {
 
 CONF = """\
 # {instance} as it was at an earlier time, beside the one that the cluster keeps.
-include '{config}/postgresql.conf'
+{settings}
 # What ALTER SYSTEM had changed by then.
 include_if_exists '{altered}'
 data_directory = '{data}'
@@ -57,15 +57,15 @@ def altered(aside: InstancePaths) -> str:
     return f"{aside.config}/altered.conf"
 
 
-def conf(instance: InstancePaths, aside: InstancePaths, port: int) -> str:
-    """Return the copy's configuration: the instance's own, but for what reaches outside."""
+def conf(instance: InstancePaths, aside: InstancePaths, port: int, settings: str = "") -> str:
+    """Return the copy's configuration: the instance's own or these ``settings``, but for what reaches outside."""
     alone = dict(ALONE)
     if aside.version >= 17:
         # One may run at each login.
         alone["event_triggers"] = "off"
     return CONF.format(
         instance=instance.instance,
-        config=instance.config,
+        settings=settings or f"include '{instance.config}/postgresql.conf'",
         own=aside.config,
         altered=altered(aside),
         data=aside.data,
@@ -78,7 +78,7 @@ def conf(instance: InstancePaths, aside: InstancePaths, port: int) -> str:
 # A subscription of the copy would name the live slot: dropping the copy would drop that slot too.
 CUT_OFF = """
 set allow_system_table_mods = on;
-update pg_subscription set subenabled = false, subslotname = null;
+update pg_subscription set subenabled = false, subslotname = null returning oid;
 """
 # A recovery that may replace production keeps the slots' names. A repeated run finds none enabled, and lists all.
 DISABLE = """

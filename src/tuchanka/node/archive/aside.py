@@ -4,24 +4,29 @@ The server has its own directory, configuration and port, archives nothing, is n
 its machine; its files stay until they are discarded. ``apart`` isolates it from everything else.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Literal, Protocol
+from typing import Literal, Protocol, get_args
 
-from tuchanka.base.errors import DeploymentError
+from tuchanka.base.errors import CommandFailed, DeploymentError
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import apart
-from tuchanka.node.archive.recovery import remember_command, restore_backup, resume_restore
-from tuchanka.node.archive.restore import RESERVE_BYTES, Recovered, Recovery, list_options
+from tuchanka.node.archive.attempts import try_backups
+from tuchanka.node.archive.isolated import IsolatedCopy, select_known_settings
+from tuchanka.node.archive.recovery import resume_restore
+from tuchanka.node.archive.restore import RESERVE_BYTES, Recovered, list_options
+from tuchanka.node.archive.seal import seal_copy
 from tuchanka.node.archive.target import RecoveryPoint
-from tuchanka.node.postgres import pg_ctl, storage
+from tuchanka.node.postgres import data_files, pg_ctl, storage
 from tuchanka.node.postgres.long_work import run_long, wait_for_servers
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.work_state import Note
-from tuchanka.node.postgres.work_unit import Command, stop_work
+from tuchanka.node.postgres.work_unit import stop_work
 
+Kind = Literal["aside", "check", "recovered"]
+KINDS: tuple[Kind, ...] = get_args(Kind)
 ASIDE_HBA = """\
 local   all   all                 peer
 host    all   all   {subnet}   scram-sha-256
@@ -37,14 +42,14 @@ class AsideHost(Runner, Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Aside:
-    """Which server, and where. The ``kind`` keeps a test restore apart from an administrator's server."""
+    """Which server, and where. The ``kind`` tells an administrator's server from a test restore or a successor."""
 
     instance: str
     postgresql: int
     node: str
     port: int
     directories: Mapping[str, str] = field(default_factory=dict, hash=False)
-    kind: Literal["aside", "check"] = "aside"
+    kind: Kind = "aside"
 
     @property
     def original(self) -> InstancePaths:
@@ -56,6 +61,12 @@ class Aside:
         """Its own folders."""
         return self.original.beside(f".{self.kind}")
 
+    def locate(self, version: int) -> InstancePaths:
+        """Return the same folders with the programs of a backup's major version."""
+        own = self.paths
+        found = {"data": own.data, "config": own.config}
+        return own if version in {0, own.version} else InstancePaths(version, own.instance, found=found)
+
     @property
     def unit(self) -> str:
         """Its unit of systemd."""
@@ -63,7 +74,7 @@ class Aside:
 
     @property
     def making(self) -> str:
-        """The file that is there until it serves."""
+        """The file that is there until it serves, with the major version of the copy."""
         return f"{self.paths.data}.making"
 
 
@@ -74,7 +85,7 @@ async def check_aside(machine: Runner, aside: Aside, size: int) -> None:
         DeploymentError: which of them.
     """
     data = aside.paths.data
-    disk = data.rpartition("/")[0]
+    disk = f'"$(path={data}; until [ -e "$path" ]; do path=$(dirname "$path"); done; echo "$path")"'
     # What a killed run has left is no server.
     there = f"[ -e {aside.making} ] || ls -d {data}"
     # If the server had already started, its port does not count as taken either.
@@ -97,65 +108,80 @@ async def check_aside(machine: Runner, aside: Aside, size: int) -> None:
         raise DeploymentError(what, where=aside.node, hint="free disk space", code="no-space")
 
 
-async def make_aside(
-    machine: AsideHost, aside: Aside, point: RecoveryPoint, subnet: str, note: Note, archive_path: str = ""
-) -> Recovered:
-    """Recover the server to the point, and start it; ``archive_path`` names another deployment's archive.
-
-    An interrupted call with the same point is continued; what any other call has left is deleted first.
+async def make_aside(machine: AsideHost, aside: Aside, point: RecoveryPoint, subnet: str, note: Note) -> Recovered:
+    """Recover the server to the point from any backup, and start it. A failure leaves nothing behind.
 
     Raises:
         DeploymentError: the archive can't be read, or the recovery has not ended at the point.
         CommandFailed, DeadlineExceeded: the restore failed; it can be repeated.
     """
-    paths, original, options = aside.paths, aside.original, list_options(point)
-    fetching = ["env", f"PGBACKREST_REPO1_PATH={archive_path}"] if archive_path else []
-    if not await _resume_aside(machine, aside, options, note):
-        await discard_aside(machine, aside)
-        await storage.make_parents(machine, paths)
-        await machine.run(["touch", aside.making], user="postgres")
-        await storage.run_as_root(machine, "give", (paths.config,))
-        note(f"copying the backup {point.backup.label}")
-        move = Command(["mv", "-T", f"{paths.data}/postgresql.auto.conf", apart.altered(paths)])
-        finish, total = (move, remember_command(paths, options)), point.backup.size
-        await restore_backup(
-            machine, original, options, note, total_bytes=total, afterwards=finish, aside=paths, prefix=fetching
-        )
-    await machine.put(
-        {
-            f"{paths.config}/postgresql.conf": _file(apart.conf(original, paths, aside.port)),
-            f"{paths.config}/pg_hba.conf": _file(ASIDE_HBA.format(subnet=subnet)),
-        }
-    )
-    recovery = Recovery(machine, paths, original.instance, aside.port, point, f"{paths.data}/server.log", note)
-    async with recovery.resumable():
-        later = await recovery.replay_with_tablespaces(
-            lambda known: Command([*fetching, *apart.replay(paths, known)], user=None)
-        )
-        recovered = await recovery.verify()
-    await psql(machine, aside.port, apart.CUT_OFF)
-    await pg_ctl.stop(machine, paths)
-    await machine.run(apart.lead_home(paths, later), user="postgres")
-    await _serve(machine, aside)
+    subscriptions = ""
+
+    async def cut_off(recovered: Recovered) -> Recovered:
+        nonlocal subscriptions
+        subscriptions = (await psql(machine, aside.port, apart.CUT_OFF)).stdout
+        return recovered
+
+    recovered = await recover_aside(machine, aside, point, subnet, note, cut_off)
+    paths = aside.locate(point.version)
+    if not subscriptions.strip():  # otherwise the isolation has changed the data
+        await seal_copy(machine, paths, recovered)
+    await _serve(machine, aside, paths)
     await storage.remove(machine, aside.making)
     return recovered
 
 
-async def _resume_aside(machine: Runner, aside: Aside, options: Sequence[str], note: Note) -> bool:
+async def recover_aside(
+    machine: AsideHost,
+    aside: Aside,
+    point: RecoveryPoint,
+    subnet: str,
+    note: Note,
+    finish: Callable[[Recovered], Awaitable[Recovered]],
+) -> Recovered:
+    """Leave a verified, stopped copy; see ``IsolatedCopy``. An interrupted call with the same point is continued."""
+    paths, original, settings = aside.locate(point.version), aside.original, ""
+    if paths.version != original.version:
+        show = ["sh", "-c", 'cat "$0"/postgresql.base.conf "$0"/postgresql.conf', original.config]
+        settings = (await machine.run(show, user="postgres", check=False)).stdout
+        settings = await select_known_settings(machine, paths.programs, settings)
+    files = {
+        f"{paths.config}/postgresql.conf": _file(apart.conf(original, paths, aside.port, settings)),
+        f"{paths.config}/pg_hba.conf": _file(ASIDE_HBA.format(subnet=subnet)),
+    }
+
+    async def attempt(point: RecoveryPoint) -> Recovered:
+        copy = IsolatedCopy(machine, original, paths, point, note)
+        if not await _can_resume(copy, aside.port):
+            await discard_aside(machine, aside)
+            await storage.make_parents(machine, paths)
+            await machine.run(["sh", "-c", 'echo "$1" > "$0"', aside.making, str(paths.version)], user="postgres")
+            await copy.restore()
+        await machine.put(files)
+        return await copy.replay(aside.port, finish)
+
+    try:
+        return await try_backups(machine, original, point, attempt, note)
+    except (DeploymentError, CommandFailed):
+        await discard_aside(machine, aside)  # the copy shares the live server's disk
+        raise
+
+
+async def _can_resume(copy: IsolatedCopy, port: int) -> bool:
     """Say whether the replay can go on; not with another port, nor with tablespaces that only the replay knew."""
-    if not await resume_restore(machine, aside.paths, options, note):
+    machine, paths = copy.machine, copy.paths
+    if not await resume_restore(machine, paths, list_options(copy.point), copy.note):
         return False
-    later = await machine.run(["test", "-e", f"{aside.paths.data}.tablespaces/later-1"], check=False)
-    return later.status != 0 and await pg_ctl.port(machine, aside.paths) in {None, aside.port}
+    later = await machine.run(["test", "-e", f"{paths.data}.tablespaces/later-1"], check=False)
+    return later.status != 0 and await pg_ctl.port(machine, paths) in {None, port}
 
 
 def _file(text: str) -> File:
     return File(text, mode=0o640, owner="postgres", group="postgres")
 
 
-async def _serve(machine: Runner, aside: Aside) -> None:
+async def _serve(machine: Runner, aside: Aside, paths: InstancePaths) -> None:
     """Start it as a unit of its own: it outlives the command, and ends with its machine."""
-    paths = aside.paths
     start = [f"{paths.programs}/pg_ctl", "start", "-D", paths.config, *pg_ctl.WAIT, "-l", f"{paths.data}/server.log"]
     properties = {"Type": "forking", "TimeoutStartSec": "infinity", **apart.unit_properties(paths)}
     command = ["systemd-run", "--quiet", f"--unit={aside.unit}", "--uid=postgres", "--gid=postgres", "--collect"]
@@ -163,16 +189,26 @@ async def _serve(machine: Runner, aside: Aside) -> None:
     await wait_for_servers(machine, [*command, "--", *start], [paths.data], what=f"the start of {paths.instance}")
 
 
+async def stop_aside(machine: Runner, aside: Aside) -> None:
+    """Stop the server's unit, if it runs."""
+    stop, paths = ["systemctl", "stop", f"{aside.unit}.service"], aside.paths
+    if await pg_ctl.port(machine, paths):  # systemd would wait for the sessions to end, and then kill the server
+        await pg_ctl.stop(machine, paths, check=False)
+    await wait_for_servers(machine, stop, [paths.data], what=f"the stop of {paths.instance}", check=False)
+
+
 async def discard_aside(machine: Runner, aside: Aside) -> bool:
     """Stop the server and delete its files; say whether there was one. Safe to repeat."""
     paths = aside.paths
     there = (await machine.run(["test", "-e", paths.data], check=False)).status == 0
-    stop = ["systemctl", "stop", f"{aside.unit}.service"]
-    await wait_for_servers(machine, stop, [paths.data], what=f"the stop of {paths.instance}", check=False)
+    await stop_aside(machine, aside)
     if there:
         # Of a run that was killed: its copy, or the server that replayed.
-        await stop_work(machine, paths)
+        version = (await machine.run(["cat", aside.making], user="postgres", check=False)).stdout.strip()
+        await stop_work(machine, aside.locate(int(version) if version.isdecimal() else 0))
         await pg_ctl.stop(machine, paths, check=False)
+        drop = data_files.command(aside.original, "drop-spread", [paths.data])
+        await run_long(machine, drop, stdin=data_files.SCRIPT.encode(), what="the deletion")
     await storage.remove_config(machine, paths)
     await storage.remove(machine, paths.data, f"{paths.data}.tablespaces", aside.making)
     return there

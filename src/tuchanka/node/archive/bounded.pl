@@ -13,7 +13,13 @@ use constant { WNOHANG => 1, CLOCK_MONOTONIC => 1, LOOK_S => 0.01, REAP_LOOKS =>
 sub conf { return $ENV{ARCHIVE_CONF} // '/etc/tuchanka/archive.conf' }
 
 # Where a file is kept until the next boot.
-sub until_boot { return ( $ENV{ARCHIVE_RUN} // '/run/postgresql' ) . "/$_[0]" }
+sub until_boot { return ( $ENV{ARCHIVE_RUN} // '/run/postgresql' ) . '/' . ( $ENV{ARCHIVE_PREFIX} // '' ) . $_[0] }
+
+# Returns the environment of each repository. The argument is the setting SECOND, if there is one.
+sub list_repositories {
+    my ($second) = @_;
+    return {%ENV}, $second ? { %ENV, map { split /=/, $_, 2 } split ' ', $second } : ();
+}
 
 # NAME=value, a line each.
 sub settings {

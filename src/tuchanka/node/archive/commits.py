@@ -34,7 +34,7 @@ class Request(NamedTuple):
     """Consecutive segments from number ``first`` on, each with its name in the archive and the command that gets it.
 
     The WAL counts up to the LSN ``end``. A commit is wanted unless it is later than ``time`` or ``position``.
-    ``reader`` runs ``read_wal.pl`` with its first argument.
+    ``reader`` runs ``read_wal.pl`` with its first argument. ``spares`` are further copies of the ``files``.
     """
 
     directory: str
@@ -45,6 +45,7 @@ class Request(NamedTuple):
     end: int
     time: str
     position: int
+    spares: "Iterable[tuple[str, list[str]]]" = ()
 
 
 class Unreadable(Exception):
@@ -85,8 +86,20 @@ def decompress(name: str, data: bytes, size: int) -> bytes:
 
 
 def fetch_segment(request: Request, number: int) -> None:
+    """Store the first whole copy of a segment."""
+    first = request.files[number - request.first]
+    copies = [first, *(spare for spare in request.spares if spare[0][:24] == first[0][:24])]
+    for copy in copies:
+        try:
+            return store_segment(request, number, *copy)
+        except Unreadable:
+            if copy is copies[-1]:
+                raise
+    raise AssertionError
+
+
+def store_segment(request: Request, number: int, name: str, command: "list[str]") -> None:
     """Store a segment under the name that it would have on timeline 1, since pg_waldump reads only one timeline."""
-    name, command = request.files[number - request.first]
     done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, check=False)  # noqa: UP022
     if done.returncode:
         # Newer versions log to standard output, after any part of the file that has arrived.

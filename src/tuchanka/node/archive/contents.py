@@ -4,21 +4,25 @@ A function that reads the archive raises ``Unavailable`` if that fails, unless i
 """
 
 import json
+import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.lineage import Lineage, read_lineage, since_set_back
+from tuchanka.node.archive.lineage import Lineage, read_lineage
 from tuchanka.node.archive.paths import PROBE
-from tuchanka.node.archive.pgbackrest import NOTHING, Backup, Info, Unavailable
+from tuchanka.node.archive.pgbackrest import Info, Unavailable
+from tuchanka.node.archive.repositories import get_repository, try_each, use_repository
 from tuchanka.node.postgres.controldata import lsn, parse_history
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.wal import Segment, parse_segment, segment_name, segments
 
 NOWHERE = Segment(0, 0)
+HISTORY = re.compile(r"((\d+\t[0-9A-F]+/[0-9A-F]+\t|#)[^\x00-\x1f\ufffd]*\n|\n)*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +47,7 @@ async def info(machine: Runner, instance: str) -> Info:
     """Return the instance's backups and newest WAL. An unmounted file system counts as unavailable."""
     answer = await ask(machine, pgbackrest.info_command(instance))
     try:
-        found = pgbackrest.parse_info(answer)
+        found = pgbackrest.parse_info(answer, get_repository(machine).name)
     except (ValueError, KeyError, TypeError) as error:
         raise Unavailable(f"the output of 'pgbackrest info' can't be parsed ({error!r})") from error
     if not found.exists:  # pgBackRest says the same of an empty mount point
@@ -62,6 +66,21 @@ async def must_answer(machine: Runner, node: str, instance: str) -> Info:
         return await info(machine, instance)
     except Unavailable as error:
         raise cannot_ask(node, instance, error) from error
+
+
+async def choose_repository(machine: Runner, instance: str) -> tuple[Runner, Info]:
+    """Return a client of the readable repository that has a backup and the newest WAL, and its ``info``."""
+    stored, _ = await try_each(machine, partial(info, instance=instance))
+    best = max(stored, key=lambda repository: (bool(stored[repository].backups), stored[repository].newest))
+    return use_repository(machine, best), stored[best]
+
+
+async def read_any_repository(machine: Runner, instance: str) -> Info:
+    """Return the ``info`` of ``choose_repository``, or raise ``DeploymentError``."""
+    try:
+        return (await choose_repository(machine, instance))[1]
+    except Unavailable as error:
+        raise cannot_ask(machine.name, instance, error) from error
 
 
 def cannot_ask(node: str, instance: str, error: Unavailable) -> DeploymentError:
@@ -91,11 +110,26 @@ async def _has_history(machine: Runner, instance: str, found: Info, timeline: in
 
 
 async def read_way(machine: Runner, instance: str, found: Info, timeline: int, timelines: Collection[int]) -> Lineage:
-    """Return the lineage of a timeline; ``timelines`` are those whose history the archive has."""
+    """Return the lineage of a timeline; ``timelines`` are those whose history the archive has.
+
+    A damaged history counts as missing.
+    """
     if timeline == 1 or timeline not in timelines:
         return Lineage(timeline)
     command = pgbackrest.history_command(instance, found.archive_id, timeline)
-    return read_lineage(timeline, await ask(machine, command))
+    history = await read_small_file(machine, command)
+    return read_lineage(timeline, history if HISTORY.fullmatch(history.rstrip("\n") + "\n") else "")
+
+
+async def read_small_file(machine: Runner, command: Sequence[str]) -> str:
+    """Return the output of ``repo-get``; empty if the file is missing, or can't be decrypted."""
+    try:
+        return await ask(machine, command)
+    except Unavailable as error:
+        cause = error.__cause__
+        if not isinstance(cause, CommandFailed) or cause.status not in {pgbackrest.ABSENT, pgbackrest.UNDECIPHERABLE}:
+            raise
+        return ""
 
 
 async def push_file(machine: Runner, instance: str, path: str, timeout: float = ASK_S) -> None:
@@ -148,7 +182,7 @@ async def look_at_archive(
     ``way`` is the primary's lineage, ``last`` its current segment number, and ``size`` the segment size in bytes.
     """
     try:
-        found = await info(machine, instance)
+        machine, found = await choose_repository(machine, instance)
         # Without the history of the primary's timeline, a backup would be recovered along an abandoned timeline.
         backup = (
             way.last(found)
@@ -272,129 +306,3 @@ async def find_missing_wal(
     folders = pgbackrest.folders(segment_name(segment, log.segment_bytes) for segment in wanted)
     archived = await list_segments(machine, instance, archive_id, folders, log.segment_bytes)
     return list_missing_segments(wanted, archived, log.waiting), find_last_contiguous(wanted, archived)
-
-
-# --- What an archive has of an instance, and whether it is whole: asked of the node where the primary is
-
-
-@dataclass(frozen=True, slots=True)
-class Gap:
-    """WAL segments that the archive lacks, from first to last; ``known``: a later backup makes up for it."""
-
-    first: str
-    last: str
-    files: int
-    known: bool
-
-
-@dataclass(frozen=True, slots=True)
-class ArchiveStatus:
-    """The archive of one instance.
-
-    ``archived``: the last WAL segment that it got, ``age_s`` ago. ``waiting``: how many wait, of
-    ``waiting_bytes`` together. ``failing``: the last push has failed. ``problem``: why the store could not be asked.
-    ``timeline`` is the primary's, and ``given_up`` are the labels of backups with which no restore comes to it.
-    ``window`` says what can be restored where the newest is one of them. ``path`` is the archive's own path,
-    and ``unowned`` says why the instance may not write to an archive.
-    """
-
-    instance: str
-    node: str
-    archived: str
-    age_s: float | None
-    waiting: int
-    waiting_bytes: int
-    failing: bool
-    backups: tuple[Backup, ...]
-    gaps: tuple[Gap, ...]
-    problem: str = ""
-    timeline: int = 1
-    given_up: tuple[str, ...] = ()
-    window: str = ""
-    path: str = ""
-    unowned: str = ""
-
-    @property
-    def serving(self) -> tuple[Backup, ...]:
-        """The backups with which a restore can come to the primary's timeline."""
-        return tuple(backup for backup in self.backups if backup.label not in self.given_up)
-
-    @property
-    def findings(self) -> tuple[str, ...]:
-        """What keeps the archive from giving everything back, a line each; empty if nothing does."""
-        if self.unowned:
-            return (self.unowned,)
-        open_gaps = [gap for gap in self.gaps if not gap.known]
-        return (
-            *([f"the archive's storage can't be read: {self.problem}"] if self.problem else ()),
-            *(["there is no backup yet"] if not self.backups and not self.problem else ()),
-            *([self.window] if self.window else ()),
-            *(f"the WAL from {gap.first} on is missing, and no backup has been made since" for gap in open_gaps),
-            *(["the last attempt to archive a WAL segment has failed"] if self.failing else ()),
-            *(
-                f"the backup {backup.label} has pages with wrong checksums"
-                for backup in self.backups
-                if backup.failed
-            ),
-        )
-
-
-async def archive_status(
-    machine: Runner, node: str, instance: str, port: int, *, whole: bool = False
-) -> ArchiveStatus:
-    """Return the status, even of an unavailable archive. ``whole`` looks for gaps since the first backup."""
-    log = await read_written_wal(machine, port)
-    found, problem = NOTHING, ""
-    missing: tuple[Gap, ...] = ()
-    way = log.way
-    try:
-        found = await info(machine, instance)
-        served = replace(found, backups=tuple(filter(way.has, found.backups)))
-        missing = await _find_gaps(machine, instance, served, log, whole=whole)
-    except Unavailable as error:
-        problem = str(error)
-    return ArchiveStatus(
-        instance=instance,
-        node=node,
-        archived=log.archived,
-        age_s=log.age_s,
-        waiting=len(log.waiting),
-        waiting_bytes=len(log.waiting) * log.segment_bytes,
-        failing=log.failing,
-        backups=found.backups,
-        gaps=missing,
-        problem=problem,
-        timeline=way.timeline,
-        given_up=tuple(backup.label for backup in found.backups if not way.has(backup)),
-        window=since_set_back(found, way),
-    )
-
-
-async def _find_gaps(machine: Runner, instance: str, found: Info, log: WrittenLog, *, whole: bool) -> tuple[Gap, ...]:
-    size = log.segment_bytes
-    if not found.backups:
-        return ()
-    begin = parse_segment((found.backups[0] if whole else found.backups[-1]).first, size)
-    if begin is None:
-        return ()
-    missing, _ = await find_missing_wal(machine, instance, found.archive_id, log, begin)
-    return group_gaps(missing, parse_segment(found.backups[-1].first, size), size)
-
-
-def group_gaps(missing: tuple[Segment, ...], last_backup: Segment | None, size: int) -> tuple[Gap, ...]:
-    """Return what is missing as ranges; one before the first file that the last backup needs is known."""
-    found: list[list[Segment]] = []
-    for segment in missing:
-        if found and segment.number == found[-1][-1].number + 1:
-            found[-1].append(segment)
-        else:
-            found.append([segment])
-    return tuple(
-        Gap(
-            segment_name(part[0], size),
-            segment_name(part[-1], size),
-            len(part),
-            known=last_backup is not None and part[-1].number < last_backup.number,
-        )
-        for part in found
-    )

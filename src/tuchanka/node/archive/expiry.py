@@ -37,7 +37,7 @@ def plan_expiry(found: Info, keep_s: int, now: float) -> Expiry | None:
 
 def can_expire(found: Info, expiry: Expiry, way: Lineage, outcomes: Collection[Outcome], now: float) -> bool:
     """Say whether a good backup is left after the expiry. The outcome of a check that was turned off lapses."""
-    if way.last(found) in expiry.expired:
+    if way.last(found.without_damaged()) in expiry.expired or expiry.oldest.damaged:
         return False
     are_faulty = [backup.failed for backup in found.backups if backup.kind == "full"]
     if not all(are_faulty) and are_faulty[-1]:

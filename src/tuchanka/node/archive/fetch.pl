@@ -17,7 +17,7 @@
 #
 # Exit status: 0 it is there, 1 it isn't. Never another one: PostgreSQL ends its recovery for one above 125.
 #
-# Settings, NAME=value in /etc/tuchanka/archive.conf: FETCH_TIMEOUT_S, BREAKER_S, and DELAYED for a delayed replica.
+# Settings, NAME=value in /etc/tuchanka/archive.conf: FETCH_TIMEOUT_S, BREAKER_S, DELAYED for a delayed replica, and SECOND.
 use strict;
 use warnings;
 
@@ -35,8 +35,10 @@ if ( @ARGV != 3 ) {
 }
 my %settings = ( FETCH_TIMEOUT_S => 5, BREAKER_S => 10, Bounded::settings() );
 my $patient  = ( $ENV{ARCHIVE_FETCH} // '' ) eq 'patient';
-my ( $breaker, $absent, $pushed, $last_answer ) =
-    map { Bounded::until_boot("$stanza.$_") } qw(fetch-failed fetch-absent push-failed fetch-last);
+my ( $absent, $last_answer ) = map { Bounded::until_boot("$stanza.$_") } qw(fetch-absent fetch-last);
+
+# A cold start may install this program beside the pgbackrest-bounded.pl of tuchanka 0.3.0.
+my @repositories = $settings{SECOND} ? Bounded::list_repositories( $settings{SECOND} ) : {%ENV};
 
 # PostgreSQL's startup process leads the process group of its restore_command.
 my $startup = '/proc/' . getpgrp;
@@ -228,10 +230,25 @@ sub fetch {
     my ($name) = @_;
     my %absent = $patient ? () : recently_absent();
     return ABSENT if exists $absent{$name};
+    my $is_known = 1;
+    for my $environment (@repositories) {
+        local %ENV = %{$environment};
+        my $result = fetch_from_repository($name);
+        return FOUND if $result == FOUND;
+        $is_known &&= $result == ABSENT;
+    }
+    return UNKNOWN if !$is_known;
+    remember_absent( $name, %absent );
+    return ABSENT;
+}
+
+sub fetch_from_repository {
+    my ($name) = @_;
+    my ( $breaker, $pushed ) = map { Bounded::until_boot("$stanza.$_") } qw(fetch-failed push-failed);
 
     # What a push has found out counts as well: a primary that becomes a standby asks at once.
     return UNKNOWN if !$patient && Bounded::failed_just_now( $settings{BREAKER_S}, $breaker, $pushed );
-    my $within  = $patient ? PATIENT_S : $settings{FETCH_TIMEOUT_S};
+    my $within  = $patient ? PATIENT_S : $settings{FETCH_TIMEOUT_S} / @repositories;
     my $said    = $patient ? ''        : "$breaker.said";
     my @command = ( 'pgbackrest', "--stanza=$stanza", 'archive-get', $name, $target );
     my ( $status, $why ) = Bounded::run( $within, $said, sub { 0 }, @command );
@@ -241,10 +258,7 @@ sub fetch {
     }
 
     # pgBackRest: 1 says that the archive hasn't the file.
-    if ( defined $status && $status == 1 ) {
-        remember_absent( $name, %absent );
-        return ABSENT;
-    }
+    return ABSENT if defined $status && $status == 1;
     $why //= $said ? Bounded::said($said) : 'failed';
     Bounded::note( $stanza, "pgbackrest archive-get $name $why" );
     Bounded::keep( $breaker, Bounded::now() . "\n" ) unless $patient;

@@ -1,7 +1,8 @@
 # shellcheck shell=sh disable=SC2154
 # The restore_command of a recovery: gets exactly the WAL segments that lead to the recovery's target.
 # Arguments: the file's name, and where to put the file. Variables: stanza, timeline (the one to follow), newest (the
-# highest timeline number in use), outage_s, and segments (pairs of the first and the last name on each timeline).
+# highest timeline number in use), outage_s, segments (pairs of the first and the last name on each timeline),
+# repositories (a line with the command prefix of each), and floor_bytes (the disk space that must stay free).
 #
 # PostgreSQL takes the status 1 for the end of the WAL, or goes on with an abandoned timeline's segment of the same
 # number. A failed fetch is therefore repeated, and in the end gives a status above 125, which aborts the recovery.
@@ -21,17 +22,34 @@ case $name in
     *) is_planned || exit $absent ;;
 esac
 
+abort() { echo "FATAL:  $name can't be fetched: $1" >&2; exit $fatal; }
 read_clock() { cut -d . -f 1 /proc/uptime; }
+[ $(($(stat -f -c '%a * %S' .))) -ge "$floor_bytes" ] || abort "the disk is nearly full"
+
+# The repository that has answered last is asked first, so a lost repository costs its timeout only once.
+[ ! -e "$0.last" ] || repositories=$(echo "$repositories" | cat "$0.last" - | awk '!seen[$0]++')
 deadline=
 while :; do
-    said=$(pgbackrest --stanza="$stanza" archive-get "$name" "$destination" 2>&1)
-    case $?:$name in
-        0:*) exit 0 ;;
-        1:*.history) exit $absent ;;
-        1:*) said="the archive no longer has that segment" && break ;;
+    causes='' is_final=yes
+    while read -r prefix; do
+        eval "set -- $prefix"
+        # Without --pg1-path, pgBackRest would compare the archive with the live instance's control file.
+        said=$("$@" pgbackrest --stanza="$stanza" --pg1-path="$PWD" archive-get "$name" "$destination" 2>&1 < /dev/null)
+        case $?:$said in
+            0:*) [ -z "$causes" ] || echo "$prefix" > "$0.last"; exit 0 ;;
+            1:*) said="the archive no longer has that segment" ;;
+            *"unable to get"*CryptoError* | *"unable to get"*FormatError*) ;;
+            *) is_final= ;;
+        esac
+        causes="${causes:+$causes; }$(echo "$said" | sed -E 's/^.*(ERROR|WARN): *(\[[0-9]*\]: *)?//' | tr -s ' \n' ' ')"
+    done << END
+$repositories
+END
+    case $is_final:$name in
+        yes:*.history) rm -f "$destination"; exit $absent ;;
+        yes:*) break ;;
     esac
     [ "$(read_clock)" -lt "${deadline:=$(($(read_clock) + outage_s))}" ] || break
     sleep 1
 done
-echo "FATAL:  $name can't be fetched: $(echo "$said" | tr '\n' ' ' | sed 's/.*ERROR: *\(\[[0-9]*\]: *\)\{0,1\}//')" >&2
-exit $fatal
+abort "$causes"

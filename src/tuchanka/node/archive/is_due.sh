@@ -4,7 +4,7 @@
 #
 # The keeper rests until the time that it has written after a successful run, or until the WAL, the server, the
 # settings, the outcomes of the checks or the archive change.
-instance=$1 data=$2 marks=$3/$1
+instance=$1 data=$2 marks=$3/${ARCHIVE_PREFIX-}$1
 shift 3
 [ -e "$data/postmaster.pid" ] && [ ! -e "$data/standby.signal" ] || exit 1
 

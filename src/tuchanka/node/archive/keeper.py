@@ -2,7 +2,8 @@
 
 A timer starts it on the primary every 15 s. It creates the archive, pushes the WAL that a lost primary did not
 archive, deletes what has expired, and takes a backup when one is due. It decides from the archive's contents, so it
-is safe to kill. is_due.sh omits the runs that would find nothing new.
+is safe to kill. is_due.sh omits the runs that would find nothing new. The second repository has a keeper of its
+own, ``archive-keeper second.INSTANCE``, and each keeper copies the WAL that only the other repository has.
 """
 
 import asyncio
@@ -18,16 +19,19 @@ from tuchanka.base.errors import CommandFailed, DeploymentError, TuchankaError
 from tuchanka.base.instance_paths import PG_SOCKETS as SOCKETS
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.contents import WrittenLog, find_missing_wal, info, read_written_wal
+from tuchanka.node.archive.contents import WrittenLog, find_missing_wal, read_written_wal
+from tuchanka.node.archive.damage import find_unreplaced, read_marked_info
 from tuchanka.node.archive.expiry import can_expire, expire, plan_expiry
 from tuchanka.node.archive.lineage import Lineage, since_set_back
 from tuchanka.node.archive.outcomes import find_faulty_backup, read_outcomes
 from tuchanka.node.archive.owner import create_stanza, find_write_obstacle, read_option
-from tuchanka.node.archive.paths import KEPT, KeptInstance
+from tuchanka.node.archive.paths import KEPT, KeptInstance, Repository
 from tuchanka.node.archive.permit import explain_missing_permit
 from tuchanka.node.archive.pgbackrest import Backup, Info, Kind, Unavailable
+from tuchanka.node.archive.repositories import get_repository, list_repositories, use_repository
 from tuchanka.node.archive.schedule import ANY_TIME, DAY_S, Schedule
 from tuchanka.node.archive.timelines import record_timeline
+from tuchanka.node.archive.verify import mend_twins
 from tuchanka.node.postgres.link_share import ADJUST_EVERY_S, LinkShare
 from tuchanka.node.postgres.long_work import psql_long, run_long
 from tuchanka.node.postgres.psql import NOT_CONNECTED, psql
@@ -71,13 +75,14 @@ def find_due_backup(
         raise DeploymentError(what)
     if schedule.is_due(full_s, full.begun, full.ended, now):
         return Due("full", f"the last full backup, {full.label}, is {_format_age(now - full.ended)} old")
+    if damaged := find_unreplaced(info):
+        return Due("full" if full.damaged else "diff", f"{full.label if full.damaged else damaged} is damaged")
     if way is not None and not way.has(last):
         return Due("diff", f"the last backup, {last.label}, is on an abandoned timeline")
     if gap:
         return Due("diff", f"the archive lacks {gap}, and recovery can't cross that gap")
-    if schedule.is_due(differential_s, last.begun, last.ended, now):
-        return Due("diff", f"the last backup, {last.label}, is {_format_age(now - last.ended)} old")
-    return None
+    old = Due("diff", f"the last backup, {last.label}, is {_format_age(now - last.ended)} old")
+    return old if schedule.is_due(differential_s, last.begun, last.ended, now) else None
 
 
 def _format_age(seconds: float) -> str:
@@ -102,15 +107,15 @@ def main() -> int:
 def run(machine: Runner, kept: KeptInstance) -> int:
     """Maintain the archive once, report a failure, and return the exit status."""
     try:
-        asyncio.run(maintain_archive(machine, kept))
+        asyncio.run(maintain_archive(use_repository(machine, Repository(kept.repository)), kept))
     except Unavailable as error:
-        return _report_failure(kept.instance, f"the archive's storage can't be read: {error}")
+        return _report_failure(kept.name, f"the archive's storage can't be read: {error}")
     except TuchankaError as error:
         # A server that is starting or stopping is no problem of the archive.
         if isinstance(error, CommandFailed) and error.status == NOT_CONNECTED:
-            return report_exit(f"{kept.instance}: PostgreSQL does not accept connections now", 0)
-        return _report_failure(kept.instance, str(error))
-    _publish(kept.instance, "failed", "")
+            return report_exit(f"{kept.name}: PostgreSQL does not accept connections now", 0)
+        return _report_failure(kept.name, str(error))
+    _publish(kept.name, "failed", "")
     return 0
 
 
@@ -125,41 +130,43 @@ async def maintain_archive(machine: Runner, kept: KeptInstance) -> None:
     """Create or upgrade the archive, expire old backups, push missing WAL, and take the backup that is due."""
     began = int(time.time())
     if why := await explain_missing_permit(machine, kept.instance, kept.paths.data):
-        _note(f"{kept.instance}: nothing is archived, because {why}")
+        _note(f"{kept.name}: nothing is archived, because {why}")
         return
-    found = await info(machine, kept.instance)
+    found = await read_marked_info(machine, kept.instance)
     if obstacle := await find_write_obstacle(machine, kept.instance, kept.port, kept.postgresql, found):
-        _publish(kept.instance, "window", f"{kept.instance}: {obstacle}")
+        _publish(kept.name, "window", f"{kept.name}: {obstacle}")
         raise DeploymentError(obstacle, code="no-own-archive")
     if not found.exists:
         await create_stanza(machine, kept.instance)
-        _note(f"{kept.instance}: began the archive")
-        found = await info(machine, kept.instance)
+        _note(f"{kept.name}: began the archive")
+        found = await read_marked_info(machine, kept.instance)
     elif found.version != str(kept.postgresql):
         await _run_pgbackrest(machine, pgbackrest.upgrade_command(kept.instance), ASK_S)
-        _note(f"{kept.instance}: the archive is for PostgreSQL {kept.postgresql} from now on")
-        found = await info(machine, kept.instance)
-    _publish(kept.instance, "faulty", find_faulty_backup(found))
+        _note(f"{kept.name}: the archive is for PostgreSQL {kept.postgresql} from now on")
+        found = await read_marked_info(machine, kept.instance)
+    _publish(kept.name, "faulty", find_faulty_backup(found))
     log = await read_written_wal(machine, kept.port)
     way = log.way
     try:
         await expire_old_backups(machine, kept.instance, found, way, time.time())
     finally:  # an archive that refuses deletions still gets its backups
         rest_s = await complete_archive(machine, kept, found, log, way)
-    _publish(kept.instance, "rest", f"{began} {began + rest_s}")
+    _publish(kept.name, "rest", f"{began} {began + rest_s}")
 
 
 async def expire_old_backups(machine: Runner, instance: str, found: Info, way: Lineage, now: float) -> None:
     """Delete what is older than ``keep``. Success is recorded until the next boot, so a killed expiry is repeated."""
     keep_s = int(await read_option(machine, "repo1-retention-full")) * DAY_S
-    expiry, record = plan_expiry(found, keep_s, now), Path(SOCKETS, f"{instance}.archive-expired")
+    name = get_repository(machine).qualify(instance)
+    expiry, record = plan_expiry(found, keep_s, now), Path(SOCKETS, f"{name}.archive-expired")
     if expiry is None or (record.exists() and record.read_text(encoding="utf-8").strip() == expiry.oldest.label):
         return
     if not can_expire(found, expiry, way, (await read_outcomes(machine, instance)).values(), now):
         return
+    await _mend(machine, instance, found)
     if await expire(machine, instance, expiry):
-        _publish(instance, "expired", expiry.oldest.label)
-        _note(f"{instance}: the backups and the WAL before {expiry.oldest.label} have expired [event: discarded]")
+        _publish(name, "expired", expiry.oldest.label)
+        _note(f"{name}: the backups and the WAL before {expiry.oldest.label} have expired [event: discarded]")
 
 
 async def complete_archive(machine: Runner, kept: KeptInstance, found: Info, log: WrittenLog, way: Lineage) -> int:
@@ -178,13 +185,23 @@ async def complete_archive(machine: Runner, kept: KeptInstance, found: Info, log
     )
     wanted = find_due(time.time())
     window = superseded or since_set_back(found, way)
-    _publish(kept.instance, "window", window and f"{kept.instance}: {window}")
+    _publish(kept.name, "window", window and f"{kept.name}: {window}")
     if wanted is not None:
-        _note(f"{kept.instance}: a {wanted.kind} backup is due: {wanted.why}")
+        _note(f"{kept.name}: a {wanted.kind} backup is due: {wanted.why}")
+        await _mend(machine, kept.instance, found)
         await psql_long(machine, kept.port, pgbackrest.BEFORE, what="the checkpoint")
         await _back_up(machine, kept.instance, wanted.kind)
-        _publish(kept.instance, "window", superseded and f"{kept.instance}: {superseded}")
+        _publish(kept.name, "window", superseded and f"{kept.name}: {superseded}")
     return next((rest_s for rest_s in RESTS_S if was_complete and not find_due(time.time() + rest_s)), 0)
+
+
+async def _mend(machine: Runner, instance: str, found: Info) -> None:
+    """A failure must not prevent a backup, or the expiry that frees a full disk."""
+    try:
+        for name in await mend_twins(machine, instance, found) if found.backups else ():
+            _note(f"{instance}: repaired {name} from its twin")
+    except Unavailable as error:
+        _note(f"{instance}: the catalogues were not checked: {error}")
 
 
 async def confirm_timeline(machine: Runner, kept: KeptInstance, found: Info, way: Lineage) -> str:
@@ -202,7 +219,7 @@ async def confirm_timeline(machine: Runner, kept: KeptInstance, found: Info, way
 
 async def wake_archiver(machine: Runner, kept: KeptInstance) -> None:
     """Reload the server after a failed push, so that its archiver retries now instead of within a minute."""
-    failed = Path(SOCKETS, f"{kept.instance}.push-failed")
+    failed = Path(SOCKETS, f"{kept.name}.push-failed")
     if failed.exists():
         failed.unlink(missing_ok=True)
         await psql(machine, kept.port, "SELECT pg_reload_conf();")
@@ -219,18 +236,34 @@ async def push_missing_wal(
     if last is None or not found.archive_id:
         return "", False
     wal = Path(kept.paths.data, "pg_wal")
-    begin = _find_first_unchecked(kept.instance, last, log)
+    begin = _find_first_unchecked(kept.name, last, log)
     missing, whole = await find_missing_wal(machine, kept.instance, found.archive_id, log, begin)
     lost = ""
+    others = {*await list_repositories(machine)} - {get_repository(machine)} if missing else ()
     for pushed, segment in enumerate(missing):
         name = segment_name(segment, log.segment_bytes)
-        if not (wal / name).exists():
-            lost = lost or name
-        elif pushed < MOST_PUSHED:
-            await _push(machine, kept.instance, wal / name)
+        if (wal / name).exists():
+            if pushed < MOST_PUSHED:
+                await _push(machine, kept.instance, wal / name)
+        elif not (others and await _copy_segment(machine, kept, name, *others)):
+            lost, others = lost or name, ()
     if whole is not None:
-        _record_checked(kept.instance, last, segment_name(whole, log.segment_bytes))
+        _record_checked(kept.name, last, segment_name(whole, log.segment_bytes))
     return lost, not missing
+
+
+async def _copy_segment(machine: Runner, kept: KeptInstance, name: str, source: Repository) -> bool:
+    """Push a segment that only the other repository still has; say whether that repository has supplied it."""
+    file = Path(SOCKETS, f"{kept.name}.archive-copy", name)
+    await machine.run(["sh", "-ec", 'rm -rf "$0"; mkdir -m 700 "$0"', str(file.parent)])
+    fetch = pgbackrest.command(kept.instance, "archive-get", name, str(file))
+    try:
+        done = await run_long(use_repository(machine, source), fetch, what=f"the download of {name}", check=False)
+        if not done.status:
+            await _push(machine, kept.instance, file)
+    finally:
+        file.unlink(missing_ok=True)
+    return not done.status
 
 
 async def _back_up(machine: Runner, instance: str, kind: Kind) -> None:

@@ -1,14 +1,17 @@
 """Lets a step of a recovery outlast an outage of the archive, such as a reboot of the repository host."""
 
 import itertools
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import TypeVar
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import wait_until
 from tuchanka.node.archive.contents import info
+from tuchanka.node.archive.paths import Repository
 from tuchanka.node.archive.pgbackrest import Unavailable
+from tuchanka.node.archive.repositories import get_repository, try_each
 from tuchanka.node.postgres.work_state import Note
 
 T = TypeVar("T")
@@ -17,8 +20,16 @@ OUTAGE_S = 180.0
 MOST_OUTAGES = 10
 
 
-async def outlast_outage(machine: Runner, instance: str, step: Callable[[], Awaitable[T]], note: Note) -> T:
+async def outlast_outage(
+    machine: Runner,
+    instance: str,
+    step: Callable[[], Awaitable[T]],
+    note: Note,
+    repositories: Sequence[Repository] = (),
+) -> T:
     """Run a step, and repeat it when the archive is back; a step that fails twice with a readable archive has failed.
+
+    With ``repositories``, the archive is back when any of them answers.
 
     Raises:
         Unavailable: the archive has not come back within ``OUTAGE_S``, or the step's own failure.
@@ -31,20 +42,20 @@ async def outlast_outage(machine: Runner, instance: str, step: Callable[[], Awai
         except (Unavailable, CommandFailed):
             if attempt > MOST_OUTAGES:
                 raise
-            unexplained += not await _wait_for_archive(machine, instance, note)
+            unexplained += not await _wait_for_archive(machine, instance, note, repositories)
             if unexplained > 1:
                 raise
     raise AssertionError
 
 
-async def _wait_for_archive(machine: Runner, instance: str, note: Note) -> bool:
+async def _wait_for_archive(machine: Runner, instance: str, note: Note, repositories: Sequence[Repository]) -> bool:
     """Wait until the archive can be read, and return whether it was away."""
     why = ""
 
     async def is_readable() -> bool:
         nonlocal why
         try:
-            await info(machine, instance)
+            await try_each(machine, partial(info, instance=instance), repositories or [get_repository(machine)])
         except Unavailable as error:
             why = str(error)
             note(f"waiting for the archive: {why}")

@@ -5,15 +5,16 @@ writes to another. A function that reads an archive raises ``Unavailable`` if th
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.base.runner import Completed, Runner
+from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import wait_until
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import ask, cannot_ask, info, list_folder
-from tuchanka.node.archive.paths import CONF, DEPLOYMENTS, locate_archive, source_conf
+from tuchanka.node.archive.paths import CONF, DEPLOYMENTS, Repository, locate_archive, source_conf
 from tuchanka.node.archive.pgbackrest import NOTHING, Info, Unavailable
+from tuchanka.node.archive.repositories import get_repository, list_repositories, try_each, use_repository
 from tuchanka.node.postgres.psql import psql
 
 IDENTIFIER = "select system_identifier from pg_control_system()"
@@ -21,67 +22,64 @@ LOCK_S = 60.0
 
 
 @dataclass(frozen=True, slots=True)
-class ArchiveReader:
-    """A ``Runner`` on which pgBackRest uses the archive at ``path``. It is only for commands that read.
-
-    With the ``option`` CONFIG, ``path`` is that of a configuration file that names the archive.
-    """
-
-    machine: Runner
-    path: str
-    option: str = "REPO1_PATH"
-
-    @property
-    def name(self) -> str:
-        """The machine's name."""
-        return self.machine.name
-
-    def _redirect(self, argv: Sequence[str]) -> list[str]:
-        return ["env", f"PGBACKREST_{self.option}={self.path}", *argv]
-
-    async def command(self, argv: Sequence[str]) -> list[str]:
-        """Return the command of this host that runs ``argv`` on the machine."""
-        return await self.machine.command(self._redirect(argv))
-
-    async def run(
-        self,
-        argv: Sequence[str],
-        *,
-        stdin: bytes = b"",
-        user: str | None = None,
-        timeout: float = 60,
-        check: bool = True,
-    ) -> Completed:
-        """Run a command to its end; see ``Runner``."""
-        return await self.machine.run(self._redirect(argv), stdin=stdin, user=user, timeout=timeout, check=check)
-
-
-@dataclass(frozen=True, slots=True)
 class StoredArchive:
-    """An instance's archive at ``path``; ``problem`` says why it can't be read."""
+    """An instance's archive at ``path``; ``problem`` says why it can't be read.
+
+    ``repositories`` has its path in each repository.
+    """
 
     path: str
     found: Info = NOTHING
     problem: str = ""
+    repositories: tuple[Repository, ...] = ()
+
+    @property
+    def paths(self) -> set[str]:
+        """All paths by which the archive can be named."""
+        return {self.path, *(repository.path for repository in self.repositories)}
 
 
 async def read_option(machine: Runner, name: str) -> str:
     """Return an option of the node's pgbackrest.conf; ``repo1-path`` is the base path there."""
-    return (await ask(machine, ["sed", "-n", f"s/^{name}=//p", CONF])).strip()
+    return (await ask(machine, ["sed", "-n", f"s/^{name}=//p", get_repository(machine).locate(CONF)])).strip()
 
 
-async def list_archives(machine: Runner, instance: str, base: str) -> list[StoredArchive]:
-    """Return the archives below ``base`` that have a backup of the instance or can't be read, the oldest first."""
-    listing = pgbackrest.command(instance, "--output=json", "repo-ls", DEPLOYMENTS)
-    entries = await list_folder(ArchiveReader(machine, base), listing)
-    names = sorted(name for name, entry in entries.items() if name != "." and entry.get("type") == "path")
+async def list_archives(machine: Runner, instance: str, *, needs_all: bool = False) -> list[StoredArchive]:
+    """Return the archives that have a backup of the instance or can't be read, the oldest first."""
+    repositories = await list_repositories(machine)
+    bases = {place: await read_option(use_repository(machine, place), "repo1-path") for place in repositories}
+
+    async def list_stored(client: Runner) -> dict[str, StoredArchive]:
+        return await _list_below(client, instance, bases[get_repository(client)])
+
+    stored, problems = await try_each(machine, list_stored, repositories)
     archives = []
-    for path in (locate_archive(base, name) for name in ("", *names)):
+    for name in sorted({name for listed in stored.values() for name in listed}):
+        best = max((listed[name] for listed in stored.values() if name in listed), key=lambda own: own.found.newest)
+        places = (replace(place, path=locate_archive(base, name)) for place, base in bases.items())
+        archives.append(replace(best, repositories=tuple(places)))
+    if problems and (needs_all or not archives):
+        raise Unavailable(problems[0])
+    return archives
+
+
+async def _list_below(machine: Runner, instance: str, base: str) -> dict[str, StoredArchive]:
+    """Return ID → archive, in one repository."""
+
+    def open_path(path: str) -> Runner:
+        return use_repository(machine, replace(get_repository(machine), path=path))
+
+    entries = await list_folder(
+        open_path(base), pgbackrest.command(instance, "--output=json", "repo-ls", DEPLOYMENTS)
+    )
+    archives = {}
+    for name in ("", *(name for name, entry in entries.items() if name != "." and entry.get("type") == "path")):
+        path = locate_archive(base, name)
         try:
-            archives.append(StoredArchive(path, await info(ArchiveReader(machine, path), instance)))
+            archives[name] = StoredArchive(path, await info(open_path(path), instance))
         except Unavailable as error:
-            archives.append(StoredArchive(path, problem=str(error)))
-    return [archive for archive in archives if archive.found.backups or archive.problem]
+            archives[name] = StoredArchive(path, problem=str(error))
+    return {name: own for name, own in archives.items() if own.found.backups or own.found.earlier or own.problem}
 
 
 def explain_waiting(instance: str, identifier: str, others: Sequence[StoredArchive]) -> str:
@@ -125,8 +123,10 @@ async def find_write_obstacle(machine: Runner, instance: str, port: int, version
         )
     identifier = (await psql(machine, port, IDENTIFIER)).stdout.strip()
     if not found.exists:
-        others = await list_archives(machine, instance, await read_option(machine, "repo1-path"))
-        return explain_waiting(instance, identifier, others)
+        for other in {*await list_repositories(machine)} - {get_repository(machine)}:
+            if (await info(use_repository(machine, other), instance)).identifier == identifier:
+                return ""
+        return explain_waiting(instance, identifier, await list_archives(machine, instance, needs_all=True))
     if found.identifier == identifier or found.version != str(version):  # an upgrade changes the identifier
         return ""
     return _describe_unarchived(instance, f"the archive belongs to another database cluster ({found.identifier})")

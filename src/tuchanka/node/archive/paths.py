@@ -35,6 +35,55 @@ DEPLOYMENTS = "deployments"
 """The directory of the base path that has an archive for each ID."""
 
 
+@dataclass(frozen=True, slots=True)
+class Repository:
+    """The first or the second repository, as a machine's commands reach it.
+
+    ``path`` names another archive than the instance's own, which is only read. ``config`` is the configuration file
+    of a machine outside the deployment.
+    """
+
+    name: str = "first"
+    path: str = ""
+    config: str = ""
+
+    def __str__(self) -> str:
+        return f"the {self.name} repository"
+
+    @property
+    def table(self) -> str:
+        """Its table in the topology."""
+        return "archive" if self.name == "first" else f"archive.{self.name}"
+
+    def locate(self, path: str) -> str:
+        """Return where this repository has a file that the first repository has at ``path``."""
+        return path if self.name == "first" else f"/etc/pgbackrest/{self.name}/{path.split('/', 3)[3]}"
+
+    def qualify(self, instance: str) -> str:
+        """Return the name that the instance's units and reports have for this repository."""
+        return instance if self.name == "first" else f"{self.name}.{instance}"
+
+    @property
+    def environment(self) -> list[str]:
+        """The variables that direct pgBackRest, and the programs around it, to this repository."""
+        variables = {"PGBACKREST_CONFIG": self.config, "PGBACKREST_REPO1_PATH": self.path}
+        if self.name != "first" and not self.config:
+            variables |= {
+                "PGBACKREST_CONFIG": self.locate(CONF),
+                "PGBACKREST_CONFIG_INCLUDE_PATH": self.locate(SECRETS).rpartition("/")[0],
+                "ARCHIVE_CONF": self.locate(SETTINGS),
+                "ARCHIVE_PREFIX": self.qualify(""),
+            }
+        return [f"{name}={value}" for name, value in variables.items() if value]
+
+    def redirect(self, argv: Sequence[str]) -> list[str]:
+        """Return the command with that environment."""
+        return ["env", *self.environment, *argv] if self.environment else [*argv]
+
+
+FIRST, SECOND = REPOSITORIES = Repository(), Repository("second")
+
+
 def locate_archive(base: str, archive_id: str) -> str:
     """Return the path of the archive with this ID; an archive without an ID is at the base path."""
     return f"{base}/{DEPLOYMENTS}/{archive_id}" if archive_id else base
@@ -46,7 +95,7 @@ def own_conf(instance: str) -> str:
 
 
 def source_conf(instance: str) -> str:
-    """Return the path of the file that exists while an instance is restored from another deployment's archive."""
+    """Return the path of the file that tuchanka 0.3.0 wrote during a restore from another deployment's archive."""
     return f"/etc/pgbackrest/conf.d/source-{instance}.conf"
 
 
@@ -76,6 +125,12 @@ class KeptInstance:
     verify_at: str = ""
     test_restore_at: str = ""
     timezone: str = "UTC"
+    repository: str = FIRST.name
+
+    @property
+    def name(self) -> str:
+        """The name of its units and reports."""
+        return Repository(self.repository).qualify(self.instance)
 
     def find_schedule(self, work: Literal["backup", "verify", "restore"]) -> Schedule:
         """Return the time of day of the backups, or of a check."""
@@ -94,7 +149,5 @@ def keeper_json(kept: Sequence[KeptInstance]) -> str:
     """Return what the keeper reads: instance → what it has to know."""
     # The keeper of an earlier version takes no key that it doesn't know.
     defaults = {field.name: field.default for field in fields(KeptInstance)}
-    told = {
-        one.instance: {key: value for key, value in asdict(one).items() if value != defaults[key]} for one in kept
-    }
+    told = {one.name: {key: value for key, value in asdict(one).items() if value != defaults[key]} for one in kept}
     return json.dumps(told, indent=2) + "\n"

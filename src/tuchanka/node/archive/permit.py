@@ -6,7 +6,8 @@ push.pl has the rule, and every other writer asks that program. The resource age
 from tuchanka.base.errors import CommandFailed, DeploymentError
 from tuchanka.base.instance_paths import ARCHIVE_PERMIT, STANDBY_MARK
 from tuchanka.base.runner import Runner
-from tuchanka.node.archive.paths import PUSH
+from tuchanka.node.archive.paths import FIRST, PUSH
+from tuchanka.node.archive.repositories import use_repository
 
 
 async def explain_missing_permit(machine: Runner, instance: str, data: str) -> str:
@@ -15,7 +16,7 @@ async def explain_missing_permit(machine: Runner, instance: str, data: str) -> s
     There are no permits on a machine without pgbackrest-push, or with that program of tuchanka 0.3.0.
     """
     argv = ["sh", "-c", '[ ! -e "$0" ] || exec "$0" "$@"', PUSH, instance, "--permit", data]
-    done = await machine.run(argv, user="postgres", check=False)
+    done = await use_repository(machine, FIRST).run(argv, user="postgres", check=False)
     if done.status and not done.stderr.startswith("usage:"):
         raise CommandFailed(machine.name, "pgbackrest-push --permit", done.status, done.stderr)
     return done.stdout.strip()

@@ -7,10 +7,10 @@ Reference"; the fields of ``info --output=json`` are those of its ``src/command/
 import json
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Literal, TypeAlias
 
-from tuchanka.node.archive.paths import REPOSITORY_CONF
+from tuchanka.node.archive.paths import FIRST, REPOSITORY_CONF
 from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment, parse_segment, segment_name
 
@@ -20,8 +20,9 @@ NO_STANZA = (1, 3)
 """Codes of info: the stanza's path is missing, or its data."""
 CHOICE = "tuchanka.timelines"
 """The record of ``timelines.Choice``, beside the histories; fetch.pl reads it, too."""
-UNDECIPHERABLE = 95
-"""The exit status for a file that can't be decrypted."""
+ABSENT, UNDECIPHERABLE = 1, 95
+"""The exit statuses for a missing file, and for a file that can't be decrypted."""
+NO_CATALOGUE = re.compile(r"\.info exists but|director\w+ not empty|missing file '[^']*\.info\.copy'")
 TEMPORARY = ".pgbackrest.tmp"
 LOCKED = "unable to acquire lock"
 OTHER = 99
@@ -34,6 +35,7 @@ class Backup:
 
     ``first`` and ``last`` are the names of the first and last WAL segment that it needs. ``failed``: pages with
     wrong checksums were found. Sizes are in bytes: of the database, and of what the backup added to the store.
+    ``damaged``: the ``repository`` has recorded damage to its files, or to those of its full backup.
     """
 
     label: str
@@ -47,15 +49,17 @@ class Backup:
     size: int
     stored: int
     failed: bool
+    repository: str = FIRST.name
+    damaged: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Info:
     """What the archive has of an instance; ``archive_id`` is the folder of its WAL, like ``17-1``.
 
-    ``exists``: there is a stanza. ``version`` is the major version of PostgreSQL that it is for. What was archived of
-    an older version can't be restored to the instance any more; its backups are the ``earlier`` ones.
-    ``identifier`` is the system identifier of the database cluster.
+    ``exists``: there is a stanza. ``version`` is the major version of PostgreSQL that it is for. ``former`` has the
+    same for each version before an upgrade. ``identifier`` is the system identifier of the database cluster.
+    ``damaged`` has the names in the record of damage, if that was read.
     """
 
     exists: bool
@@ -64,7 +68,17 @@ class Info:
     backups: tuple[Backup, ...]
     version: str = ""
     identifier: str = ""
-    earlier: tuple[Backup, ...] = ()
+    former: tuple["Info", ...] = ()
+    damaged: frozenset[str] = frozenset()
+
+    @property
+    def earlier(self) -> tuple[Backup, ...]:
+        """The backups of the former versions."""
+        return tuple(backup for version in self.former for backup in version.backups)
+
+    def without_damaged(self) -> "Info":
+        """Return the same without the damaged backups."""
+        return replace(self, backups=tuple(backup for backup in self.backups if not backup.damaged))
 
     @property
     def last(self) -> Backup | None:
@@ -103,7 +117,7 @@ def folders_command(stanza: str, archive_id: str, timeline: int) -> list[str]:
 
 def history_command(stanza: str, archive_id: str, timeline: int) -> list[str]:
     """Return the command that shows the history of a timeline."""
-    return command(stanza, "repo-get", f"archive/{stanza}/{archive_id}/{timeline:08X}.history")
+    return command(stanza, "--ignore-missing", "repo-get", f"archive/{stanza}/{archive_id}/{timeline:08X}.history")
 
 
 def choice_command(stanza: str, archive_id: str) -> list[str]:
@@ -167,7 +181,7 @@ def list_command(stanza: str, archive_id: str, folder: str) -> list[str]:
     return command(stanza, "--output=json", "repo-ls", f"archive/{stanza}/{archive_id}/{folder}")
 
 
-def parse_info(text: str) -> Info:
+def parse_info(text: str, repository: str = FIRST.name) -> Info:
     """Read the answer of ``info_command``.
 
     Raises:
@@ -184,20 +198,25 @@ def parse_info(text: str) -> Info:
     if stanza["status"]["code"] in NO_STANZA:
         return NOTHING
     # The newest database comes last: an upgrade begins a new one.
-    database = stanza["db"][-1] if stanza["db"] else {}
-    archives = [entry for entry in stanza["archive"] if entry["database"]["id"] == database.get("id")]
+    *former, current = [_parse_version(stanza, database, repository) for database in stanza["db"]] or [NOTHING]
+    return replace(current, former=tuple(former))
+
+
+def _parse_version(stanza: dict[str, Any], database: dict[str, Any], repository: str) -> Info:
+    archives, backups = (
+        [entry for entry in stanza[key] if entry["database"]["id"] == database["id"]] for key in ("archive", "backup")
+    )
     return Info(
-        exists=bool(database),
+        exists=True,
         archive_id=archives[-1]["id"] if archives else "",
         newest=(archives[-1]["max"] or "") if archives else "",
-        backups=tuple(_backup(entry) for entry in stanza["backup"] if entry["database"]["id"] == database.get("id")),
+        backups=tuple(_parse_backup(entry, repository) for entry in backups),
         version=str(database.get("version", "")),
         identifier=str(database.get("system-id", "")),
-        earlier=tuple(_backup(entry) for entry in stanza["backup"] if entry["database"]["id"] != database.get("id")),
     )
 
 
-def _backup(entry: dict[str, Any]) -> Backup:
+def _parse_backup(entry: dict[str, Any], repository: str) -> Backup:
     return Backup(
         label=entry["label"],
         kind=KINDS[entry["type"]],
@@ -210,6 +229,7 @@ def _backup(entry: dict[str, Any]) -> Backup:
         size=int(entry["info"]["size"]),
         stored=int(entry["info"]["repository"]["delta"]),
         failed=bool(entry.get("error")),
+        repository=repository,
     )
 
 
@@ -228,6 +248,11 @@ def reason(text: str) -> str:
     # What ends with a colon says why in the next line.
     words = " ".join(lines[first : first + 2] if lines and lines[first].endswith(":") else lines[first : first + 1])
     told = re.sub(r"^(.*?ERROR: *)?(\[\d+\]: *)?(\[\w+\] *)?", "", words) or "it says nothing"
+    told = re.sub(r"raised from \w+-\d+ (tls )?protocol( on '.*?')?: ", "", told)
+    if warned := "valid repository" in told and re.findall(r"WARN: (.*)", text):
+        told = f"{told}: {warned[0]}"
+    if NO_CATALOGUE.search(text):
+        return f"{told}; if both copies of that catalogue are lost, run 'tuchanka archive begin'"
     if garbled := re.match(r"unable to load info file .*FormatError: .*?at line \d+", told):
         return f"{garbled[0]}: is the passphrase right?"
     return f"{told}: check the node's clock" if re.search(r"not yet valid|has expired", told) else told

@@ -19,6 +19,10 @@
 # only when it is in the archive. After a failure the pushes are synchronous for a while: pgBackRest gives up an
 # asynchronous push at its archive-timeout, however steadily a slow link carries it.
 #
+# With SECOND, the environment of a second repository, a file is pushed to both repositories at once, and counts as archived
+# when either has it. The other gets LAG_S more. After a failure it is left out until its keeper has reached it again, and
+# that keeper copies what it has missed.
+#
 # With CHOSEN_ONLY, a copy that a cluster manages needs the cluster's permit for its timeline. So a promotion by hand reaches
 # neither the archive nor the standbys and recoveries that read the archive. An unfinished recovery never has a permit.
 #
@@ -52,9 +56,9 @@ if ( @ARGV != ( ( $path // '' ) eq '--permit' ? 3 : 2 ) ) {
     exit 1;
 }
 my ($file)   = $path =~ m{([^/]+)$};
-my %settings = ( PUSH_TIMEOUT_S => 60, BREAKER_S => 10, LIMIT => '25%', WHEN_STUCK => 'drop', Bounded::settings() );
-my $breaker  = Bounded::until_boot("$stanza.push-failed");
-my ( $spool, $async_failed ) = map { Bounded::until_boot("$stanza.$_") } qw(spool async-failed);
+my %settings = ( PUSH_TIMEOUT_S => 60, BREAKER_S => 10, LAG_S => 20, LIMIT => '25%', WHEN_STUCK => 'drop', Bounded::settings() );
+my ( $breaker, $spool, $async_failed, $is_overtaken );
+locate_marks();
 
 # Before a rewind, Patroni runs archive_command itself, in another directory. No permit can come for that stopped server.
 my ($stopped_data) = $path =~ m{^(/.+)/pg_wal/[^/]+$};
@@ -64,7 +68,7 @@ if ( defined $data ) {
     exit 0;
 }
 
-load('spool') if $settings{ASYNC} || -d $spool;
+load('spool') if $settings{ASYNC} || $settings{SECOND} || -d $spool;
 
 if ( stopping() ) {
     discard_spool();
@@ -72,8 +76,8 @@ if ( stopping() ) {
 }
 # Histories of timelines are never dropped: without one of them a recovery would end on an old timeline.
 my $limit = $settings{WHEN_STUCK} eq 'drop' && $file =~ /^[0-9A-F]{24}$/ ? limit_bytes() : 0;
-if ( $limit && ( my $waiting = waiting_bytes() ) > $limit && ( -e $breaker || free_bytes() < $limit ) ) {
-    interrupt_async();    # PostgreSQL is about to reuse the file
+if ( $limit && ( my $waiting = waiting_bytes() ) > $limit && ( !list_working() || free_bytes() < $limit ) ) {
+    map_repositories( \&interrupt_async );    # PostgreSQL is about to reuse the file
     Bounded::note( $stanza, "dropped $file: $waiting bytes of log wait for the archive, the limit is $limit [event: discarded]" );
     exit 0;
 }
@@ -82,11 +86,48 @@ if ( my $why = wait_for_permit() ) {
     Bounded::note( $stanza, "$file is not archived: $why" );
     exit 1;
 }
-my $async = $settings{ASYNC} && !Bounded::failed_just_now( SYNC_BREAKERS * $settings{BREAKER_S}, $async_failed );
-interrupt_async() if -d $spool && !( $async && Spool::is_current($spool) );
-# A store that is away is asked again only after a while: every push would cost its whole deadline.
-exit 1 if Bounded::failed_just_now( $settings{BREAKER_S}, $breaker );
-exit push_file();
+exit( $settings{SECOND} ? push_to_both() : push_file() );
+
+sub locate_marks {
+    return ( $breaker, $spool, $async_failed ) = map { Bounded::until_boot("$stanza.$_") } qw(push-failed spool async-failed);
+}
+
+# Calls a function with the environment and the marks of each repository.
+sub map_repositories {
+    my ($act) = @_;
+    my @results = map { local %ENV = %{$_}; locate_marks(); $act->() } Bounded::list_repositories( $settings{SECOND} );
+    locate_marks();
+    return @results;
+}
+
+sub list_working { return map_repositories( sub { -e $breaker ? () : $breaker } ) }
+
+sub push_to_both {
+    my @working = list_working();
+    local $SIG{USR1} = sub { $is_overtaken = 1 };
+    my %running = map { $_ => 1 } map_repositories( sub { @working && -e $breaker ? () : start_push() } );
+    my $deadline;
+    while (%running) {
+        Bounded::pause( Bounded::LOOK_S() );
+        for my $child ( keys %running ) {
+            next if !waitpid $child, Bounded::WNOHANG();
+            delete $running{$child};
+            next if $?;
+
+            # A slow repository must not fill the disk, either.
+            $deadline //= Bounded::now() + ( waiting_bytes() > limit_bytes() / 2 ? 1 : $settings{LAG_S} );
+        }
+        kill 'USR1', keys %running if $deadline && Bounded::now() > $deadline;
+    }
+    return stopping() ? STOPPING : $deadline ? 0 : 1;
+}
+
+sub start_push {
+    my $child = fork // return;
+    return $child if $child;
+    @settings{qw(MARKER HOST)} = @{ { Bounded::settings() } }{qw(MARKER HOST)};
+    exit push_file();
+}
 
 # Returns why there is no permit, or an empty string. The cluster gives the permit just after its promotion.
 sub wait_for_permit {
@@ -148,6 +189,11 @@ sub disk_bytes {
 }
 
 sub push_file {
+    my $async = $settings{ASYNC} && !Bounded::failed_just_now( SYNC_BREAKERS * $settings{BREAKER_S}, $async_failed );
+    interrupt_async() if -d $spool && !( $async && Spool::is_current($spool) );
+
+    # A store that is away is asked again only after a while: every push would cost its whole deadline.
+    return 1 if Bounded::failed_just_now( $settings{BREAKER_S}, $breaker );
     my @options = $async && Spool::prepare( $spool, \&stopping ) ? ( '--archive-async', Spool::option($spool) ) : ();
     my @command = ( 'pgbackrest', "--stanza=$stanza", @options, 'archive-push', $path );
     if ( $settings{MARKER} && !$settings{HOST} ) {
@@ -156,6 +202,7 @@ sub push_file {
     my ( $counts, $stopped ) = ( Bounded::now() + $settings{PUSH_TIMEOUT_S}, 0 );
     my $ends = sub {
         return 'the server is stopping' if $stopped = stopping();
+        return 'was much slower than the push to the other repository' if $is_overtaken;
         return '' if !$limit || Bounded::now() < $counts;
         $counts = Bounded::now() + COUNT_S;
         return waiting_bytes() > $limit && "had not ended after $settings{PUSH_TIMEOUT_S} s, and too much waits";

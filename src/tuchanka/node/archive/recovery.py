@@ -5,15 +5,20 @@ removed once the recovery has ended. A restore that is complete leaves ``RESTORE
 its backup and target, so that the same command continues with the replay after an interruption.
 """
 
+import re
 from collections.abc import Sequence
 
-from tuchanka.base.errors import DeploymentError
+from tuchanka.base.errors import CommandFailed, DeploymentError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.contents import cannot_ask, info
+from tuchanka.node.archive.contents import cannot_ask, choose_repository, info
+from tuchanka.node.archive.damage import LABEL, add_damage, find_culprit, record_damage
+from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.outage import outlast_outage
-from tuchanka.node.archive.pgbackrest import Backup
+from tuchanka.node.archive.paths import Repository
+from tuchanka.node.archive.pgbackrest import Backup, Info
+from tuchanka.node.archive.repositories import get_repository, use_repository
 from tuchanka.node.archive.timelines import read_chosen_way
 from tuchanka.node.postgres import data_files, pg_ctl, storage
 from tuchanka.node.postgres.long_work import run_long
@@ -65,6 +70,23 @@ done
 """
 
 
+class BackupDamaged(DeploymentError):
+    """The backup ``label`` lacks a file, or has a file with other contents than were stored."""
+
+    def __init__(self, label: str, why: str, node: str) -> None:
+        hint = "run 'tuchanka archive verify' to see what is still usable"
+        super().__init__(f"the backup {label} is damaged ({why})", where=node, hint=hint, code="backup-damaged")
+        self.label = label
+
+    async def record(self, client: Runner, instance: str) -> None:
+        """Add the backup to its repository's record, unless that is another deployment's."""
+        try:
+            if not get_repository(client).path:
+                await record_damage(client, instance, self.label, self.what)
+        except pgbackrest.Unavailable as failure:
+            self.what += f", which can't be recorded ({failure})"
+
+
 async def mark_stale_tablespaces(machine: Runner, paths: InstancePaths) -> list[str]:
     """Return the locations in which a replay may have used old files. The next restore starts anew, without those."""
     argv = ["sh", "-c", STALE, "stale", paths.data, paths.rewinding, str(paths.version), RESTORED]
@@ -113,18 +135,16 @@ async def restore_backup(
     options: Sequence[str],
     note: Note,
     *,
-    total_bytes: int,
+    backup: Backup,
     afterwards: Sequence[Command],
     aside: InstancePaths | None = None,
-    prefix: Sequence[str] = (),
 ) -> None:
     """Run pgBackRest's restore into the instance's data directory, or that of ``aside``; existing files are used.
 
     After an outage of the archive, the restore goes on with the files that it has copied.
-    ``prefix`` precedes pgBackRest's command, to give it an environment.
 
     Raises:
-        DeploymentError: the archive can't be read.
+        BackupDamaged, DeploymentError: the backup is damaged, or the archive can't be read.
         CommandFailed, DeadlineExceeded: the restore failed.
     """
     target = aside or paths
@@ -142,20 +162,36 @@ async def restore_backup(
     async def restore() -> None:
         is_begun = (await machine.run(["sh", "-c", BEGUN, "begun", target.data], check=False)).status == 0
         words = [*(["--delta"] if is_begun else []), f"--pg1-path={target.data}", *map_to, *options]
-        commands = [
-            Command([*prefix, *pgbackrest.command(paths.instance, REPORTING, *words, "restore")]),
-            *following,
-            *afterwards,
-        ]
+        argv = pgbackrest.command(paths.instance, REPORTING, "--job-retry-interval=1", *words, "restore")
+        commands = [Command(get_repository(machine).redirect(argv)), *following, *afterwards]
         work = Work(
-            "restore", target, commands, options, program="pgbackrest", total_bytes=total_bytes, throttled=True
+            "restore", target, commands, options, program="pgbackrest", total_bytes=backup.size, throttled=True
         )
-        await run_work(machine, work, note)
+        try:
+            await run_work(machine, work, note)
+        except CommandFailed as error:
+            culprit = find_culprit(backup.label, error.output)
+            # An empty mount point lacks every file, too.
+            if culprit and (await info(machine, paths.instance)).exists:
+                raise BackupDamaged(culprit, pgbackrest.reason(error.output), machine.name) from error
+            raise
 
     try:
         await outlast_outage(machine, paths.instance, restore, note)
+    except CommandFailed as error:  # twice, while the archive could be read
+        if unreadable := re.search(f"/backup/[^/]+/({LABEL.pattern})", error.output.rpartition("ERROR:")[2]):
+            raise BackupDamaged(unreadable[1], pgbackrest.reason(error.output), machine.name) from error
+        raise
     except pgbackrest.Unavailable as error:
         raise cannot_ask(machine.name, paths.instance, error) from error
+
+
+async def read_sound_backups(machine: Runner, instance: str) -> tuple[Info, Lineage]:
+    """Return a readable repository's contents without its damaged backups, and the cluster's newest lineage."""
+    client, found = await choose_repository(machine, instance)
+    found = await add_damage(client, instance, found)
+    sound = found.without_damaged()
+    return sound if sound.backups else found, await read_chosen_way(client, instance, found)
 
 
 async def delta_restore(machine: Runner, paths: InstancePaths, note: Note = ignore_note) -> None:
@@ -166,8 +202,7 @@ async def delta_restore(machine: Runner, paths: InstancePaths, note: Note = igno
         CommandFailed, DeadlineExceeded: the restore failed.
     """
     try:
-        found = await info(machine, paths.instance)
-        way = await read_chosen_way(machine, paths.instance, found)
+        found, way = await read_sound_backups(machine, paths.instance)
     except pgbackrest.Unavailable as error:
         raise cannot_ask(machine.name, paths.instance, error) from error
     # By itself, pgBackRest may choose a backup of an abandoned timeline.
@@ -184,4 +219,9 @@ async def restore_standby(machine: Runner, paths: InstancePaths, backup: Backup,
     await pg_ctl.stop(machine, paths, check=False)  # pgBackRest refuses the postmaster.pid that a power cut has left
     await mark_half_changed(machine, paths)
     finish = strip_command(paths), unmark_command(paths)
-    await restore_backup(machine, paths, options, note, total_bytes=backup.size, afterwards=finish)
+    client = use_repository(machine, Repository(backup.repository))
+    try:
+        await restore_backup(client, paths, options, note, backup=backup, afterwards=finish)
+    except BackupDamaged as error:
+        await error.record(client, paths.instance)
+        raise

@@ -7,6 +7,8 @@ reached only if a later commit proves that no WAL is missing, and the recovery s
 
 import json
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -18,18 +20,15 @@ from tuchanka.base.system_paths import PATHS
 from tuchanka.node.archive import commits, pgbackrest
 from tuchanka.node.archive.contents import (
     cannot_ask,
-    find_last_segment,
-    info,
-    list_folder,
-    must_answer,
-    read_way,
 )
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.outage import outlast_outage
+from tuchanka.node.archive.paths import Repository
 from tuchanka.node.archive.pgbackrest import Backup, Info, Unavailable
-from tuchanka.node.archive.tail import find_end
+from tuchanka.node.archive.repositories import list_repositories
+from tuchanka.node.archive.sources import Sources, StoredSegment, open_sources
 from tuchanka.node.archive.target import LATEST, Commit, RecoveryPoint, Target, check_target
-from tuchanka.node.archive.timelines import Timelines, read_timelines
+from tuchanka.node.archive.timelines import Timelines
 from tuchanka.node.postgres.controldata import ControlData, lsn, position_text
 from tuchanka.node.postgres.long_work import PYTHON, run_long
 from tuchanka.node.postgres.wal import Segment, segment_name
@@ -48,12 +47,47 @@ TELLING = {"archive-gap": 0, "target-after-archive": 1}
 
 
 @dataclass(frozen=True, slots=True)
+class Scope:
+    """What a recovery may use: these ``repositories`` or the machine's own, without the ``skipped`` backups.
+
+    With ``reads_all``, all WAL since the backup is read, and thereby verified.
+    """
+
+    repositories: tuple[Repository, ...] = ()
+    skipped: frozenset[tuple[str, str]] = frozenset()
+    reads_all: bool = False
+
+    def skip(self, repository: str, label: str = "") -> "Scope":
+        """Return the scope without a backup, or without all backups of a repository."""
+        return replace(self, skipped=self.skipped | {(repository, label)})
+
+    def select(self, found: Info, target: Target) -> Info:
+        """Return the backups that may be used. Pure."""
+        named = (backup for backup in found.backups if target.backup in {"", backup.label})
+        left = (own for own in named if not self.skipped & {(own.repository, ""), (own.repository, own.label)})
+        return replace(found, backups=tuple(left))
+
+
+EVERYTHING = Scope()
+
+
+@dataclass(frozen=True, slots=True)
+class Search:
+    """What one resolution reads, and where; ``paths`` has the programs of the archived major version."""
+
+    machine: Runner
+    paths: InstancePaths
+    sources: Sources
+    note: Note
+    reads_all: bool
+
+
+@dataclass(frozen=True, slots=True)
 class ArchivedFile:
-    """A segment in the archive; ``arrived`` is in seconds since 1970. Its WAL counts up to the LSN ``end``."""
+    """A segment, and its ``copies`` in the repositories. Its WAL counts up to the LSN ``end``."""
 
     segment: Segment
-    name: str
-    arrived: float
+    copies: list[StoredSegment]
     end: int
 
 
@@ -65,15 +99,14 @@ class ArchivedWal:
     segment, if parallel pushes have got ahead of it.
     """
 
-    machine: Runner
-    paths: InstancePaths
+    search: Search
     found: Info
     way: Lineage
     first: int
     last: int
     open_hole: str = ""
     files: list[ArchivedFile] = field(default_factory=list)
-    listings: dict[str, dict[Segment, Any]] = field(default_factory=dict)
+    listings: dict[str, dict[Segment, list[StoredSegment]]] = field(default_factory=dict)
 
     @property
     def end(self) -> int:
@@ -96,11 +129,9 @@ class ArchivedWal:
             segment = Segment(timeline, number)
             folder = segment_name(segment, size)[:16]
             if folder not in self.listings:
-                command = pgbackrest.list_command(self.paths.instance, self.found.archive_id, folder)
-                listed = await list_folder(self.machine, command)
-                self.listings[folder] = pgbackrest.complete_files(listed, size)
-            if entry := self.listings[folder].get(segment):
-                return ArchivedFile(segment, entry["name"], float(entry.get("time", 0)), end)
+                self.listings[folder] = await self.search.sources.list_segments(folder)
+            if copies := self.listings[folder].get(segment):
+                return ArchivedFile(segment, copies, end)
         return None
 
     def find_gap(self) -> Segment | None:
@@ -123,54 +154,96 @@ class Reading:
     failure: str = ""
 
 
-async def check_archive(machine: Runner, instance: str, target: Target) -> Backup:
+async def check_archive(machine: Runner, paths: InstancePaths, target: Target, scope: Scope = EVERYTHING) -> Backup:
     """Refuse at once a target that no backup can lead to, and return the newest backup before the target.
 
     Raises:
         InputError: the archive can't have the target.
         DeploymentError: the archive can't be read.
     """
-    return check_target(target, await must_answer(machine, machine.name, instance), time.time(), instance)
+    try:
+        sources = await open_sources(machine, paths.instance, paths.version, target, scope.repositories)
+    except Unavailable as error:
+        raise cannot_ask(machine.name, paths.instance, error) from error
+    with _explaining_refusals(sources):
+        return check_target(target, scope.select(sources.found, target), time.time(), paths.instance)
+
+
+@contextmanager
+def _explaining_refusals(sources: Sources) -> Iterator[None]:
+    try:
+        yield
+    except (InputError, DeploymentError) as refusal:
+        refusal.what = ", and ".join((refusal.what, *sources.problems))
+        raise
 
 
 async def resolve_target(
-    machine: Runner, paths: InstancePaths, target: Target, note: Note = ignore_note, copy: ControlData | None = None
+    machine: Runner,
+    paths: InstancePaths,
+    target: Target,
+    note: Note = ignore_note,
+    copy: ControlData | None = None,
+    scope: Scope = EVERYTHING,
 ) -> RecoveryPoint:
     """Return the point that the target stands for; nothing is changed, and an outage of the archive is waited out.
 
-    With ``copy``, the recovery continues the data of that stopped standby instead of a backup.
+    With ``copy``, the recovery continues the data of that stopped standby instead of a backup. A backup that is
+    recorded as damaged is chosen only if no other backup reaches the target.
 
     Raises:
         InputError: the target is before the first backup, or after the end of the archive.
         DeploymentError: the archive can't be read, or lacks WAL that the target needs.
     """
+    repositories = scope.repositories or await list_repositories(machine)
+
+    async def resolve() -> RecoveryPoint:
+        sources = await open_sources(machine, paths.instance, paths.version, target, repositories)
+        found = scope.select(sources.found, target)
+        search = Search(machine, await _find_programs(machine, paths, found), sources, note, scope.reads_all)
+        if found != found.without_damaged() and not copy:
+            with suppress(InputError, DeploymentError):  # the search with all backups gives the reason
+                return await _resolve(search, found.without_damaged(), target, copy)
+        with _explaining_refusals(sources):
+            return await _resolve(search, found, target, copy)
+
     try:
-        return await outlast_outage(
-            machine, paths.instance, lambda: _resolve(machine, paths, target, note, copy), note
-        )
+        return await outlast_outage(machine, paths.instance, resolve, note, repositories)
     except Unavailable as error:
         raise cannot_ask(machine.name, paths.instance, error) from error
 
 
-async def _resolve(
-    machine: Runner, paths: InstancePaths, target: Target, note: Note, copy: ControlData | None
-) -> RecoveryPoint:
+async def _find_programs(machine: Runner, paths: InstancePaths, found: Info) -> InstancePaths:
+    if not found.backups or found.version == str(paths.version):
+        return paths
+    former = InstancePaths(int(found.version), paths.instance)
+    if (await machine.run(["test", "-x", f"{former.programs}/pg_waldump"], check=False)).status:
+        what = f"the backup before the target is of PostgreSQL {found.version}, which is not in {former.programs}"
+        raise DeploymentError(what, where=machine.name, hint="install that version again", code="version-missing")
+    return former
+
+
+async def _resolve(search: Search, found: Info, target: Target, copy: ControlData | None) -> RecoveryPoint:
     """Try the newest lineage. A time that an earlier recovery has cut out is on the lineage that it has abandoned."""
-    found = await info(machine, paths.instance)
-    timelines = await read_timelines(machine, paths.instance, found)
+    timelines = await search.sources.read_timelines()
     newest, unused = max(timelines.own), ""
     if not target.timeline and newest > max(timelines.choice.chosen, 1):
-        newest, unused = await _find_last_written(machine, paths, found, timelines, note)
+        newest, unused = await _find_last_written(search, timelines)
     if copy:
         earlier = (backup for backup in found.backups if lsn(backup.stop or "0/0") <= lsn(copy.position))
         found = replace(found, backups=tuple(earlier))
     refusals: list[TuchankaError] = []
     timeline: int | None = target.timeline or newest
     while timeline:
-        way = await read_way(machine, paths.instance, found, timeline, timelines.histories)
+        way = await search.sources.read_way(timeline, timelines)
         timeline = way.find_abandoned(timelines.own) if target.at and not target.timeline else None
+        if way.timeline > 1 and not way.left and found.backups:
+            refusals.append(_explain_lost_history(search, way.timeline))
+            if target.at and not target.timeline:  # a later commit proves that the target is on an earlier timeline
+                timeline = max((own for own in timelines.own if own < way.timeline), default=None)
+            continue
         try:
-            backup, wal, reading = await _search_lineage(machine, paths, found, way, target, note)
+            backup, wal, reading = await _search_lineage(search, found, way, target)
         except InputError as refusal:
             refusals.append(refusal)
             continue
@@ -181,29 +254,35 @@ async def _resolve(
             refusals.append(shortfall)
         elif not timeline:
             point = _make_point(wal, backup, reading, target, timelines.highest)
+            unused = unused or "".join(f"unknown; {problem}" for problem in search.sources.problems)
             point = replace(point, unused=point.unused or unused) if target.kind == "latest" else point
             return _continue_copy(point, wal, copy) if copy else point
     raise min(reversed(refusals), key=lambda refusal: TELLING.get(refusal.code, len(TELLING)))
 
 
-async def _find_last_written(
-    machine: Runner, paths: InstancePaths, found: Info, timelines: Timelines, note: Note
-) -> tuple[int, str]:
+def _explain_lost_history(search: Search, timeline: int) -> DeploymentError:
+    instance = search.sources.instance
+    what = f"the archive of {instance} lacks a whole {timeline:08X}.history"
+    hint = f"run 'tuchanka archive verify {instance}' to archive the primary's copy, or pass an earlier --timeline"
+    return DeploymentError(what, where=search.machine.name, hint=hint, code="archive-gap")
+
+
+async def _find_last_written(search: Search, timelines: Timelines) -> tuple[int, str]:
     """Choose a timeline where no primary has confirmed the newest; also say which timeline is left out.
 
     The newest timeline is foreign if another timeline went on committing after it.
     """
-    newest = await read_way(machine, paths.instance, found, max(timelines.own), timelines.histories)
+    sources, found = search.sources, search.sources.found
+    newest = await sources.read_way(max(timelines.own), timelines)
     rivals = []
     for timeline in sorted(timelines.own, reverse=True)[1:]:
         if timeline < max(timelines.choice.chosen, max(newest.left, default=newest.timeline)):
             break
-        last = await find_last_segment(machine, paths.instance, found, timeline)
-        if last and last.number >= lsn(newest.left.get(timeline, "0/0")) // found.segment_bytes:
-            rivals.append(await read_way(machine, paths.instance, found, timeline, timelines.histories))
+        if await sources.find_last_number(timeline) >= lsn(newest.left.get(timeline, "0/0")) // found.segment_bytes:
+            rivals.append(await sources.read_way(timeline, timelines))
     last_commits, last_used = {}, timelines.arrived + 1  # a file's time is known to the second
     for way in (way for way in (newest, *rivals) if rivals and way.last(found)):
-        backup, _, reading = await _search_lineage(machine, paths, found, way, LATEST, note)
+        backup, _, reading = await _search_lineage(search, found, way, LATEST)
         last_commits[way.timeline] = reading.kept.timestamp if reading.kept else backup.begun
         if way is newest and reading.kept and reading.kept.begin >= max(map(lsn, way.left.values())):
             last_used = reading.kept.timestamp
@@ -216,20 +295,20 @@ async def _find_last_written(
 
 
 async def _search_lineage(
-    machine: Runner, paths: InstancePaths, found: Info, way: Lineage, target: Target, note: Note
+    search: Search, found: Info, way: Lineage, target: Target
 ) -> tuple[Backup, ArchivedWal, Reading]:
     """Choose a backup, and read the WAL around the target; further back for as long as that has no wanted commit."""
-    size, backup = found.segment_bytes, check_target(target, found, time.time(), paths.instance, way)
-    last, hole = await find_end(machine, paths.instance, found, way.timeline, is_target=target.kind == "latest")
+    size, backup = found.segment_bytes, check_target(target, found, time.time(), search.sources.instance, way)
+    last, hole = await search.sources.find_end(way.timeline, is_target=target.kind == "latest")
     # A new timeline has no file yet, and its first segment was not complete on the earlier timeline.
     last_number = last.number if last else max(map(lsn, way.left.values()), default=0) // size - 1
-    wal = ArchivedWal(machine, paths, found, way, lsn(backup.start) // size, last_number, hole)
-    start, step = await _find_first_to_read(wal, target), 1
-    while (reading := await _read(wal, start, target, note)).kept is None and start > wal.first:
+    wal = ArchivedWal(search, found, way, lsn(backup.start) // size, last_number, hole)
+    start, step = wal.first if search.reads_all else await _find_first_to_read(wal, target), 1
+    while (reading := await _read(wal, start, target, search.note)).kept is None and start > wal.first:
         start, step = max(start - step, wal.first), step * 4
     if reading.discarded and reading.discarded.begin < lsn(backup.stop):  # the clock was set back during the backup
         earlier = replace(found, backups=found.backups[: found.backups.index(backup)])
-        return await _search_lineage(machine, paths, earlier, way, target, note)
+        return await _search_lineage(search, earlier, way, target)
     return backup, wal, reading
 
 
@@ -237,7 +316,7 @@ async def _find_first_to_read(wal: ArchivedWal, target: Target) -> int:
     """Return the number of a segment shortly before the target, so that the search does not grow with the archive."""
     number = wal.first
     while file := await wal.get(number):
-        if target.at and file.arrived > target.at.timestamp() - CLOCKS_S:
+        if target.at and min(copy.arrived for copy in file.copies) > target.at.timestamp() - CLOCKS_S:
             return number
         if target.position and file.end > lsn(target.position):
             return number
@@ -259,7 +338,7 @@ async def _read(wal: ArchivedWal, start: int, target: Target, note: Note) -> Rea
         if result["damage"]:
             end, failure = reading.end, result["damage"]
         elif result["unread"] <= files[-1].segment.number:
-            failure = f"{files[result['unread'] - start].name[:24]}: {pgbackrest.reason(result['failure'])}"
+            failure = f"{files[result['unread'] - start].copies[0].name[:24]}: {pgbackrest.reason(result['failure'])}"
         reading = Reading(kept or reading.kept, discarded, end, failure)
         start, unread, count = result["resume"], result["unread"], min(2 * count, max(BATCH_BYTES // size - 1, 1))
     if reading.failure and not _is_reached(reading, target):
@@ -268,24 +347,25 @@ async def _read(wal: ArchivedWal, start: int, target: Target, note: Note) -> Rea
 
 
 async def _search_files(wal: ArchivedWal, files: list[ArchivedFile], target: Target) -> Any:
-    instance, archive_id = wal.paths.instance, wal.found.archive_id
+    machine, instance = wal.search.machine, wal.search.sources.instance
     request = commits.Request(
         directory=DIRECTORY,
-        reader=["perl", "-e", READER, wal.paths.programs],
+        reader=["perl", "-e", READER, wal.search.paths.programs],
         segment_bytes=wal.found.segment_bytes,
         first=files[0].segment.number,
-        files=[(file.name, pgbackrest.segment_command(instance, archive_id, file.name)) for file in files],
+        files=[(file.copies[0].name, file.copies[0].command) for file in files],
+        spares=[(copy.name, copy.command) for file in files for copy in file.copies[1:]],
         end=files[-1].end,
         time=f"{target.at:%Y-%m-%d %H:%M:%S.%f}" if target.at else "9999",
         position=lsn(target.position) if target.position else UNLIMITED,
     )
     program = f"{SEARCH}\nprint_result({json.dumps(request._asdict())!a})\n".encode()
     try:
-        done = await run_long(wal.machine, PYTHON, stdin=program, user="postgres", what="the search in the WAL")
+        done = await run_long(machine, PYTHON, stdin=program, user="postgres", what="the search in the WAL")
     except CommandFailed as error:
         why = error.output.strip().rpartition("\n")[2] or f"status {error.status}"
         what = f"the archived WAL of {instance} can't be searched: {why}"
-        raise DeploymentError(what, where=wal.machine.name, hint="correct the cause on that node") from error
+        raise DeploymentError(what, where=machine.name, hint="correct the cause on that node") from error
     return json.loads(done.stdout)
 
 
@@ -300,8 +380,9 @@ def _find_shortfall(
     """Return the error for a run of segments that ends before the target, with the target that it does reach."""
     if _is_reached(reading, target):
         return None
-    instance, gap = wal.paths.instance, wal.find_gap()
+    instance, gap = wal.search.sources.instance, wal.find_gap()
     timeline = "" if is_newest else f" --timeline {wal.way.timeline}"
+    timeline += f" --backup {backup.label}" if wal.search.sources.is_former else ""
     is_consistent = reading.end >= lsn(backup.stop)
     if target.kind == "latest" and is_consistent and gap is None:
         return None
@@ -310,7 +391,7 @@ def _find_shortfall(
         what = f"the archive of {instance} lacks {name}, which the recovery to {target} needs"
         hint = f"pass '--lsn {position_text(reading.end)}{timeline}' to recover up to the gap"
         hint = hint if is_consistent else f"choose a target before the backup {backup.label}"
-        return DeploymentError(what, where=wal.machine.name, hint=hint, code="archive-gap")
+        return DeploymentError(what, where=wal.search.machine.name, hint=hint, code="archive-gap")
     last = f", whose last commit is at {reading.kept.time} UTC" if reading.kept else ""
     hint = f"pass '--latest{timeline}' to restore to the end of the archive"
     return InputError(f"{target} is after the end of the archive{last}", hint=hint, code="target-after-archive")
@@ -333,6 +414,8 @@ def _make_point(wal: ArchivedWal, backup: Backup, reading: Reading, target: Targ
     segments = tuple(file.segment for file in wal.files[: last + 1 - wal.first])
     unused = wal.open_hole and f"unknown; {wal.open_hole} is missing before later WAL"
     point = RecoveryPoint(target, backup, segments, size, reading.kept, reading.discarded, newest, unused)
+    repositories = wal.search.sources.rank_repositories(backup.repository)
+    point = replace(point, repositories=repositories, version=int(wal.found.version), identifier=wal.found.identifier)
     if point.is_end_of_backup:  # pgBackRest then stays on the backup's timeline, which has all of that backup's WAL
         own = (replace(segment, timeline=int(backup.first[:8], 16)) for segment in segments)
         return replace(point, segments=tuple(own))

@@ -5,9 +5,11 @@ becomes known only after the verification, so a failed recovery leaves no trace 
 """
 
 import contextlib
+import re
 import shlex
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import groupby
 from pathlib import Path
 
@@ -18,9 +20,11 @@ from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import paced
 from tuchanka.node.archive import apart, outage
 from tuchanka.node.archive.lineage import Lineage, read_lineage
+from tuchanka.node.archive.paths import Repository
 from tuchanka.node.archive.permit import waive_permit
 from tuchanka.node.archive.recovery import (
     STRIP,
+    BackupDamaged,
     forget_restore,
     mark_half_changed,
     mark_stale_tablespaces,
@@ -30,6 +34,7 @@ from tuchanka.node.archive.recovery import (
     strip_command,
     unmark_command,
 )
+from tuchanka.node.archive.repositories import try_each, use_repository
 from tuchanka.node.archive.target import RecoveryPoint, find_deviation
 from tuchanka.node.archive.timelines import publish_timeline
 from tuchanka.node.postgres import pg_ctl, psql, storage
@@ -54,12 +59,12 @@ UNATTENDED = {
     "log_destination": "stderr",
     "lc_messages": "C",
 }
-# The commit marks in the WAL when the new timeline has begun, which a later recovery to a time needs to know.
+# No commit may precede the swap: a later recovery takes the first commit for the time when the timeline began.
 RESULT = """
-select from pg_current_xact_id();
 select left(file, 8), coalesce(pg_read_file('pg_wal/' || left(file, 8) || '.history', 0, 1 << 20, true), '')
   from pg_walfile_name(pg_current_wal_insert_lsn()) as file;
 """
+BAD_PAGES = re.compile(r"invalid pages?\b|could not read blocks? ")
 HALF_DROPPED = "select quote_ident(datname) from pg_database where datconnlimit = -2 order by 1"
 
 
@@ -67,15 +72,22 @@ HALF_DROPPED = "select quote_ident(datname) from pg_database where datconnlimit 
 class Recovered:
     """A recovery that has verifiably ended at its ``point``; ``warnings`` say what an administrator has to know.
 
-    ``way`` is the lineage of the timeline that the recovery has begun.
+    ``way`` is the lineage of the timeline that the recovery has begun. ``tablespaces`` maps the OIDs of an isolated
+    copy's tablespaces to their locations in the instance.
     """
 
     point: RecoveryPoint
     warnings: tuple[str, ...] = ()
     way: Lineage = field(default=Lineage(1), compare=False)
+    tablespaces: Mapping[str, str] = field(default_factory=dict, compare=False)
 
     def __str__(self) -> str:
         return self.point.describe("has ended") + "".join(f"\n  warning: {warning}" for warning in self.warnings)
+
+
+def measure_reserve(backup_bytes: int) -> int:
+    """Return the bytes that must stay free beside a second copy, for its replay and for the live server. Pure."""
+    return RESERVE_BYTES + backup_bytes // 10
 
 
 def list_options(point: RecoveryPoint) -> tuple[str, ...]:
@@ -83,13 +95,15 @@ def list_options(point: RecoveryPoint) -> tuple[str, ...]:
     return (*point.options, f"--recovery-option=restore_command=sh {FETCHER} %f %p")
 
 
-def render_fetcher(stanza: str, point: RecoveryPoint) -> str:
-    """Return the ``restore_command`` that fetches the point's segments."""
+def render_fetcher(stanza: str, point: RecoveryPoint, floor_bytes: int = 0) -> str:
+    """Return the ``restore_command`` that fetches the point's segments, while ``floor_bytes`` are free."""
     runs = ([*run] for _, run in groupby(point.segments, key=lambda segment: segment.timeline))
     segments = (" ".join(segment_name(end, point.segment_bytes) for end in (run[0], run[-1])) for run in runs)
     return with_variables(
         FETCH_PLANNED,
         stanza=stanza,
+        floor_bytes=floor_bytes,
+        repositories="\n".join(shlex.join(["env", *place.environment]) for place in point.repositories),
         timeline=point.timeline,
         newest=point.newest_timeline,
         outage_s=round(paced(outage.OUTAGE_S)),
@@ -108,6 +122,7 @@ class Recovery:
     point: RecoveryPoint
     log: str
     note: Note
+    floor_bytes: int = 0
 
     async def replay(self, start: Command) -> str:
         """Start the server unless it runs, and wait for the end of its recovery. Return its log if it has failed.
@@ -122,7 +137,7 @@ class Recovery:
         span = map(str, (segments[0].number, segments[-1].number, self.point.segment_bytes >> 10))
         wait = ["sh", "-c", WAIT_FOR_REPLAY, "wait_for_replay", paths.data, *span]
         commands = (
-            Command(write, stdin=render_fetcher(self.stanza, self.point)),
+            Command(write, stdin=render_fetcher(self.stanza, self.point, self.floor_bytes)),
             Command(unless_running, user=start.user),
             Command([*wait, *psql.command(self.port, programs=paths.programs)]),
         )
@@ -153,6 +168,11 @@ class Recovery:
     def explain_failure(self, log: str) -> DeploymentError:
         """Return the error for a failed replay. The first fatal message is the cause of the later messages."""
         causes = complaints(log)
+        if causes and BAD_PAGES.search(str(causes[0])):
+            return BackupDamaged(self.point.backup.label, str(causes[0]), self.machine.name)
+        if causes and "disk is nearly full" in str(causes[0]):
+            hint = "free disk space, or recover the live instance with --in-place"
+            return DeploymentError(f"{self.stanza}: {causes[0]}", where=self.machine.name, hint=hint, code="no-space")
         return self._refuse(str(causes[0]) if causes else f"the server has stopped; see {self.log}")
 
     async def verify(self) -> Recovered:
@@ -189,7 +209,9 @@ class Recovery:
 
     async def _forget(self) -> None:
         await forget_restore(self.machine, self.paths)
-        await self.machine.run(["rm", "-f", f"{self.paths.data}/{FETCHER}"], user="postgres")
+        await self.machine.run(
+            ["rm", "-f", *(f"{self.paths.data}/{FETCHER}{end}" for end in ("", ".last"))], user="postgres"
+        )
 
 
 async def refill(
@@ -199,47 +221,37 @@ async def refill(
     point: RecoveryPoint,
     note: Note,
     *,
-    keeps_old: bool = False,
     is_foreign: bool = False,
 ) -> Recovered:
     """Recover the stopped instance's data to the point, as a stopped standby; an interrupted call is continued.
 
-    Until the verification, the data is marked as half changed, so that no cluster starts it. With ``keeps_old``, the
-    old data is set aside instead of overwritten, and is put back if the recovery fails. Data that ``is_foreign``
-    is another deployment's, which may still use the slots of its subscriptions, so those subscriptions are disabled.
+    Until the verification, the data is marked as half changed, so that no cluster starts it.
+    See ``disable_subscriptions`` for ``is_foreign``.
 
     Raises:
         DeploymentError: the archive can't be read, or the recovery has not ended at the point.
         CommandFailed, DeadlineExceeded: the restore failed; it can be repeated.
     """
-    is_set_aside = await has_old_data(machine, paths)
-    if keeps_old and not is_set_aside:
-        await stop_recovery(machine, paths)
-        await handle(machine, paths, "drop-old")
-        await handle(machine, paths, "put-aside-marked")
-        is_set_aside = True
-    try:
-        recovered = await _recover(machine, paths, port, point, note, is_foreign=is_foreign)
-    except (DeploymentError, CommandFailed, DeadlineExceeded):
-        if is_set_aside:
-            note("putting the old data back")
-            await put_old_data_back(machine, paths)
-        raise
+    recovered = await _recover(machine, paths, port, point, note, is_foreign=is_foreign)
     await machine.run(["touch", f"{paths.data}/standby.signal"], user="postgres")
     await waive_permit(machine, paths.data)
     # From here on, no later failure may put the old data back.
     unmark = unmark_command(paths, f"{paths.old}/{SET_ASIDE}")
     await run_long(machine, unmark.argv, user="postgres", what="the sync of the data directory")
-    await publish_recovery(machine, paths, recovered, note)
-    if is_set_aside:
-        await handle(machine, paths, "drop-old")
     return recovered
+
+
+async def disable_subscriptions(machine: Runner, port: int, recovered: Recovered) -> Recovered:
+    """Disable the subscriptions in another deployment's data, because that deployment may still use their slots."""
+    names = (await psql.psql(machine, port, apart.DISABLE)).stdout.strip()
+    return replace(recovered, warnings=(*recovered.warnings, apart.DISABLED.format(names))) if names else recovered
 
 
 async def publish_recovery(machine: Runner, paths: InstancePaths, recovered: Recovered, note: Note) -> None:
     """Archive the timeline of a verified recovery. After a failure, the archive's keeper does that."""
+    publish = partial(publish_timeline, instance=paths.instance, data=paths.data, way=recovered.way)
     try:
-        await publish_timeline(machine, paths.instance, paths.data, recovered.way)
+        await try_each(machine, publish, [Repository(place.name) for place in recovered.point.repositories])
     except (DeploymentError, CommandFailed) as error:
         note(f"the new timeline will be archived later, because {error.what}")
 
@@ -286,8 +298,8 @@ async def _recover(
         await stop_recovery(machine, paths)
         await mark_half_changed(machine, paths)
         note(f"copying the backup {point.backup.label}")
-        remember = [remember_command(paths, options)]
-        await restore_backup(machine, paths, options, note, total_bytes=point.backup.size, afterwards=remember)
+        client, remember = use_repository(machine, point.repositories[0]), [remember_command(paths, options)]
+        await restore_backup(client, paths, options, note, backup=point.backup, afterwards=remember)
     recovery = Recovery(machine, paths, paths.instance, port, point, paths.log, note)
     settings = shlex.join(f"--{name}={value}" for name, value in (apart.ALONE | UNATTENDED).items())
     async with recovery.resumable():
@@ -296,8 +308,8 @@ async def _recover(
             note(f"{', '.join(stale)} had files of the lost data; repeating the recovery without them")
             return await _recover(machine, paths, port, point, note, is_foreign=is_foreign)
         recovered = await recovery.verify()
-        if is_foreign and (names := (await psql.psql(machine, port, apart.DISABLE)).stdout.strip()):
-            recovered = replace(recovered, warnings=(*recovered.warnings, apart.DISABLED.format(names)))
+        if is_foreign:
+            recovered = await disable_subscriptions(machine, port, recovered)
         await pg_ctl.stop(machine, paths)
     await machine.run(strip_command(paths).argv, stdin=STRIP.encode(), user="postgres")
     return recovered

@@ -8,6 +8,7 @@ from zoneinfo import ZoneInfo
 
 from tuchanka.base.errors import InputError
 from tuchanka.node.archive.lineage import Lineage
+from tuchanka.node.archive.paths import FIRST, Repository
 from tuchanka.node.archive.pgbackrest import Backup, Info
 from tuchanka.node.postgres.controldata import lsn, position_text
 from tuchanka.node.postgres.wal import Segment
@@ -23,12 +24,16 @@ KINDS = {
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A time (UTC), an LSN, or the end of the archive; ``timeline`` chooses a timeline, also an abandoned one."""
+    """A time (UTC), an LSN, or the end of the archive; ``timeline`` chooses a timeline, also an abandoned one.
+
+    ``backup`` is the label of the only backup that may be used.
+    """
 
     kind: Literal["time", "lsn", "latest"]
     at: datetime | None = None
     position: str = ""
     timeline: int | None = None
+    backup: str = ""
 
     def __str__(self) -> str:
         """Return the target in words, as in "restore up to …"."""
@@ -42,6 +47,7 @@ class Target:
         point = (
             ["--at", self.at.isoformat()] if self.at else ["--lsn", self.position] if self.position else ["--latest"]
         )
+        point += ["--backup", self.backup] if self.backup else []
         return [*point, "--timeline", str(self.timeline)] if self.timeline else point
 
 
@@ -112,7 +118,8 @@ def check_target(target: Target, info: Info, now: float, instance: str, way: Lin
         usable = [backup for backup in usable if lsn(backup.stop or "0/0") <= lsn(target.position)]
         begins = f"the earliest possible LSN is {first.stop}"
     if not usable:
-        raise InputError(f"{target} is before the end of the first backup", hint=begins, code="target-before-backup")
+        named = f"backup {target.backup}" if target.backup else "first backup"
+        raise InputError(f"{target} is before the end of the {named}", hint=begins, code="target-before-backup")
     return usable[-1]
 
 
@@ -161,6 +168,8 @@ class RecoveryPoint:
     ``kept`` is ``None`` if the last wanted commit is older than the backup, and ``discarded`` if the archive has no
     later commit that can be read. ``newest_timeline`` is the highest timeline number that is in use.
     ``unused`` describes archived WAL that may have later commits, although the target is the end of the archive.
+    The first of the ``repositories`` has the backup, and all of them may have the WAL. ``version`` and
+    ``identifier`` are the backup's major version and system identifier.
     """
 
     target: Target
@@ -171,6 +180,9 @@ class RecoveryPoint:
     discarded: Commit | None
     newest_timeline: int
     unused: str = ""
+    repositories: tuple[Repository, ...] = (FIRST,)
+    version: int = 0
+    identifier: str = ""
 
     @property
     def timeline(self) -> int:
@@ -214,6 +226,7 @@ class RecoveryPoint:
 
         return {
             "backup": self.backup.label,
+            "repository": self.backup.repository,
             "timeline": self.timeline,
             "position": self.position,
             "last_kept": summarize_commit(self.kept),

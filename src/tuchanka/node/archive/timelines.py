@@ -9,7 +9,15 @@ from dataclasses import dataclass
 
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.contents import ask, cannot_ask, list_folder, must_answer, push_file, read_way
+from tuchanka.node.archive.contents import (
+    ask,
+    cannot_ask,
+    list_folder,
+    must_answer,
+    push_file,
+    read_small_file,
+    read_way,
+)
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.permit import refuse_without_permit
 from tuchanka.node.archive.pgbackrest import CHOICE, Info, Unavailable
@@ -73,18 +81,10 @@ async def read_timelines(machine: Runner, instance: str, found: Info) -> Timelin
     names = await list_folder(machine, pgbackrest.histories_command(instance, found.archive_id))
     histories = frozenset({1, *(int(name[:8], 16) for name in names if name != CHOICE)})
     written = parse_segment(found.newest)
-    choice = await _read_choice(machine, instance, found) if CHOICE in names else NO_CHOICE
+    show = pgbackrest.choice_command(instance, found.archive_id)
+    choice = parse_choice(await read_small_file(machine, show)) if CHOICE in names else NO_CHOICE
     arrived = names.get(f"{max(histories):08X}.history", {}).get("time", math.inf)
     return Timelines(histories, max(*histories, written.timeline if written else 1), choice, arrived)
-
-
-async def _read_choice(machine: Runner, instance: str, found: Info) -> Choice:
-    try:
-        return parse_choice(await ask(machine, pgbackrest.choice_command(instance, found.archive_id)))
-    except Unavailable as error:
-        if getattr(error.__cause__, "status", None) != pgbackrest.UNDECIPHERABLE:
-            raise
-        return NO_CHOICE
 
 
 async def read_chosen_way(machine: Runner, instance: str, found: Info) -> Lineage:

@@ -1,30 +1,123 @@
-"""Verifies the checksums of all files in an archive."""
+"""Verifies the files of a repository, repairs those that exist twice, and records the other damage."""
 
 import re
+from collections.abc import Collection
+from dataclasses import dataclass, replace
+from pathlib import Path
 
 from tuchanka.base.errors import DeploymentError
+from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.contents import must_answer
+from tuchanka.node.archive.contents import cannot_ask, must_answer, push_file, read_way
+from tuchanka.node.archive.damage import read_marked_info, record_damage
+from tuchanka.node.archive.permit import refuse_without_permit
+from tuchanka.node.archive.pgbackrest import Info, Unavailable
+from tuchanka.node.archive.repositories import get_repository
+from tuchanka.node.archive.timelines import list_histories
+from tuchanka.node.postgres.controldata import parse_history
 from tuchanka.node.postgres.long_work import run_long
 
+MEND = Path(__file__).with_name("mend.sh").read_text(encoding="utf-8")
+BAD_SEGMENT = re.compile(r"invalid \w+ '?\d+-\d+/\w{16}/([0-9A-F]{24})")
 
-async def verify_files(machine: Runner, node: str, instance: str) -> tuple[str, ...]:
-    """Have every file in the store read and compared with its hash; return a line for each thing that is wrong.
+
+@dataclass(frozen=True, slots=True)
+class Damage:
+    """A line for each thing that is wrong, and the ``names`` of the damaged backups and WAL segments."""
+
+    lines: tuple[str, ...] = ()
+    names: frozenset[str] = frozenset()
+    repaired: tuple[str, ...] = ()
+
+
+async def verify_files(machine: Runner, instance: str, data: str) -> Damage:
+    """Verify a repository from the primary's node, and bring its record of damage up to date.
 
     Raises:
-        DeploymentError: it could not be done.
+        DeploymentError: the repository can't be read.
     """
-    if not (await must_answer(machine, node, instance)).exists:
-        return ()
-    command = pgbackrest.command(instance, "--output=text", "--verbose", "verify")
-    done = await run_long(machine, command, user="postgres", what="the verification", check=False)
-    if not done.stdout.strip():
-        raise DeploymentError(
-            f"the archive of {instance} can't be verified: {pgbackrest.reason(done.stderr)}",
-            hint="run 'tuchanka archive status' for details",
+    try:
+        found = await read_marked_info(machine, instance)
+    except Unavailable as error:
+        raise cannot_ask(machine.name, instance, error) from error
+    if not found.exists:
+        return Damage()
+    damage = await find_damage(machine, instance)
+    if damage.lines and _list_labels(await must_answer(machine, machine.name, instance)) != _list_labels(found):
+        damage = await find_damage(machine, instance)  # files came or expired meanwhile
+    try:
+        for name in damage.names ^ found.damaged if damage.names or not damage.lines else ():
+            await record_damage(machine, instance, name, "its verification has failed" * (name in damage.names))
+        repaired = (
+            *await mend_twins(machine, instance, found),
+            *await _mend_histories(machine, instance, found, data),
         )
-    return damaged(done.stdout)
+    except (Unavailable, DeploymentError) as error:
+        return replace(damage, lines=(*damage.lines, f"damage can't be recorded or repaired: {error}"))
+    if damage.names:
+        name = get_repository(machine).qualify(instance)
+        await machine.run(["rm", "-f", f"{PG_SOCKETS}/{name}.archive-rest"], user="postgres")  # wakes the keeper
+    return replace(damage, repaired=repaired)
+
+
+def _list_labels(found: Info) -> set[str]:
+    return {backup.label for backup in (*found.earlier, *found.backups)}
+
+
+async def find_damage(machine: Runner, instance: str, label: str = "") -> Damage:
+    """Have pgBackRest compare the files of a backup, or all files, with their checksums; nothing is changed."""
+    labels = {label} if label else _list_labels(await must_answer(machine, machine.name, instance))
+    options = [
+        "--output=text",
+        "--verbose",
+        "--log-level-console=off",
+        "--log-level-stderr=info",
+        "--job-retry-interval=1",
+    ]
+    command = pgbackrest.command(instance, *options, *([f"--set={label}"] if label else []), "verify")
+    done = await run_long(machine, command, user="postgres", what="the verification", check=False)
+    if label and "option 'set' not valid" in done.stdout + done.stderr:  # before pgBackRest 2.55
+        return await find_damage(machine, instance)
+    if not done.stdout.strip():
+        what = f"the archive of {instance} can't be verified: {pgbackrest.reason(done.stderr)}"
+        raise DeploymentError(what, hint="run 'tuchanka archive status' for details")
+    damage = read_report(done.stdout, done.stderr, labels)
+    if damage.lines:  # an outage lets every file look damaged
+        await must_answer(machine, machine.name, instance)
+    return damage
+
+
+def read_report(report: str, log: str, labels: Collection[str]) -> Damage:
+    """Read the output of ``verify`` for the backups in the catalogue; the report omits a deleted backup. Pure."""
+    lines, states = damaged(report), dict(re.findall(r"backup: (\S+), status: ([^,]+)", report))
+    backups = sorted(label for label in labels if "backup:" in report and states.get(label) != "valid")
+    lines += tuple(f"backup: {label}: its manifest is missing" for label in backups if f"{label}:" not in str(lines))
+    return Damage(lines, frozenset({*backups, *BAD_SEGMENT.findall(log)}))
+
+
+async def mend_twins(machine: Runner, instance: str, found: Info) -> list[str]:
+    """Run mend.sh, and return the repaired files. pgBackRest would drop a backup whose first manifest is missing."""
+    files = [f"{kind}/{instance}/{kind}.info" for kind in ("archive", "backup")]
+    files += (f"backup/{instance}/{label}/backup.manifest" for label in sorted(_list_labels(found)))
+    argv = ["sh", "-c", MEND, "mend", instance, *files]
+    done = await run_long(machine, argv, user="postgres", what="the check of the catalogues", check=False)
+    if done.status:
+        raise Unavailable(pgbackrest.reason("".join(done.stderr.rpartition("ERROR:")[1:])))
+    return done.stdout.split()
+
+
+async def _mend_histories(machine: Runner, instance: str, found: Info, data: str) -> list[str]:
+    """Replace the missing or damaged timeline histories that the primary has; pgBackRest does not verify those."""
+    names = []
+    for timeline in await list_histories(machine, data) if found.archive_id else ():
+        path = f"{data}/pg_wal/{timeline:08X}.history"
+        is_real = parse_history((await machine.run(["cat", path], user="postgres")).stdout)
+        if is_real and not (await read_way(machine, instance, found, timeline, [timeline])).left:
+            await refuse_without_permit(machine, instance, data)
+            await push_file(machine, instance, path)
+            names.append(f"{timeline:08X}.history")
+    return names
 
 
 def damaged(text: str) -> tuple[str, ...]:

@@ -27,7 +27,6 @@ Verb = Literal[
     "take-place",
     "keep-copy",
     "put-aside",
-    "put-aside-marked",
     "put-back",
     "drop-old",
     "drop-copies",
@@ -35,9 +34,12 @@ Verb = Literal[
     "part",
     "join",
     "link-wal",
+    "spread",
+    "swap",
+    "drop-spread",
 ]
 SCRIPT = Path(__file__).with_name("data_files.sh").read_text(encoding="utf-8")
-REPLACING = frozenset({"prepare", "keep-copy", "put-aside", "put-aside-marked", "delete"})
+REPLACING = frozenset({"prepare", "keep-copy", "put-aside", "delete"})
 KEPT = ".kept-"
 """With the number of a change: what a copy is called that had to go. No restore takes it for its own."""
 
@@ -83,10 +85,11 @@ async def handle(
     - ``name-wal-copy``: only return that directory.
     - ``take-place``: have that copy, ``DATA.copying``, take the data's place, which is kept as ``DATA.old``.
     - ``keep-copy``: copy the data to ``DATA.old``. ``put-aside``: rename it to that. ``drop-old``: delete that.
-    - ``put-aside-marked``: the same renaming, with a recovery's mark that makes ``drop-old`` fail.
     - ``put-back``: delete the data, and rename ``DATA.old`` back.
     - ``drop-copies``: delete copies that never became whole. ``delete``: delete the data itself.
     - ``link-wal``: move a ``pg_wal`` that pgBackRest has made to the topology's WAL directory.
+    - ``spread``: move the WAL and the tablespaces of a recovered copy to their disks; ``drop-spread`` deletes them.
+      ``swap``: have that copy take the data's place. These verbs take the copy's directory, then OIDs and locations.
     - ``part`` its tablespaces from all else in their locations, and ``join`` them again: pg_rewind takes everything
       in a location for the tablespace's, and deletes what the primary doesn't have. Those that only the primary has
       (``locations``) get a folder.

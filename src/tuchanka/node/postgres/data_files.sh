@@ -11,7 +11,7 @@ name=${data##*/} old=$data.old half=$data.old.half copying=$data.copying mark=tu
 
 location() {    # of a tablespace, from where a link leads
     case $1 in
-        */"$name".old | */"$name".copying | */"$name".rewinding) echo "${1%/*}" ;;
+        */"$name".old | */"$name".copying | */"$name".rewinding | */"$name".spread) echo "${1%/*}" ;;
         *) echo "$1" ;;
     esac
 }
@@ -117,6 +117,29 @@ delete_copying() {
 }
 delete_old() { rm -rf "$3/$name.old"; }
 
+carry() {       # FROM TO LINK: move a directory of $copying, which may go to a disk that a live server uses
+    if [ -e "$1" ] && [ ! -L "$1" ] && [ "$1" != "$2" ]; then
+        rm -rf "$2"
+        echo "$2" >> "$copying/tuchanka.spread"
+        if ! cp -al "$1" "$2" 2> /dev/null; then
+            rm -rf "$2"
+            [ "$(du -sk "$1" | cut -f 1)" -lt $(($(df -k --output=avail "${2%/*}" | tail -n 1) * 9 / 10)) ] ||
+                { echo "${2%/*} has no space for a second copy; free disk space, or pass --in-place" >&2 && exit 1; }
+            cp -a "$1" "$2"
+        fi
+        sync -f "$2"
+        mv "$1" "$1.moved"
+    fi
+    lead "$3" "$2"
+    rm -rf "$1.moved"
+}
+take_place() {
+    each "$copying" put_in_place
+    move_wal "$copying" "$(wal_home)"
+    mv "$copying" "$data"
+    rm -f "$data.wal"
+}
+
 finish() {
     if [ -e "$data" ] || [ ! -e "$old" ]; then return; fi
     each "$old" put_aside
@@ -175,10 +198,36 @@ case $verb in
         sync -f "$copying"
         [ ! -L "$copying/pg_wal" ] || [ ! -e "$copying/pg_wal" ] || sync -f "$copying/pg_wal/"
         rm -f "$data.rewinding"
-        each "$copying" put_in_place
-        move_wal "$copying" "$(wal_home)"
-        mv "$copying" "$data"
-        rm -f "$data.wal"
+        take_place
+        ;;
+    spread)
+        copying=$1 home=$(wal_home)
+        shift
+        while [ $# -gt 0 ]; do
+            carry "$(readlink "$copying/pg_tblspc/$1")" "$2/$name.spread" "$copying/pg_tblspc/$1"
+            shift 2
+        done
+        [ -z "$home" ] || carry "$copying/pg_wal" "$home.spread" "$copying/pg_wal"
+        sync -f "$copying"
+        ;;
+    drop-spread)
+        [ -e "$1/tuchanka.spread" ] || exit 0
+        grep '\.spread$' "$1/tuchanka.spread" | while IFS= read -r spread; do rm -rf "$spread"; done
+        ;;
+    swap)       # until both marks are gone, no cluster starts the new data, and put-back returns to the old data
+        copying=$1
+        keep_lost_wal
+        if [ -e "$data/global/pg_control" ] && [ ! -e "$data.rewinding" ]; then
+            [ ! -e "$old" ] || { echo "$old is in the way; repeat the command" >&2 && exit 1; }
+            touch "$data/$mark"
+            sync "$data"
+        fi
+        aside
+        touch "$data.rewinding"
+        take_place
+        flush_name "$data"
+        rm -f "$data.rewinding" "$old/$mark" "$data/tuchanka.spread"
+        [ ! -e "$old" ] || sync "$old"
         ;;
     keep-copy)
         drop_copies
@@ -204,13 +253,9 @@ case $verb in
         sync -f "$named_wal"
         ;;
     put-aside) aside ;;
-    put-aside-marked)
-        touch "$data/$mark"
-        sync "$data"
-        aside
-        ;;
     put-back)
         [ -e "$old" ] || exit 0
+        finish
         delete
         each "$old" take_back
         move_wal "$old" "$(wal_home)"

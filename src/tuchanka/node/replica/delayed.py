@@ -8,7 +8,6 @@ from tuchanka.base.waiting import together
 from tuchanka.node.archive import contents, recovery
 from tuchanka.node.archive.lineage import Lineage
 from tuchanka.node.archive.pgbackrest import Info, Unavailable
-from tuchanka.node.archive.timelines import read_chosen_way
 from tuchanka.node.postgres.work_state import Note
 from tuchanka.node.replica.remote import query_server
 from tuchanka.node.replica.rules import choose_delayed_backup
@@ -19,8 +18,7 @@ from tuchanka.node.restore.node_state import KeptInstance
 async def read_archive(machine: Runner, instance: str) -> tuple[Info, Lineage]:
     """Return the archive's contents and the cluster's newest lineage, or raise ``DeploymentError``."""
     try:
-        found = await contents.info(machine, instance)
-        return found, await read_chosen_way(machine, instance, found)
+        return await recovery.read_sound_backups(machine, instance)
     except Unavailable as error:
         raise contents.cannot_ask(machine.name, instance, error) from error
 

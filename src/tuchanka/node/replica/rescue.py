@@ -11,7 +11,8 @@ from tuchanka.base.errors import DeploymentError, InputError
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import apart
 from tuchanka.node.archive.commits import split_commits
-from tuchanka.node.archive.contents import must_answer
+from tuchanka.node.archive.contents import read_any_repository
+from tuchanka.node.archive.paths import Repository
 from tuchanka.node.archive.pgbackrest import Backup
 from tuchanka.node.archive.resolve import UNLIMITED, resolve_target
 from tuchanka.node.archive.restore import FETCHER, UNATTENDED, Recovered, Recovery
@@ -48,6 +49,7 @@ def _parse_point(text: str, target: Target) -> RecoveryPoint:
     fields = json.loads(text)
     fields |= {name: fields[name] and Commit(**fields[name]) for name in ("kept", "discarded")}
     fields["segments"] = tuple(Segment(**segment) for segment in fields["segments"])
+    fields["repositories"] = tuple(Repository(**place) for place in fields.get("repositories", [{}]))
     return RecoveryPoint(**fields | {"target": target, "backup": Backup(**fields["backup"])})
 
 
@@ -63,7 +65,7 @@ async def resolve_rescue(machine: Runner, kept: KeptInstance, target: Target, no
         return _parse_point(begun, target)
     data = parse_controldata(await read_control_file(machine, kept), where=machine.name)
     try:
-        await must_answer(machine, machine.name, kept.name)
+        await read_any_repository(machine, kept.name)
     except DeploymentError as error:
         if point := await _resolve_in_own_wal(machine, kept, data, target):
             return point

@@ -1,6 +1,6 @@
 """The input of a restore's plan: the node, its copies, their primaries, and what the restorer can do."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, get_args
 
@@ -185,7 +185,7 @@ class NodeSeen:
     """A node in its cluster. ``failed`` are the resources with a fail count there.
 
     ``can_start``: the node answers, and no fencing is pending. ``can_stop``: its peers keep their quorum without it.
-    ``backlog`` has numbers that fall while standbys make progress.
+    ``backlog`` has numbers that fall while standbys make progress. A recovery keeps the ``banned`` copies stopped.
     """
 
     name: str
@@ -197,6 +197,11 @@ class NodeSeen:
     is_in_standby: bool = False
     is_in_maintenance: bool = False
     backlog: Mapping[str, int] = field(default_factory=dict)
+    banned: Collection[str] = ()
+
+    def keeps_stopped(self, instances: Iterable[str]) -> bool:
+        """Say whether a running Pacemaker leaves these copies alone, so that it need not be stopped."""
+        return self.stack_running and all(name in self.banned for name in instances)
 
     @property
     def primaries(self) -> list[str]:

@@ -8,7 +8,8 @@ from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive.contents import info
 from tuchanka.node.archive.pgbackrest import Unavailable
-from tuchanka.node.archive.timelines import read_timelines
+from tuchanka.node.archive.repositories import try_each
+from tuchanka.node.archive.timelines import Timelines, read_timelines
 from tuchanka.node.restore.copy_facts import inspect_files
 
 UNSEEN = 16
@@ -26,11 +27,16 @@ class KnownTimelines:
 
 async def ask_archive(machine: Runner, instance: str, seen: Collection[int]) -> KnownTimelines:
     """Add to the timelines that were ``seen`` on the nodes those that a lost copy has begun."""
+
+    async def read(client: Runner) -> Timelines:
+        return await read_timelines(client, instance, await info(client, instance))
+
     try:
-        timelines = await read_timelines(machine, instance, await info(machine, instance))
+        stored, unknown = await try_each(machine, read)
     except Unavailable:
         return KnownTimelines(max(seen) + UNSEEN)
-    return KnownTimelines(max(*seen, timelines.highest), max(timelines.own))
+    timelines = max(stored.values(), key=lambda known: known.highest)
+    return KnownTimelines(max(*seen, timelines.highest) + UNSEEN * bool(unknown), max(timelines.own))
 
 
 async def prepare_timeline(machine: Runner, paths: InstancePaths, taken: int) -> None:

@@ -204,7 +204,7 @@ def make_plan(
         check(seen, force=force)
     kept_aside = [seen for seen in copies if seen.streaming and seen.copy.kept]
     _check_node(node, broken, has_work=bool(broken or kept_aside))
-    restarts_stack = bool(broken) and not node.primaries
+    restarts_stack = bool(broken) and not (node.primaries or node.keeps_stopped(seen.instance for seen in broken))
     steps = []
     if restarts_stack and node.stack_running:
         steps.append(RestoreStep("stop-cluster", "", f"stop the cluster on {node.name}"))
@@ -257,7 +257,8 @@ def _check_node(node: NodeSeen, broken: list[Seen], *, has_work: bool) -> None:
 
     Beside another instance's primary, only a copy is restored that Pacemaker will not start before a cleanup.
     """
-    are_given_up = all(seen.instance in node.failed or seen.copy.data is None for seen in broken)
+    are_given_up = all(seen.instance in {*node.failed, *node.banned} or seen.copy.data is None for seen in broken)
+    is_banned = node.keeps_stopped(seen.instance for seen in broken)
     are_stopped = not any(seen.copy.server_runs for seen in broken)
     if node.primaries and not (broken and are_given_up and are_stopped):
         what = f"it holds the primary of {', '.join(node.primaries)}"
@@ -270,7 +271,7 @@ def _check_node(node: NodeSeen, broken: list[Seen], *, has_work: bool) -> None:
     if has_work and node.is_in_maintenance:
         what = "it is in maintenance, so Pacemaker would start nothing there"
         raise DeploymentError(what, where=node.name, hint="end the maintenance first", code="node-suspended")
-    if broken and node.stack_running and not (node.primaries or node.can_stop):
+    if broken and node.stack_running and not (node.primaries or node.can_stop or is_banned):
         what = "the cluster can't be stopped there: the other nodes would lose their quorum"
         hint = "first restore the nodes that are down"
         raise DeploymentError(what, where=node.name, hint=hint, code="would-lose-quorum")

@@ -14,7 +14,7 @@ from functools import partial
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, NeedsAdministrator
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import wait_until
-from tuchanka.node.archive.recovery import delta_restore
+from tuchanka.node.archive.recovery import BackupDamaged, delta_restore
 from tuchanka.node.archive.restore import has_old_data, put_old_data_back
 from tuchanka.node.crm import make_score_command
 from tuchanka.node.postgres import own_files, pg_ctl, replicator, trial_start
@@ -229,7 +229,7 @@ class Restorer(ABC):
                     if step.evidence:
                         await self._write_journal(step.text)
                     await self.do_step(step, note)
-            except (CommandFailed, DeadlineExceeded) as error:
+            except (CommandFailed, DeadlineExceeded, BackupDamaged) as error:
                 if step.action not in {"rewind", "delta", "recover"}:
                     raise
                 await self._write_journal(f"{step.summary}: {error.what}")

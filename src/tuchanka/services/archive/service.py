@@ -4,6 +4,7 @@ Source: pgBackRest 2.55, "Configuration Reference".
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
@@ -12,6 +13,7 @@ from tuchanka.node.archive.paths import (
     CHECKER,
     CONF,
     FETCH,
+    FIRST,
     IS_DUE,
     KEEPER,
     KEPT,
@@ -19,10 +21,13 @@ from tuchanka.node.archive.paths import (
     PROBE,
     PUSH,
     REPOSITORY_CONF,
+    SECOND,
     SECRETS,
+    SETTINGS,
     SPOOL,
     STORE_CA,
     KeptInstance,
+    Repository,
     keeper_json,
     keeper_unit,
     own_conf,
@@ -83,9 +88,9 @@ def _client_options(prefix: str, address: str) -> list[str]:
     ]
 
 
-def _repository_options(topology: Topology) -> list[str]:
+def _repository_options(topology: Topology, repository: Repository) -> list[str]:
     """Return the options that say where the archive is."""
-    archive = archive_of(topology)
+    archive, own_ca = archive_of(topology).repositories[repository], repository.locate(STORE_CA)
     path = f"repo1-path={archive.path}"
     if archive.host:
         return [
@@ -105,19 +110,21 @@ def _repository_options(topology: Topology) -> list[str]:
         f"repo1-s3-bucket={archive.bucket}",
         f"repo1-s3-region={archive.region}",
         "repo1-s3-uri-style=path",
-        *([f"repo1-storage-ca-file={LAB_CA if archive.store else STORE_CA}"] if _has_ca(archive) else []),
+        *([f"repo1-storage-ca-file={LAB_CA if archive.store else own_ca}"] if _has_ca(archive) else []),
     ]
 
 
-def pgbackrest_conf(topology: Topology, node: str) -> str:
+def pgbackrest_conf(topology: Topology, node: str, repository: Repository = FIRST) -> str:
     """Return the node's pgbackrest.conf, without the secrets. The stanza of an instance has the instance's name."""
-    archive, cluster = archive_of(topology), topology.cluster_of(node)
+    archive, cluster = archive_of(topology).repositories[repository], topology.cluster_of(node)
     lines = [
         "[global]",
-        *_repository_options(topology),
+        *_repository_options(topology, repository),
+        *[f"lock-path={PG_SOCKETS}/{repository.name}.locks"] * (repository != FIRST),
         "repo1-cipher-type=aes-256-cbc",
         # Small files of a backup are stored together: each request to a store costs more than what it carries.
         "repo1-bundle=y",
+        *["repo1-block=y"] * archive.block_incremental,
         "repo1-retention-full-type=time",
         f"repo1-retention-full={archive.keep_s // DAY_S}",
         "compress-type=zst",
@@ -200,6 +207,7 @@ def programs_conf(
         "ASYNC": archive.asynchronous and archive.processes,
         "MARKER": archive.directory and f"{archive.path}/{MARKER}",
         "HOST": archive.host,
+        "SECOND": archive.second and " ".join(SECOND.environment),
     }
     return (
         "# Settings of pgbackrest-push and pgbackrest-fetch, NAME=value: see docs/how-to/archive.md.\n"
@@ -224,14 +232,9 @@ def _render_paths(sections: Iterable[str], path: str) -> str:
     return "".join(f"[{section}]\nrepo1-path={path}\n" for section in sections)
 
 
-def render_own_conf(instance: str, path: str) -> dict[str, File]:
+def render_own_conf(instance: str, path: str, repository: Repository = FIRST) -> dict[str, File]:
     """Return path → file that gives the instance another archive than that of its deployment."""
-    return {own_conf(instance): File(_render_paths([instance], path))}
-
-
-def render_source_conf(instance: str, path: str) -> dict[str, File]:
-    """Return path → file that makes pgBackRest read the instance's archive at ``path``, but not write there."""
-    return {source_conf(instance): File(_render_paths((f"{instance}:{command}" for command in READERS), path))}
+    return {repository.locate(own_conf(instance)): File(_render_paths([instance], path))}
 
 
 def secrets_conf(*, passphrase: str, key: str = "", key_secret: str = "", own_path: str = "") -> dict[str, File]:
@@ -246,12 +249,6 @@ def secrets_conf(*, passphrase: str, key: str = "", key_secret: str = "", own_pa
     return {SECRETS: File(text, mode=0o600, owner="postgres", group="postgres")}
 
 
-PASSPHRASE_IS = f"""
-its=$(grep -s ^repo1-cipher-pass= {SECRETS}) || exit 0
-[ "$its" != "$(grep ^repo1-cipher-pass=)" ] || exec echo same
-timeout 30 runuser -u postgres -- pgbackrest info 2>&1 | grep -qaE 'FormatError|CryptoError' || echo other
-"""
-"""Compares a node's with the one in such a file on its input; silent where it has none, or a wrong one."""
 PACKAGE = "tuchanka.services.archive"
 PASSPHRASE = "archive"  # noqa: S105 - the name of a secret
 """The name of the secret with which everything in the store is encrypted."""
@@ -327,16 +324,23 @@ class ArchiveService(Service):
                 archive.test_restore_s or 0,
                 *times,
                 topology.timezone if any(times) else "UTC",
+                repository.name,
             )
             for one in instances
+            for repository in archive.repositories
         ]
-        files = {CONF: File(pgbackrest_conf(topology, machine))}
+        files = {
+            place.locate(CONF): File(pgbackrest_conf(topology, machine, place)) for place in archive.repositories
+        }
+        if archive.second:
+            marker = f"MARKER={archive.second.path}/{MARKER}\n" if archive.second.directory else ""
+            files[SECOND.locate(SETTINGS)] = File(f"# What differs from {SETTINGS}.\n{marker}")
         files |= {
             PUSH: File(read_resource("push.pl"), mode=0o755),
             FETCH: File(read_resource("fetch.pl"), mode=0o755),
         }
         files |= {BOUNDED: File(read_resource("bounded.pl")), SPOOL: File(read_resource("spool.pl"))}
-        if archive.directory:
+        if any(place.directory for place in archive.repositories.values()):
             files |= {PROBE: File(read_resource("probe.pl"), mode=0o755)}
         files |= {KEPT: File(keeper_json(kept)), IS_DUE: File(read_resource("is_due.sh"), mode=0o755)}
         if self.certified(topology, machine):
@@ -345,11 +349,12 @@ class ArchiveService(Service):
         for one in kept:
             for kind in ("service", "timer"):
                 text = fill(PACKAGE, f"checker.{kind}.j2", kept=one, program=CHECKER)
-                files[f"{UNITS}/archive-check-{one.instance}.{kind}"] = File(text)
-            settings = (CONF, SECRETS, KEPT, own_conf(one.instance))
-            condition = " ".join((IS_DUE, one.instance, one.paths.data, PG_SOCKETS, *settings))
+                files[f"{UNITS}/archive-check-{one.name}.{kind}"] = File(text)
+            place = Repository(one.repository)
+            settings = (place.locate(CONF), place.locate(SECRETS), KEPT, place.locate(own_conf(one.instance)))
+            condition = " ".join(place.redirect((IS_DUE, one.instance, one.paths.data, PG_SOCKETS, *settings)))
             files |= {
-                f"{UNITS}/{keeper_unit(one.instance)}.{kind}": File(
+                f"{UNITS}/{keeper_unit(one.name)}.{kind}": File(
                     fill(PACKAGE, f"keeper.{kind}.j2", kept=one, program=KEEPER, condition=condition)
                 )
                 for kind in ("service", "timer")
@@ -367,13 +372,15 @@ class ArchiveService(Service):
         archive = topology.archive
         if not (archive and topology.is_node(machine) and archived_here(topology.cluster_of(machine), machine)):
             return
-        yield OwnedPath(SECRETS, "the file with the archive's passphrase", "installed")
-        yield from (OwnedPath(locate("*"), "the path of an archive") for locate in (own_conf, source_conf))
+        yield OwnedPath(source_conf("*"), "the path of an archive")
         yield OwnedPath("/run/archive-check-*.lock", "a lock of the archive")
-        if archive.ca_file:
-            yield OwnedPath(STORE_CA, "the copy of archive.ca_file", "installed")
-        if archive.directory and not archive.host:
-            yield OwnedPath(archive.path, "the archive", key="archive.directory")
+        for repository, place in archive.repositories.items():
+            yield OwnedPath(repository.locate(SECRETS), "the file with the archive's passphrase", "installed")
+            yield OwnedPath(repository.locate(own_conf("*")), "the path of an archive")
+            if place.ca_file:
+                yield OwnedPath(repository.locate(STORE_CA), f"the copy of {repository.table}.ca_file", "installed")
+            if place.directory and not place.host:
+                yield OwnedPath(place.path, "the archive", key=f"{repository.table}.directory")
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return a script that keeps the server from starting where none is wanted; the package starts it."""
@@ -383,7 +390,8 @@ class ArchiveService(Service):
         """Return the timers of the keepers and the checks, and the server for backups from a standby."""
         if not topology.is_node(machine):
             return ()
-        names = [instance.name for instance in archived_here(topology.cluster_of(machine), machine)]
+        here = archived_here(topology.cluster_of(machine), machine)
+        names = [place.qualify(instance.name) for instance in here for place in archive_of(topology).repositories]
         timers = [f"{unit}.timer" for name in names for unit in (keeper_unit(name), f"archive-check-{name}")]
         return (*timers, *((SERVER,) if self.certified(topology, machine) else ()))
 
@@ -415,8 +423,11 @@ class ArchiveService(Service):
         if not topology.is_node(machine):
             return ""
         here = archived_here(topology.cluster_of(machine), machine)
-        probe = PROBE if archive_of(topology).directory else ""
-        return fill(PACKAGE, "check.sh.j2", instances=here, unit=keeper_unit, run=PG_SOCKETS, probe=probe)
+        render = partial(fill, PACKAGE, "check.sh.j2", instances=here, unit=keeper_unit, run=PG_SOCKETS)
+        return "".join(
+            render(probe=PROBE if place.directory else "", repository=repository)
+            for repository, place in archive_of(topology).repositories.items()
+        )
 
 
 def read_resource(name: str) -> str:

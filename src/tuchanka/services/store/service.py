@@ -99,8 +99,8 @@ class StoreService(Service):
         if not self._here(topology, machine):
             return {}
         account, _, user = ACCESS_KEY.partition(":")
-        archive = topology.archive
-        region = archive.region if archive is not None and archive.store == machine else REGION
+        places = topology.archive.repositories.values() if topology.archive else ()
+        region = next((place.region for place in places if place.store == machine), REGION)
         proxy = _fill(
             "proxy-server.conf.j2", port=PROXY_PORT, account=account, user=user, key=secrets[SECRET], region=region
         )

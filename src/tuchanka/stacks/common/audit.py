@@ -14,7 +14,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node, PowerLog, Watchdog
 from tuchanka.measure.events.facts import FEW_FILES, CopyFacts, NodeFacts
 from tuchanka.measure.events.kinds import Audited, Event, MachineStopped
-from tuchanka.node.archive.contents import archive_status
+from tuchanka.node.archive.status import archive_status
 from tuchanka.stacks.common.node_facts import Moment, differing
 from tuchanka.topology.types import Cluster
 

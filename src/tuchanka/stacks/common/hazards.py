@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from tuchanka.base.sections import limited
-from tuchanka.node.archive.paths import CHECKER, STORE_CA
+from tuchanka.node.archive.paths import CHECKER, FIRST, SECOND, STORE_CA, Repository
 from tuchanka.node.postgres.psql import as_owner, command
 from tuchanka.postgres.readiness import Reason
 from tuchanka.services.base import DIRECTORY_CA, TLS_CERTIFICATE
@@ -40,7 +40,8 @@ select 'unarchived ' || coalesce(extract(epoch from now() - min(modification)), 
   having not pg_is_in_recovery() and current_setting('archive_mode') <> 'off';
 select unnest(array['chain ' || current_setting('ssl_cert_file'), 'authority ' || current_setting('ssl_ca_file')])
   where current_setting('ssl')::bool
-  union values ('chain {TLS_CERTIFICATE}'), ('authority {STORE_CA}'), ('authority {DIRECTORY_CA}');
+  union values ('chain {TLS_CERTIFICATE}'), ('authority {STORE_CA}'), ('authority {DIRECTORY_CA}'),
+    ('authority {SECOND.locate(STORE_CA)}');
 select 'served ' || file from current_setting('ssl_cert_file') file
   where current_setting('ssl')::bool and (pg_stat_file(file, true)).change > pg_conf_load_time();
 """  # noqa: S608
@@ -80,21 +81,26 @@ def read_hazards(instance: str, output: str) -> Hazards:
             reasons += _judge_backlog(float(age_s), failure.strip())
         elif keyword in {"replica", "unwatched"}:
             reasons.append(_describe_replica(text))
-        elif keyword == "faulty":
-            todo = f"repair the data, then run 'tuchanka archive backup {instance} --full'; good backups are kept"
-            reasons.append(Reason("backup", f"has pages with wrong checksums in the backup {text}", todo))
-        elif keyword == "failed":
-            reasons.append(Reason("backup", f"has a failing archive ({text})", "run 'tuchanka archive status'"))
-        elif keyword in TITLES and text.endswith("}"):
-            outcome = json.loads(text)
-            if outcome["passed"]:
+        else:
+            repository, _, report = keyword.rpartition(".")
+            reasons += _judge_archive(instance, Repository(repository or FIRST.name), report, text)
+            if keyword in TITLES and text.endswith("}") and (outcome := json.loads(text))["passed"]:
                 gauges[f"archive_{keyword}_duration_seconds"] = outcome["seconds"]
                 gauges[f"archive_{keyword}_passed_seconds"] = outcome["passed"]
-            if outcome["problem"]:
-                todo = f"correct the cause or take a full backup, then run '{CHECKER} {instance} --now' on that node"
-                says = f"has an archive whose {TITLES[keyword]} has failed ({outcome['problem']})"
-                reasons.append(Reason("backup", says, todo))
     return Hazards(tuple(reasons), gauges)
+
+
+def _judge_archive(instance: str, repository: Repository, report: str, text: str) -> Iterator[Reason]:
+    where, option = ("", "") if repository == FIRST else (f" in {repository}", f" --repository {repository.name}")
+    if report == "faulty":
+        todo = f"repair the data, then run 'tuchanka archive backup {instance} --full{option}'; good backups are kept"
+        yield Reason("backup", f"has pages with wrong checksums in the backup {text}{where}", todo)
+    elif report == "failed":
+        yield Reason("backup", f"has a failing archive{where} ({text})", "run 'tuchanka archive status'")
+    elif report in TITLES and text.endswith("}") and (problem := json.loads(text)["problem"]):
+        check = f"{CHECKER} {repository.qualify(instance)} --now"
+        todo = f"correct the cause or take a full backup, then run '{check}' on that node"
+        yield Reason("backup", f"has an archive whose {TITLES[report]} has failed{where} ({problem})", todo)
 
 
 def _describe_replica(finding: str) -> Reason:

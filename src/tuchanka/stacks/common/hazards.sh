@@ -6,12 +6,16 @@ shift 3
 export LC_ALL=C
 echo "now $(date +%s)"
 if [ -e "$data/standby.signal" ]; then reports=restore; else reports="verify faulty"; fi
-for report in $reports; do
-    [ ! -e "$archive-$report" ] || sed "s/^/$report /" "$archive-$report"
-done
-if [ -e "$archive-failed" ] && [ ! -e "$data/standby.signal" ]; then
-    find "$archive-failed" -mmin +5 -exec sed 's/^/failed /' {} +
-fi
+print_reports() {   # the prefix of a repository's files, and that of its keywords
+    for report in $reports; do
+        [ ! -e "$1-$report" ] || sed "s/^/$2$report /" "$1-$report"
+    done
+    if [ -e "$1-failed" ] && [ ! -e "$data/standby.signal" ]; then
+        find "$1-failed" -mmin +5 -exec sed "s/^/${2}failed /" {} +
+    fi
+}
+print_reports "$archive" ''
+[ ! -e /etc/pgbackrest/second/pgbackrest.conf ] || print_reports "${archive%/*}/second.${archive##*/}" second.
 replicas=${archive%archive}replicas
 if [ -e /etc/tuchanka/replica-watch.json ] && [ ! -e "$data/standby.signal" ] && [ -e "$replicas" ]; then
     find "$replicas" -mmin +2 -printf 'unwatched\n' -o -exec sed 's/^/replica /' {} +

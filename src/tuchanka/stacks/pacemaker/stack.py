@@ -8,14 +8,13 @@ from tuchanka.base.files import File
 from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
 from tuchanka.cluster.contract.fence import Fencer
 from tuchanka.cluster.contract.operate import Absence, Operation, Reconfigurer, Switch, Unfinished
-from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Refill, Restore
+from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Refill, Restore, Swap
 from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.machines.base import Node
 from tuchanka.measure.events.journal import JournalRule
-from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.events.rules import EventRule
 from tuchanka.stacks.common import on_duty
 from tuchanka.stacks.common.proxy_files import render_proxy_files
@@ -54,7 +53,6 @@ class Pacemaker:
     event_rules: Sequence[EventRule] = EVENT_RULES
     journal_rules: Sequence[JournalRule] = RULES
     plans_restores = True
-    refills_stop_cluster = True
     fencer: Fencer = fence
     reconfigurer: Reconfigurer = reconfigure
     reinitialise = None
@@ -202,16 +200,11 @@ class Pacemaker:
         """Change Pacemaker's configuration, and wait for nothing."""
         return await planned_work.take_back(deployment, cluster, work, node)
 
-    async def start_from_archive(
-        self,
-        deployment: Deployment,
-        cluster: Cluster,
-        refills: Sequence[Refill],
-        progress: Progress,
-        away: Sequence[str] = (),
-    ) -> list[Recovered]:
-        """Restore the copies, and make a cold start of the cluster with them."""
-        return await from_archive.start_from(deployment, cluster, refills, progress, away)
+    def plan_swap(
+        self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], away: Sequence[str]
+    ) -> Swap:
+        """Ban the copies in a running cluster, or make a cold start."""
+        return from_archive.PacemakerSwap(deployment, cluster, refills, away)
 
     async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:
         """Look at Pacemaker's configuration and counters, the daemons, and every copy."""

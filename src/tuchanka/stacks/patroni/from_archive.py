@@ -1,18 +1,19 @@
 """Brings instances up with copies that are filled from the archive, while the cluster's other instances go on."""
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from tuchanka.base.errors import RestoreRefused
-from tuchanka.cluster.archive.refill import put_others_aside, read_copies
+from tuchanka.base.waiting import together
+from tuchanka.cluster.archive.refill import read_copies
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.machines.base import Node
-from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.postgres import data_files
 from tuchanka.stacks.common.own_objects import adopt_restored_data
 from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, NAMESPACE, InstanceNames, endpoints
-from tuchanka.stacks.patroni.operate import HEALTHY_S, bring_up, enable, observe, start_etcd, stop_instances
+from tuchanka.stacks.patroni.operate import HEALTHY_S, bring_up, enable, observe, restore, start_etcd, stop_instances
 from tuchanka.stacks.patroni.planned_work import wait_for_promotion
 from tuchanka.topology.types import Cluster, Instance
 
@@ -33,38 +34,57 @@ SYSTEMCTL_SKIP_SYSV=1 systemctl disable --quiet "$0"
 """
 
 
-async def start_from(
-    deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], progress: Progress
-) -> list[Recovered]:
-    """Stop each instance, fill its copy, and have the others follow it; a run that was killed is repeated.
+@dataclass(slots=True)
+class PatroniSwap:
+    """See ``contract.restore.Swap``. ``keeps_running``: etcd has a quorum, so a lost witness is not needed."""
 
-    Raises:
-        RestoreRefused: the cluster is in maintenance.
-        DeploymentError: a recovery has not ended at its target.
-        DeadlineExceeded: Patroni didn't promote the copy.
-    """
-    await start_etcd(deployment, cluster)
-    if paused := {one.instance for one in refills}.intersection((await observe(deployment, cluster)).paused):
-        what = f"{', '.join(sorted(paused))} is paused, so Patroni would not promote the restored node"
-        hint = f"run 'tuchanka maintenance off {cluster.name}'"
-        raise RestoreRefused(what, where=cluster.name, hint=hint, code="patroni-paused")
-    recovered = []
-    for one in refills:
-        instance = cluster.instance(one.instance)
-        with progress.step("stop", instance.name):
-            await _stop(deployment, cluster, instance, one.node)
-        with progress.step("refill", one.node) as note:
-            recovered.append(await one.fill(note))
-        if one.alone:
-            await put_others_aside(deployment, instance, one.node, instance.paths)
-        with progress.step("promote", one.node) as note:
-            await _promote(deployment, cluster, instance, deployment.machine(one.node), note)
-            await adopt_restored_data(deployment, instance, one.node)
-        for node in instance.nodes:
-            if one.alone and node != one.node:
-                await _free_tablespaces(deployment.machine(node), instance)
-    await bring_up(deployment, cluster, progress)
-    return recovered
+    deployment: Deployment
+    cluster: Cluster
+    refills: Sequence[Refill]
+    keeps_running: bool = False
+
+    async def check(self) -> None:
+        """Start etcd if it takes no writes, and refuse a paused instance."""
+        deployment, cluster = self.deployment, self.cluster
+        state = await observe(deployment, cluster)
+        self.keeps_running = (
+            state.quorum.quorate and not state.full and all(node.stack_running for node in state.nodes)
+        )
+        if not self.keeps_running:
+            await start_etcd(deployment, cluster)
+            state = await observe(deployment, cluster)
+        if paused := {copy.instance for copy in self.refills}.intersection(state.paused):
+            what = f"{', '.join(sorted(paused))} is paused, so Patroni would not promote the restored node"
+            hint = f"run 'tuchanka maintenance off {cluster.name}'"
+            raise RestoreRefused(what, where=cluster.name, hint=hint, code="patroni-paused")
+
+    async def stop(self, progress: Progress) -> None:
+        """Stop each instance."""
+        await self.check()
+        for copy in self.refills:
+            with progress.step("stop", copy.instance):
+                await _stop(self.deployment, self.cluster, self.cluster.instance(copy.instance), copy.node)
+
+    async def promote(self, progress: Progress) -> None:
+        """Make the recovered copies primaries."""
+        for copy in self.refills:
+            instance = self.cluster.instance(copy.instance)
+            with progress.step("promote", copy.node) as note:
+                await _promote(self.deployment, self.cluster, instance, self.deployment.machine(copy.node), note)
+                await adopt_restored_data(self.deployment, instance, copy.node)
+
+    async def rebuild(self, progress: Progress) -> None:
+        """Start Patroni on the other nodes, where it rewinds or copies the data."""
+        deployment, cluster, nodes = self.deployment, self.cluster, set[str]()
+        for copy in self.refills:
+            instance = cluster.instance(copy.instance)
+            others = {*instance.nodes} - {copy.node}
+            await together(*(_free_tablespaces(deployment.machine(node), instance) for node in others if copy.alone))
+            nodes |= others
+        if self.keeps_running and not (await observe(deployment, cluster)).quorum.spares(1):
+            await together(*(restore(deployment, cluster, node, progress) for node in nodes))
+        else:
+            await bring_up(deployment, cluster, progress)
 
 
 async def _free_tablespaces(node: Node, instance: Instance) -> None:
@@ -75,15 +95,15 @@ async def _free_tablespaces(node: Node, instance: Instance) -> None:
 
 
 async def _stop(deployment: Deployment, cluster: Cluster, instance: Instance, first: str) -> None:
-    """Stop the node ``first`` before the others, which get all its WAL, and outlast a failed recovery.
+    """Stop the primary, or else ``first``, before the others, which get all its WAL, and outlast a failed recovery.
 
     No standby may take over meanwhile. A Patroni that is stopped would stop its server, so it is killed instead.
     """
     state = (await observe(deployment, cluster)).instance(instance.name)
-    for copy in state.copies if state.primary == first else ():
+    for copy in state.copies if state.primary else ():
         if copy.role == "standby":
             await deployment.machine(copy.node).run(["sh", "-ec", KILL, InstanceNames(instance).patroni])
-    await stop_instances(deployment, cluster, [instance], [deployment.machine(first)])
+    await stop_instances(deployment, cluster, [instance], [deployment.machine(state.primary or first)])
     await stop_instances(deployment, cluster, [instance], deployment.nodes(cluster))
 
 

@@ -7,7 +7,7 @@ from typing import Literal
 from tuchanka.base.files import File
 from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
 from tuchanka.cluster.contract.operate import Absence, Operation, Switch, Unfinished
-from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Refill, Restore
+from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Refill, Restore, Swap
 from tuchanka.cluster.contract.stack import Stack
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
@@ -15,7 +15,6 @@ from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.machines.base import Node
 from tuchanka.measure.events.journal import JournalRule
 from tuchanka.measure.events.kinds import Event
-from tuchanka.node.archive.restore import Recovered
 from tuchanka.node.events.rules import EventRule
 from tuchanka.services.monitor import has_monitor
 from tuchanka.stacks.common import audit, on_duty
@@ -37,7 +36,6 @@ class Patroni:
     event_rules: Sequence[EventRule] = EVENT_RULES
     journal_rules: Sequence[JournalRule] = journal.RULES
     plans_restores = False
-    refills_stop_cluster = False
     fencer = None
     reconfigurer = None
     plan_standalone = None
@@ -206,17 +204,12 @@ class Patroni:
         """End the standby or the pause; a restart leaves nothing."""
         return await planned_work.take_back(deployment, cluster, work, node)
 
-    async def start_from_archive(
-        self,
-        deployment: Deployment,
-        cluster: Cluster,
-        refills: Sequence[Refill],
-        progress: Progress,
-        away: Sequence[str] = (),
-    ) -> list[Recovered]:
-        """Restore the copies from the archive; the cluster's other instances keep running."""
+    def plan_swap(
+        self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], away: Sequence[str]
+    ) -> Swap:
+        """Stop and start the Patroni of each instance."""
         del away
-        return await from_archive.start_from(deployment, cluster, refills, progress)
+        return from_archive.PatroniSwap(deployment, cluster, refills)
 
     async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:
         """Look at Patroni's configuration, the daemons, and every copy."""

@@ -1,9 +1,10 @@
 """``tuchanka archive``: what the archive has, backups, and getting something back from it."""
 
+import math
 import time
 from collections.abc import Sequence
 from contextlib import nullcontext
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Annotated
 
 import typer
@@ -15,14 +16,16 @@ from tuchanka.api.running import run
 from tuchanka.base.errors import InputError, TuchankaError
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import apart
+from tuchanka.cluster.archive.refill import RecoveryOptions
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.manage.operations import archive
+from tuchanka.manage.operations import archive, recovery
 from tuchanka.manage.operations.archive import select_archived_instances
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.aside import Aside
-from tuchanka.node.archive.contents import ArchiveStatus
+from tuchanka.node.archive.paths import Repository
 from tuchanka.node.archive.restore import Recovered
+from tuchanka.node.archive.status import ArchiveStatus
 from tuchanka.node.archive.target import RecoveryPoint, Target, make_target
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.ui.cli.context import call_of, tell
@@ -34,6 +37,9 @@ archive_app = typer.Typer(no_args_is_help=True, help="Manage the WAL archive, ba
 OneInstance = Annotated[str, typer.Argument(help="The name of an instance.")]
 AnyInstance = Annotated[str | None, typer.Argument(help="The name of an instance.", show_default="all")]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show the steps; change nothing.")]
+BackupLabel = Annotated[
+    str, typer.Option("--backup", metavar="LABEL", help="Use only this backup.", show_default="any, newest first")
+]
 Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
 
 
@@ -43,7 +49,11 @@ def add_to(app: typer.Typer) -> None:
 
 
 @archive_app.command("status")
-def archive_status(context: typer.Context, instance: AnyInstance = None) -> None:
+def archive_status(
+    context: typer.Context,
+    instance: AnyInstance = None,
+    backups: Annotated[bool, typer.Option("--backups", help="List every backup.")] = False,
+) -> None:
     """Show the backups, the WAL waiting to be archived, and gaps in the archive.
 
     The exit status is 1 if the archive has a problem.
@@ -52,10 +62,16 @@ def archive_status(context: typer.Context, instance: AnyInstance = None) -> None
     seen, failed = run(
         apart(*(archive.read_status(deployment, *pair) for pair in select_archived_instances(deployment, instance)))
     )
-    _print(context, seen, failed)
+    _print(context, [status for own in seen for status in own], failed, lists_backups=backups)
 
 
-def _print(context: typer.Context, seen: Sequence[ArchiveStatus], failed: Sequence[TuchankaError] = ()) -> None:
+def _print(
+    context: typer.Context,
+    seen: Sequence[ArchiveStatus],
+    failed: Sequence[TuchankaError] = (),
+    *,
+    lists_backups: bool = False,
+) -> None:
     """Show the archives; ``failed`` is why others can't be shown."""
     if failed and not seen:
         tell(failed)
@@ -64,15 +80,40 @@ def _print(context: typer.Context, seen: Sequence[ArchiveStatus], failed: Sequen
     else:
         show(_table(seen))
         for status in seen:
-            show(f"{status.instance}: the archive is {status.path}")
-            for gap in status.gaps:
-                made_up = "; a later backup covers the gap" if gap.known else ""
-                show(f"{status.instance}: missing from {gap.first} to {gap.last}, {gap.files} files{made_up}")
-            for finding in status.findings:
-                show(Text(f"{status.instance}: {finding}", "red"))
+            _print_details(status)
+            for backup in (*status.earlier, *status.backups) if lists_backups else ():
+                show(f"  {backup.label:33} {_time(backup.ended)} {_judge_backup(status, backup)}")
     tell(failed)
     if any(status.findings for status in seen):
         raise typer.Exit(1)
+
+
+def _name(status: ArchiveStatus) -> str:
+    return Repository(status.repository).qualify(status.instance)
+
+
+def _print_details(status: ArchiveStatus) -> None:
+    name = _name(status)
+    show(f"{name}: the archive is {status.path}")
+    if estimate := status.estimate:
+        minutes = math.ceil(estimate.recovery_s / 60)
+        show(f"{name}: it will need about {size(estimate.space_bytes)}; a recovery takes about {minutes} min")
+    if status.earlier:
+        show(f"{name}: --aside reaches back before an upgrade, to {_time(status.earlier[0].ended + 1)}")
+    for backup in status.backups[:-1]:
+        if backup.damaged:
+            show(f"{name}: the backup {backup.label} is damaged; recoveries try it last")
+    for gap in status.gaps:
+        made_up = "; a later backup covers the gap" if gap.known else ""
+        show(f"{name}: missing from {gap.first} to {gap.last}, {gap.files} files{made_up}")
+    for finding in status.findings:
+        show(Text(f"{name}: {finding}", "red"))
+
+
+def _judge_backup(status: ArchiveStatus, backup: pgbackrest.Backup) -> str:
+    states = {"damaged": backup.damaged, "before an upgrade": backup in status.earlier}
+    states["abandoned timeline"] = backup.label in status.given_up
+    return next((state for state, holds in states.items() if holds), size(backup.stored))
 
 
 def _table(seen: Sequence[ArchiveStatus]) -> Table:
@@ -82,7 +123,7 @@ def _table(seen: Sequence[ArchiveStatus]) -> Table:
     for status in seen:
         last, first = (status.serving[-1], status.serving[0]) if status.serving else (None, None)
         table.add_row(
-            status.instance,
+            _name(status),
             status.node,
             "-" if status.age_s is None else f"{status.age_s:.0f} s ago",
             size(status.waiting_bytes) if status.waiting else "-",
@@ -109,6 +150,10 @@ def archive_backup(
     full: Annotated[
         bool, typer.Option("--full", help="Take a full backup instead of a differential backup.")
     ] = False,
+    repository: Annotated[
+        str,
+        typer.Option("--repository", metavar="NAME", help="first or second.", show_default="the first that answers"),
+    ] = "",
     dry_run: DryRun = False,
     _max_rate: MaxRate = None,
 ) -> None:
@@ -125,7 +170,7 @@ def archive_backup(
         show(f"would take a {kind} backup of {instance} on {node}")
         return
     with TerminalProgress() as progress:
-        made = run(archive.back_up(deployment, kept, node, kind, progress))
+        made = run(archive.back_up(deployment, kept, node, kind, progress, repository))
     if settings(context).json:
         show_json({"instance": instance, "by": node, **asdict(made)})
     else:
@@ -161,12 +206,14 @@ def archive_begin(context: typer.Context, instance: OneInstance, dry_run: DryRun
 def archive_verify(context: typer.Context, instance: AnyInstance = None) -> None:
     """Verify the checksums of all files in the archive, and look for gaps in the WAL.
 
-    The exit status is 1 if a file is damaged or missing.
+    Damaged backups are recorded and replaced. The exit status is 1 if a file is damaged or missing.
     """
     deployment = open_as_deployed(call_of(context))
     with TerminalProgress() as progress:
         found = run(archive.verify_archives(deployment, instance, progress))
     seen, damaged, failed = found.seen, found.damaged, found.failed
+    for line in found.repaired:
+        typer.echo(line, err=True)
     if not settings(context).json:
         for name, lines in damaged.items():
             for line in lines:
@@ -200,18 +247,25 @@ def archive_restore(
             "--archive-path", metavar="PATH", help="Read another deployment's archive.", show_default="its own"
         ),
     ] = "",
+    backup: BackupLabel = "",
+    stop_clients: Annotated[
+        bool, typer.Option("--stop-clients", help="Stop the instance at once, not only for the swap.")
+    ] = False,
+    in_place: Annotated[bool, typer.Option("--in-place", help="Overwrite the data; make no second copy.")] = False,
     dry_run: DryRun = False,
     yes: Yes = False,
     _max_rate: MaxRate = None,
 ) -> None:
     """Run a point-in-time recovery (PITR) from the archive.
 
-    With --aside, a temporary server gets the earlier state and the instance keeps running. Without --aside, the whole
-    instance is reset to that state.
+    With --aside, a temporary server gets the earlier state and the instance keeps running. Without --aside, the state
+    is recovered beside the live data, and then replaces it.
 
     Example: [bold]tuchanka archive restore krogan2 --at 2026-11-27T14:05 --aside NODE:5499[/]
     """
     archive_path = archive_path.rstrip("/")
+    if aside is not None and (stop_clients or in_place):
+        raise InputError("--aside leaves the instance alone", hint="omit --stop-clients and --in-place")
     # With --aside no lock is taken: the copy may take hours, and a node may have to be repaired meanwhile.
     with (
         lock_deployment(call_of(context))
@@ -220,13 +274,15 @@ def archive_restore(
     ):
         zone = deployment.topology.timezone
         target = make_target(at=at, position=lsn, latest=latest, timezone=zone, timeline=timeline)
+        target = replace(target, backup=backup)
         cluster, kept = select_archived_instances(deployment, instance)[0]
         if aside is not None:
             place = _aside(cluster, kept, aside)
             with deployment.folder.part_locked(f"{place.unit}-{place.node}", f"archive restore {instance} --aside"):
                 _restore_aside(context, deployment, kept, target, place, archive_path, dry_run=dry_run)
         else:
-            _restore_all(context, deployment, cluster, kept, target, archive_path, dry_run=dry_run, yes=yes)
+            options = RecoveryOptions(archive_path, stop_clients, in_place)
+            _restore_all(context, deployment, kept, target, options, dry_run=dry_run, yes=yes)
 
 
 def _aside(cluster: Cluster, instance: Instance, words: str) -> Aside:
@@ -260,10 +316,13 @@ def _restore_aside(
     took, kept = time.monotonic() - began, result.point.kept
     if settings(context).json:
         last = f"{kept.time}+00" if kept else ""
+        aside = replace(aside, postgresql=result.point.version)
         show_json({**asdict(aside), **_summarize(result), "last_commit": last, "seconds": round(took, 2)})
         return
     show(Text(f"{instance.name}: {result}"))
     show(f"{instance.name} as it was: {aside.node}, port {aside.port}; {took:.1f} s")
+    if result.point.version != instance.postgresql:
+        show(f"  it runs PostgreSQL {result.point.version}")
     show(f"  to connect:  tuchanka exec {aside.node} -- runuser -u postgres -- psql -p {aside.port}")
     show(f"  to delete:   tuchanka archive discard {instance.name} {aside.node}")
 
@@ -271,18 +330,15 @@ def _restore_aside(
 def _restore_all(
     context: typer.Context,
     deployment: Deployment,
-    cluster: Cluster,
     instance: Instance,
     target: Target,
-    path: str,
+    options: RecoveryOptions,
     *,
     dry_run: bool,
     yes: bool,
 ) -> None:
     with TerminalProgress() as progress:
-        plan = run(
-            archive.plan_point_in_time(deployment, cluster, instance, target, progress, dry_run=dry_run, path=path)
-        )
+        plan = run(recovery.plan_point_in_time(deployment, instance, target, options, progress, dry_run=dry_run))
     steps = plan.steps
     _tell_point(instance, plan.points.get(instance.name))
     for line in plan.outside:
@@ -293,7 +349,7 @@ def _restore_all(
         return
     sure(f"{steps[0].text} and set {instance.name} back to {target}; this discards {plan.discards}", yes=yes)
     with TerminalProgress() as progress:
-        result = run(archive.recover_from_archive(deployment, plan, progress))[instance.name]
+        result = run(recovery.recover_from_archive(deployment, plan, progress))[instance.name]
     if settings(context).json:
         for warning in result.warnings:
             typer.echo(f"{instance.name}: {warning}", err=True)

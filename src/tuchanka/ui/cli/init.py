@@ -102,6 +102,8 @@ def init(
         show_json({"topology": draft.text, **files, "warnings": warnings, "obstacles": [*map(asdict, obstacles)]})
     else:
         typer.echo(draft.text if dry_run else _describe_members(draft), nl=False)
+        if topology.archive:
+            _tell(f"{topology.archive.host}: {topology.archive.describe_space()}")
         for warning in warnings:
             _tell(f"warning: {warning}")
         for obstacle in obstacles:

@@ -1,5 +1,6 @@
 """``tuchanka staging``: a writable copy from the archive, on a server outside the deployment."""
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
@@ -14,7 +15,7 @@ from tuchanka.manage.staging.archive_access import READER_PORT, Access
 from tuchanka.manage.staging.layout import StagingCopy, describe_copy
 from tuchanka.manage.staging.refresh import has_copy, plan_refresh, refresh_copy, remove_copy
 from tuchanka.node.archive.target import make_target
-from tuchanka.ui.cli.archive import DryRun, OneInstance, Yes
+from tuchanka.ui.cli.archive import BackupLabel, DryRun, OneInstance, Yes
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json, sure
@@ -62,6 +63,7 @@ def staging_refresh(
         int | None,
         typer.Option("--timeline", min=1, help="Recover along this timeline.", show_default="current at the target"),
     ] = None,
+    backup: BackupLabel = "",
     port: Annotated[
         int | None,
         typer.Option(
@@ -101,6 +103,7 @@ def staging_refresh(
     deployment, copy = _open_copy(context, instance, host, directory, port, tuple(allow or ()))
     is_latest, zone = at is None and lsn is None, deployment.topology.timezone
     target = make_target(at=at, position=lsn, latest=is_latest, timezone=zone, timeline=timeline)
+    target = replace(target, backup=backup)
     with TerminalProgress() as progress:
         planned = run(
             plan_refresh(deployment, copy, target, Access(archive_port, key_file), progress, dry_run=dry_run)
@@ -116,7 +119,7 @@ def staging_refresh(
             sure(f"replace the copy of {instance} on {host}, and discard what was written to it", yes=yes)
         with TerminalProgress() as progress:
             recovered = run(refresh_copy(deployment, planned, progress))
-        warnings = recovered.warnings
+        warnings, planned = recovered.warnings, replace(planned, point=recovered.point)
         lines = [f"{instance}: {recovered}", f"{host}: {copy.name}.service serves the copy on port {copy.port}"]
     if settings(context).json:
         place = {

@@ -19,7 +19,7 @@ from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import copies
 from tuchanka.manage.apply.acting.files import write_files
-from tuchanka.manage.apply.planning.archive_place import open_shared_directory
+from tuchanka.manage.apply.planning.archive_place import list_new_directories, open_shared_directory
 from tuchanka.manage.apply.planning.wanted import find_impact
 from tuchanka.manage.apply.single_server import hand_over
 from tuchanka.manage.install import machines, pipeline
@@ -159,6 +159,8 @@ async def equip_machine(
     before = [other for other in earlier if other.topology.has_machine(name)]
     if PROBE in paths:  # the node begins to use an archive
         await open_shared_directory(deployment, [name])
+    elif directories := list_new_directories([other.topology for other in before], topology, name):
+        await open_shared_directory(deployment, [name], directories)
     certifies = name in registry.certified(topology) and any(
         one.topology.accounts != topology.accounts for one in before
     )

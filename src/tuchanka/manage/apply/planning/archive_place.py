@@ -2,6 +2,7 @@
 
 import secrets
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import product
 from pathlib import Path
 
 from tuchanka.base.directories import OWNER
@@ -53,8 +54,19 @@ def _all_archiving_nodes(topology: Topology) -> list[str]:
     return [name for cluster in topology.clusters for name in archiving_nodes(cluster)] if topology.archive else []
 
 
-def _is_shared_directory(archive: Archive | None) -> bool:
-    return bool(archive and archive.directory and not archive.host)
+def _list_shared_directories(topology: Topology) -> list[Archive]:
+    places = topology.archive.repositories.values() if topology.archive else ()
+    return [place for place in places if place.directory and not place.host]
+
+
+def list_new_directories(earlier: Sequence[Topology], now: Topology, node: str) -> list[Archive]:
+    """Return the shared directories that the node begins to use. Pure."""
+
+    def list_used(topology: Topology) -> set[str]:
+        return {place.path for place in _list_shared_directories(topology) if node in _all_archiving_nodes(topology)}
+
+    paths = {path for was in earlier for path in list_used(now) - list_used(was)}
+    return [place for place in _list_shared_directories(now) if place.path in paths]
 
 
 async def inspect_place(
@@ -65,20 +77,23 @@ async def inspect_place(
     Nothing is changed. Nodes that are neither ``bare`` nor ``seen`` are not asked.
     """
     topology = deployment.topology
-    if not (topology.archive and topology.archive.directory):
+    if not (topology.archive and any(place.directory for place in topology.archive.repositories.values())):
         return [], []
     nodes = [name for name in _all_archiving_nodes(topology) if name in {*bare, *seen}]
     using = [name for name in nodes if name in seen and all(name in _all_archiving_nodes(was) for was in earlier)]
-    coming = [name for name in nodes if name not in using and _is_shared_directory(topology.archive)]
-
-    async def check_mount(name: str) -> Obstacle | None:
-        return await _run_script(deployment.machine(name), archive_of(topology), "mounted")
+    coming = [
+        _run_script(deployment.machine(name), place, "mounted")
+        for name in nodes
+        for place in (
+            list_new_directories(earlier, topology, name) if name in using else _list_shared_directories(topology)
+        )
+    ]
 
     async def probe(name: str) -> Obstacle | None:
         instance = archived_here(topology.cluster_of(name), name)[0].name
         return await _find_problem(deployment.machine(name), probe_command(instance), user=OWNER)
 
-    found = await together(*map(check_mount, coming), *map(probe, using))
+    found = await together(*coming, *map(probe, using))
     if is_archive_moved(earlier, topology):
         return await _inspect_holder(deployment, earlier, is_in_use=not all(found))
     return [*filter(None, found[: len(coming)])], [*filter(None, found[len(coming) :])]
@@ -165,14 +180,16 @@ async def open_directory(nodes: Sequence[Runner], archive: Archive) -> None:
     await nodes[0].run(mark_command(archive), timeout=ANSWER_S)
 
 
-async def open_shared_directory(deployment: Deployment, machines: Collection[str]) -> None:
-    """Open the shared directory, if the archive has one, for each cluster that has any of these machines."""
+async def open_shared_directory(
+    deployment: Deployment, machines: Collection[str], only: Sequence[Archive] = ()
+) -> None:
+    """Open the archive's shared directories, or ``only`` these, for each cluster that has any of these machines."""
     topology = deployment.topology
-    for cluster in topology.clusters if _is_shared_directory(topology.archive) else ():
+    for cluster, place in product(topology.clusters, only or _list_shared_directories(topology)):
         # A node that has the archive already comes first, so that a new node's directory is compared with it.
         names = sorted(archiving_nodes(cluster), key=lambda name: name in machines)
         if {*names} & {*machines}:
-            await open_directory([*map(deployment.machine, names)], archive_of(topology))
+            await open_directory([*map(deployment.machine, names)], place)
 
 
 def find_version_conflicts(versions: Mapping[str, str], host: str) -> Iterator[Obstacle]:

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.state import ClusterState
+from tuchanka.manage.apply.planning.archive_removal import is_first_exchanged
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.wanted import find_impact
 from tuchanka.topology.differ import find_key_changes
@@ -22,13 +23,15 @@ BACKUPS_LOST = "its archive can't be read, so apply copies no backups to the new
 def locate_repository(topology: Topology) -> str:
     """Return ``HOST:PATH`` of the archive; empty without a repository host."""
     archive = topology.archive
-    return f"{archive.host}:{archive.path}" if archive and archive.host else ""
+    return archive.place if archive and archive.host else ""
 
 
 def is_archive_moved(earlier: Sequence[Topology], now: Topology) -> bool:
     """Say whether the archive gets another repository host, or another directory there."""
     place = locate_repository(now)
-    return bool(place) and any(locate_repository(was) not in {"", place} for was in earlier)
+    return bool(place) and any(
+        locate_repository(was) not in {"", place} and not is_first_exchanged(was, now) for was in earlier
+    )
 
 
 def list_readdressed(earlier: Sequence[Topology], now: Topology) -> list[str]:

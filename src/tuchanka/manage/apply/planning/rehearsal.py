@@ -14,6 +14,7 @@ from tuchanka.manage.apply.changes import is_set_up
 from tuchanka.manage.apply.planning import bare
 from tuchanka.manage.apply.planning.archive_place import refuse_other_versions
 from tuchanka.manage.apply.planning.model import Plan
+from tuchanka.manage.apply.planning.repositories import refuse_losing_backups, refuse_other_passphrase
 from tuchanka.manage.apply.planning.step import Step
 from tuchanka.manage.apply.planning.steps import Work
 from tuchanka.manage.apply.planning.trial import try_configuration
@@ -23,13 +24,11 @@ from tuchanka.manage.apply.single_server.access import list_standbys
 from tuchanka.manage.apply.single_server.standbys import refuse_other_data
 from tuchanka.manage.apply.transition import Transition
 from tuchanka.manage.install.firewall import has_firewall
-from tuchanka.manage.install.machines import archive_secrets
 from tuchanka.manage.install.needs import instances_on, needs_of
 from tuchanka.manage.install.own_files import must_have_own_files
 from tuchanka.manage.install.supplies import check_joining_node, list_required
-from tuchanka.node.archive.paths import SECRETS
+from tuchanka.node.archive.paths import REPOSITORIES, SECRETS
 from tuchanka.postgres.dependencies import check_named_extensions
-from tuchanka.services.archive.service import PASSPHRASE_IS
 from tuchanka.stacks.common.replication_tls import check_certificates
 
 
@@ -52,6 +51,7 @@ async def rehearse_work(transition: Transition, plan: Plan, work: Work, progress
     await _check_dependencies(transition.deployment, plan, work)
     await _check_certificates(transition.deployment, plan, work)
     await _refuse_other_passphrase(transition, plan, work)
+    await refuse_losing_backups(transition.deployment, transition.topologies[0])
     if not transition.deployment.topology.environment.owns_machines:
         await _try_servers(transition, plan, work, progress)
 
@@ -152,23 +152,11 @@ async def _check_certificates(deployment: Deployment, plan: Plan, work: Work) ->
 
 async def _refuse_other_passphrase(transition: Transition, plan: Plan, work: Work) -> None:
     """Refuse a passphrase other than the one that the archive was begun with."""
-    deployment = transition.deployment
-    now, was = deployment.topology.archive, transition.topologies[0].archive
-    if not (now and was and (now.endpoint, now.bucket) == (was.endpoint, was.bucket)):
-        return
-    if not any(step.action in {"equip", "make"} or SECRETS in step.subjects for step in work.steps):
+    deployment, secrets = transition.deployment, {repository.locate(SECRETS) for repository in REPOSITORIES}
+    if not any(step.action in {"equip", "make"} or secrets & {*step.subjects} for step in work.steps):
         return
     nodes = [deployment.machine(name) for name in plan.asked if name not in {*plan.silent, *plan.bare}]
-    if not nodes:  # before the first apply, there is no state from which to render the secrets
-        return
-    wanted = archive_secrets(deployment, now)[SECRETS].content.encode()
-    answers = await together(*(node.run(["sh", "-c", PASSPHRASE_IS], stdin=wanted) for node in nodes))
-    if {word for done in answers for word in done.stdout.split()} == {"other"}:
-        hint = "put the old passphrase back; it can't be changed"
-        what = "isn't the passphrase that the archive is encrypted with"
-        raise DeploymentError(
-            what, where=now.passphrase_file or str(deployment.folder.secrets), hint=hint, code="wrong-passphrase"
-        )
+    await refuse_other_passphrase(deployment, transition.topologies[0], nodes)
 
 
 async def try_network(

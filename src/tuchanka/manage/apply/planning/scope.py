@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator
 
 from tuchanka.machines.systems.debian_image import added_packages
+from tuchanka.manage.apply.planning.archive_removal import is_first_exchanged
 from tuchanka.services import registry
 from tuchanka.topology.differ import KeyChange, find_key_changes
 from tuchanka.topology.fixed_keys import IN_A_LAB, find_reason
@@ -26,6 +27,8 @@ def find_refused_keys(was: Topology, now: Topology, unmade: Collection[str] = ()
 
 def _find_alternative(change: KeyChange, was: Topology, now: Topology) -> str:
     """Return what to do instead of a change that ``apply`` refuses; empty if ``apply`` makes the change."""
+    if change.key.startswith("archive.") and is_first_exchanged(was, now):
+        return ""
     match change.kind:
         case "in place" | "proxy":
             alternative = ""

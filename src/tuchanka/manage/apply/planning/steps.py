@@ -88,7 +88,7 @@ def decide_steps(
     lasting = narrow_to_lasting(now, earlier)
     equips = any(
         change.kind in {"members", "services", "proxy", "machine", "repository", "replicas"} for change in keys
-    )
+    ) or any(archive_removal.is_first_exchanged(other, now) for other in earlier)
     regroups = any(find_member_changes(cluster, earlier).regroups for cluster in running)
     regroups |= host_moves.is_witness_moved(earlier, now)
     files = _select_asked_files(plan, now, lasting, taken, equips=equips, regroups=regroups)

@@ -92,6 +92,8 @@ def describe_plan(plan: Plan, topology: Topology) -> Iterator[str]:
     yield from (line for one in plan.obstacles for line in (f"{one.where}: {one.what}", f"  {one.hint}", ""))
     yield from (line for one in plan.warnings for line in (f"warning: {one.where}: {one.what}", f"  {one.hint}", ""))
     yield from (line for sizing in plan.sizings for line in _describe_sizings(sizing))
+    if topology.archive and (plan.new or any(key.startswith("archive") for key in plan.keys)):
+        yield from (topology.archive.describe_space(), "")
     for cluster, migration in plan.migrations:
         yield from (f"{cluster}: {migration.title}", f"  a new default; {migration.consequence}", "")
     if plan.unfinished:

@@ -16,6 +16,7 @@ from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate.control import wait_healthy
 from tuchanka.stacks.pacemaker.restore import cold_start
+from tuchanka.stacks.pacemaker.restore.bans import read_bans
 from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan
 from tuchanka.stacks.pacemaker.restore.needs import may_serve, need_of, nodes_down, to_restore
 from tuchanka.stacks.pacemaker.restore.repair import RemoteRestorer
@@ -172,7 +173,9 @@ async def _settle(deployment: Deployment, cluster: Cluster, note: Note) -> Pacem
         missing = problems(last, cluster)
         if missing:
             note(missing[0])
-        ready = all(instance.primary for instance in last.instances) and not _expected(last)
+        ready = all(instance.primary for instance in last.instances) and not (
+            _list_expected(last) and _list_expected(last) - await read_bans(deployment, last)
+        )
         return last if ready or not missing else None
 
     what = f"a primary in {cluster.name}"
@@ -191,20 +194,21 @@ async def _settle(deployment: Deployment, cluster: Cluster, note: Note) -> Pacem
         return last  # the copies that still don't stream are restored
 
 
-def _expected(state: PacemakerState) -> bool:
-    """Whether a copy that can be expected to stream doesn't yet.
+def _list_expected(state: PacemakerState) -> set[tuple[str, str]]:
+    """Return the instance and the node of each copy that can be expected to stream, but doesn't yet.
 
     That is one on a node that runs the stack; after a failure there only one that runs as a standby again.
     A server that refuses connections can't be asked.
     """
     running = {node.name for node in state.nodes if node.stack_running}
     unfailed = {node.name for node in state.nodes if not node.failures}
-    return any(
-        copy.node in running
+    return {
+        (instance.name, copy.node)
+        for instance in state.instances
+        for copy in instance.copies
+        if copy.node in running
         and (copy.node in unfailed or (copy.role == "standby" and copy.in_recovery))
         and copy.role != "primary"
         and copy.state != "streaming"
         and not copy.refused
-        for instance in state.instances
-        for copy in instance.copies
-    )
+    }

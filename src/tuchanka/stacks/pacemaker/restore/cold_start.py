@@ -26,6 +26,7 @@ from tuchanka.node.restore.scores import keep_scores
 from tuchanka.stacks.pacemaker.observe.readiness import DAMAGE_NOTE, LAST_RECORDS
 from tuchanka.stacks.pacemaker.operate.control import end_wait, start_node, stop_node, stop_units
 from tuchanka.stacks.pacemaker.render.files import services
+from tuchanka.stacks.pacemaker.restore.bans import LIFT_ALL
 from tuchanka.topology.types import Cluster, Instance
 
 CopyName = tuple[str, str]
@@ -165,6 +166,21 @@ async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, pr
     if running := [node for node in nodes if await is_stack_active(node, cluster)]:
         with progress.step("stop", cluster.name):
             await together(*(stop_node(cluster, node) for node in running))
+    marks = await prepare_copies(deployment, cluster, cold, progress)
+    with progress.step("start", cluster.name):
+        copies = {instance.name: instance.nodes for instance in cluster.instances}
+        await together(*(machine.run(["sh", "-c", LIFT_ALL]) for machine in nodes))
+        await together(*(keep_scores(machine, copies, cold.best) for machine in nodes))
+        for name, confirmed in marks.items():
+            await declare_sole(nodes, name, cold.best[name], confirmed, is_forced=name in cold.losses)
+        await together(*(start_node(cluster, deployment.machine(name)) for name in cold.start))
+
+
+async def prepare_copies(
+    deployment: Deployment, cluster: Cluster, cold: ColdPlan, progress: Progress
+) -> dict[str, dict[str, Marks]]:
+    """Make the stopped copies fit to start, and return the marks of each pair."""
+    nodes = [node for node in deployment.nodes(cluster) if node.name not in cold.away]
     await together(*(_end_recoveries(node, cluster, cold) for node in nodes))
     await together(*map(update_restore_command, nodes))
     marks = {pair.name: await _confirm_marks(cold, pair.name, nodes) for pair in cluster.instances if pair.is_pair}
@@ -181,12 +197,7 @@ async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, pr
                 await best.run(flush_command(parent_of(mark)), user=user)
             await prepare_timeline(best, paths, cold.taken.get(name, 0))
             await together(*(recover(node, paths) for node in nodes if (name, node.name) in cold.recover))
-    with progress.step("start", cluster.name):
-        copies = {instance.name: instance.nodes for instance in cluster.instances}
-        await together(*(keep_scores(machine, copies, cold.best) for machine in nodes))
-        for name, confirmed in marks.items():
-            await declare_sole(nodes, name, cold.best[name], confirmed, is_forced=name in cold.losses)
-        await together(*(start_node(cluster, deployment.machine(name)) for name in cold.start))
+    return marks
 
 
 async def _end_recoveries(node: Node, cluster: Cluster, cold: ColdPlan) -> None:

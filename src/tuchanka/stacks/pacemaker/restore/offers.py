@@ -2,10 +2,12 @@
 
 from collections.abc import Collection
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 
 from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.waiting import wait_until
+from tuchanka.cluster.contract.operate import Work
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.power import switch_on
@@ -14,10 +16,10 @@ from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.render.files import noticed_ms
-from tuchanka.stacks.pacemaker.restore import bring_up, cold_start, repair
+from tuchanka.stacks.pacemaker.restore import bans, bring_up, cold_start, one_instance, repair
 from tuchanka.stacks.pacemaker.restore.needs import has_primaries, need_of, refuse_forbidden
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
-from tuchanka.topology.types import Cluster
+from tuchanka.topology.types import Cluster, Instance
 
 # A failover that is under way has ended by then, unless the timeouts are long.
 FAILOVER_S = 30.0
@@ -31,7 +33,12 @@ async def plan_cold_start(
     Raises:
         DeploymentError: an administrator has forbidden a promotion; nothing serves until that is taken back.
     """
-    if purpose != "start" and await _gets_primary(deployment, cluster, purpose, progress):
+    state = await _observe_outcome(deployment, cluster)
+    if stopped := await _find_stopped_by_recovery(deployment, cluster, state):
+        away = tuple(node.name for node in state.nodes if node.silent or node.power == "off")
+        cold = await cold_start.plan(deployment, replace(cluster, instances=stopped), away)
+        return _offer(cluster, cold, purpose, partial(one_instance.start_again, deployment, cluster, cold))
+    if purpose != "start" and await _gets_primary(deployment, cluster, state, purpose, progress):
         return None
     away = await switch_on(deployment, cluster)
     look = partial(_observe_outcome, deployment, cluster)
@@ -39,15 +46,25 @@ async def plan_cold_start(
     if need_of(state, purpose) == "nothing":
         return None
     cold = await cold_start.plan(deployment, cluster, away)
+    offer = _offer(cluster, cold, purpose, partial(bring_up.start_from_nothing, deployment, cluster, cold))
+    return None if purpose == "start" and not (cold.away or cold.behind) else offer  # every copy can simply start
+
+
+async def _find_stopped_by_recovery(
+    deployment: Deployment, cluster: Cluster, state: PacemakerState
+) -> tuple[Instance, ...]:
+    unserved = [instance for instance in cluster.instances if not state.instance(instance.name).primary]
+    banned = dict(await bans.read_bans(deployment, state)) if unserved and state.quorum.quorate else {}
+    return tuple(instance for instance in unserved if instance.name in banned)
+
+
+def _offer(cluster: Cluster, cold: cold_start.ColdPlan, purpose: Purpose, carry_out: Work) -> ColdStart:
     if purpose != "restore":
         cold.refuse_losses(cluster.name)
-    if purpose == "start" and not (cold.away or cold.behind):
-        return None  # every copy can simply be started
     steps = cold_start.list_steps(cold)
     if rest := [node.name for node in cluster.nodes if node.name not in cold.start]:
         steps += (PlannedStep("first", "", f"then restore {', '.join(rest)}"),)
     choice = "; ".join(f"{name} from {ranking.best} ({ranking.why})" for name, ranking in cold.rankings.items())
-    carry_out = partial(bring_up.start_from_nothing, deployment, cluster, cold)
     if not cold.losses:
         return ColdStart(steps, choice, cold.away, carry_out)
     choice = "; ".join((choice, *cold.losses.values()))
@@ -67,9 +84,10 @@ async def _observe_outcome(deployment: Deployment, cluster: Cluster, *, thorough
     return await observe(deployment, cluster, thorough=thorough)
 
 
-async def _gets_primary(deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress) -> bool:
+async def _gets_primary(
+    deployment: Deployment, cluster: Cluster, state: PacemakerState, purpose: Purpose, progress: Progress
+) -> bool:
     """Say whether the cluster has a primary, or elects one in the time that a failover takes."""
-    state = await _observe_outcome(deployment, cluster)
     if need_of(state, purpose) != "nothing" and state.quorum.quorate:
         state = await _observe_outcome(deployment, cluster, thorough=True)
         refuse_forbidden(state)

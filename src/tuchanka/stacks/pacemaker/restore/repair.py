@@ -16,6 +16,7 @@ from tuchanka.node.postgres import replicator
 from tuchanka.node.postgres.copy_space import ask_position
 from tuchanka.node.postgres.identity import refuse_other_server
 from tuchanka.node.postgres.long_work import psql_long, run_long
+from tuchanka.node.postgres.work_state import ignore_note
 from tuchanka.node.restore.facts import CopySeen, NodeSeen, PrimarySeen, ServerSeen
 from tuchanka.node.restore.node_state import KeptInstance
 from tuchanka.node.restore.plan import RestoreStep
@@ -35,6 +36,7 @@ from tuchanka.stacks.pacemaker.operate.control import (
     wait_healthy,
 )
 from tuchanka.stacks.pacemaker.render.files import node_settings
+from tuchanka.stacks.pacemaker.restore import bans
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import Cluster
 
@@ -61,10 +63,14 @@ class RemoteRestorer(Restorer):
         names = [instance] if instance else []
         super().__init__(deployment.machine(node), node_settings(cluster, node), names, force=force)
         self.deployment, self.cluster = deployment, cluster
+        self.banned: set[str] = set()
+        """The instances that a recovery had banned from the node; a second plan bans them again."""
 
     async def plan(self) -> Steps:
         """Power the node on first, also for a second plan: the failed method may have had the node fenced."""
         await make_ready(self.machine)
+        for name in (name for name in self.banned if self.failed_methods.get(name)):
+            await bans.ban_copies(self.deployment, self.cluster, name, [self.node], ignore_note)
         return await super().plan()
 
     async def offer(self) -> Restore:
@@ -81,15 +87,25 @@ class RemoteRestorer(Restorer):
         """Carry out the steps, and wait until the cluster is healthy, unless other nodes need a restore, too."""
         if not steps:
             return
+        await self.make_standbys(steps, progress)
+        with progress.step("healthy", self.cluster.name) as note:
+            if not has_other_failed_nodes(await observe(self.deployment, self.cluster), self.node):
+                is_done = partial(only_counts_failures, cluster=self.cluster, node=self.node)
+                await wait_healthy(self.deployment, self.cluster, note=note, unless=is_done)
+
+    async def make_standbys(self, steps: Steps, progress: Progress) -> None:
+        """Carry out the steps, until the copies receive WAL."""
         self.progress = progress
         self.streaming_timeout_s = HEALTHY_S + timing_of(self.deployment.topology, self.cluster).start_timeout_s
         await wait_fenced(self.deployment, self.cluster, self.node)
         await self.carry_out(steps)
         await clear_attempts(self.cluster, self.machine)
-        with progress.step("healthy", self.cluster.name) as note:
-            if not has_other_failed_nodes(await observe(self.deployment, self.cluster), self.node):
-                is_done = partial(only_counts_failures, cluster=self.cluster, node=self.node)
-                await wait_healthy(self.deployment, self.cluster, note=note, unless=is_done)
+
+    async def clean_up(self, kept: KeptInstance) -> None:
+        """Also lift a recovery's ban."""
+        await super().clean_up(kept)
+        if kept.name in self.banned:
+            await bans.lift_ban(self.deployment.machine(await self.locate_primary(kept)), kept.name, self.node)
 
     def show(self, stage: str) -> AbstractContextManager[Note]:
         """Show a timed step."""
@@ -104,7 +120,8 @@ class RemoteRestorer(Restorer):
         await end_wait(self.cluster, self.machine)
         observe_cluster = partial(observe, self.deployment, self.cluster)
         state = await observe_until_known(observe_cluster, partial(find_node_unknowns, node=self.node))
-        return extract_node(state, self.node)
+        self.banned = {name for name, node in await bans.read_bans(self.deployment, state) if node == self.node}
+        return replace(extract_node(state, self.node), banned=self.banned)
 
     async def locate_primary(self, kept: KeptInstance) -> str:
         """Ask Pacemaker."""

@@ -12,7 +12,7 @@ from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.archive.backup import must_be_archived
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.machines.base import Machine, Pause, Power, make_ready
-from tuchanka.manage.operations.archive import plan_total_loss, recover_from_archive
+from tuchanka.manage.operations.recovery import plan_total_loss, recover_from_archive
 from tuchanka.measure.events.kinds import CopiesLost, RestoreStarted
 from tuchanka.node.archive.contents import info
 from tuchanka.node.archive.pgbackrest import Unavailable

@@ -1,0 +1,114 @@
+"""Carries out the recovery of one instance's data: verifies, builds and swaps. The stack stops and starts it."""
+
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError
+from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together
+from tuchanka.cluster.archive import ownership
+from tuchanka.cluster.archive.placement import describe_place
+from tuchanka.cluster.archive.refill import PlannedRefill, put_others_aside
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Note
+from tuchanka.machines.base import Node
+from tuchanka.node.archive.aside import discard_aside
+from tuchanka.node.archive.attempts import check_files, try_backups
+from tuchanka.node.archive.recovery import RESTORED
+from tuchanka.node.archive.resolve import resolve_target
+from tuchanka.node.archive.restore import Recovered, publish_recovery, put_old_data_back, refill
+from tuchanka.node.archive.successor import build_successor, swap_in
+from tuchanka.node.archive.target import RecoveryPoint
+from tuchanka.node.archive.timelines import list_histories
+from tuchanka.node.postgres.data_files import handle
+from tuchanka.topology.types import Instance
+
+
+@dataclass(slots=True)
+class Refiller:
+    """The recovery of an ``instance``, which has only the nodes that answer."""
+
+    deployment: Deployment
+    instance: Instance
+    planned: PlannedRefill
+    warnings: list[str] = field(default_factory=list)
+    _built: Recovered | None = None
+
+    @property
+    def _machine(self) -> Node:
+        return self.deployment.machine(self.planned.refill.node)
+
+    @property
+    def _point(self) -> RecoveryPoint:
+        assert self.planned.point is not None  # noqa: S101 - only a dry run leaves a target unresolved
+        return self.planned.point
+
+    async def verify(self, note: Note) -> None:
+        """Verify all files that the recovery needs, and go on with the backup that has passed."""
+        checked = await check_files(self._machine, self.instance.paths, self._point, note)
+        self.planned = replace(self.planned, point=checked.point)
+        self.warnings += checked.warnings
+
+    async def build(self, note: Note) -> Recovered:
+        """Build the successor; again, if a failover has taken its timeline's number meanwhile."""
+        place, is_foreign = self.planned.place, bool(self.planned.source)
+        assert place is not None  # noqa: S101 - a recovery in place builds nothing
+        if place.kind == "aside":
+            await discard_aside(self._machine, describe_place(self.instance, place.node))
+        while True:
+            point = await self._add_known_timelines(self._built.point if self._built else self._point)
+            if self._built and self._built.way.timeline > point.newest_timeline:
+                return self._built
+            self._built = await build_successor(self._machine, place, point, note, is_foreign=is_foreign)
+
+    async def replace_data(self, note: Note) -> Recovered:
+        """Give the stopped instance the recovered data, as a standby."""
+        machine, instance, source = self._machine, self.instance, self.planned.source
+        if self._point.target.kind == "latest" and not source:  # the archive has grown until the primary's stop
+            self.planned = replace(
+                self.planned, point=await resolve_target(machine, instance.paths, self._point.target, note)
+            )
+        recovered = await self.build(note) if self.planned.place else None
+        if source:
+            await ownership.switch_archive(self.deployment, instance, source)
+        if recovered and self.planned.place:
+            await swap_in(machine, self.planned.place, note)
+        else:
+            recovered = await self._overwrite(note)
+        # The data is recovered even if nothing can be written. The keeper tries again, and raises the alarm.
+        if source and (problem := await ownership.create_archive(machine, instance.name, is_running=False)):
+            self.warnings.append(f"nothing is archived, because the new archive can't be created: {problem}")
+        else:
+            await publish_recovery(machine, instance.paths, recovered, note)
+        if self.planned.refill.alone:
+            await put_others_aside(self.deployment, instance, machine.name, instance.paths)
+        return recovered
+
+    async def _overwrite(self, note: Note) -> Recovered:
+        machine, paths = self._machine, self.instance.paths
+        await discard_aside(machine, describe_place(self.instance, machine.name))
+        attempt = partial(refill, machine, paths, self.instance.port, note=note, is_foreign=bool(self.planned.source))
+        try:
+            return await try_backups(machine, paths, await self._add_known_timelines(self._point), attempt, note)
+        except (DeploymentError, CommandFailed, DeadlineExceeded):
+            await put_old_data_back(machine, paths)  # an interrupted run may have set that data aside
+            raise
+
+    async def delete_old_data(self) -> None:
+        """Delete what the swap has left."""
+        await handle(self._machine, self.instance.paths, "drop-old")
+        if self.planned.place:
+            await discard_aside(self._machine, self.planned.place)
+
+    async def _add_known_timelines(self, point: RecoveryPoint) -> RecoveryPoint:
+        """The nodes may know a timeline that the archive lacks, unless their copies are given up."""
+        data = self.instance.paths.data
+
+        async def list_known(machine: Runner) -> list[int]:
+            # An interrupted recovery may have ended its replay unattended, and its own timeline is still new.
+            is_recovering = (await machine.run(["test", "-e", f"{data}/{RESTORED}"], check=False)).status == 0
+            return [] if is_recovering else await list_histories(machine, data)
+
+        nodes = () if self.planned.refill.alone else self.instance.nodes
+        histories = await together(*(list_known(self.deployment.machine(node)) for node in nodes))
+        return replace(point, newest_timeline=max([point.newest_timeline, *(n for own in histories for n in own)]))

@@ -1,0 +1,274 @@
+"""Recovers live instances from the archive: to an earlier time (PITR), or after a total loss."""
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+
+from tuchanka.base.waiting import apart, together
+from tuchanka.cluster.archive import ownership, refill
+from tuchanka.cluster.archive.placement import describe_place
+from tuchanka.cluster.archive.refill import PlannedRefill, RecoveryOptions, stays_behind
+from tuchanka.cluster.archive.refiller import Refiller
+from tuchanka.cluster.contract.restore import PlannedStep
+from tuchanka.cluster.contract.stack import stack_of
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.power import switch_on
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.open_changes import Words
+from tuchanka.machines.base import make_ready
+from tuchanka.manage.moves import record
+from tuchanka.manage.moves.engine import end_revived
+from tuchanka.manage.moves.guards import must_not_undo_hand_over
+from tuchanka.manage.operations.up import prepare_boot
+from tuchanka.manage.procedure.owed import note_owed
+from tuchanka.manage.procedure.record import read_open_changes
+from tuchanka.manage.procedure.tasks import Procedure, Task, carry_out
+from tuchanka.node.archive.aside import Aside, discard_aside
+from tuchanka.node.archive.owner import StoredArchive
+from tuchanka.node.archive.restore import Recovered
+from tuchanka.node.archive.target import LATEST, RecoveryPoint, Target
+from tuchanka.node.postgres.data_files import handle
+from tuchanka.node.postgres.psql import psql
+from tuchanka.topology.types import Cluster, Instance
+
+FIRST_COMMIT = "set synchronous_commit = local;\nselect from pg_current_xact_id();"
+"""Marks in the WAL when the new timeline began to serve, which a later recovery to a time needs to know."""
+SECOND_COPY = "disk space for a second copy"
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryPlan:
+    """The ``copies`` to recover and promote, up to ``target`` or, after a total loss, to the end of the archive.
+
+    ``outside`` says what doesn't go back with them. The cluster is recovered without the nodes that are ``away``.
+    """
+
+    cluster: Cluster
+    copies: tuple[PlannedRefill, ...]
+    target: Target | None = None
+    options: RecoveryOptions = refill.USUAL
+    outside: tuple[str, ...] = ()
+    away: tuple[str, ...] = ()
+    is_forced: bool = False
+
+    @property
+    def points(self) -> Mapping[str, RecoveryPoint]:
+        """Where the recovery of each instance will end."""
+        return {copy.refill.instance: copy.point for copy in self.copies if copy.point}
+
+    @property
+    def sources(self) -> Mapping[str, StoredArchive]:
+        """The archive of each instance that is not restored from its own archive."""
+        return {copy.refill.instance: copy.source for copy in self.copies if copy.source}
+
+    @property
+    def discards(self) -> str:
+        """A description of the data that the recovery discards, and of its risks."""
+        discards = "; ".join(filter(None, (copy.discards for copy in self.copies)))
+        return discards or "all changes that are not in the archive"
+
+    @property
+    def steps(self) -> tuple[PlannedStep, ...]:
+        """The plan as ``--dry-run`` and ``--json`` show it."""
+        return tuple(_list_steps(self))
+
+
+def _list_steps(plan: RecoveryPlan) -> Iterator[PlannedStep]:
+    """Scripts rely on the order of these actions, so the first step's text names the preparation."""
+    names = " and ".join(copy.refill.instance for copy in plan.copies)
+    preparations = (f"{text}, then " for copy in plan.copies if (text := _describe_preparation(copy, plan.options)))
+    yield PlannedStep("stop-cluster", "", f"{''.join(preparations)}stop {names} on every node")
+    for name, source in plan.sources.items():
+        yield PlannedStep(
+            "begin-archive", name, f"{name}: only read the archive {source.path}, and begin a new archive"
+        )
+    for copy in plan.copies:
+        name, node, until = copy.refill.instance, copy.refill.node, plan.target or LATEST
+        action = (
+            f"swap the data on {node} for that copy" if copy.is_built_first else f"restore {node} from the archive"
+        )
+        loss = f"; this gives up {copy.discards}" if copy.discards else ""
+        yield PlannedStep("refill", name, f"{name}: {action} up to {until}{loss}")
+    yield PlannedStep(
+        "start-cluster", "", f"start {names} on the restored node, and rebuild the standbys from that node"
+    )
+
+
+def _describe_preparation(copy: PlannedRefill, options: RecoveryOptions) -> str:
+    if copy.place and copy.is_built_first:
+        made = "take the temporary server's copy" if copy.place.kind == "aside" else "recover and verify a copy"
+        return f"{made} of {copy.refill.instance} on {copy.place.node}"
+    return f"verify the backup and the WAL of {copy.refill.instance}" * (
+        copy.is_verified and not options.stops_clients
+    )
+
+
+async def plan_total_loss(
+    deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool = False, paths: Collection[str] = ()
+) -> RecoveryPlan:
+    """Power the machines on, and plan the restore of a cluster that has no copy left; ``paths`` choose archives.
+
+    Raises:
+        RestoreRefused: a copy is left, which ``force`` gives up; or several archives may be meant.
+    """
+    await prepare_boot(deployment, cluster, progress)
+    away: tuple[str, ...] = ()
+    if stack_of(cluster).plans_restores:  # see plan_swap
+        away = await switch_on(deployment, cluster)
+    else:
+        await together(*map(make_ready, deployment.machines_of((cluster,))))
+    reachable = [refill.leave_nodes_out(instance, away) for instance in cluster.instances]
+    sources = await ownership.find_foreign_sources(deployment, reachable, paths)
+    planned = await refill.plan_total_loss(deployment, cluster, progress, force=force, sources=sources, away=away)
+    return RecoveryPlan(cluster, planned, away=away, is_forced=force)
+
+
+async def plan_point_in_time(
+    deployment: Deployment,
+    instance: Instance,
+    target: Target,
+    options: RecoveryOptions,
+    progress: Progress,
+    *,
+    dry_run: bool = False,
+) -> RecoveryPlan:
+    """Plan the point-in-time recovery of a whole instance; change no data."""
+    cluster, path = deployment.topology.cluster_with_instance(instance.name), options.archive_path
+    if replace(target, backup="") != LATEST:
+        must_not_undo_hand_over(record.read_all(deployment.path), instance.name, target.at)
+    source = (await ownership.find_foreign_sources(deployment, [instance], [path]) if path else {}).get(instance.name)
+    planned = await refill.plan_point_in_time(
+        deployment, instance, target, options, progress, dry_run=dry_run, source=source
+    )
+    outside = await stays_behind(deployment.machine(planned.primary), instance.port) if planned.primary else ()
+    return RecoveryPlan(cluster, (planned,), target, options, outside)
+
+
+async def recover_from_archive(
+    deployment: Deployment, plan: RecoveryPlan, progress: Progress
+) -> dict[str, Recovered]:
+    """Carry out a recovery, wait until the standbys stream, and return the result for each instance."""
+    results: dict[str, Recovered] = {}
+    await carry_out(deployment, describe_recovery(deployment, plan, progress, results.update), progress)
+    return results
+
+
+class _Recovering:
+    """The tasks of one recovery."""
+
+    def __init__(self, deployment: Deployment, plan: RecoveryPlan, progress: Progress) -> None:
+        cluster, refills = plan.cluster, [copy.refill for copy in plan.copies]
+        self.deployment, self.plan, self.progress = deployment, plan, progress
+        self.swap = stack_of(cluster).plan_swap(deployment, cluster, refills, plan.away)
+        self.refillers = [
+            Refiller(deployment, refill.leave_nodes_out(cluster.instance(copy.refill.instance), plan.away), copy)
+            for copy in plan.copies
+        ]
+        self.results: dict[str, Recovered] = {}
+        earlier = read_open_changes(deployment.path).get(_name_recovery(cluster))
+        self.has_stopped = bool(earlier and earlier.has_control)
+
+    async def check(self) -> None:
+        await self.swap.check()
+        await together(*(ownership.end_reading(self.deployment, own.instance) for own in self.refillers))
+
+    async def prepare(self) -> None:
+        for refiller in self.refillers:
+            if refiller.planned.is_verified:
+                with self.progress.step("check files", refiller.instance.name) as note:
+                    await refiller.verify(note)
+            if refiller.planned.is_built_first:
+                with self.progress.step("build", refiller.planned.refill.node) as note:
+                    await refiller.build(note)
+
+    async def stop(self) -> None:
+        for refiller in self.refillers if self.plan.target else ():  # the discarded commits stay in the archive
+            with self.progress.step("push", refiller.instance.name) as note:
+                if failure := await refill.archive_current_wal(self.deployment, refiller.instance, note):
+                    refiller.warnings.append(f"{failure}, so its commits can't be recovered any more")
+        self.has_stopped = True
+        await self.swap.stop(self.progress)
+
+    async def recover(self) -> None:
+        for refiller in self.refillers:
+            copy = refiller.planned
+            with self.progress.step("swap" if copy.is_built_first else "refill", copy.refill.node) as note:
+                self.results[refiller.instance.name] = await refiller.replace_data(note)
+        await self.swap.promote(self.progress)
+        for refiller in self.refillers:
+            await psql(self.deployment.machine(refiller.planned.refill.node), refiller.instance.port, FIRST_COMMIT)
+
+    async def rebuild(self, report: Callable[[dict[str, Recovered]], object]) -> None:
+        with self.progress.step("delete old data", self.plan.cluster.name):
+            await together(*(refiller.delete_old_data() for refiller in self.refillers))
+        await self.swap.rebuild(self.progress)
+        for refiller in self.refillers:
+            name, result = refiller.instance.name, self.results[refiller.instance.name]
+            revived = await end_revived(self.deployment, name) if self.plan.target else ()
+            report({name: replace(result, warnings=(*result.warnings, *refiller.warnings, *revived))})
+
+    async def release(self) -> bool:
+        """A node that was merely out of reach keeps its copy, so that the next run continues with it."""
+        places = [copy.place for copy in self.plan.copies if copy.place and copy.place.kind == "recovered"]
+        return not (self.has_stopped or any(await together(*(_is_begun(self.deployment, place) for place in places))))
+
+
+async def _is_begun(deployment: Deployment, place: Aside) -> bool:
+    return not (await deployment.machine(place.node).run(["test", "-e", place.making], check=False)).status
+
+
+def _name_recovery(cluster: Cluster) -> str:
+    return f"recovery of {cluster.name}"
+
+
+def _format_command(plan: RecoveryPlan) -> Words:
+    paths = dict.fromkeys(f"--archive-path={source.path}" for source in plan.sources.values())
+    if plan.target is None:
+        return "restore", plan.cluster.name, "--from-archive", *["--force"] * plan.is_forced, *paths
+    switches = *["--stop-clients"] * plan.options.stops_clients, *["--in-place"] * plan.options.is_in_place
+    return "archive", "restore", plan.copies[0].refill.instance, *plan.target.format_options(), *switches, *paths
+
+
+def describe_recovery(
+    deployment: Deployment, plan: RecoveryPlan, progress: Progress, report: Callable[[dict[str, Recovered]], object]
+) -> Procedure:
+    """Return the procedure of a recovery; ``report`` gets the result for each instance."""
+    cluster, run, stopped = (
+        plan.cluster,
+        _Recovering(deployment, plan, progress),
+        ("stopped servers", "paused healing"),
+    )
+    restore: Words = ("restore", cluster.name)
+    undo = restore if any(copy.refill.has_old_data for copy in plan.copies) else ()
+    stop = Task("stop", run.stop, stopped, undo, has_control=True)
+    if plan.options.stops_clients:
+        preparations = stop, replace(stop, name="build", act=run.prepare)
+    else:
+        preparations = Task("build", run.prepare, (SECOND_COPY, "paused healing"), undo), stop
+    # Clients write again by then, so the recovery must not be repeated.
+    finish = (*restore, *["--force"] * stack_of(cluster).plans_restores)
+    tasks = (
+        Task("check", run.check, undo=undo, is_preparation=True),
+        *preparations,
+        replace(stop, name="recover", act=run.recover),
+        Task("rebuild", partial(run.rebuild, report), ("stopped standbys",), has_control=True, resume=finish),
+    )
+    return Procedure(
+        _name_recovery(cluster), (cluster.name,), _format_command(plan), tasks, lambda: deployment, run.release
+    )
+
+
+async def discard_successors(deployment: Deployment, cluster: Cluster) -> None:
+    """Delete the copies that an abandoned recovery has built or replaced."""
+    change = read_open_changes(deployment.path).get(_name_recovery(cluster))
+
+    async def discard(place: Aside) -> None:
+        machine = deployment.machine(place.node)
+        if change and change.step == "rebuild" and await _is_begun(deployment, place):
+            await handle(machine, place.original, "drop-old")
+        await discard_aside(machine, place)
+
+    if change:
+        places = (describe_place(instance, node) for instance in cluster.instances for node in instance.nodes)
+        _, failures = await apart(*map(discard, places))
+        note_owed(*(f"a recovered copy may be left ({error}): run 'tuchanka archive discard'" for error in failures))

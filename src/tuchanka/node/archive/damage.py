@@ -1,0 +1,63 @@
+"""A repository's record of its damaged backups and WAL segments, whichever check or recovery has found them.
+
+The record is in the repository, so it outlives the nodes. Each entry is a file, so no writer overwrites another's.
+A function raises ``Unavailable`` if the repository fails.
+"""
+
+import re
+from dataclasses import replace
+
+from tuchanka.base.runner import Runner
+from tuchanka.node.archive import pgbackrest
+from tuchanka.node.archive.contents import ask, info, list_folder
+from tuchanka.node.archive.pgbackrest import Info
+
+PREFIX = "damaged-"
+LABEL = re.compile(r"\d{8}-\d{6}F(?:_\d{8}-\d{6}[DI])?")
+UNREADABLE = re.compile(r"\[0(?:26|29|95)\]|(?:Checksum|Format|Crypto)Error|unexpected eof|zst error")
+MISSING = re.compile(r"(?:missing file|unable to load backup manifest file) '[^']*/backup/")
+
+
+def find_culprit(label: str, output: str) -> str:
+    """Return the damaged backup, by the output of a failed restore of ``label``; empty for another cause. Pure."""
+    error = output.rpartition("ERROR:")[2]
+    if re.search(r"\.history|\.info\b", error) or not (UNREADABLE.search(error) or MISSING.search(error)):
+        return ""
+    return next(iter(LABEL.findall(error)), label)
+
+
+def mark_backups(found: Info, names: frozenset[str]) -> Info:
+    """Mark the named backups, and the backups that are based on them. Pure."""
+    backups = (replace(backup, damaged=backup.label.startswith((*names,))) for backup in found.backups)
+    former = (mark_backups(version, names) for version in found.former)
+    return replace(found, backups=(*backups,), former=(*former,), damaged=names)
+
+
+def find_unreplaced(found: Info) -> str:
+    """Return the damaged backup or segment that keeps the newest backup from reaching the present, if any. Pure."""
+    if found.last is None:
+        return ""
+    segments = (name for name in found.damaged if not LABEL.match(name) and found.last.first <= name <= found.newest)
+    return found.last.label if found.last.damaged else min(segments, default="")
+
+
+async def read_marked_info(machine: Runner, instance: str) -> Info:
+    """Return ``info`` with the recorded damage."""
+    return await add_damage(machine, instance, await info(machine, instance))
+
+
+async def add_damage(machine: Runner, instance: str, found: Info) -> Info:
+    """Return the contents with the recorded damage."""
+    if not found.exists:
+        return found
+    listed = await list_folder(
+        machine, pgbackrest.command(instance, "--output=json", "repo-ls", f"checks/{instance}")
+    )
+    entries = (name for name, entry in listed.items() if name.startswith(PREFIX) and entry.get("size"))
+    return mark_backups(found, frozenset(name.removeprefix(PREFIX) for name in entries))
+
+
+async def record_damage(machine: Runner, instance: str, name: str, why: str) -> None:
+    """Record a backup or a WAL segment as damaged; an empty reason withdraws the entry."""
+    command = pgbackrest.command(instance, "--raw", "repo-put", f"checks/{instance}/{PREFIX}{name}")
+    await ask(machine, command, why.encode())
