@@ -79,7 +79,7 @@ def test_the_primary_verifies_its_own_archive_when_that_is_due(
     kept: KeptInstance, replies: Mapping[str, Any], interval_s: int, stored: list[Outcome], published: list[Outcome]
 ):
     node = RecordingNode(replies, PRIMARY)
-    assert (run(node, kept, "verify", interval_s), node.find_all("rm -r?f [^\"]")) == ((stored, published), [])
+    assert (run(node, kept, "verify", interval_s), node.find_all('rm -r?f [^"]')) == ((stored, published), [])
 
 
 def test_a_check_can_be_forced_and_turned_off(kept: KeptInstance, capsys: pytest.CaptureFixture[str]):
