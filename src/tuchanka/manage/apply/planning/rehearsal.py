@@ -153,7 +153,8 @@ async def _check_certificates(deployment: Deployment, plan: Plan, work: Work) ->
 async def _refuse_other_passphrase(transition: Transition, plan: Plan, work: Work) -> None:
     """Refuse a passphrase other than the one that the archive was begun with."""
     deployment, secrets = transition.deployment, {repository.locate(SECRETS) for repository in REPOSITORIES}
-    if not any(step.action in {"equip", "make"} or secrets & {*step.subjects} for step in work.steps):
+    is_given = any(step.action in {"equip", "make"} or secrets & {*step.subjects} for step in work.steps)
+    if not is_given and transition.topologies[0].archive == deployment.topology.archive:
         return
     nodes = [deployment.machine(name) for name in plan.asked if name not in {*plan.silent, *plan.bare}]
     await refuse_other_passphrase(deployment, transition.topologies[0], nodes)
