@@ -138,7 +138,6 @@ class DamagedHistory(History):
         self.keep_archive()
         self.version = 17
         self.sql(f"insert into ledger select generate_series(1, {self.names})")
-        self.begin_archive("stanza-upgrade")
 
     def live_on(self) -> None:
         chance = self.chance
@@ -147,6 +146,7 @@ class DamagedHistory(History):
             self.add_second_repository()
         if chance.random() < 0.25:
             self.live_before_upgrade()
+            self.begin_archive("stanza-upgrade")
         else:
             self.shell(f"rm -r {REPOSITORY}/*")
             self.begin_archive("stanza-create")

@@ -1,12 +1,15 @@
 """Recoveries of random histories: each gives exactly the commits up to its target, or leaves the old data."""
 
 import os
+import random
 from collections.abc import Iterator
 
 import pytest
 
 from tests.random import damaged_archives, recoveries
 from tests.random.ground import Ground, ground
+from tests.random.hands import Hands
+from tuchanka.node.archive.paths import FIRST, SECOND
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="real servers need root")]
 
@@ -86,6 +89,8 @@ def test_a_temporary_server_that_was_written_to_is_not_taken_over(servers: Groun
         history.command(*restore, "--aside", f"one:{recoveries.COPY_PORT}")
         assert "temporary server" in history.command(*restore, "--dry-run").stdout
         history.sql("delete from ledger", "select pg_switch_wal()", port=recoveries.COPY_PORT)
+        history.keep_archive()
+        assert history.hands.run("find", recoveries.REPOSITORY, "-name", "00000002*").stdout == ""
         assert history.command(*restore, "--yes").returncode == 0
         history._compare(history.moments[-1].contents)
         history._compare(frozenset(), port=recoveries.COPY_PORT)
@@ -104,3 +109,56 @@ def test_a_verification_repairs_what_exists_twice(servers: Ground) -> None:
         first, second = (history.command("verify", recoveries.INSTANCE) for _ in range(2))
         assert [done.stderr.count(": repaired ") for done in (first, second)] == [4, 0], first.stderr + first.stdout
         assert second.returncode == 0, second.stdout
+
+
+@pytest.fixture
+def history(servers):
+    with servers.episode() as (node, lab):
+        made = damaged_archives.DamagedHistory(Hands(node, lab), random.Random(SEED))
+        made.sql("create table ledger (id int)")
+        made.shell(f"rm -r {recoveries.REPOSITORY}/*; mkdir {recoveries.REPOSITORY}/archive")
+        yield made
+
+
+@pytest.mark.long
+def test_the_latest_state_is_recovered_although_the_newest_backup_lacks_a_file(history):
+    history.begin_archive("stanza-create")
+    history.take_backup(FIRST, "full")
+    history.add_target()
+    history.shell(f"rm {recoveries.REPOSITORY}/backup/m17/{history.backups[-1].label}/bundle/1")
+    done = history.command("restore", recoveries.INSTANCE, "--latest", "--yes")
+    assert done.returncode == 0, done.stderr
+    history._compare(frozenset(history.contents))
+
+
+@pytest.mark.long
+def test_an_empty_second_repository_does_not_end_the_wal_that_the_first_withholds(history):
+    history.begin_archive("stanza-create")
+    history.add_target()
+    history.add_target()
+    history.keep_archive()
+    history.shell(f"{recoveries.PROGRAMS}/pg_ctl stop -D {recoveries.DATA} -s")
+    history.add_second_repository()
+    history.run_pgbackrest(SECOND, "--no-online stanza-create")
+    segment = f"{recoveries.REPOSITORY}/archive/m17/*/*/*{history.targets[-1].last:016X}-*"
+    restore = ("restore", recoveries.INSTANCE, "--latest", "--aside", f"one:{recoveries.COPY_PORT}")
+    for mode, fails in (("000", True), ("600", False)):
+        history.shell(f"chmod {mode} {segment}")
+        done = history.command(*restore, patience_s=2)
+        assert bool(done.returncode) == fails, done.stderr
+    history._compare(frozenset(history.contents), port=recoveries.COPY_PORT)
+
+
+@pytest.mark.long
+def test_before_the_new_version_has_a_backup_only_the_old_version_is_recovered(history):
+    history.live_before_upgrade()
+    history.run_pgbackrest(FIRST, "stanza-upgrade")
+    history.insert()
+    assert history.command("restore", recoveries.INSTANCE, "--latest", "--yes").returncode
+    history._compare(frozenset(history.contents))
+    moment = history.targets[-1].moment
+    done = history.command(
+        "restore", recoveries.INSTANCE, "--at", moment.time, "--aside", f"one:{recoveries.COPY_PORT}"
+    )
+    assert done.returncode == 0, done.stderr
+    history._compare(moment.contents, port=recoveries.COPY_PORT)

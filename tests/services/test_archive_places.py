@@ -67,7 +67,8 @@ def test_what_cannot_work_is_refused(base: str, tables: str, says: str):
     ],
 )
 def test_check_finds_an_archive_that_is_lost_with_the_data(tables: str, says: str):
-    (remark,) = (*archive_is_of_use(topology(tables)), *check_paths(topology(tables)))
+    single, remark = (*archive_is_of_use(topology(tables)), *check_paths(topology(tables)))
+    assert "[archive.second]" in str(single)
     assert says in remark.what
 
 

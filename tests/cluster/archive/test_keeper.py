@@ -139,7 +139,7 @@ class Node:
             return json.dumps(found)
         if (
             "pgbackrest-probe" in step.what
-            or " mend " in step.what
+            or " repair " in step.what
             or words[0] in {"ls", "sed"}
             or step.stdin == IDENTIFIER
         ):

@@ -45,7 +45,7 @@ def test_a_refusal_gives_the_reason():
         decide(PATRONI, PATRONI.replace("/24", "/23"))
     with raises_code(DeploymentError, "key-unchangeable", "locale: .*indexes"):
         decide(PAIR, f'locale = "de_DE.UTF-8"\n{PAIR}')
-    with raises_code(DeploymentError, "key-unchangeable", r"archive.bucket: .*backups.*remove \[archive\]"):
+    with raises_code(DeploymentError, "key-unchangeable", r"archive.bucket: .*backups.*as \[archive.second\]"):
         decide(IN_S3, IN_S3.replace("backups", "other"))
 
 

@@ -49,6 +49,7 @@ def test_the_draft_is_the_recommended_example_with_an_archive():
     example = tomllib.loads(locate_example("servers").read_text())
     del example["clusters"]["prod"]["instances"]["shop"]["standby_vips"]
     archive = {"host": "qw", "passphrase_file": "my.passphrase"}
+    archive |= {"full": "7d", "differential": "1d", "block_incremental": True}
     assert tomllib.loads(draft(make_servers(FLAT)).text) == example | {"archive": archive, "postgresql": 17}
 
 

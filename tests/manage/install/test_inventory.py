@@ -288,7 +288,7 @@ def test_every_state_file_in_the_manual_is_in_the_inventory():
     page = (ROOT / "docs/reference/node.md").read_text(encoding="utf-8").partition("## State files")[2]
     page = page.replace("`DATA", "`/var/lib/postgresql/17/shop").replace("INSTANCE", "shop").replace("PORT", "5432")
     replica = '[clusters.prod.replicas.far]\naddress = "10.78.0.1"\nsite = "dc3"\n'
-    topology = parse(f"{PACEMAKER}{ARCHIVE}{replica}[metrics]", "/my.toml")
+    topology = parse(f"{PACEMAKER}{ARCHIVE}second.directory = '/mnt/second'\n{replica}[metrics]", "/my.toml")
     paths = (*list_paths(topology, "pg1"), *list_paths(topology, "far"))
     owners = [owned.path.split("/") for owned in paths if owned.kind != "reserved"]
     for path in re.findall(r"^\| `(/[^`]+)`", page, re.MULTILINE):

@@ -212,7 +212,7 @@ def archive_is_of_use(topology: Topology) -> Iterator[Remark]:
     if archive.keep_s < archive.full_s:
         what = "is shorter than archive.full: a backup would expire before the next full backup"
         yield Remark("error", "archive.keep", what, "increase archive.keep, or decrease archive.full")
-    if archive.second is None and topology.on_servers:
+    if archive.second is None and not topology.environment.owns_machines:
         what = (
             f"all backups are {f'on {archive.host}' if archive.host else 'in one place'}, and would be lost with it"
         )

@@ -31,7 +31,7 @@ from tuchanka.node.archive.pgbackrest import Backup, Info, Kind, Unavailable
 from tuchanka.node.archive.repositories import get_repository, list_repositories, use_repository
 from tuchanka.node.archive.schedule import ANY_TIME, DAY_S, Schedule
 from tuchanka.node.archive.timelines import record_timeline
-from tuchanka.node.archive.verify import mend_twins
+from tuchanka.node.archive.verify import repair_twins
 from tuchanka.node.postgres.link_share import ADJUST_EVERY_S, LinkShare
 from tuchanka.node.postgres.long_work import psql_long, run_long
 from tuchanka.node.postgres.psql import NOT_CONNECTED, psql
@@ -163,7 +163,7 @@ async def expire_old_backups(machine: Runner, instance: str, found: Info, way: L
         return
     if not can_expire(found, expiry, way, (await read_outcomes(machine, instance)).values(), now):
         return
-    await _mend(machine, instance, found)
+    await _repair(machine, instance, found)
     if await expire(machine, instance, expiry):
         _publish(name, "expired", expiry.oldest.label)
         _note(f"{name}: the backups and the WAL before {expiry.oldest.label} have expired [event: discarded]")
@@ -188,17 +188,17 @@ async def complete_archive(machine: Runner, kept: KeptInstance, found: Info, log
     _publish(kept.name, "window", window and f"{kept.name}: {window}")
     if wanted is not None:
         _note(f"{kept.name}: a {wanted.kind} backup is due: {wanted.why}")
-        await _mend(machine, kept.instance, found)
+        await _repair(machine, kept.instance, found)
         await psql_long(machine, kept.port, pgbackrest.BEFORE, what="the checkpoint")
         await _back_up(machine, kept.instance, wanted.kind)
         _publish(kept.name, "window", superseded and f"{kept.name}: {superseded}")
     return next((rest_s for rest_s in RESTS_S if was_complete and not find_due(time.time() + rest_s)), 0)
 
 
-async def _mend(machine: Runner, instance: str, found: Info) -> None:
+async def _repair(machine: Runner, instance: str, found: Info) -> None:
     """A failure must not prevent a backup, or the expiry that frees a full disk."""
     try:
-        for name in await mend_twins(machine, instance, found) if found.backups else ():
+        for name in await repair_twins(machine, instance, found) if found.backups else ():
             _note(f"{instance}: repaired {name} from its twin")
     except Unavailable as error:
         _note(f"{instance}: the catalogues were not checked: {error}")

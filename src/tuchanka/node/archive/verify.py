@@ -18,7 +18,7 @@ from tuchanka.node.archive.timelines import list_histories
 from tuchanka.node.postgres.controldata import parse_history
 from tuchanka.node.postgres.long_work import run_long
 
-MEND = Path(__file__).with_name("mend.sh").read_text(encoding="utf-8")
+REPAIR = Path(__file__).with_name("repair_twins.sh").read_text(encoding="utf-8")
 BAD_SEGMENT = re.compile(r"invalid \w+ '?\d+-\d+/\w{16}/([0-9A-F]{24})")
 
 
@@ -50,8 +50,8 @@ async def verify_files(machine: Runner, instance: str, data: str) -> Damage:
         for name in damage.names ^ found.damaged if damage.names or not damage.lines else ():
             await record_damage(machine, instance, name, "its verification has failed" * (name in damage.names))
         repaired = (
-            *await mend_twins(machine, instance, found),
-            *await _mend_histories(machine, instance, found, data),
+            *await repair_twins(machine, instance, found),
+            *await _repair_histories(machine, instance, found, data),
         )
     except (Unavailable, DeploymentError) as error:
         return replace(damage, lines=(*damage.lines, f"damage can't be recorded or repaired: {error}"))
@@ -96,18 +96,18 @@ def read_report(report: str, log: str, labels: Collection[str]) -> Damage:
     return Damage(lines, frozenset({*backups, *BAD_SEGMENT.findall(log)}))
 
 
-async def mend_twins(machine: Runner, instance: str, found: Info) -> list[str]:
-    """Run mend.sh, and return the repaired files. pgBackRest would drop a backup whose first manifest is missing."""
+async def repair_twins(machine: Runner, instance: str, found: Info) -> list[str]:
+    """Return the repaired files. pgBackRest would drop a backup whose first manifest is missing."""
     files = [f"{kind}/{instance}/{kind}.info" for kind in ("archive", "backup")]
     files += (f"backup/{instance}/{label}/backup.manifest" for label in sorted(_list_labels(found)))
-    argv = ["sh", "-c", MEND, "mend", instance, *files]
+    argv = ["sh", "-c", REPAIR, "repair", instance, *files]
     done = await run_long(machine, argv, user="postgres", what="the check of the catalogues", check=False)
     if done.status:
         raise Unavailable(pgbackrest.reason("".join(done.stderr.rpartition("ERROR:")[1:])))
     return done.stdout.split()
 
 
-async def _mend_histories(machine: Runner, instance: str, found: Info, data: str) -> list[str]:
+async def _repair_histories(machine: Runner, instance: str, found: Info, data: str) -> list[str]:
     """Replace the missing or damaged timeline histories that the primary has; pgBackRest does not verify those."""
     names = []
     for timeline in await list_histories(machine, data) if found.archive_id else ():
