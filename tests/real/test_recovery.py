@@ -141,6 +141,7 @@ def test_an_archive_that_can_not_be_written_is_enough_for_a_recovery(pair: RealL
 
 
 def test_a_killed_recovery_is_finished_after_its_replay_has_ended_unattended(pair: RealLab) -> None:
+    pair.run("archive", "backup", INSTANCE)  # at a later tablespace, the replay would wait for the command
     target = have_accident(pair)
     restore = pair.start(*RESTORE, target)
     restore.wait_for(lambda: pair.execute(NODES[0], *FETCHING, status=None), "the replay")

@@ -101,7 +101,7 @@ def rescue_replica(call: Call, name: str, time: str, review: Review) -> Detachme
     cluster, replica = topology.find_replica(name)
     at = make_target(at=time, position=None, latest=False, timezone=topology.timezone).at
     if not (replica.delay_s and at):
-        hint = "run 'tuchanka archive restore' for an earlier time"
+        hint = "run 'tuchanka archive restore INSTANCE --at TIME' for an earlier time"
         raise InputError(
             "has no delay, so it has already replayed that time", where=name, hint=hint, code="unsupported"
         )

@@ -130,7 +130,7 @@ def _refuse_unsupported(call: Call, topology: Topology) -> None:
     command, where = call.command, topology.source
     if command not in FROM_FILES and any(cluster.found and cluster.found.files for cluster in topology.clusters):
         what = f"'{command}' needs the servers, but this topology was made from files"
-        raise DeploymentError(what, where=where, hint="run 'tuchanka adopt' with the nodes' SSH names")
+        raise DeploymentError(what, where=where, hint="run 'tuchanka adopt HOST' with the nodes' SSH names")
     if command in ADOPTED:
         return
     if command not in DEPLOYED:

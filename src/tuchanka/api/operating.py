@@ -212,5 +212,5 @@ def report_absent_nodes(call: Call, cluster: Cluster, away: Sequence[str]) -> No
     """Report the nodes that were unreachable when the cluster was started."""
     if absent := ", ".join(away):
         call.frontend.inform(
-            f"{cluster.name} runs without {absent}: run 'tuchanka restore' when the node is reachable again"
+            f"{cluster.name} runs without {absent}: run 'tuchanka restore {cluster.name}' when the node is reachable"
         )

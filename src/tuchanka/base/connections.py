@@ -10,6 +10,8 @@ SEARCH_PATH = "pg_catalog,pg_temp"
 """Temporary tables would come first if the path did not name their schema."""
 SETTINGS = {"search_path": SEARCH_PATH, "role": "none"}
 """The owner of a database can set both parameters for all sessions in that database."""
+ON_STANDBY = {"default_transaction_isolation": "read committed"}
+"""For probes: a standby refuses every query if a role's or a database's default is ``serializable``."""
 
 FOR_TRANSACTION = f"SET LOCAL search_path = {SEARCH_PATH}; "
 """Precedes a statement in the same message, where a pooler may be in between, or the account is the user's.
@@ -20,13 +22,13 @@ CONFIGURED_PATH = "SET LOCAL search_path TO DEFAULT; "
 
 
 def format_options(**further: str) -> str:
-    """Return the value of libpq's ``options``, with ``further`` settings whose values have no spaces."""
-    return " ".join(f"-c {name}={value}" for name, value in (further | SETTINGS).items())
+    """Return the value of libpq's ``options``, with ``further`` settings."""
+    return " ".join(f"-c {name}=" + value.replace(" ", r"\ ") for name, value in (further | SETTINGS).items())
 
 
 def format_conninfo(**further: str) -> str:
     """Return the options as a part of a connection string."""
-    return f"options='{format_options(**further)}'"
+    return f"options='{format_options(**further)}'".replace("\\", "\\\\")
 
 
 def format_environment(**further: str) -> str:
@@ -36,4 +38,6 @@ def format_environment(**further: str) -> str:
 
 def format_statements(**further: str) -> str:
     """Return the options as the first statements of a session, in which RESET still gives the configured values."""
-    return "; ".join(f"set {name} = {value}" for name, value in (SETTINGS | further).items())
+    return "; ".join(
+        f"set {name} = {repr(value) if ' ' in value else value}" for name, value in (SETTINGS | further).items()
+    )

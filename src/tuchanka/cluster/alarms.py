@@ -58,6 +58,8 @@ HELP = {
     "tuchanka_instance_backup_problems": "Faulty backups, and failures of the archive or of its scheduled checks.",
     "tuchanka_instance_certificates_expiring": "Certificates that have expired, or soon will, on all copies.",
     "tuchanka_instance_slots_holding_vacuum": "Replication slots that hold back VACUUM, on all copies.",
+    "tuchanka_instance_databases_unfrozen": "Databases that autovacuum should have frozen long ago.",
+    "tuchanka_instance_checks_late": "1 if the checks of backups, certificates and slots timed out; else absent.",
     "tuchanka_instance_slots_at_risk": "Failover slots that would not survive a failover.",
     "tuchanka_instance_archive_behind": "1 if WAL has waited for the archive for more than five minutes.",
     "tuchanka_instance_replicas_behind": "Replicas that do not answer, do not follow, or lag beyond their delay.",
@@ -376,6 +378,16 @@ ALARMS = (
         *("VacuumHeldBack", "warning", "tuchanka_instance_slots_holding_vacuum", ">", 0, 600),
         says="has a replication slot that holds back VACUUM: dead rows accumulate",
         todo="run 'tuchanka status' to identify the slot, then let its client catch up or drop the slot",
+    ),
+    Alarm(
+        *("FreezeOverdue", "warning", "tuchanka_instance_databases_unfrozen", ">", 0, 600),
+        says="has a database whose transaction IDs are running out: writes stop at an age of 2.1 billion",
+        todo="run 'tuchanka status' for the database, and find out what holds back autovacuum",
+    ),
+    Alarm(
+        *("ChecksLate", "warning", "tuchanka_instance_checks_late", ">", 0, 900),
+        says="is not checked for faulty backups, expiring certificates or old slots: those checks keep timing out",
+        todo="check the nodes' load and storage, then run 'tuchanka status'",
     ),
     Alarm(
         *("SettingsDiffer", "warning", "tuchanka_instance_settings_differing", ">", 0, 300),

@@ -13,9 +13,9 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.incidents.timeline import Outage, find_outages, merge_events
 from tuchanka.cluster.open_changes import SHOW, OpenChange, join_changes
 from tuchanka.machines.base import Node
-from tuchanka.node.events.log import LOG, NodeEvent, parse_events
+from tuchanka.node.events.log import DIRECTORY, LOG, NodeEvent, parse_events
 from tuchanka.node.events.rules import EventRule, find_event, make_journal_command, name_instances
-from tuchanka.services.monitor import RECORDER_UNIT
+from tuchanka.services.recorder import RECORDER_UNIT
 from tuchanka.topology.types import DAY_S, Cluster
 
 JOURNAL_S = 30
@@ -37,7 +37,7 @@ class Timeline:
 
 
 async def read_timeline(deployment: Deployment, cluster: Cluster, since: float) -> Timeline:
-    """Merge the nodes' logs. A node that runs no recorder is asked for its journal, too."""
+    """Merge the nodes' logs. The journal stands in for a stopped recorder, and for the time before the log began."""
     rules = name_instances(stack_of(cluster).event_rules, [instance.name for instance in cluster.instances])
     nodes = deployment.nodes(cluster)
     answers = await together(*(_read_node(node, rules, since) for node in nodes))
@@ -56,7 +56,8 @@ async def _read_node(node: Node, rules: Sequence[EventRule], since: float) -> tu
     journal = limited(JOURNAL_S, shlex.join(make_journal_command(rules, max(since - DAY_S, 0))))
     script = f"""echo @@changes; {SHOW}
     echo @@log; cat {LOG}.1; echo; cat {LOG}; echo; echo @@user; id -u postgres; echo @@journal
-    systemctl is-active --quiet {RECORDER_UNIT} || {journal}; {MARK_TIMEOUT}"""
+    until=now; ! systemctl is-active --quiet {RECORDER_UNIT} || until=@$(stat -c %W {DIRECTORY})
+    {journal} --until="$until"; {MARK_TIMEOUT}"""
     try:
         shown = read_sections((await ask(node, script, timeout=2 * JOURNAL_S)).stdout)
     except (MachineError, DeadlineExceeded) as error:

@@ -26,6 +26,7 @@ ADVISORY: Mapping[Kind, str] = {
     "replica": "ReplicaBehind",
     "expiry": "CertificateExpiring",
     "vacuum": "VacuumHeldBack",
+    "freeze": "FreezeOverdue",
 }
 OWN_ALARMS: Mapping[Kind, str] = {"slot": "SlotFailing", "lost": "CommitsLost", "commits": "CommitsBlocked"}
 # The alarms that a missing node or copy may cause.
@@ -143,6 +144,11 @@ def _runs_nowhere(state: ClusterState, cluster: Cluster) -> str:
     """Say so, since when, and what brings it back."""
     when = datetime.fromtimestamp(state.last_write, tz=UTC) if state.last_write else None
     since = f"; the last write was at {when:%Y-%m-%d %H:%M:%S} UTC" if when else ""
+    unread = " and ".join(node.name for node in state.nodes if node.silent or node.power == "off")
+    if when and unread:
+        since = (
+            f"; the nodes that answer last wrote at {when:%Y-%m-%d %H:%M:%S} UTC, but {unread} may have later commits"
+        )
     back = f"'tuchanka up {cluster.name}' starts it"
     if cluster.start_on_boot or cluster.heals_itself:
         back = f"it starts when all of its nodes have booted, or when you run 'tuchanka up {cluster.name}'"

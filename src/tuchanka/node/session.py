@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cache
 
-from tuchanka.base.connections import format_conninfo
+from tuchanka.base.connections import ON_STANDBY, format_conninfo
 
 ASK_S = 1.0
 CONNECT_S = 30.0
@@ -25,6 +25,7 @@ SUPERUSER = "user=postgres dbname=postgres " + format_conninfo(
     log_statement="none",
     log_min_duration_statement="-1",
     log_duration="off",
+    **ON_STANDBY,
 )
 CONSOLE = "user=pgbouncer dbname=pgbouncer"
 """PgBouncer's console runs no SQL, and refuses options."""

@@ -53,6 +53,7 @@ Kind = Literal[
     "backup",
     "expiry",
     "vacuum",
+    "freeze",
     "archive",
     "replica",
     "cluster",

@@ -27,6 +27,7 @@ from tuchanka.topology.inheritance import split_list
 MARK = "tuchanka"
 """The comment on the cluster's roles, and at the end of the lines in pg_hba.conf, that ``apply`` adds."""
 OF_SERVER = f"""\
+reset default_transaction_isolation;
 select json_build_object(
  'in_recovery', pg_is_in_recovery(),
  'running', (select json_object_agg(lower(name), current_setting(name)) from pg_settings),

@@ -11,12 +11,12 @@ from tuchanka.node.events import log
 from tuchanka.node.pair.settings import KEPT
 from tuchanka.services.base import Service, expand_networks
 from tuchanka.services.claims import OwnedPath, Port
+from tuchanka.services.recorder import RECORDER, RECORDER_UNIT
 from tuchanka.topology.monitoring import Receiver
 from tuchanka.topology.types import Topology
 
 PROGRAM, REPORT = "/usr/lib/tuchanka/monitor", "/usr/lib/tuchanka/report"
 SETTINGS, RECEIVERS = "/etc/tuchanka/monitor.json", "/etc/tuchanka/notify.json"
-RECORDER, RECORDER_UNIT = "/usr/lib/tuchanka/events", "tuchanka-events.service"
 STATE, UNDELIVERED = "/var/lib/tuchanka-monitor/state.json", "/run/tuchanka-monitor/undelivered"
 SOCKET = "/run/tuchanka-report.socket"
 PEER_PORT = 9751
@@ -24,8 +24,8 @@ UNIT, SOCKET_UNIT = "tuchanka-monitor.service", "tuchanka-report.socket"
 ORDER = f"/etc/systemd/system/{UNIT}.d/order.conf"
 COMMAND = ("/usr/bin/python3", "-ISB", PROGRAM)
 RESTART = (
-    f"if [ -e /etc/systemd/system/{UNIT} ]; then systemctl daemon-reload; "
-    f"systemctl try-restart {UNIT} '{RECORDER_UNIT}*'; else rm -f {STATE}; fi"
+    f"systemctl daemon-reload; systemctl try-restart '{UNIT}*' '{RECORDER_UNIT}*'; "
+    f"[ -e /etc/systemd/system/{UNIT} ] || rm -f {STATE}"
 )
 UNITS = {
     UNIT: f"""\
@@ -50,22 +50,6 @@ Nice=10
 
 [Install]
 WantedBy=multi-user.target
-""",
-    RECORDER_UNIT: f"""\
-[Unit]
-Description=Records the node's events
-StopWhenUnneeded=yes
-StartLimitIntervalSec=0
-
-[Service]
-ExecStart={RECORDER}
-SyslogIdentifier=tuchanka-events
-Group=postgres
-StateDirectory={PurePath(log.DIRECTORY).name}
-StateDirectoryMode=0750
-Restart=always
-RestartSec=5s
-TimeoutStopSec=5s
 """,
     SOCKET_UNIT: f"""\
 [Unit]
@@ -162,11 +146,10 @@ class MonitorService(Service):
             yield Port(metrics.port, "the metrics", networks=networks, key="metrics.port", bind=bind)
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
-        """Yield the monitor's state, the event log, and the receivers' secrets."""
+        """Yield the monitor's state and the receivers' secrets."""
         if not has_monitor(topology, machine):
             return
         yield OwnedPath(str(PurePath(STATE).parent), "the monitor's state")
-        yield OwnedPath(log.DIRECTORY, "the event log")
         for key, _, path in list_secret_files(topology):
             yield OwnedPath(path, f"the copy of {key}", "installed")
 

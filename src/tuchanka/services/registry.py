@@ -13,6 +13,7 @@ from tuchanka.services.extensions import Extensions, Jobs
 from tuchanka.services.heartbeat import Heartbeat
 from tuchanka.services.monitor import MonitorService
 from tuchanka.services.proxy.service import ProxyService
+from tuchanka.services.recorder import RecorderService
 from tuchanka.services.replicas import ReplicaService
 from tuchanka.services.store.service import StoreService
 from tuchanka.services.tls import TlsService
@@ -23,7 +24,7 @@ SERVICES: tuple[Service, ...] = (
     *(Extensions(), Heartbeat(), TlsService()),
     *(StoreService(), RepositoryService(), ArchiveService()),
     *(KdcService(), DirectoryService(), AccountsService()),
-    *(ZabbixService(), ZabbixAgents(), MonitorService()),
+    *(ZabbixService(), ZabbixAgents(), RecorderService(), MonitorService()),
     *(ProxyService(), Jobs(), ReplicaService()),
 )
 

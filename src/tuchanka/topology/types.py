@@ -122,7 +122,7 @@ class Instance:
             "the instance's major version of PostgreSQL; by default the cluster's version",
             "Version",
             default=None,
-            instead="run 'tuchanka upgrade' to change the version",
+            instead="run 'tuchanka upgrade INSTANCE --to VERSION' to change the version",
         ),
     ]
     primary_vip: Annotated[

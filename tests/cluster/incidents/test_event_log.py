@@ -140,3 +140,8 @@ def test_a_cut_that_the_primary_has_outlived_is_not_part_of_its_next_outage(betw
     events = [make_event(0, "writable"), make_event(10, "node-silent", "pg2", "pg1"), make_event(20, between)]
     events += make_event(30, "crash"), make_event(31, "writable", successor)
     assert find_outages(events) == [Outage("shop", 30, 31)]
+
+
+def test_an_installation_is_no_outage():
+    kinds = ("writable", "stopped", "created", "writable", "crash", "writable")
+    assert find_outages([make_event(*numbered) for numbered in enumerate(kinds)]) == [Outage("shop", 4, 5)]

@@ -105,7 +105,7 @@ def test_every_figure_is_told_and_explained() -> None:
         (test_reports.CLUSTER, test_reports.seen()),
     ]
     checks = "".join(f'{name} {{"passed": 1, "seconds": 2, "problem": ""}}\n' for name in ("verify", "restore"))
-    checks += "unarchived 0"
+    checks += "unarchived 0\n(timed out)"
     seen.append(
         (replace(CLUSTER, rejoin="automatic"), copies(**{B: {"gauges": read_hazards("krogan2", checks).gauges}}))
     )

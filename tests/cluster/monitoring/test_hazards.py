@@ -7,7 +7,9 @@ import pytest
 
 from tests.cluster.monitoring.test_alarms import alarms, copies
 from tests.stacks.pacemaker.views import CLUSTER, B
+from tuchanka.cluster.alarms import figures, judged
 from tuchanka.cluster.health import list_reported_problems, problems
+from tuchanka.cluster.monitoring.events import list_ended
 from tuchanka.stacks.common.hazards import read_hazards
 
 NOW = 1_800_000_000
@@ -27,6 +29,7 @@ def make_slot(**facts: object) -> str:
     ("line", "alarm"),
     [
         ('server {"damaged": ["shop"], "slots": []}', "ChecksumFailure"),
+        ('server {"damaged": [], "slots": [], "unfrozen": {"shop": 500000001}}', "FreezeOverdue"),
         ("faulty 20270101-000000F", "BackupFaulty"),
         ("failed the disk is full", "BackupFaulty"),
         ('restore {"passed": 0, "problem": "a gap"}', "BackupFaulty"),
@@ -51,3 +54,11 @@ def test_a_hazard_is_one_alarm(line: str, alarm: str):
     state = copies(**{B: {"found": read_hazards("krogan2", f"now {NOW}\n{line}").reasons}})
     assert alarms(state) == ([(alarm, "krogan2")] if alarm else [])
     assert (len(list_reported_problems(state, CLUSTER)), problems(state, CLUSTER)) == (bool(alarm), ())
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_probe_that_times_out_ends_no_alarm_and_raises_its_own(is_late):
+    state = copies(**{B: {"gauges": read_hazards("krogan2", f"now {NOW}\n" + "(timed out)" * is_late).gauges}})
+    assert alarms(state) == [("ChecksLate", "krogan2")] * is_late
+    ended = list_ended(["BackupFaulty krogan2"], judged(figures(CLUSTER, state, {})), complete=True)
+    assert bool(ended) != is_late

@@ -149,6 +149,8 @@ def test_a_cluster_that_runs_nowhere_is_one_problem():
     itself = "it starts when all of its nodes have booted, or when you run 'tuchanka up tuchanka2'"
     on_boot = replace(CLUSTER, start_on_boot=True)
     assert problems(join_reports(CLUSTER, looks), on_boot) == (f"{says}{since}: {itself}",)
+    looks[B] = replace(looks[B], power="off")
+    assert f"but {B} may have later commits" in str(problems(join_reports(CLUSTER, looks), CLUSTER))
 
 
 def test_after_a_failover_everything_that_is_missing_is_said_and_nothing_that_follows_from_it():

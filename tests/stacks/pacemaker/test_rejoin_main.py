@@ -114,7 +114,7 @@ def test_starts_and_a_failed_write_are_forgotten_after_long_health(
         state.record_health()
     assert (not state.read_record().starts, not Path(files.STORAGE_FAILED).exists()) == (is_forgotten, is_forgotten)
     assert Path(files.WANTED).stat().st_mtime >= written
-    assert capsys.readouterr().err == "the node has rejoined its cluster\n"
+    assert capsys.readouterr().err == "the node has rejoined its cluster [event: rejoined]\n"
 
 
 def test_the_journal_gets_each_report_once(capsys: pytest.CaptureFixture[str]):

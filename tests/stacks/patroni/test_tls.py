@@ -32,6 +32,7 @@ from tuchanka.cluster.deployment.secrets import certificate_files, role_certific
 from tuchanka.cluster.deployment.system import system_files
 from tuchanka.manage.apply.planning.wanted import find_impact
 from tuchanka.node import http_relay
+from tuchanka.services import registry
 from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
 from tuchanka.stacks.patroni import render
 from tuchanka.stacks.patroni.etcd_tls import keep_added_settings, read_phases, with_certificates
@@ -70,7 +71,8 @@ def test_the_migration_only_adds_to_patroni_yml() -> None:
 def test_a_later_version_can_put_every_file_in_force(keys: str) -> None:
     topology = changed(('profile = "default"', keys))
     for machine in topology.machines:
-        for path in machine_files(topology, machine.name).keys() - system_files(topology, machine).keys():
+        not_of_stack = {*system_files(topology, machine), *registry.files(topology, machine.name)}
+        for path in machine_files(topology, machine.name).keys() - not_of_stack:
             usage = find_impact(topology, machine.name, path)
             assert usage.activation is not None or usage.instance or usage.guard, path
 

@@ -32,7 +32,9 @@ async def download_topology(host: str, config: str | None) -> str:
     first = server(host, host, config)
     files = state_copy.unpack(await first.get(STATE), host) if (await show_version(first)).stdout.strip() else {}
     if KEPT not in files:
-        hint = "specify a node, not the witness; for a cluster that tuchanka did not deploy, use 'tuchanka adopt'"
+        hint = (
+            "specify a node, not the witness; for a cluster that tuchanka did not deploy, use 'tuchanka adopt HOST'"
+        )
         raise DeploymentError("stores no deployment state", where=host, hint=hint, code="not-deployed")
     addresses = (await first.run(["hostname", "--all-ip-addresses"], check=False)).stdout.split()
 

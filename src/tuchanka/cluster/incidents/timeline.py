@@ -74,6 +74,8 @@ def find_outages(events: Sequence[NodeEvent]) -> list[Outage]:
             starts = [sign.time for sign in earlier if sign.kind in ENDS_SERVER or sign.time > event.time - LEAD_S]
             outages += [Outage(event.instance, began, event.time) for began in sorted(starts)[:1]]
             primaries[event.instance], signs[event.instance] = event.node, []
+        elif event.kind == "created":  # the server of the setup has had no clients
+            primaries[event.instance], signs[event.instance] = "", []
         elif event.kind == "synchronous":  # the node has outlived what might have ended its server
             for found in signs.values():
                 found[:] = (sign for sign in found if sign.kind in ENDS_SERVER or sign.machine != event.node)

@@ -16,6 +16,8 @@ PAF = "/usr/lib/ocf/resource.d/heartbeat/pgsqlms"
 OF_CLUSTERS = (
     *("corosync", "pacemaker", "pcs", "sbd", "resource-agents", "patroni", "etcd", "vip-manager"),
     *("postgresql", "pgbackrest"),
+    *("libpacemaker", "libcib", "libcrm", "liblrmd", "libpe-rules", "libpe-status", "libstonithd"),
+    *("libcorosync", "libcfg", "libcmap", "libcpg", "libquorum", "libvotequorum", "libknet", "libnozzle"),
 )
 """How the names of the packages begin that only ``update`` may upgrade."""
 

@@ -17,7 +17,9 @@ def find_doubts(topology: Topology) -> Iterator[Remark]:
         key = f"clusters.{cluster.name}.found"
         for node, why in found.no_failover.items():
             what = f"no failover after the loss of {node}: {why}"
-            yield Remark("error", f"{key}.no_failover.{node}", what, "correct that, then run 'tuchanka adopt' again")
+            yield Remark(
+                "error", f"{key}.no_failover.{node}", what, "correct that, then run 'tuchanka adopt HOST' again"
+            )
         for unknown in found.unknown:
             instead = "test a failover; if it is not affected, remove the entry from found.unknown"
             yield Remark("warning", f"{key}.unknown", f"not understood: {unknown}", instead)

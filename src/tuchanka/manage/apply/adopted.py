@@ -171,7 +171,7 @@ async def plan_adopted(servers: Deployment) -> ManagedWork:
         return ManagedWork(replace(plan, obstacles=(Obstacle(cluster.name, what, "run 'tuchanka status'"),)))
     if drift := list_other_drift(now, topology):
         what = "apply changes only the timeouts and helpers of an adopted cluster, but other keys differ"
-        obstacle = Obstacle(cluster.name, what, "correct the topology, or run 'tuchanka adopt' again")
+        obstacle = Obstacle(cluster.name, what, "correct the topology, or run 'tuchanka adopt HOST' again")
         return ManagedWork(replace(plan, keys=drift, obstacles=(obstacle,)))
     return assemble_work(topology, plan, await find_comparer(cluster)(servers, cluster, now))
 

@@ -79,7 +79,10 @@ def _find_slot_conflicts(instance: Instance) -> Iterator[tuple[str, str]]:
     if instance.found:
         yield "tuchanka does not configure the slots of an adopted cluster", "remove the key"
     if instance.postgresql < SYNC_SINCE:
-        yield f"slot synchronization needs PostgreSQL {SYNC_SINCE}", "run 'tuchanka upgrade' first"
+        yield (
+            f"slot synchronization needs PostgreSQL {SYNC_SINCE}",
+            f"run 'tuchanka upgrade {instance.name} --to {SYNC_SINCE}' first",
+        )
     if instance.failback == "automatic":
         yield "an automatic failback does not wait until the slots are synchronized", 'set failback = "wait"'
     if boolean(instance.settings.get("hot_standby_feedback", "on")) == "off":

@@ -118,5 +118,5 @@ def find(lab: Path, name: str) -> Move:
     """
     if move := known(lab, name):
         return move
-    hint = "run 'tuchanka move plan' to begin a move"
+    hint = "see 'tuchanka move plan --help' to begin a move"
     raise DeploymentError("is not being moved", where=name, hint=hint, code="no-move")

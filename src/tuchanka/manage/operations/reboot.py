@@ -34,7 +34,9 @@ async def reboot_machine(machine: Node, progress: Progress) -> None:
             await make_ready(machine)
             return
         before = await _schedule_reboot(machine)
-        await wait_for_boot(machine, before, note, then="run 'tuchanka unstandby' to bring a node back")
+        await wait_for_boot(
+            machine, before, note, then=f"run 'tuchanka unstandby {machine.name}' to bring a node back"
+        )
 
 
 async def reset_server(server: Node, progress: Progress) -> None:

@@ -271,4 +271,9 @@ async def discard_successors(deployment: Deployment, cluster: Cluster) -> None:
     if change:
         places = (describe_place(instance, node) for instance in cluster.instances for node in instance.nodes)
         _, failures = await apart(*map(discard, places))
-        note_owed(*(f"a recovered copy may be left ({error}): run 'tuchanka archive discard'" for error in failures))
+        note_owed(
+            *(
+                f"a recovered copy may be left ({error}): run 'tuchanka archive discard INSTANCE NODE'"
+                for error in failures
+            )
+        )

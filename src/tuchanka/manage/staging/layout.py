@@ -122,7 +122,9 @@ def find_serving_generation(copy: StagingCopy, facts: Mapping[str, str]) -> str:
         DeploymentError: the host, the directory or the unit is not this copy's.
     """
     if facts["deployed"]:
-        hint = "choose a server outside every deployment, or use 'tuchanka archive restore --aside'"
+        hint = (
+            "choose a server outside every deployment, or use 'tuchanka archive restore INSTANCE --aside NODE:PORT'"
+        )
         raise DeploymentError("is a machine of a deployment", where=copy.host, hint=hint, code="other-deployment")
     if facts["entries"] and facts["marker"] != copy.source:
         what, hint = (

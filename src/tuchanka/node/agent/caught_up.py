@@ -47,6 +47,7 @@ primary, or streams and has replayed everything that the primary has.</longdesc>
 def _query_server(query: str) -> str:
     argv = ["timeout", "3", "setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "psql", "-XAtq"]
     argv += ["-h", os.environ["OCF_RESKEY_socket"], "-p", os.environ["OCF_RESKEY_port"], "-d", DATABASE]
+    argv += ["-c", "set default_transaction_isolation = 'read committed'"]  # a standby refuses serializable queries
     return subprocess.run([*argv, "-c", query], capture_output=True, text=True, check=False).stdout.strip()
 
 

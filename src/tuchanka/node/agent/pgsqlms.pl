@@ -39,7 +39,7 @@ sub load_parts { require "$_.pl" for @_; return 1 }
 sub start {
     begin_action();
     prepare_server(qw(postmaster scores));
-    return report_failure( $ERR_GENERIC, "its data is not completely restored: see 'tuchanka restore'" ) if -e "$DATA.rewinding";
+    return report_failure( $ERR_GENERIC, "its data is not completely restored: see 'tuchanka restore $NODE'" ) if -e "$DATA.rewinding";
     return refuse_stray() if -e $STRAY_MARK;
     my $address = $names_primary ? 'no VIP' : $VIP;    # without a VIP, every address in postgresql.auto.conf is wrong
     Server::remove_foreign_conninfo( $NODE, $address ) if defined $address;
@@ -266,7 +266,7 @@ sub supervise {
 
 sub refuse_stray {
     Server::mark_stray();
-    return report_failure( $ERR_GENERIC, "it was made a second primary by hand: see 'tuchanka restore'" );
+    return report_failure( $ERR_GENERIC, "it was made a second primary by hand: see 'tuchanka restore $NODE'" );
 }
 
 # The automatic rejoin records any damage that the server has logged, before a reset can remove the journal.

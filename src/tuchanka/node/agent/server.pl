@@ -10,6 +10,7 @@ use strict;
 use warnings;
 use Common;
 
+my $ON_STANDBY = '-c default_transaction_isolation=read\ committed';    # a standby refuses serializable queries
 my ( $TOO_MANY, $NO_DATABASE ) = ( '53300', '3D000' );    # too_many_connections, invalid_catalog_name
 my $QUERY_S = 2;
 my ( $session, $keeps_session, $read_timeout_s, $has_lost_memory );
@@ -37,7 +38,7 @@ sub open_session {
         socket( my $socket, $AF_UNIX, $SOCK_STREAM, 0 ) or return 0;
         set_timeout( $socket, $read_timeout_s = $timeout_s );
         do { local $> = $uid; $> == $uid && connect $socket, pack_address($SOCKET) } or return 0;
-        send_message( $socket, '', pack( 'N', 196_608 ) . join "\0", user => $USER, options => $OPTIONS, database => @{$login}, '', '' );
+        send_message( $socket, '', pack( 'N', 196_608 ) . join "\0", user => $USER, options => "$ON_STANDBY $OPTIONS", database => @{$login}, '', '' );
         my $sqlstate = '';
         $session = read_rows( $socket, \$sqlstate ) && $socket;
         return 1 if $session;
@@ -128,7 +129,7 @@ sub run_command {
     my ( $timeout_s, $input, @command ) = @_;
     my ( $uid, $gid, $home ) = ( getpwnam $USER )[ 2, 3, 7 ];
     return "was killed\n" if !defined $uid;
-    local @ENV{qw(HOME PGOPTIONS)} = ( $home, $OPTIONS );
+    local @ENV{qw(HOME PGOPTIONS)} = ( $home, "$ON_STANDBY $OPTIONS" );
     my @as_owner = $> == 0 ? ( 'setpriv', "--reuid=$uid", "--regid=$gid", '--init-groups' ) : ();
     my $script = 'exec < "$0"; cd /; timeout --signal=KILL "$@" 2>&1 || [ $? -lt 124 ] || echo was killed';
     open my $output, '-|', 'sh', '-c', $script, $input, $timeout_s, @as_owner, @command or return "was killed\n";

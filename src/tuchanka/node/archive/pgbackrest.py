@@ -252,7 +252,7 @@ def reason(text: str) -> str:
     if warned := "valid repository" in told and re.findall(r"WARN: (.*)", text):
         told = f"{told}: {warned[0]}"
     if NO_CATALOGUE.search(text):
-        return f"{told}; if both copies of that catalogue are lost, run 'tuchanka archive begin'"
+        return f"{told}; if both copies of that catalogue are lost, run 'tuchanka archive begin INSTANCE'"
     if garbled := re.match(r"unable to load info file .*FormatError: .*?at line \d+", told):
         return f"{garbled[0]}: is the passphrase right?"
     return f"{told}: check the node's clock" if re.search(r"not yet valid|has expired", told) else told

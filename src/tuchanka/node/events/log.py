@@ -46,6 +46,7 @@ KINDS: Mapping[str, tuple[Role, str]] = {
     "token-lost": ("note", "A node has stopped answering Corosync; the time is the start of that silence."),
     "waiting": ("note", "The automatic rejoin waits for a node or for an administrator."),
     "stopped": ("note", "PostgreSQL was told to shut down, which ends all sessions."),
+    "created": ("note", "A new instance is ready for its first start by the cluster."),
     "writable": ("note", "PostgreSQL accepts writes."),
     "cluster-stopped": ("note", "The cluster software was told to stop on this node."),
     "cluster-started": ("note", "The cluster software has started on this node."),

@@ -38,6 +38,7 @@ COMMON_RULES = (
         "{instance} runs alone, because {machine} {why}",
     ),
     EventRule("", rf"{OUR_PROGRAMS}|archive-INSTANCE", MARKED, "{text}"),
+    EventRule("created", "tuchanka", "^INSTANCE is created$", "{instance} is created"),
     EventRule("writable", "tuchanka-monitor", "^INSTANCE accepts writes$", "{instance} accepts writes"),
     match_server(
         "disk-full",

@@ -69,7 +69,7 @@ def record_health() -> None:
         replace_text(files.HEALTHY_SINCE, str(time.monotonic()))
     record, healthy_s = read_record(), time.monotonic() - float(read_text(files.HEALTHY_SINCE))
     if record.failures:
-        sys.stderr.write("the node has rejoined its cluster\n")
+        sys.stderr.write("the node has rejoined its cluster [event: rejoined]\n")
     write_record(record.forget(healthy_s))
     for path in (files.REPORT, files.DAMAGE):
         Path(path).unlink(missing_ok=True)

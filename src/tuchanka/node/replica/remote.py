@@ -1,5 +1,6 @@
 """Short queries between the nodes and a replica, as the role ``replicator``."""
 
+from tuchanka.base.connections import ON_STANDBY
 from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres import replicator
@@ -13,7 +14,9 @@ def select_file(name: str) -> str:
 
 async def query_server(machine: Runner, kept: KeptInstance, address: str, query: str) -> str | None:
     """Return the output of a query, or ``None`` if the server at this address gives no answer."""
-    server = f"{await replicator.locate_server(machine, kept.paths, address, kept.port)} dbname=postgres"
+    server = (
+        f"{await replicator.locate_server(machine, kept.paths, address, kept.port, **ON_STANDBY)} dbname=postgres"
+    )
     argv = ["env", f"PATH={kept.paths.programs}:/usr/bin:/bin", "sh", "-c", replicator.QUERY, "query"]
     argv += [f"{server} connect_timeout=3 tcp_user_timeout=3000", kept.paths.pgpass, query]
     try:

@@ -25,7 +25,7 @@ ASK_S = 8.0
 def _doubts(cluster: Cluster, instance: InstanceState) -> Iterator[Reason]:
     found = cluster.found or FoundCluster()
     if why := found.no_failover.get(instance.primary or ""):
-        todo = "correct that, then run 'tuchanka adopt' again"
+        todo = "correct that, then run 'tuchanka adopt HOST' again"
         yield Reason("cluster", f"would not fail over from {instance.primary}: {why}", todo)
     for entry in found.unknown:
         yield Reason("unknown", f"may not fail over: {entry}", "see found.unknown in the topology")

@@ -12,6 +12,7 @@ from tuchanka.base.files import File
 from tuchanka.node.replica.files import WATCH_UNIT
 from tuchanka.services import monitor, registry
 from tuchanka.services.node_package import HOME, read_node_file
+from tuchanka.services.recorder import RECORDER_UNIT
 from tuchanka.topology.types import Topology
 
 UNITS, NAME, DROP_IN = "/etc/systemd/system", "tuchanka-daemons", "daemons.conf"
@@ -47,7 +48,7 @@ def render_daemons_files(
     daemons = {*further_daemons, *_list_wanted_units(files)}
     daemons |= {unit for unit in registry.units(topology, node) if unit.endswith(".timer")}
     if monitor.has_monitor(topology, node):
-        daemons |= {monitor.UNIT, monitor.SOCKET_UNIT, monitor.RECORDER_UNIT}
+        daemons |= {monitor.UNIT, monitor.SOCKET_UNIT, RECORDER_UNIT}
     if topology.cluster_of(node).replicas:
         daemons.add(WATCH_UNIT)
     if not daemons:

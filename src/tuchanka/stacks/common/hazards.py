@@ -1,4 +1,4 @@
-"""Slow dangers that a failover would not cure: damaged pages and backups, certificates, and slots. Pure."""
+"""Slow dangers that a failover would not cure: damaged pages and backups, certificates, slots, old rows. Pure."""
 
 import json
 import shlex
@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from tuchanka.base.sections import limited
+from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.node.archive.paths import CHECKER, FIRST, SECOND, STORE_CA, Repository
 from tuchanka.node.postgres.psql import as_owner, command
 from tuchanka.postgres.readiness import Reason
@@ -20,6 +20,8 @@ SCRIPT = Path(__file__).with_name("hazards.sh").read_text(encoding="utf-8")
 HOUR_S, EXPIRY_S = 3600, 28 * DAY_S
 INACTIVE_AGE, ACTIVE_AGE = 1_000_000, 50_000_000
 """The age in transactions from which a slot is reported."""
+FREEZE_MARGIN = 300_000_000
+"""A database is reported so many transactions after autovacuum should have begun to freeze it."""
 UNUSED_S, UNARCHIVED_S = 15, 300
 # Only PostgreSQL 17 and later know since when a slot is inactive. The primary reports the original of a synced slot.
 # A certificate that was replaced after the last reload is not the certificate that the server presents.
@@ -27,6 +29,10 @@ QUERIES = f"""
 select 'server ' || jsonb_build_object(
  'damaged', (select coalesce(jsonb_agg(coalesce(datname, 'the shared catalogs')), '[]') from pg_stat_database
    where checksum_last_failure > now() - interval '28 days'),
+ 'unfrozen', (select jsonb_object_agg(datname, greatest(xids, mxids))
+   from pg_database, age(datfrozenxid) xids, mxid_age(datminmxid) mxids where not pg_is_in_recovery()
+     and (xids - {FREEZE_MARGIN} > current_setting('autovacuum_freeze_max_age')::int
+       or mxids - {FREEZE_MARGIN} > current_setting('autovacuum_multixact_freeze_max_age')::int)),
  'slots', (select coalesce(jsonb_agg(jsonb_build_object('name', slot_name, 'active', active,
      'age', greatest(age(xmin), age(catalog_xmin)), 'idle_s', extract(epoch from now() - since),
      'left', pg_is_in_recovery() and slot_type = 'logical' and since < pg_postmaster_start_time() + '5 s')), '[]')
@@ -62,13 +68,13 @@ def render_hazards_probe(instance: Instance) -> str:
     psql = command(instance.port, programs=paths.programs, sockets=paths.sockets)
     arguments = [paths.data, str(instance.port), f"{paths.sockets}/{instance.name}.archive", *psql]
     script = shlex.join(["sh", "-c", SCRIPT, "hazards", *arguments])
-    return limited(3, f"{as_owner(paths)} {script} <<'END'{QUERIES}END")
+    return limited(3, f"{as_owner(paths)} {script} <<'END'{QUERIES}END\n{MARK_TIMEOUT}")
 
 
 def read_hazards(instance: str, output: str) -> Hazards:
     """Judge the probe's output, by the node's own clock."""
     reasons, gauges, now = list[Reason](), dict[str, float](), 0
-    for keyword, _, text in (line.partition(" ") for line in output.splitlines()):
+    for keyword, _, text in (line.partition(" ") for line in output.removesuffix(TIMED_OUT).splitlines()):
         if keyword == "now" and text.isdecimal():
             now = int(text)
         elif keyword == "server" and text.endswith("}"):
@@ -87,6 +93,7 @@ def read_hazards(instance: str, output: str) -> Hazards:
             if keyword in TITLES and text.endswith("}") and (outcome := json.loads(text))["passed"]:
                 gauges[f"archive_{keyword}_duration_seconds"] = outcome["seconds"]
                 gauges[f"archive_{keyword}_passed_seconds"] = outcome["passed"]
+    gauges |= {"instance_checks_late": 1} if output.endswith(TIMED_OUT) else {}
     return Hazards(tuple(reasons), gauges)
 
 
@@ -124,6 +131,9 @@ def _judge_server(server: Mapping[str, Any]) -> Iterator[Reason]:
     for database in server["damaged"]:
         todo = "check the disk, and replace this copy; the server's log names the file"
         yield Reason("checksum", f"has read pages with wrong checksums in {database}", todo)
+    for database, age in (server.get("unfrozen") or {}).items():
+        says = f"has not frozen the database {database} for {age // 10**6:,} million transactions"
+        yield Reason("freeze", says, "end old transactions and drop unused slots, then run VACUUM (FREEZE) there")
     for slot in server["slots"]:
         is_abandoned = (slot["idle_s"] or 0) >= (UNUSED_S if slot["left"] else HOUR_S) and slot["age"] > 0
         if is_abandoned or slot["age"] >= (ACTIVE_AGE if slot["active"] else INACTIVE_AGE):

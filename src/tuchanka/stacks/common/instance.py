@@ -51,6 +51,7 @@ async def setup(deployment: Deployment, instance: Instance, roles: str = "") -> 
     address = str(deployment.topology.machine(instance.home).address)
     await together(*(base_backup(standby, paths, address, instance.port) for standby in standbys))
     await pg_ctl.stop(home, paths)
+    await home.run(["logger", "--tag=tuchanka", f"{instance.name} is created"], check=False)
 
 
 def replicator_sql(password: str, role: str = REPLICATOR) -> str:

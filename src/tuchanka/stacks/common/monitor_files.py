@@ -1,20 +1,17 @@
 """The files of a node's monitor that depend on its cluster. Pure."""
 
-import json
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
 from tuchanka.base.files import File
 from tuchanka.base.sections import limited, side_by_side
 from tuchanka.cluster.deployment.service_health import list_checks
 from tuchanka.cluster.monitoring.settings import make_settings, write_settings
 from tuchanka.cluster.monitoring.view import FAILED_JOBS
-from tuchanka.node.events import log
-from tuchanka.node.events.rules import EventRule, name_instances
 from tuchanka.node.main import PROGRAMS
 from tuchanka.node.postgres.psql import AS_POSTGRES, command
 from tuchanka.services.extensions import CRON
-from tuchanka.services.monitor import ORDER, PROGRAM, RECORDER, REPORT, SETTINGS
+from tuchanka.services.monitor import ORDER, PROGRAM, REPORT, SETTINGS
 from tuchanka.services.node_package import render_program
 from tuchanka.services.zabbix.names import SERVICES
 from tuchanka.topology.types import Topology
@@ -33,7 +30,7 @@ def render_service_checks(topology: Topology, machine: str) -> dict[str, str]:
 
 
 def render_monitor_files(
-    topology: Topology, node: str, module: str, report_script: str, rules: Sequence[EventRule], units: Iterable[str]
+    topology: Topology, node: str, module: str, report_script: str, units: Iterable[str]
 ) -> dict[str, File]:
     """Return path → file; the stack's ``module`` reads what its ``report_script`` prints.
 
@@ -46,10 +43,7 @@ def render_monitor_files(
             query = f"{AS_POSTGRES} {psql} <<'END'{COUNT_FAILED_JOBS}END"
             sections[f"{FAILED_JOBS} {instance.name}"] = limited(JOBS_S, query)
     (program,) = (name for name, entry_point in PROGRAMS.items() if entry_point == module)
-    rules = name_instances(rules, [instance.name for instance in topology.cluster_of(node).instances])
     return {
-        **render_program("events", RECORDER),
-        log.SETTINGS: File(json.dumps({"node": node, "rules": rules}, indent=1) + "\n"),
         ORDER: File(f"[Unit]\nBefore={' '.join(units)}\n"),
         **render_program(program, directory=PROGRAM),
         SETTINGS: File(write_settings(make_settings(topology, node))),

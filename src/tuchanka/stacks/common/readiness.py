@@ -325,7 +325,7 @@ def of_machine(here: Inspected) -> Iterator[Reason]:
         yield Reason(
             "data",
             f"has no data: {here.gone} is empty or missing",
-            "run 'tuchanka restore' to copy the data to the node",
+            "run 'tuchanka restore NODE' to copy the data to the node",
         )
     if here.mode:
         yield Reason(

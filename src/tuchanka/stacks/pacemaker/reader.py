@@ -135,7 +135,7 @@ def _refuse_unsupported(host: Host, cib: Cib) -> None:
     if version and tuple(map(int, version.groups())) < OLDEST and not host[FILES]:
         what = f"Pacemaker {version[0]} is too old: tuchanka needs {'.'.join(map(str, OLDEST))} to read its status"
         raise DeploymentError(
-            what, where=host.ssh, hint="use 'tuchanka adopt --files' with the CIB and corosync.conf"
+            what, where=host.ssh, hint="use 'tuchanka adopt --files FILE' with the CIB and corosync.conf"
         )
     if not cib.databases:
         clones = filter(is_promotable, cib.root.iterfind("resources/*"))

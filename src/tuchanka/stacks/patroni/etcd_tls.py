@@ -209,7 +209,7 @@ async def wait_for_members(deployment: Deployment, voters: Sequence[Member]) -> 
         interval_s=0.5,
         what="all members of etcd",
         why_not=lambda: f"etcd on {', '.join(ailing)} is not healthy",
-        hint="run 'tuchanka restore', then apply again",
+        hint="run 'tuchanka restore CLUSTER', then apply again",
     )
 
 

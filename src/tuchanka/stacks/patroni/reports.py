@@ -514,9 +514,11 @@ def _of_etcd(copy: PatroniCopy, race: Race, *, stuck: bool, whole: bool) -> Iter
     if copy.role != "standby":
         return
     if stuck:
-        yield Reason("constraint", "can't be promoted: etcd rejects writes", "run 'tuchanka restore' to free space")
+        yield Reason(
+            "constraint", "can't be promoted: etcd rejects writes", "run 'tuchanka restore CLUSTER' to free space"
+        )
     if race.paused and not whole:
-        yield Reason("constraint", "is paused: Patroni does not fail over", "run 'tuchanka maintenance off'")
+        yield Reason("constraint", "is paused: Patroni does not fail over", "run 'tuchanka maintenance off CLUSTER'")
     yield from race.against(copy.node, copy.received)
 
 

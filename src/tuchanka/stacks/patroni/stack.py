@@ -17,6 +17,7 @@ from tuchanka.measure.events.journal import JournalRule
 from tuchanka.measure.events.kinds import Event
 from tuchanka.node.events.rules import EventRule
 from tuchanka.services.monitor import has_monitor
+from tuchanka.services.recorder import render_recorder_files
 from tuchanka.stacks.common import audit, on_duty
 from tuchanka.stacks.common.daemons import render_daemons_files
 from tuchanka.stacks.common.monitor_files import render_monitor_files
@@ -49,12 +50,11 @@ class Patroni:
         if topology.is_node(machine) and topology.cluster_of(machine).stack == "patroni":
             cluster = topology.cluster_of(machine)
             files = render.node_files(topology, cluster, machine)
+            files |= render_recorder_files(cluster, machine, EVENT_RULES)
             if has_monitor(topology, machine):
                 script = report_script(topology, cluster, machine, thorough=True)
                 units = [InstanceNames(instance).patroni for instance in cluster.instances]
-                files |= render_monitor_files(
-                    topology, machine, "tuchanka.stacks.patroni.monitor", script, EVENT_RULES, units
-                )
+                files |= render_monitor_files(topology, machine, "tuchanka.stacks.patroni.monitor", script, units)
             vip_manager = ["vip-manager@%i.service"]
             return files | render_daemons_files(topology, machine, "patroni@.service", files, vip_manager)
         return render.etcd_files(topology, machine)

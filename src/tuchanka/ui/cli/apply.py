@@ -131,7 +131,7 @@ class _ApplyOutput(Output):
             if done.proposal.plan.alone and is_taken(difference, take_over=False):
                 how = "needs both nodes; run apply again when the pair is synchronous"
             if difference.kind in {"data", "trust"}:
-                how = "lost; run 'tuchanka restore' for the nodes that are down, and then apply again"
+                how = "lost; run 'tuchanka restore NODE' for the nodes that are down, and then apply again"
             show(Text(f"left as it is: {difference.where}: {difference.subject} ({how})"))
         if outcome and outcome.plan.silent:
             show(f"applied, except on {', '.join(outcome.plan.silent)}: run apply again when all machines answer")

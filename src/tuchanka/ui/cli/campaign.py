@@ -228,7 +228,7 @@ def try_faults(
     if topology.on_servers:
         drills.refuse_forbidden(topology, todo.options.faults, datetime.now(UTC))
         if todo.options.load or todo.options.workload:
-            hint = "for servers, use 'tuchanka measure --workload'"
+            hint = "for servers, use 'tuchanka measure URI --workload append'"
             raise InputError("--load and --workload are for labs", hint=hint, code="needs-lab")
     if dry_run:
         show_plan(context, topology, todo, load(folder / FILE) if resume_ else [])

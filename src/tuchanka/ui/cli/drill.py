@@ -17,7 +17,7 @@ WorkloadText = Annotated[
     str | None,
     typer.Option(
         metavar="KIND[:TPS]",
-        help="Also check transactions for anomalies: append or bank; see 'tuchanka anomalies'.",
+        help="Also check transactions for anomalies: append or bank; see 'tuchanka anomalies --help'.",
         show_default="none",
     ),
 ]

@@ -45,7 +45,7 @@ def _open_copy(
     topology, _ = load_topology(call_of(context))
     if not topology.on_servers or topology.adopted:
         what = "a staging copy needs a deployment that tuchanka has made on servers"
-        hint = "pass its file with --topology, or use 'tuchanka archive restore --aside' in a lab"
+        hint = "pass its file with --topology, or use 'tuchanka archive restore INSTANCE --aside NODE:PORT' in a lab"
         raise DeploymentError(what, where=topology.source, hint=hint, code="unsupported")
     deployment = open_as_deployed(call_of(context))
     instance = deployment.topology.cluster_with_instance(name).instance(name)

@@ -13,7 +13,7 @@ import pytest
 
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.helpers.node import SOURCES
-from tuchanka.base.connections import format_options
+from tuchanka.base.connections import ON_STANDBY, format_options
 
 pytestmark = pytest.mark.skipif(shutil.which("perl") is None, reason="no perl on this host")
 USER = pwd.getpwuid(os.geteuid()).pw_name
@@ -76,7 +76,8 @@ def test_an_answer_is_a_list_of_rows(tmp_path: Path, answer: bytes, rows: str):
     server.start()
     assert ask(tmp_path) == rows
     server.join(10)
-    hello = struct.pack("!i", 196608) + f"user\0{USER}\0options\0{format_options()}\0database\0postgres\0\0".encode()
+    options = format_options(**ON_STANDBY)
+    hello = struct.pack("!i", 196608) + f"user\0{USER}\0options\0{options}\0database\0postgres\0\0".encode()
     question = message(b"Q", b"SELECT 1\0")
     assert server.heard == struct.pack("!i", 4 + len(hello)) + hello + question + message(b"X", b"")
 

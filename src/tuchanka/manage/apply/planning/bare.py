@@ -128,7 +128,7 @@ def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *
         return
     if taken := shown["taken"].splitlines():
         yield Obstacle(
-            machine, f"is already in use: {taken[0]}", "run 'tuchanka adopt' to monitor an existing cluster"
+            machine, f"is already in use: {taken[0]}", "run 'tuchanka adopt HOST' to monitor an existing cluster"
         )
         return
     serving = {

@@ -14,7 +14,9 @@ from tuchanka.postgres.known import amount
 
 # reset_val is without what this session has set, and isn't dressed up: "setting" says 0 of TCP on a socket.
 QUERY = """
+begin;
 reset statement_timeout;
+reset default_transaction_isolation;
 select json_build_object(
   'primary', not pg_is_in_recovery(),
   'loaded', extract(epoch from pg_conf_load_time()),
@@ -24,6 +26,7 @@ select json_build_object(
     from pg_settings where context <> 'internal' and name !~ '{hidden}'),
   'lines', (select coalesce(json_agg(json_build_array(sourcefile, lower(name), setting) order by seqno), '[]')
     from pg_file_settings where name !~* '{hidden}' and setting is not null));
+commit;
 """
 SYSTEM = "postgresql.auto.conf"
 CONFIGURED = frozenset({"configuration file", "command line"})

@@ -100,7 +100,7 @@ async def _warn_of_server(deployment: Deployment, name: str, *, is_bare: bool) -
         Obstacle(
             name,
             f"{package} {installed[package]} is installed, but {minimums[package]} or newer is required",
-            f"{name_source(system.installer.sources, package)}, and run 'tuchanka update'",
+            f"{name_source(system.installer.sources, package)}, and run 'tuchanka update CLUSTER'",
         )
         for package in find_outdated(installed, minimums)
     ]

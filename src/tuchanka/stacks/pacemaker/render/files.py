@@ -21,6 +21,7 @@ from tuchanka.services.archive import service
 from tuchanka.services.extensions import CRON
 from tuchanka.services.monitor import has_monitor
 from tuchanka.services.node_package import render_program
+from tuchanka.services.recorder import render_recorder_files
 from tuchanka.services.replicas import render_watch
 from tuchanka.services.templating import fill
 from tuchanka.services.zabbix.names import jobs_section
@@ -259,10 +260,11 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     if cluster.heals_itself:
         settings = add_rejoin_settings(node_settings(cluster, machine), topology, cluster, timing)
         files[node_state.SETTINGS] = File(write_settings(settings))
+    files |= render_recorder_files(cluster, machine, EVENT_RULES)
     if has_monitor(topology, machine):
         script = report_script(cluster, machine, thorough=True)
         files |= render_monitor_files(
-            topology, machine, "tuchanka.stacks.pacemaker.monitor", script, EVENT_RULES, ["corosync.service"]
+            topology, machine, "tuchanka.stacks.pacemaker.monitor", script, ["corosync.service"]
         )
     if (
         topology.helpers.first_aid

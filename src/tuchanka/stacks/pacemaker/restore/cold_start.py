@@ -114,7 +114,7 @@ async def plan(
     for instance, copies in zip(cluster.instances, inspected, strict=True):
         if not any(copy.data for copy in copies.values()):
             what = f"{instance.name} has no data that can be trusted on any node"
-            hint = "go back to a snapshot with 'tuchanka rollback'"
+            hint = "go back to a snapshot with 'tuchanka rollback NAME'"
             if deployment.topology.archive and instance.archive:
                 hint = f"'tuchanka restore {cluster.name} --from-archive'"
             raise DeploymentError(what, where=cluster.name, hint=hint, code="no-usable-data")

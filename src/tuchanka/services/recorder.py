@@ -1,0 +1,63 @@
+"""The recorder, which keeps the event log of every node. Each stack supplies the rules."""
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import PurePath
+
+from tuchanka.base.files import File
+from tuchanka.node.events import log
+from tuchanka.node.events.rules import EventRule, name_instances
+from tuchanka.services.base import Service
+from tuchanka.services.claims import OwnedPath
+from tuchanka.services.node_package import render_program
+from tuchanka.topology.types import Cluster, Topology
+
+RECORDER, RECORDER_UNIT = "/usr/lib/tuchanka/events", "tuchanka-events.service"
+UNIT_TEXT = f"""\
+[Unit]
+Description=Records the node's events
+StartLimitIntervalSec=0
+
+[Service]
+ExecStart={RECORDER}
+SyslogIdentifier=tuchanka-events
+Group=postgres
+StateDirectory={PurePath(log.DIRECTORY).name}
+StateDirectoryMode=0750
+Restart=always
+RestartSec=5s
+TimeoutStopSec=5s
+
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def render_recorder_files(cluster: Cluster, node: str, rules: Sequence[EventRule]) -> dict[str, File]:
+    """Return path → file of the program and its settings."""
+    settings = {"node": node, "rules": name_instances(rules, [instance.name for instance in cluster.instances])}
+    return {**render_program("events", RECORDER), log.SETTINGS: File(json.dumps(settings, indent=1) + "\n")}
+
+
+class RecorderService(Service):
+    """Starts the recorder at boot, whether or not the cluster runs."""
+
+    name = "recorder"
+    on_machines = False
+
+    def used(self, topology: Topology) -> bool:
+        """Every cluster has it."""
+        return bool(topology.clusters)
+
+    def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
+        """Return the unit's file."""
+        return {f"/etc/systemd/system/{unit}": File(UNIT_TEXT) for unit in self.units(topology, machine)}
+
+    def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
+        """Yield the event log."""
+        if topology.is_node(machine):
+            yield OwnedPath(log.DIRECTORY, "the event log")
+
+    def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
+        """Return the unit of a node."""
+        return (RECORDER_UNIT,) if topology.is_node(machine) else ()
