@@ -95,7 +95,8 @@ class Copies:
         return asyncio.run(read_timelines(self.node, STANZA, asyncio.run(contents.info(self.node, STANZA))))
 
     def resolve_latest(self) -> int:
-        found = InstancePaths(17, STANZA, found={"programs": str(self.primary.programs)})
+        version = int((self.primary.data / "PG_VERSION").read_text())
+        found = InstancePaths(version, STANZA, found={"programs": str(self.primary.programs)})
         return asyncio.run(resolve.resolve_target(self.node, found, LATEST)).timeline
 
 

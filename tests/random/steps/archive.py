@@ -90,6 +90,12 @@ def go_back(world: World, which: Which, killed: Killed) -> str | None:
         return f"{ARCHIVED} may not go back to what it was {mark.words}"
     if why:
         raise Wrong(f"{ARCHIVED} can't go back to what it was {mark.words}: {why}")
+    if world.aside and world.hands.run("test", "-S", f"/run/postgresql/.s.PGSQL.{COPY_PORT}").returncode:
+        if world.aside.time != mark.time and world.aside.databases != mark.databases:
+            raise Wrong(f"the recovery has taken the copy of {ARCHIVED} as it was {world.aside.words}")
+        if why := world.command("archive", "discard", ARCHIVED, HOST):  # as a script of an earlier release would
+            raise Wrong(f"the discard of a copy that has taken over fails: {why}")
+        world.aside = None
     world.databases = [
         replace(then[now.name].copy(), other=now.other, first=now.first, whole=now.whole) if now.name in then else now
         for now in world.databases
