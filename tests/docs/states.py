@@ -25,7 +25,7 @@ ROW, LEFT, WIDTH, HEIGHT = 44, 230, 170, 28
 def list_state_rows() -> Iterator[list[str]]:
     for state in State:
         meaning = state.value
-        remedy = meaning.remedy.format(node="NODE", cluster="CLUSTER").replace("'", "`")
+        remedy = meaning.advice.todo.format(node="NODE", cluster="CLUSTER").replace("'", "`")
         yield [f"`{state.label}`" + "\\*" * meaning.alarms, meaning.owner, meaning.description, remedy]
 
 

@@ -14,7 +14,7 @@ from tests.docs.ports import PORT_COLUMNS, list_port_rows
 from tests.docs.states import list_state_rows
 from tests.docs.support import COLUMNS, list_support
 from tests.docs.tested import TESTED_COLUMNS, list_tested
-from tuchanka.cluster.alarms import ALARMS
+from tuchanka.cluster.alarm_rules import ALARMS
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
 from tuchanka.measure.analysis.transactions.judge import ANOMALIES, MODELS, STRONG
 from tuchanka.measure.events.kinds import KINDS

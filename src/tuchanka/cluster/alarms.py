@@ -1,15 +1,12 @@
-"""The metrics of a cluster, and the alarms that are defined on them. Pure.
-
-Each alarm is defined once, for ``tuchanka alarms`` and for Prometheus. A failover is over in seconds, and is no
-alarm. What it leaves, a node that has to be restored, is one alarm, and not one for each thing that the node had.
-"""
+"""The metrics of a cluster, and which of the ``alarm_rules`` they raise. Pure."""
 
 import operator
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Literal
 
-from tuchanka.cluster.findings import COMMAND, Finding
+from tuchanka.base.advice import Words
+from tuchanka.cluster.alarm_rules import ALARM_OF, ALARMS, Alarm
+from tuchanka.cluster.findings import Finding, list_service_findings
 from tuchanka.cluster.health import ADVISORY, NO_HINDRANCE, list_findings
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, PairState
 from tuchanka.topology.types import Cluster
@@ -19,13 +16,13 @@ from tuchanka.topology.types import Cluster
 class Figure:
     """One gauge with its labels, of which ``cluster`` is always one.
 
-    ``causes`` are the texts of the findings that explain the value.
+    ``findings`` explain the value.
     """
 
     name: str
     labels: dict[str, str]
     value: float
-    causes: tuple[str, ...] = ()
+    findings: tuple[Finding, ...] = ()
 
     @property
     def about(self) -> str:
@@ -136,8 +133,7 @@ def figures(
     cluster: Cluster, state: ClusterState, services: Mapping[str, Sequence[str]], *, has_other_problems: bool = False
 ) -> Iterator[Figure]:
     """Yield every figure of a cluster as it was seen; ``services`` has the problems of each machine."""
-    findings = [*list_findings(state, cluster)]
-    findings += (Finding(line, ("ServiceFailing",), machine) for machine in services for line in services[machine])
+    findings = [*list_findings(state, cluster), *list_service_findings(services)]
     yield Figure("tuchanka_cluster_healthy", {"cluster": state.name}, float(not findings and not has_other_problems))
     yield from (_explain(figure, findings) for figure in _measure_cluster(cluster, state, services))
 
@@ -145,8 +141,8 @@ def figures(
 def _explain(figure: Figure, findings: Iterable[Finding]) -> Figure:
     """Give a figure the findings of its alarm. The value of a figure that one node can prove is their number."""
     alarm = ALARM_OF.get(figure.name, "")
-    causes = tuple(finding.text for finding in findings if finding.explains(alarm, figure.about))
-    return replace(figure, causes=causes, value=len(causes) if alarm in OF_ONE_NODE else figure.value)
+    causes = tuple(finding for finding in findings if finding.explains(alarm, figure.about))
+    return replace(figure, findings=causes, value=len(causes) if alarm in OF_ONE_NODE else figure.value)
 
 
 def _measure_cluster(cluster: Cluster, state: ClusterState, machines: Iterable[str]) -> Iterator[Figure]:
@@ -239,241 +235,6 @@ HOLDS: dict[str, Callable[[float, float], bool]] = {"==": operator.eq, "!=": ope
 
 
 @dataclass(frozen=True, slots=True)
-class Alarm:
-    """It is on where a figure compares so, and, for Prometheus, has done for ``seconds``.
-
-    ``unless`` names alarms of the same cluster that say more: where one of them is on, this one isn't.
-    """
-
-    name: str
-    severity: Literal["critical", "warning"]
-    figure: str
-    compares: Literal["==", "!=", ">"]
-    with_: float
-    seconds: int
-    says: str
-    todo: str
-    unless: tuple[str, ...] = ()
-
-    def fill_names(self, cluster: str, about: str) -> "Alarm":
-        """Return the alarm with a remedy that can be pasted."""
-        return replace(self, todo=self.todo.replace("CLUSTER", cluster).replace("ABOUT", about))
-
-
-ALARMS = (
-    Alarm(
-        *("Unread", "critical", "tuchanka_cluster_unread", "==", 1, 60),
-        says="can't be monitored: a fault would go unnoticed",
-        todo="run 'tuchanka status' for the cause",
-    ),
-    Alarm(
-        *("NoQuorum", "critical", "tuchanka_cluster_quorate", "==", 0, 30),
-        says="has no quorum: PostgreSQL is stopped or read-only to prevent split brain",
-        todo="run 'tuchanka status' to find the missing nodes, and 'tuchanka up CLUSTER' to start them",
-    ),
-    Alarm(
-        *("NoPrimary", "critical", "tuchanka_instance_primaries", "!=", 1, 30),
-        says="has no primary, or more than one",
-        todo="run 'tuchanka status' for the cause",
-        unless=("NoQuorum",),
-    ),
-    Alarm(
-        *("CommitsBlocked", "critical", "tuchanka_instance_commits_blocked", "==", 1, 30),
-        says="blocks commits: they wait for a synchronous standby that does not confirm them",
-        todo="run 'tuchanka status' for the cause and the remedy",
-    ),
-    Alarm(
-        *("PairWaiting", "critical", "tuchanka_pair_waiting", "==", 1, 30),
-        says="is the copy that its synchronous pair is waiting for: no commit is acknowledged without it",
-        todo="run 'tuchanka restore CLUSTER'; if that copy is permanently lost, add --force to accept the loss",
-    ),
-    Alarm(
-        *("VipAway", "critical", "tuchanka_vip_nodes", "!=", 1, 60),
-        says="is not on exactly one node: clients can't reach the right server",
-        todo="run 'tuchanka status' for the cause",
-        unless=("NoQuorum", "NoPrimary"),
-    ),
-    Alarm(
-        *("StandbyAhead", "critical", "tuchanka_instance_standbys_ahead", ">", 0, 30),
-        says="has a standby with WAL that the primary lacks: commits may be missing on the primary",
-        todo=(
-            "run 'tuchanka status' for the amount; 'tuchanka restore CLUSTER' saves that WAL and then discards it "
-            "from the standby"
-        ),
-    ),
-    Alarm(
-        *("CommitsLost", "critical", "tuchanka_copy_lost_commits", "==", 1, 30),
-        says="has lost commits in a failover",
-        todo="run 'tuchanka status' for their number, and 'tuchanka restore CLUSTER' to save their WAL",
-    ),
-    Alarm(
-        *("OtherServer", "critical", "tuchanka_instance_other_servers", ">", 0, 30),
-        says="has another PostgreSQL server on its port",
-        todo="run 'tuchanka status' to identify that server, stop it, then run 'tuchanka restore CLUSTER'",
-    ),
-    Alarm(
-        *("NeedsAdministrator", "warning", "tuchanka_node_needs_administrator", "==", 1, 60),
-        says="does not rejoin its cluster without an administrator",
-        todo="run 'tuchanka status' for the reason and the remedy",
-    ),
-    Alarm(
-        *("StandbyMissing", "warning", "tuchanka_instance_standbys_missing", ">", 0, 300),
-        says="is missing a standby: the next fault may cause an outage",
-        todo=("Pacemaker retries a failed server after a minute; run 'tuchanka restore CLUSTER' for a lost node"),
-        unless=("NoQuorum", "NoPrimary"),
-    ),
-    Alarm(
-        *("CommitsAtRisk", "warning", "tuchanka_instance_unsafe_settings", ">", 0, 30),
-        says="has a weakened synchronous_commit or fsync: a failover can lose acknowledged commits",
-        todo="run 'tuchanka status' for each setting and the command that removes it",
-    ),
-    Alarm(
-        *("RunningAlone", "warning", "tuchanka_pair_alone", "==", 1, 60),
-        says="is running alone: new commits are on one node only, and its standby would not be promoted",
-        todo="run 'tuchanka status' for the cause and its start, and 'tuchanka restore CLUSTER' for a lost standby",
-    ),
-    Alarm(
-        *("NotReady", "warning", "tuchanka_copy_ready", "==", 0, 30),
-        says="is not ready for the next failover",
-        todo="run 'tuchanka status' for the cause and the remedy",
-        unless=("NoQuorum", "NoPrimary", "CommitsBlocked"),
-    ),
-    Alarm(
-        *("SlotFailing", "warning", "tuchanka_copy_slots_failing", ">", 0, 60),
-        says="has a replication slot that has lost required WAL, or soon will",
-        todo="run 'tuchanka status' to identify the slot, then reconnect its client or drop the slot",
-    ),
-    Alarm(
-        *("SlotAtRisk", "warning", "tuchanka_instance_slots_at_risk", ">", 0, 300),
-        says="has a failover slot that would not survive a failover: its consumer would have to be reinitialised",
-        todo="run 'tuchanka status' to identify the slot and the cause",
-        unless=("NoQuorum", "NoPrimary"),
-    ),
-    Alarm(
-        *("ChecksumFailure", "critical", "tuchanka_instance_damaged_databases", ">", 0, 30),
-        says="has read pages with wrong checksums: data is damaged",
-        todo="run 'tuchanka status' to identify the copy, check its disk, and replace that copy",
-    ),
-    Alarm(
-        *("BackupFaulty", "critical", "tuchanka_instance_backup_problems", ">", 0, 60),
-        says="may not be recoverable: a backup, the archive's verification or a test restore has failed",
-        todo="run 'tuchanka status' for the cause and the remedy",
-    ),
-    Alarm(
-        *("ArchiveBehind", "warning", "tuchanka_instance_archive_behind", ">", 0, 30),
-        says="has WAL that does not reach the archive: a recovery would lack the latest commits",
-        todo="run 'tuchanka archive status', and check the repository's disk and the network connection to it",
-    ),
-    Alarm(
-        *("ReplicaBehind", "warning", "tuchanka_instance_replicas_behind", ">", 0, 300),
-        says="has a replica that does not follow the primary: its readers see old data",
-        todo="run 'tuchanka replicas' for the cause",
-    ),
-    Alarm(
-        *("CertificateExpiring", "warning", "tuchanka_instance_certificates_expiring", ">", 0, 60),
-        says="has a certificate that has expired, or soon will: standbys and clients then can't connect",
-        todo="run 'tuchanka status' to identify the certificate, renew it, and reload the servers",
-    ),
-    Alarm(
-        *("VacuumHeldBack", "warning", "tuchanka_instance_slots_holding_vacuum", ">", 0, 600),
-        says="has a replication slot that holds back VACUUM: dead rows accumulate",
-        todo="run 'tuchanka status' to identify the slot, then let its client catch up or drop the slot",
-    ),
-    Alarm(
-        *("FreezeOverdue", "warning", "tuchanka_instance_databases_unfrozen", ">", 0, 600),
-        says="has a database whose transaction IDs are running out: writes stop at an age of 2.1 billion",
-        todo="run 'tuchanka status' for the database, and find out what holds back autovacuum",
-    ),
-    Alarm(
-        *("ChecksLate", "warning", "tuchanka_instance_checks_late", ">", 0, 900),
-        says="is not checked for faulty backups, expiring certificates or old slots: those checks keep timing out",
-        todo="check the nodes' load and storage, then run 'tuchanka status'",
-    ),
-    Alarm(
-        *("SettingsDiffer", "warning", "tuchanka_instance_settings_differing", ">", 0, 300),
-        says="has ALTER SYSTEM settings that differ between its nodes: a failover would change them",
-        todo="run 'tuchanka status' to identify the parameters, then set them in the topology or on every node",
-    ),
-    Alarm(
-        *("ChangeUnfinished", "warning", "tuchanka_cluster_changes_unfinished", ">", 0, 30),
-        says="has a change that no command is working on",
-        todo="run 'tuchanka status' for the commands that continue the change and that go back",
-    ),
-    Alarm(
-        *("ConstraintLeft", "warning", "tuchanka_cluster_constraints", ">", 0, 30),
-        says="has a constraint left by 'pcs resource ban' or 'move': the next failover may find no eligible node",
-        todo="run 'tuchanka status' for the command that removes the constraint",
-    ),
-    Alarm(
-        *("Unmanaged", "warning", "tuchanka_cluster_unmanaged", ">", 0, 300),
-        says="has unmanaged resources: Pacemaker would not recover them after a fault",
-        todo="run 'tuchanka status' for the commands that let Pacemaker manage them again",
-    ),
-    Alarm(
-        *("QuorumDeviceSilent", "warning", "tuchanka_cluster_quorum_device", "==", 0, 300),
-        says="gets no vote from the quorum device",
-        todo="check the witness and the network connection to it, then run 'tuchanka status'",
-        unless=("NoQuorum",),
-    ),
-    Alarm(
-        *("PairNotReady", "warning", "tuchanka_pair_synchronous", "==", 0, 60),
-        says="would block commits after the loss of a node",
-        todo="run 'tuchanka status' for the node and the cause",
-        unless=("NoQuorum", "NoPrimary", "CommitsBlocked", "PairWaiting", "RunningAlone", "QuorumDeviceSilent"),
-    ),
-    Alarm(
-        *("EtcdSilent", "warning", "tuchanka_cluster_etcd_silent", ">", 0, 300),
-        says="has an etcd member that does not respond: losing another member may leave no primary",
-        todo="run 'tuchanka status' to identify the member, and 'tuchanka restore CLUSTER' to start or replace it",
-        unless=("NoQuorum", "StandbyMissing", "QuorumDeviceSilent"),
-    ),
-    Alarm(
-        *("EtcdFull", "critical", "tuchanka_cluster_etcd_full", "==", 1, 60),
-        says="has an etcd at or near its space quota: failover is impossible once etcd refuses writes",
-        todo="run 'tuchanka restore CLUSTER' to free space in etcd",
-    ),
-    Alarm(
-        *("WatchdogOff", "warning", "tuchanka_node_watchdog", "==", 0, 300),
-        says="has no armed watchdog: watchdog fencing would not work",
-        todo="run 'systemctl status sbd' on ABOUT",
-    ),
-    Alarm(
-        *("FencingOff", "critical", "tuchanka_cluster_fencing", "==", 0, 300),
-        says="has fencing disabled: the next fault may leave two primaries, or none",
-        todo="run 'pcs property set stonith-enabled=true' on a node",
-        unless=("NoQuorum",),
-    ),
-    Alarm(
-        *("FencingDeviceSilent", "warning", "tuchanka_node_fencing_device", "==", 0, 300),
-        says="has a fencing device that does not respond",
-        todo="check the BMC and the network connection to it; run 'tuchanka fence ABOUT --dry-run' as a test",
-    ),
-    Alarm(
-        *("FailuresCounted", "warning", "tuchanka_node_failures", ">", 0, 300),
-        says="has recorded resource failures: another failure may move the resources",
-        todo="find the cause, then run 'pcs resource cleanup' on the node",
-        unless=("StandbyMissing",),
-    ),
-    Alarm(
-        *("Maintenance", "warning", "tuchanka_cluster_maintenance", "==", 1, 3600),
-        says="is in maintenance mode: automatic failover is disabled",
-        todo="run 'tuchanka maintenance off CLUSTER' when the work is done",
-    ),
-    Alarm(
-        *("JobStuck", "warning", "tuchanka_instance_jobs_stuck", ">", 0, 60),
-        says="has a job that failed or did not run on schedule",
-        todo="run 'tuchanka jobs' for details",
-    ),
-    Alarm(
-        *("ServiceFailing", "warning", "tuchanka_machine_problems", ">", 0, 300),
-        says="has a service that is failing, or is about to fail",
-        todo="run 'tuchanka status' for the service and the cause",
-    ),
-)
-ALARM_OF = {alarm.figure: alarm.name for alarm in ALARMS}
-
-
-@dataclass(frozen=True, slots=True)
 class Judged:
     """An alarm for one thing in a cluster, and whether it is on."""
 
@@ -481,7 +242,17 @@ class Judged:
     cluster: str
     about: str
     on: bool
-    causes: tuple[str, ...] = ()
+    findings: tuple[Finding, ...] = ()
+
+    @property
+    def causes(self) -> tuple[str, ...]:
+        """The texts of the findings."""
+        return tuple(finding.text for finding in self.findings)
+
+    @property
+    def command(self) -> Words:
+        """The first command that the text of a finding advises."""
+        return next((finding.remedy for finding in self.findings if finding.todo and finding.remedy), ())
 
     @property
     def key(self) -> str:
@@ -496,7 +267,7 @@ class Judged:
     @property
     def remedy(self) -> str:
         """The alarm's general remedy, unless a cause has its own command."""
-        return "" if any(map(COMMAND.search, self.causes)) else self.alarm.todo
+        return "" if self.command else self.alarm.todo
 
 
 def judged(figures: Iterable[Figure], alarms: Sequence[Alarm] = ALARMS) -> tuple[Judged, ...]:
@@ -511,5 +282,5 @@ def judged(figures: Iterable[Figure], alarms: Sequence[Alarm] = ALARMS) -> tuple
                 named = alarm.fill_names(cluster, one.about)
                 holds = HOLDS[alarm.compares](one.value, alarm.with_)
                 is_superseded = any((name, cluster) in on for name in alarm.unless)
-                found.append(Judged(named, cluster, one.about, holds and not is_superseded, one.causes))
+                found.append(Judged(named, cluster, one.about, holds and not is_superseded, one.findings))
     return tuple(found)

@@ -3,7 +3,9 @@
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 
+from tuchanka.base.advice import Advice, advise, quote_command
 from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState, PairState
 from tuchanka.node.postgres.identity import advise_on_other_server, describe_other_server
@@ -39,7 +41,9 @@ OF_CONTROL = (
 # What keeps no copy from taking over, nor from starting again.
 NO_HINDRANCE = frozenset({"closed", *ADVISORY})
 CATCHING_UP = "is catching up"
-KEEP_IT = "it may have the only copy of commits, which 'tuchanka restore {}' saves before it discards them"
+KEEP_IT = "it may have the only copy of commits, which {} saves before it discards them"
+RESTORE = ("tuchanka", "restore")
+_report_absence = partial(Finding, alarms=OF_ABSENCE, is_general=True)
 
 
 def list_findings(state: ClusterState, cluster: Cluster) -> tuple[Finding, ...]:
@@ -50,19 +54,34 @@ def list_findings(state: ClusterState, cluster: Cluster) -> tuple[Finding, ...]:
     if is_controlled:  # the remedies of the other findings could stop the server that a change has put in place
         lost = (node for node in state.nodes if node.power == "off" or node.silent)
         facts = [finding for finding in found if not finding.alarms]
-        found = [*(Finding(_describe_absence(node), OF_ABSENCE) for node in lost), *facts]
-    for node in [node for node in state.nodes if found and node.rejoin and not is_controlled]:
-        if node.needs_administrator:
-            text = f"{node.name} waits for an administrator: {node.rejoin}"
-            found.append(Finding(text, ("NeedsAdministrator",), node.name, is_advisory=True))
-        else:
-            found.append(Finding(f"{node.name} is rejoining: {node.rejoin}", OF_ABSENCE, is_advisory=True))
+        found = [*(replace(absence, remedy=()) for node in lost for absence in _find_absence(node)), *facts]
+    found += [_describe_rejoin(node) for node in state.nodes if found and node.rejoin and not is_controlled]
     for instance in state.instances:
         for copy in instance.copies:
             found += (_describe_reason(instance, copy, reason) for reason in copy.found if reason.kind in ADVISORY)
-        slots = _list_endangered_slots(instance)
-        found += (Finding(text, ("SlotAtRisk",), instance.name, is_advisory=True) for text in slots)
-    return (*of_changes, *found)
+        found += _find_endangered_slots(instance)
+    return tuple(_name_cluster(finding, cluster.name) for finding in (*of_changes, *found))
+
+
+def _name_cluster(finding: Finding, cluster: str) -> Finding:
+    """Complete the advice of a judge that knows only an instance."""
+    remedy = tuple(cluster if word == "CLUSTER" else word for word in finding.remedy)
+    todo = finding.todo.replace(quote_command(finding.remedy), quote_command(remedy))
+    return replace(finding, todo=todo, remedy=remedy)
+
+
+def _describe_rejoin(node: NodeState) -> Finding:
+    name = node.name
+    if not node.needs_administrator:
+        return _report_absence(
+            "rejoining", name, f"{name} is rejoining: {node.rejoin}", is_advisory=True, observer=name
+        )
+    return Finding(
+        *("needs-administrator", name, f"{name} waits for an administrator", node.rejoin, node.rejoin_remedy),
+        alarms=("NeedsAdministrator",),
+        is_advisory=True,
+        observer=name,
+    )
 
 
 def _of_changes(state: ClusterState, *, has_problems: bool) -> Iterator[Finding]:
@@ -70,7 +89,13 @@ def _of_changes(state: ClusterState, *, has_problems: bool) -> Iterator[Finding]
         own = ("ChangeUnfinished",) if change.state == "unfinished" else ()
         explained = OF_CONTROL if change.has_control and has_problems else ()
         if own or explained:
-            yield Finding(str(change), (*own, *explained), is_advisory=True)
+            yield Finding(
+                *(f"change-{change.state}", state.name, change.describe(), change.advise()),
+                remedy=("tuchanka", *change.resume) if change.resume and change.state != "running" else (),
+                alarms=(*own, *explained),
+                is_general=True,
+                is_advisory=True,
+            )
 
 
 def describe_changes(state: ClusterState, cluster_problems: Collection[str]) -> Iterator[str]:
@@ -81,7 +106,7 @@ def describe_changes(state: ClusterState, cluster_problems: Collection[str]) -> 
 
 def problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
     """Return the findings that keep the cluster from being healthy; empty if it is."""
-    return tuple(finding.text for finding in _find_problems(state, cluster) if not finding.is_advisory)
+    return tuple(_name_cluster(finding, cluster.name).text for finding in _find_problems(state, cluster))
 
 
 def list_reported_problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
@@ -93,54 +118,55 @@ def _find_problems(state: ClusterState, cluster: Cluster) -> Iterator[Finding]:
     if state.unseen:
         yield from _of_nodes(state, cluster)
     elif not state.running:
-        texts = tuple(_serving_alone(state, cluster)) or (_runs_nowhere(state, cluster),)
-        yield from (Finding(text, OF_ABSENCE) for text in texts)
+        yield from tuple(_serving_alone(state, cluster)) or (_runs_nowhere(state, cluster),)
     elif not state.known:
-        yield from (Finding(node.silence, OF_ABSENCE) for node in state.nodes if node.why_silent)
-        yield from (Finding(text, OF_ABSENCE) for text in state.explain_unknown())
+        yield from (
+            _report_absence("node-silent", node.name, node.silence) for node in state.nodes if node.why_silent
+        )
+        yield from (_report_absence("state-unknown", state.name, text) for text in state.explain_unknown())
     else:
         yield from _of_nodes(state, cluster)
         yield from _of_quorum(state)
         yield from _of_devices(state, cluster)
         yield from state.complaints()
         yield from _of_instances(state)
-        yield from (Finding(text, ("VipAway",)) for text in _of_vips(state, cluster))
+        yield from _of_vips(state, cluster)
 
 
 def _describe_reason(instance: InstanceState, copy: Copy, reason: Reason) -> Finding:
     about = f"{instance.name} on {copy.node}"
-    text = f"{about} {reason.says}: {reason.todo}"
-    if reason.kind in ADVISORY:
-        return Finding(text, (ADVISORY[reason.kind],), about, is_advisory=True)
-    return Finding(text, ("NotReady", OWN_ALARMS.get(reason.kind, "NotReady")), about)
+    is_advisory = reason.kind in ADVISORY
+    return Finding(
+        *(reason.kind, about, f"{about} {reason.says}", reason.todo, reason.remedy),
+        alarms=(ADVISORY[reason.kind],) if is_advisory else ("NotReady", OWN_ALARMS.get(reason.kind, "NotReady")),
+        is_advisory=is_advisory,
+        observer=copy.node,
+    )
 
 
-def _list_endangered_slots(instance: InstanceState) -> tuple[str, ...]:
-    """Return a line for each failover slot that would not survive, unless there is no standby to fail over to."""
-    if not any(copy.role == "standby" for copy in instance.copies):
-        return ()
-    lost = (slot for slot in instance.slots if slot.failover and not slot.survives)
-    return tuple(f"{instance.name} has the failover slot {slot.name}, which {slot.says}" for slot in lost)
+def _find_endangered_slots(instance: InstanceState) -> Iterator[Finding]:
+    """Yield each failover slot that would not survive, unless there is no standby to fail over to."""
+    for slot in instance.slots if any(copy.role == "standby" for copy in instance.copies) else ():
+        if slot.failover and not slot.survives:
+            says = f"{instance.name} has the failover slot {slot.name}, which {slot.says}"
+            yield Finding("slot-at-risk", instance.name, says, alarms=("SlotAtRisk",), is_advisory=True)
 
 
-def _serving_alone(state: ClusterState, cluster: Cluster) -> Iterator[str]:
+def _serving_alone(state: ClusterState, cluster: Cluster) -> Iterator[Finding]:
     """Name the servers that take writes while the cluster runs nowhere."""
     for instance in state.instances:
-        for copy in instance.copies:
-            if copy.writes_outside and cluster.instance(instance.name).data_from == copy.node:
-                yield (
-                    f"the cluster is not running on any node, and {instance.name} on {copy.node} is a single server: "
-                    f"no standby would be promoted; run 'tuchanka apply' to hand that server over to the cluster"
-                )
-            elif copy.writes_outside:
-                yield (
-                    f"the cluster is not running on any node, and {instance.name} on {copy.node} accepts writes "
-                    f"without it: no standby would be promoted; 'tuchanka up {cluster.name}' starts the cluster, "
-                    "after you have stopped a server that was started by hand"
-                )
+        for copy in (copy for copy in instance.copies if copy.writes_outside):
+            about, does = f"{instance.name} on {copy.node}", "accepts writes without it"
+            template = "{} starts the cluster, after you have stopped a server that was started by hand"
+            todo, remedy = advise(template, "tuchanka", "up", cluster.name)
+            if cluster.instance(instance.name).data_from == copy.node:
+                does = "is a single server"
+                todo, remedy = advise("run {} to hand that server over to the cluster", "tuchanka", "apply")
+            says = f"the cluster is not running on any node, and {about} {does}"
+            yield _report_absence("writes-outside", about, says, f"no standby would be promoted; {todo}", remedy)
 
 
-def _runs_nowhere(state: ClusterState, cluster: Cluster) -> str:
+def _runs_nowhere(state: ClusterState, cluster: Cluster) -> Finding:
     """Say so, since when, and what brings it back."""
     when = datetime.fromtimestamp(state.last_write, tz=UTC) if state.last_write else None
     since = f"; the last write was at {when:%Y-%m-%d %H:%M:%S} UTC" if when else ""
@@ -149,101 +175,107 @@ def _runs_nowhere(state: ClusterState, cluster: Cluster) -> str:
         since = (
             f"; the nodes that answer last wrote at {when:%Y-%m-%d %H:%M:%S} UTC, but {unread} may have later commits"
         )
-    back = f"'tuchanka up {cluster.name}' starts it"
+    back = "{} starts it"
     if cluster.start_on_boot or cluster.heals_itself:
-        back = f"it starts when all of its nodes have booted, or when you run 'tuchanka up {cluster.name}'"
-    return f"the cluster is not running on any node{since}: {back}"
+        back = "it starts when all of its nodes have booted, or when you run {}"
+    says = f"the cluster is not running on any node{since}"
+    return _report_absence("cluster-stopped", cluster.name, says, *advise(back, "tuchanka", "up", cluster.name))
 
 
-def _describe_absence(node: NodeState) -> str:
-    remedy = "" if node.rejoin else f": run 'tuchanka restore {node.name}' to bring it back"
+def _find_absence(node: NodeState) -> list[Finding]:
+    """Return the first reason, if any, why a node takes no part in its cluster."""
+    name, none = node.name, Advice()
+    back = none if node.rejoin else advise("run {} to bring it back", *RESTORE, name)
     reasons = (
-        (node.power == "off", f"{node.name} is off"),
-        (node.silent, node.silence),
-        (not node.stack_running, f"{node.name} does not run the cluster{remedy}"),
-        (not node.online, f"{node.name} is not online"),
-        (node.unclean, f"{node.name} waits to be fenced"),
-        (node.standby, f"{node.name} is in standby"),
-        (node.maintenance, f"{node.name} is in maintenance"),
+        (node.power == "off", "node-off", f"{name} is off", Advice(remedy=back.remedy)),
+        (node.silent, "node-silent", node.silence, none),
+        (not node.stack_running, "node-stopped", f"{name} does not run the cluster", back),
+        (not node.online, "node-offline", f"{name} is not online", none),
+        (node.unclean, "node-unclean", f"{name} waits to be fenced", none),
+        (node.standby, "node-standby", f"{name} is in standby", Advice(remedy=("tuchanka", "unstandby", name))),
+        (node.maintenance, "maintenance", f"{name} is in maintenance", none),
     )
-    return next((text for holds, text in reasons if holds), "")
+    return [_report_absence(code, name, says, *advice) for holds, code, says, advice in reasons if holds][:1]
 
 
 def _of_nodes(state: ClusterState, cluster: Cluster) -> Iterator[Finding]:
     ours = [seen for seen in state.instances if not cluster.instance(seen.name).found]  # others may never try again
     stopped = {(one.name, copy.node) for one in ours for copy in one.copies if copy.role == "stopped"}
     for node in state.nodes:
-        if absence := _describe_absence(node):
-            yield Finding(absence, OF_ABSENCE)
+        if absence := _find_absence(node):
+            yield from absence
         elif cluster.fencing.watchdog and node.watchdog not in {"armed", "unknown"}:
-            yield Finding(f"the watchdog of {node.name} is {node.watchdog}", ("WatchdogOff",), node.name)
+            says = f"the watchdog of {node.name} is {node.watchdog}"
+            yield Finding("watchdog", node.name, says, alarms=("WatchdogOff",), observer=node.name)
         for resource, count in node.lasting.items():
             why = node.reasons.get(resource, "")
             again = "; Pacemaker retries after a minute" if node.online and (resource, node.name) in stopped else ""
             text = f"{resource} failed on {node.name} ({count}){why and f': {why}'}{again}"
-            yield Finding(text, ("FailuresCounted",), node.name)
+            yield Finding("resource-failed", node.name, text, alarms=("FailuresCounted",))
 
 
 def _of_quorum(state: ClusterState) -> Iterator[Finding]:
     """A finding that only repeats the description of its alarm does not name that alarm."""
+    report = partial(Finding, is_general=True)
     if not state.quorum.quorate:
-        yield Finding("no quorum")
+        yield report("no-quorum", state.name, "no quorum")
     if state.quorum.device is False:
-        yield Finding("the quorum device gives no vote", ("NoQuorum",))
+        yield report("no-vote", state.name, "the quorum device gives no vote", alarms=("NoQuorum",))
     for name in state.quorum.without:
-        text = (
-            f"{name} gets no vote from the quorum device, and would lose quorum without the other nodes: run "
-            "'journalctl -t corosync-qdevice' on that node"
-        )
-        yield Finding(text, ("QuorumDeviceSilent",))
+        says = f"{name} gets no vote from the quorum device, and would lose quorum without the other nodes"
+        advice = advise("run {} on that node", "journalctl", "-t", "corosync-qdevice")
+        yield report("no-vote", name, says, *advice, alarms=("QuorumDeviceSilent",))
     if state.coordinator is None:
-        yield Finding(f"no {state.COORDINATOR} is elected", ("NoPrimary",))
+        yield report("no-coordinator", state.name, f"no {state.COORDINATOR} is elected", alarms=("NoPrimary",))
     if state.fencing is False:
-        yield Finding("fencing is disabled")
+        yield report("fencing-off", state.name, "fencing is disabled")
     if state.maintenance:
-        yield Finding("the cluster is in maintenance", ("NoPrimary",))
+        remedy = ("tuchanka", "maintenance", "off", state.name)
+        yield report("maintenance", state.name, "the cluster is in maintenance", remedy=remedy, alarms=("NoPrimary",))
 
 
 def _of_devices(state: ClusterState, cluster: Cluster) -> Iterator[Finding]:
     for device in state.devices:
         if device.silent:
             text = f"the fencing device of {device.node} doesn't answer ('{device.resource}')"
-            yield Finding(text, ("FencingDeviceSilent",), device.node)
+            yield Finding("fencing-device", device.node, text, alarms=("FencingDeviceSilent",))
             if state.node(device.node).unclean and not cluster.fencing.watchdog:
-                text = (
-                    f"only that device can fence {device.node}, so the failover waits: make sure that the node "
-                    f"is off, then run 'stonith_admin --confirm {device.node}' on another node"
-                )
-                yield Finding(text, OF_ABSENCE)
+                says = f"only that device can fence {device.node}, so the failover waits"
+                template = "make sure that the node is off, then run {} on another node"
+                advice = advise(template, "stonith_admin", "--confirm", device.node)
+                yield _report_absence("fencing-blocked", device.node, says, *advice)
 
 
 def _of_instances(state: ClusterState) -> Iterator[Finding]:
     for instance in state.instances:
         promoted = [copy.node for copy in instance.copies if copy.role == "primary"]
         if len(promoted) > 1:
-            yield Finding(f"{instance.name} has {len(promoted)} primaries", ("NoPrimary",), instance.name)
+            says = f"{instance.name} has {len(promoted)} primaries"
+            yield Finding("two-primaries", instance.name, says, alarms=("NoPrimary",))
         elif not promoted:
-            yield Finding(f"{instance.name} has no {'known ' if instance.is_primary_unknown else ''}primary")
+            says = f"{instance.name} has no {'known ' if instance.is_primary_unknown else ''}primary"
+            yield Finding("state-unknown" if instance.is_primary_unknown else "no-primary", instance.name, says)
         for doubt in (doubt for doubt in instance.doubts if doubt.kind != "unknown"):
-            yield Finding(f"{instance.name} {doubt.says}: {doubt.todo}", ("NoPrimary",), instance.name)
+            says = f"{instance.name} {doubt.says}"
+            yield Finding(doubt.kind, instance.name, says, doubt.todo, doubt.remedy, alarms=("NoPrimary",))
         for copy in instance.copies:
             # Of a server that we can't log in to the stack alone tells, and its standbys are unknown.
             unseen = any(state.node(name).why_silent for name in (copy.node, instance.primary) if name)
-            reason = "" if unseen and copy.role != "stopped" else _of_copy(copy, instance)
-            if reason:
-                about = f"{instance.name} on {copy.node}"
-                yield Finding(f"{about} {reason}", (*OF_ABSENCE, "NotReady", "OtherServer", "StandbyAhead"), about)
+            if copy.role == "stopped" or not unseen:
+                yield from _of_copy(copy, instance)
             for found in copy.found:
                 if found.kind not in {"constraint", *ADVISORY}:  # the stack names a constraint once for all copies
                     yield _describe_reason(instance, copy, found)
         if instance.pair and instance.pair.is_unhealthy:
-            yield _describe_pair(state.name, instance.name, instance.pair)
+            yield _describe_pair(instance.name, instance.pair)
 
 
-def _describe_pair(cluster: str, instance: str, pair: PairState) -> Finding:
-    todo = pair.todo.replace("CLUSTER", cluster)
+def _describe_pair(instance: str, pair: PairState) -> Finding:
     alarms = ("PairWaiting", "RunningAlone", "PairNotReady", *(["CommitsBlocked"] if pair.blocked else []))
-    return Finding(f"{instance} {pair.says}{todo and f': {todo}'}", alarms, f"{instance} on {pair.node}")
+    code = "commits" if pair.blocked else "pair-unready" if pair.mode == "synchronous" else f"pair-{pair.mode}"
+    return Finding(
+        code, f"{instance} on {pair.node}", f"{instance} {pair.says}", pair.todo, pair.remedy, alarms=alarms
+    )
 
 
 def is_catching_up(copy: Copy) -> bool:
@@ -252,50 +284,67 @@ def is_catching_up(copy: Copy) -> bool:
     return (copy.lag_bytes or 0) > (BUSY_LAG_BYTES if keeps_pace else CAUGHT_UP_BYTES)
 
 
-def _of_copy(copy: Copy, instance: InstanceState) -> str:
+def _of_copy(copy: Copy, instance: InstanceState) -> list[Finding]:
     """Return the first reason that is true; most say that the rest can't be judged."""
     standby = copy.role == "standby"
     behind_a_primary = standby and instance.primary is not None and not instance.is_streaming_unknown(copy)
+    about, keep = f"{instance.name} on {copy.node}", advise(KEEP_IT, *RESTORE, copy.node)
     reasons = (
-        (copy.other_server, copy.refused),
-        (copy.diverged, f"{copy.diverged}; {KEEP_IT.format(copy.node)}"),
+        (copy.other_server, "other-server", copy.refused),
+        (copy.diverged, "diverged", f"{copy.diverged}; {keep.todo}"),
         (
             copy.writes_outside and instance.primary is not None,
+            "two-primaries",
             "is a second primary that accepts writes outside the cluster's control: stop that server",
         ),
-        (copy.writes_outside, "accepts writes, although the cluster manager considers it stopped"),
-        (copy.role == "unknown", "has an unknown role: the cluster manager gave no answer there"),
-        (copy.role == "stopped", copy.stopped),
-        (copy.in_recovery is None, copy.refused or "does not answer"),
+        (copy.writes_outside, "writes-outside", "accepts writes, although the cluster manager considers it stopped"),
+        (copy.role == "unknown", "state-unknown", "has an unknown role: the cluster manager gave no answer there"),
+        (copy.role == "stopped", "stopped", copy.stopped),
+        (copy.in_recovery is None, "copy-silent", copy.refused or "does not answer"),
         (
             copy.role == "primary" and copy.in_recovery,
+            "wrong-role",
             "is in recovery, although the cluster manager considers it the primary",
         ),
-        (standby and not copy.in_recovery, "accepts writes, although the cluster manager considers it a standby"),
-        (behind_a_primary and copy.state != "streaming", f"is {copy.state or 'not streaming'}"),
-        (behind_a_primary and is_catching_up(copy), CATCHING_UP),
-        (behind_a_primary and copy.unelectable is not None, copy.unelectable.says if copy.unelectable else ""),
+        (
+            standby and not copy.in_recovery,
+            "wrong-role",
+            "accepts writes, although the cluster manager considers it a standby",
+        ),
+        (behind_a_primary and copy.state != "streaming", "not-streaming", f"is {copy.state or 'not streaming'}"),
+        (behind_a_primary and is_catching_up(copy), "behind", CATCHING_UP),
+        (
+            behind_a_primary and copy.unelectable is not None,
+            "score",
+            copy.unelectable.says if copy.unelectable else "",
+        ),
     )
-    return next((reason for holds, reason in reasons if holds), "")
+    report = partial(Finding, alarms=(*OF_ABSENCE, "NotReady", "OtherServer", "StandbyAhead"))
+    return [
+        report(code, about, f"{about} {says}", remedy=keep.remedy if code == "diverged" else ())
+        for holds, code, says in reasons
+        if holds
+    ][:1]
 
 
-def _of_vips(state: ClusterState, cluster: Cluster) -> Iterator[str]:
+def _of_vips(state: ClusterState, cluster: Cluster) -> Iterator[Finding]:
     for vip in state.vips:
         instance = state.instance(vip.instance)
         if state.is_vip_unknown(vip):
             continue
+        report = partial(Finding, "vip", vip.name, alarms=("VipAway",), is_general=True)
         if len(vip.nodes) != 1:
-            yield f"{vip.name} is on {len(vip.nodes)} nodes" if vip.nodes else f"{vip.name} is not started"
+            yield report(f"{vip.name} is on {len(vip.nodes)} nodes" if vip.nodes else f"{vip.name} is not started")
         elif vip.role == "primary" and instance.primary and vip.nodes[0] != instance.primary:
-            yield f"{vip.name} is on {vip.nodes[0]}, the primary is on {instance.primary}"
+            yield report(f"{vip.name} is on {vip.nodes[0]}, the primary is on {instance.primary}")
         elif peers := [node for node in vip.unreachable_from if state.node(node).online]:
-            yield f"{vip.name} is on {vip.nodes[0]}, but {peers[0]} can't reach {vip.address}"
+            yield report(f"{vip.name} is on {vip.nodes[0]}, but {peers[0]} can't reach {vip.address}")
         elif (
             vip.role == "standby"
             and vip.nodes[0] == instance.primary
             and _standby_is_free(state, cluster, vip.instance)
         ):
-            yield f"{vip.name} is on the primary although a standby could hold it"
+            yield report(f"{vip.name} is on the primary although a standby could hold it")
 
 
 def _standby_is_free(state: ClusterState, cluster: Cluster, name: str) -> bool:
@@ -333,25 +382,25 @@ def _find_plain_reason(state: ClusterState, instance: str, copy: Copy) -> Reason
     if copy.role == "unknown" or (seen.is_streaming_unknown(copy) and instance not in node.lasting):
         says = "does not answer" if copy.silent else "can't be assessed: the primary or the cluster does not answer"
         return Reason("unknown", says, "check the load on the nodes, then repeat the command")
-    back = f"run 'tuchanka restore {copy.node}' to bring it back"
+    back = advise("run {} to bring it back", *RESTORE, copy.node)
     plain = (
         (node.power == "off", "is off", back),
-        (node.silent, "does not answer", f"look at {copy.node}"),
+        (node.silent, "does not answer", Advice(f"look at {copy.node}")),
         (
             copy.other_server,
             describe_other_server(copy.other_server),
-            advise_on_other_server(instance, copy.other_server),
+            Advice(advise_on_other_server(instance, copy.other_server)),
         ),
-        (copy.diverged, copy.diverged, KEEP_IT.format(copy.node)),
+        (copy.diverged, copy.diverged, advise(KEEP_IT, *RESTORE, copy.node)),
         (not node.stack_running or not node.online, "does not run the cluster", back),
-        (node.standby, "is in standby", f"'tuchanka unstandby {copy.node}'"),
-        (node.maintenance, "is in maintenance", "end it"),
+        (node.standby, "is in standby", advise("{}", "tuchanka", "unstandby", copy.node)),
+        (node.maintenance, "is in maintenance", Advice("end it")),
         (copy.role != "standby", f"is {copy.role}", back),
         (instance in node.lasting, f"has failed ({node.lasting.get(instance)})", back),
         (
             copy.in_recovery is None,
             copy.refused or "does not answer",
-            f"run 'tuchanka logs {copy.node}' for the cause",
+            advise("run {} for the cause", "tuchanka", "logs", copy.node),
         ),
         (copy.in_recovery is False, "accepts writes, although the cluster manager considers it a standby", back),
         (
@@ -360,7 +409,7 @@ def _find_plain_reason(state: ClusterState, instance: str, copy: Copy) -> Reason
             back,
         ),
     )
-    return next((Reason("node", says, todo) for holds, says, todo in plain if holds), None)
+    return next((Reason("node", says, *todo) for holds, says, todo in plain if holds), None)
 
 
 def against(state: ClusterState, instance: str, copy: Copy, *, planned: bool = False) -> Iterator[Reason]:
@@ -381,7 +430,9 @@ def against(state: ClusterState, instance: str, copy: Copy, *, planned: bool = F
     if copy.role == "standby" and copy.in_recovery and copy.unelectable:
         yield copy.unelectable
     if copy.role == "standby" and seen.pair and seen.pair.held_back == copy.node:
-        yield Reason("behind", f"would not be promoted: {instance} {seen.pair.says}", "see 'tuchanka status'")
+        yield Reason(
+            "behind", f"would not be promoted: {instance} {seen.pair.says}", *advise("see {}", "tuchanka", "status")
+        )
     # A node that the device doesn't vote for would lose that vote, too.
     lost = 1 + (copy.node in state.quorum.without) - (state.quorum.tie_breaker not in {None, seen.primary})
     lost -= seen.primary in state.quorum.voteless

@@ -6,14 +6,13 @@ from collections.abc import Iterable
 from dataclasses import asdict, dataclass, fields, replace
 from typing import Literal
 
+from tuchanka.base.advice import Words
+
 FILE = "/var/lib/tuchanka/open-changes.json"
 LEASE_S = 30
 """A command rewrites the nodes' files several times within this time, for as long as the command runs."""
 SHOW = f"[ ! -e {FILE} ] || {{ echo $(($(date +%s) - $(stat -c %Y {FILE}))); cat {FILE}; }}"
 """Prints the age of a node's file, and the file."""
-
-Words = tuple[str, ...]
-"""The arguments of a tuchanka command."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,13 +44,16 @@ class OpenChange:
         return "; ".join(parts)
 
     def __str__(self) -> str:
+        return ": ".join(filter(None, (self.describe(), self.advise())))
+
+    def describe(self) -> str:
+        """Say how far the change has come."""
         standing = {
             "running": f"is at the step {self.step}",
             "unfinished": f"is unfinished at the step {self.step} ({self.error or 'its command has ended'})",
             "waiting": "waits for its next command",
         }[self.state]
-        head = f"the {self.subject}, begun by {self.user} at {self.began}, {standing}"
-        return "; ".join(filter(None, (head, self.advise())))
+        return f"the {self.subject}, begun by {self.user} at {self.began}, {standing}"
 
     def abandon(self) -> "OpenChange":
         """Return the change as it is when no command works on it."""

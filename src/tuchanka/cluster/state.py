@@ -8,6 +8,7 @@ from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import ClassVar, Literal
 
+from tuchanka.base.advice import Words
 from tuchanka.base.quorum import QuorumState
 from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.open_changes import OpenChange
@@ -42,6 +43,8 @@ class NodeState:
     work: tuple[WorkState, ...] = ()
     rejoin: str = ""
     needs_administrator: bool = False
+    rejoin_state: str = ""
+    rejoin_remedy: Words = ()
 
     @property
     def silence(self) -> str:
@@ -167,6 +170,7 @@ class PairState:
     node: str
     says: str
     todo: str = ""
+    remedy: Words = ()
     since: int | None = None
     held_back: str = ""
     sole: tuple[str, ...] = ()

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from tuchanka.base.advice import Words
 from tuchanka.base.sizes import size
 from tuchanka.node.postgres.streaming import STREAMS
 from tuchanka.node.postgres.written import OWN_SUBSCRIPTION
@@ -236,12 +237,14 @@ FACTS, FILES = together(OF_SERVER), together(OF_FILES | {"settings": IN_FILES})
 class Reason:
     """Why a copy could not take over, or not start again.
 
-    ``kind`` is for programs. ``says`` completes "krogan2 on tuchanka2b …", ``todo`` is what puts it right.
+    ``kind`` is for programs. ``says`` completes "krogan2 on tuchanka2b …", ``todo`` is what puts it right,
+    and ``remedy`` is the command in that advice.
     """
 
     kind: Kind
     says: str
     todo: str
+    remedy: Words = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,8 @@ from hypothesis import strategies as st
 
 from tests.cluster.incidents.pair import ALONE, DOWN, PRIMARY, STANDBY, Pair
 from tests.stacks.pacemaker.views import A, B
-from tuchanka.cluster.alarms import ALARMS, Judged
+from tuchanka.cluster.alarm_rules import ALARMS
+from tuchanka.cluster.alarms import Judged
 from tuchanka.cluster.findings import COMMAND
 from tuchanka.cluster.incidents.desk import Clock
 from tuchanka.cluster.incidents.news import CopyNews

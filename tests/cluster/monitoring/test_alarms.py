@@ -15,7 +15,8 @@ from tests.fake_machines import FakeMachine, FakeProvider, use_stack
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy
 from tests.stacks.patroni import test_reports
 from tuchanka.api.watching import ClusterWatch
-from tuchanka.cluster.alarms import ALARMS, HELP, figures, figures_of, judged
+from tuchanka.cluster.alarm_rules import ALARMS
+from tuchanka.cluster.alarms import HELP, figures, figures_of, judged
 from tuchanka.cluster.health import ADVISORY, problems
 from tuchanka.cluster.monitoring.dashboard import dashboard
 from tuchanka.cluster.monitoring.exposition import as_figures

@@ -20,7 +20,8 @@ from tests.conftest import ROOT
 from tests.refusals import raises_code
 from tests.stacks.pacemaker.views import A, B
 from tuchanka.base.errors import InputError, TopologyError
-from tuchanka.cluster.alarms import ALARMS, figures_of, judged
+from tuchanka.cluster.alarm_rules import ALARMS
+from tuchanka.cluster.alarms import figures_of, judged
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment import secrets
 from tuchanka.cluster.incidents.service import Service

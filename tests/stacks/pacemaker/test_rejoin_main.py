@@ -12,6 +12,7 @@ import pytest
 from tests.stacks.pacemaker.fake_node import redirect_rejoin_files
 from tuchanka.node.rejoin import files, healer, main, state
 from tuchanka.node.rejoin.limits import STABLE_S, Record
+from tuchanka.node.rejoin.report import RejoinReport
 
 PACEMAKER = ("pacemakerd", 1, "pacemakerd")
 STREAMS = ("postgres", 10, "postgres: shop: walreceiver streaming 0/3000060")
@@ -118,8 +119,8 @@ def test_starts_and_a_failed_write_are_forgotten_after_long_health(
 
 
 def test_the_journal_gets_each_report_once(capsys: pytest.CaptureFixture[str]):
-    for report in 2 * [("working", "copying")] + 2 * [("waiting", "no space")]:
-        state.publish(*report)
+    for report in 2 * [RejoinReport("copying")] + 2 * [RejoinReport("no space", needs_administrator=True)]:
+        state.publish(report)
     assert capsys.readouterr().err == "copying\nwaiting for an administrator: no space [event: waiting]\n"
 
 

@@ -4,7 +4,6 @@ All trouble with writes or redundancy is one incident, whose subject is ``SERVIC
 """
 
 import math
-import re
 import uuid
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import asdict, replace
@@ -18,6 +17,7 @@ from tuchanka.cluster.incidents.reports import DOWN_S, NO_ACTION, Report, Situat
 from tuchanka.cluster.incidents.service import judge_service
 from tuchanka.cluster.incidents.timeline import find_outages, format_duration, merge_events
 from tuchanka.node.events.log import NodeEvent, has_running_command
+from tuchanka.node.rejoin.report import parse_report
 from tuchanka.topology.monitoring import SEVERITIES
 from tuchanka.topology.types import DAY_S, Cluster
 
@@ -31,7 +31,6 @@ SILENT_S = 12.0
 """A node that has not answered for so long no longer sends the messages."""
 BUSY_S = 60.0
 """A primary that answers no query counts as busy for so long, if its standby still streams."""
-RESTORING = re.compile(r"\(state: (restoring|copying);")
 EXPIRY_S, SKEW_S = 7 * DAY_S, 5
 INDEPENDENT = frozenset(
     {*ADVISORY.values(), "CommitsLost", "StandbyAhead", "SlotFailing", "EtcdFull", "QuorumDeviceSilent"}
@@ -120,7 +119,7 @@ class Desk:
         if any(event.kind == "cluster-started" for event in fresh) and self.situation.is_planned:
             self._since.pop("down", None)  # the time for which the cluster was stopped is not the start's fault
         has_signs = any(event.role in {"fault", "symptom"} for event in story)
-        is_restoring = any(RESTORING.search(told.rejoin) for told in news.values())
+        is_restoring = any(parse_report(told.rejoin).is_restoring for told in news.values())
         holds = {
             "troubled": has_signs or service.is_whole is False,
             "down": not service.has_writes,

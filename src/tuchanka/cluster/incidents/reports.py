@@ -4,13 +4,14 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
+from tuchanka.base.advice import quote_command
 from tuchanka.cluster.alarms import Judged
-from tuchanka.cluster.findings import COMMAND
 from tuchanka.cluster.incidents.news import News
 from tuchanka.cluster.incidents.service import Service
 from tuchanka.cluster.incidents.timeline import Outage, format_duration
 from tuchanka.cluster.open_changes import OpenChange, join_changes
 from tuchanka.node.events.log import NodeEvent, has_running_command
+from tuchanka.node.rejoin.report import parse_report
 from tuchanka.topology.types import Cluster
 
 NO_ACTION = "No action is needed."
@@ -110,7 +111,8 @@ def report_service(now: Situation) -> Report:
     actions = (event for event in now.story if event.role == "action" and event.kind not in futile)
     deeds = {(event.kind, event.machine, event.text[:24]): event for event in actions}
     state = [f"{node} does not answer" for node in absent]
-    state += (f"{node}: {_read_rejoin(news)}" for node, news in now.news.items() if news.rejoin.startswith("working"))
+    rejoins = {node: parse_report(news.rejoin) for node, news in now.news.items() if news.rejoin}
+    state += (f"{node}: {rejoin.reason}" for node, rejoin in rejoins.items() if not rejoin.needs_administrator)
     details = [
         *_make_section("Cause", lines),
         *_make_section("What the cluster did", map(_format_event, sorted(deeds.values())[-MOST_LINES:])),
@@ -127,8 +129,7 @@ def report_service(now: Situation) -> Report:
 
 def report_alarm(service: Service, judged: Judged) -> Report:
     """Describe an alarm that the trouble of the service does not explain."""
-    commands = [found[1] for cause in judged.causes if (found := COMMAND.search(cause))]
-    action = judged.remedy or f"follow the remedy above: '{commands[0]}'"
+    action = judged.remedy or f"follow the remedy above: {quote_command(judged.command)}"
     summary, details = f"{service.summary}; {judged.headline}", _make_section("Cause", judged.causes)
     return Report(judged.alarm.severity, summary, details, f"To do: {action}", judged.about, judged.alarm.name)
 
@@ -176,10 +177,9 @@ def _choose_action(now: Situation, causes: Sequence[NodeEvent]) -> tuple[str, st
     if now.service.is_whole:
         return "", NO_ACTION
     for node, news in now.news.items():
-        if news.rejoin.startswith("waiting"):
-            reason = _read_rejoin(news)
-            check = "" if COMMAND.search(reason) else f". Check the result with {status}"
-            return f"help for {node}", f"To do: {node} waits for you: {reason}{check}."
+        if (rejoin := parse_report(news.rejoin)).needs_administrator:
+            check = "" if rejoin.remedy else f". Check the result with {status}"
+            return f"help for {node}", f"To do: {node} waits for you: {rejoin.reason}{check}."
     if absent:
         then = f"The rejoin is automatic; check it with {status}." if cluster.heals_itself else f"Then run {restore}."
         lost = f" If {absent} is lost for good, run {restore}, which says what may be lost before it acts."
@@ -187,7 +187,7 @@ def _choose_action(now: Situation, causes: Sequence[NodeEvent]) -> tuple[str, st
     if full := [event.machine for event in causes if event.kind == "disk-full"]:
         return f"help for {full[0]}", f"To do: free disk space on {full[0]}, but delete no WAL. Then run {status}."
     has_work = any(event.role == "fault" for event in causes) or any(news.rejoin for news in now.news.values())
-    is_healing = cluster.heals_itself and has_work and not any(COMMAND.search(event.text) for event in causes)
+    is_healing = cluster.heals_itself and has_work and not any("'tuchanka " in event.text for event in causes)
     limit_s = HEALING_S if now.down_s < DOWN_S else DOWN_S
     if is_healing and now.stuck_s < limit_s:
         limit = format_duration(limit_s)
@@ -196,10 +196,6 @@ def _choose_action(now: Situation, causes: Sequence[NodeEvent]) -> tuple[str, st
             f"No action is needed yet: the cluster repairs itself, and reports again if that stalls for {limit}.",
         )
     return "a repair", f"To do: run {status}, and remove the cause that it names; {restore} repairs the copies."
-
-
-def _read_rejoin(news: News) -> str:
-    return news.rejoin.strip().partition(" ")[2].partition(" (state: ")[0]
 
 
 def _format_event(event: NodeEvent) -> str:

@@ -32,6 +32,7 @@ from tuchanka.cluster.monitoring.settings import MonitorSettings
 from tuchanka.cluster.monitoring.view import Join, View, make_view
 from tuchanka.node.events import log
 from tuchanka.node.pair.settings import find_settings_file
+from tuchanka.node.rejoin.report import parse_report
 from tuchanka.services.monitor import PEER_PORT
 from tuchanka.topology.monitoring import Receiver
 from tuchanka.topology.types import Node
@@ -157,9 +158,9 @@ class Monitor:
 
     def note_rejoin(self, report: str) -> None:
         """Notify that the automatic rejoin has begun to wait for an administrator, other than for the first start."""
-        state, _, reason = report.strip().partition(" ")
-        node, is_waiting = self.settings.node, state == "waiting"
-        event = Event("needs-administrator", "warning", node, f"{node} waits for an administrator: {reason}")
+        rejoin = parse_report(report)
+        node, is_waiting = self.settings.node, rejoin.needs_administrator
+        event = Event("needs-administrator", "warning", node, f"{node} waits for an administrator: {rejoin.text}")
         is_news = is_waiting and self.outbox.memory.get("has run") and not self.outbox.memory.get("waiting")
         self.record("waiting", is_waiting, [event] if is_news else [])
 

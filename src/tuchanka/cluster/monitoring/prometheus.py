@@ -9,7 +9,8 @@ from prometheus_client import CollectorRegistry, start_http_server
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from tuchanka.cluster.alarms import ALARMS, HELP, Alarm, Figure
+from tuchanka.cluster.alarm_rules import ALARMS, Alarm
+from tuchanka.cluster.alarms import HELP, Figure
 
 
 class Told(Collector):

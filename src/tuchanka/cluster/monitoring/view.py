@@ -5,7 +5,6 @@ from dataclasses import dataclass
 
 from tuchanka.base.sections import read_sections
 from tuchanka.cluster.alarms import Figure, figures_of
-from tuchanka.cluster.findings import COMMAND
 from tuchanka.cluster.health import list_findings
 from tuchanka.cluster.monitoring.settings import MonitorSettings
 from tuchanka.cluster.state import ClusterState
@@ -44,8 +43,8 @@ def make_view(settings: MonitorSettings, join: Join, reports: Mapping[str, str],
         if (count := sections.get(instance.primary or "", {}).get(f"{FAILED_JOBS} {instance.name}", "")).isdecimal()
     }
     able = (node.name for node in cluster.nodes if UNDELIVERABLE not in reports.get(node.name, UNDELIVERABLE))
-    findings = (finding.text for finding in list_findings(state, cluster) if not finding.is_advisory)
-    remedied = filter(COMMAND.search, findings)
+    findings = (finding for finding in list_findings(state, cluster) if not finding.is_advisory)
+    remedied = (finding.text for finding in findings if finding.todo and finding.remedy)
     return View(
         figures_of([(cluster, state)], services, jobs),
         tuple(remedied),

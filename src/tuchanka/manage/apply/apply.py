@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Literal
 
+from tuchanka.base.advice import Words
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.contract.stack import stack_of
@@ -14,7 +15,6 @@ from tuchanka.cluster.deployment.node_ids import record_ids
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.revision import stamp_folder
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.cluster.open_changes import Words
 from tuchanka.cluster.recording import record_shared
 from tuchanka.manage.apply import changes, pending, rotation
 from tuchanka.manage.apply.acting import machines, membership_steps, move_steps, replacement_steps, update_steps

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from tuchanka.base.advice import advise
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
@@ -47,9 +48,9 @@ async def add_loss_findings(deployment: Deployment, cluster: Cluster, state: Clu
     """Return the state with a finding for each stopped copy that has commits which the primary has not."""
 
     def with_finding(copy: Copy, losses: list[Loss]) -> Copy:
-        todo = f"run 'tuchanka restore {copy.node}', which saves that WAL and then discards it"
+        todo = advise("run {}, which saves that WAL and then discards it", "tuchanka", "restore", copy.node)
         own = (loss for loss in losses if loss.node == copy.node)
-        found = (Reason("lost", f"has commits that were lost in the failover: {loss.amount}", todo) for loss in own)
+        found = (Reason("lost", f"has commits that were lost in the failover: {loss.amount}", *todo) for loss in own)
         return replace(copy, found=(*copy.found, *found))
 
     instances: list[InstanceState] = []

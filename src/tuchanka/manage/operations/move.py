@@ -4,11 +4,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
+from tuchanka.base.advice import Words
 from tuchanka.base.errors import InputError
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.logical_slots import refuse_leaving_slots
-from tuchanka.cluster.open_changes import OpenChange, Words
+from tuchanka.cluster.open_changes import OpenChange
 from tuchanka.cluster.recording import record_nodes
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.engine import Handed

@@ -4,6 +4,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
+from tuchanka.base.advice import Words
 from tuchanka.base.waiting import apart, together
 from tuchanka.cluster.archive import ownership, refill
 from tuchanka.cluster.archive.placement import describe_place
@@ -14,7 +15,6 @@ from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.power import switch_on
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.open_changes import Words
 from tuchanka.machines.base import make_ready
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.engine import end_revived

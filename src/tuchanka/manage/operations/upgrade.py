@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Literal
 
+from tuchanka.base.advice import Words
 from tuchanka.base.errors import InputError
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.contract.stack import stack_of
@@ -14,7 +15,6 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.recorded import as_applied
 from tuchanka.cluster.logical_slots import refuse_leaving_slots
-from tuchanka.cluster.open_changes import Words
 from tuchanka.cluster.recording import record_nodes
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.engine import Handed

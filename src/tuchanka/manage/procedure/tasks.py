@@ -12,10 +12,11 @@ from datetime import UTC, datetime
 from functools import partial
 from itertools import groupby
 
+from tuchanka.base.advice import Words
 from tuchanka.base.errors import TuchankaError
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.open_changes import OpenChange, Words
+from tuchanka.cluster.open_changes import OpenChange
 from tuchanka.manage.procedure.members import verify_members
 from tuchanka.manage.procedure.record import NodeCopies, read_open_changes, record_change
 

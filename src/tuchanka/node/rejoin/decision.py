@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Literal, NamedTuple
 
+from tuchanka.base.advice import Advice, advise
 from tuchanka.base.errors import RestoreRefused
 from tuchanka.node.rejoin.limits import Record
 from tuchanka.node.restore.ranking import Found, Ranking, is_started_first, rank_copies
@@ -22,7 +23,7 @@ LONGEST_START_PAUSE_S = 60.0
 Owner = Literal["Pacemaker", "the rejoin", "a command", "an administrator"]
 Server = Literal["primary", "standby", "shown", "closed", "unreachable", "unknown"]
 """What answers on a peer's port. A ``shown`` server describes its copy, as earlier releases do."""
-RESTORE_NODE, RESTORE_CLUSTER = "run 'tuchanka restore {node}'", "run 'tuchanka restore {cluster}'"
+RESTORE_NODE, RESTORE_CLUSTER = ("tuchanka", "restore", "{node}"), ("tuchanka", "restore", "{cluster}")
 
 
 class Meaning(NamedTuple):
@@ -30,7 +31,7 @@ class Meaning(NamedTuple):
 
     owner: Owner
     description: str
-    remedy: str = ""
+    advice: Advice = Advice()
     alarms: bool = False
 
 
@@ -40,22 +41,41 @@ class State(Enum):
     WORKING = Meaning("Pacemaker", "each copy is a primary or streams")
     REPAIRING = Meaning("Pacemaker", "Pacemaker starts, promotes or repairs a copy")
     PAUSED = Meaning("a command", "a tuchanka command is working on the cluster")
-    STANDALONE = Meaning("an administrator", "it runs without the cluster", "run 'tuchanka up {cluster}'", True)
-    STOPPED = Meaning("an administrator", "the cluster was stopped there by a command", RESTORE_NODE, True)
-    SUSPENDED = Meaning("an administrator", "the CIB keeps a copy stopped", f"undo that, then {RESTORE_NODE}", True)
-    UNMANAGED = Meaning("an administrator", "a server is running outside the cluster", "stop that server", True)
-    DAMAGED = Meaning("an administrator", "the node is damaged", f"check its disks, then {RESTORE_NODE}", True)
-    NO_DATA = Meaning("an administrator", "it has no usable data to start the cluster with", RESTORE_CLUSTER, True)
-    REFUSED = Meaning("an administrator", "the node may not restore or start its copies by itself", "", True)
-    FLAPPING = Meaning(
-        "an administrator", "it keeps leaving the cluster", f"find the cause, then {RESTORE_NODE}", True
+    STANDALONE = Meaning(
+        "an administrator", "it runs without the cluster", advise("run {}", "tuchanka", "up", "{cluster}"), True
     )
-    DISK_FULL = Meaning("the rejoin", "a data disk is full", "free disk space; the node then continues", True)
-    FAILING = Meaning("the rejoin", "probes or attempts keep failing", "correct the cause; the node retries", True)
+    STOPPED = Meaning(
+        "an administrator", "the cluster was stopped there by a command", advise("run {}", *RESTORE_NODE), True
+    )
+    SUSPENDED = Meaning(
+        "an administrator", "the CIB keeps a copy stopped", advise("undo that, then run {}", *RESTORE_NODE), True
+    )
+    UNMANAGED = Meaning(
+        "an administrator", "a server is running outside the cluster", Advice("stop that server"), True
+    )
+    DAMAGED = Meaning(
+        "an administrator", "the node is damaged", advise("check its disks, then run {}", *RESTORE_NODE), True
+    )
+    NO_DATA = Meaning(
+        "an administrator",
+        "it has no usable data to start the cluster with",
+        advise("run {}", *RESTORE_CLUSTER),
+        True,
+    )
+    REFUSED = Meaning("an administrator", "the node may not restore or start its copies by itself", Advice(), True)
+    FLAPPING = Meaning(
+        "an administrator", "it keeps leaving the cluster", advise("find the cause, then run {}", *RESTORE_NODE), True
+    )
+    DISK_FULL = Meaning("the rejoin", "a data disk is full", Advice("free disk space; the node then continues"), True)
+    FAILING = Meaning(
+        "the rejoin", "probes or attempts keep failing", Advice("correct the cause; the node retries"), True
+    )
     UNKNOWN = Meaning("the rejoin", "a probe or a step has failed, and is repeated")
     PAUSING = Meaning("the rejoin", "the node pauses after a failed attempt")
     AWAITING_FENCING = Meaning("the rejoin", "waiting for the other nodes to finish fencing this node")
-    AWAITING_PEERS = Meaning("the rejoin", "a missing node may have newer data", f"if it is lost, {RESTORE_CLUSTER}")
+    AWAITING_PEERS = Meaning(
+        "the rejoin", "a missing node may have newer data", advise("if it is lost, run {}", *RESTORE_CLUSTER)
+    )
     AWAITING_LEADER = Meaning("the rejoin", "waiting for a newer copy to become the primary")
     AWAITING_PRIMARY = Meaning("the rejoin", "waiting for the cluster to promote a copy")
     COPYING = Meaning("the rejoin", "following a copy or a rewind that is already running")

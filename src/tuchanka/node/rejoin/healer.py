@@ -16,6 +16,7 @@ from tuchanka.node.rejoin.actor import ACTIONS, PREPARATIONS, Actor
 from tuchanka.node.rejoin.decision import Decision, NodeFacts, State, decide
 from tuchanka.node.rejoin.limits import MAX_RATE, Record
 from tuchanka.node.rejoin.observer import Observer
+from tuchanka.node.rejoin.report import RejoinReport
 from tuchanka.node.restore.node_state import SETTINGS, NodeSettings, load_settings
 from tuchanka.node.restore.primary import prepare_primary
 
@@ -89,12 +90,15 @@ class Healer:
 
     def _report(self, reason: str) -> None:
         settings, meaning = self.observer.settings, self.state.value
-        remedy = meaning.remedy and "; " + meaning.remedy.format(node=settings.node, cluster=settings.cluster)
-        text = f"{reason}{remedy} (state: {self.state.label}; owner: {meaning.owner})"
+        todo, *remedy = (
+            part.format(node=settings.node, cluster=settings.cluster)
+            for part in (meaning.advice.todo, *meaning.advice.remedy)
+        )
+        reason += todo and f"; {todo}"
+        report = RejoinReport(reason, meaning.alarms, self.state.label, meaning.owner, tuple(remedy))
+        text = report.text
         if settings.rejoins:
-            state.publish(
-                "waiting" if meaning.alarms else "working", text, awaits_node=self.state is State.AWAITING_PEERS
-            )
+            state.publish(report, awaits_node=self.state is State.AWAITING_PEERS)
         elif text != self.said:
             print(f"{'waiting for an administrator: ' * meaning.alarms}{text}", flush=True)  # noqa: T201 - to the journal
         self.said = text
@@ -166,6 +170,6 @@ def heal_node(glance: Glance) -> int:
                 with limit_rate(MAX_RATE):
                     return asyncio.run(healer.run()) if settings.rejoins else 0
         except TuchankaError as error:
-            state.publish("working", str(error))
+            state.publish(RejoinReport(str(error)))
         time.sleep(RETRY_S)
     return 0

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from tuchanka.node.data_directory import PID_BYTES, PID_FILE, parse_postmaster_pid, read_data_file
 from tuchanka.node.rejoin import files, state
+from tuchanka.node.rejoin.report import RejoinReport
 
 
 def list_primaries(directories: Sequence[str]) -> str | None:
@@ -45,5 +46,5 @@ def main() -> int:
 
         return heal_node(lambda: list_primaries(sys.argv[1:]))
     except OSError as error:
-        state.publish("waiting", f"{error}; check the node's disks")
+        state.publish(RejoinReport(f"{error}; check the node's disks", needs_administrator=True))
         return 3

@@ -7,10 +7,10 @@ import sys
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Literal
 
 from tuchanka.node.rejoin import files
 from tuchanka.node.rejoin.limits import Record
+from tuchanka.node.rejoin.report import RejoinReport, format_report
 
 LAB_PAUSE_S = 1800.0
 """A lab's lock is not visible on its nodes, so the pause of a killed command ends after this time."""
@@ -55,11 +55,11 @@ def write_record(record: Record) -> None:
         replace_text(files.RECORD, json.dumps(record._asdict()))
 
 
-def publish(state: Literal["working", "waiting"], reason: str, *, awaits_node: bool = False) -> None:
+def publish(report: RejoinReport, *, awaits_node: bool = False) -> None:
     """Tell ``tuchanka status`` and the journal what the node is doing, or why it waits for an administrator."""
-    if (text := f"{state} {reason}\n") != read_text(files.REPORT):
-        line = f"waiting for an administrator: {reason}" if state == "waiting" else reason
-        sys.stderr.write(f"{line} [event: waiting]\n" if state == "waiting" or awaits_node else f"{line}\n")
+    if (text := format_report(report)) != read_text(files.REPORT):
+        line = "waiting for an administrator: " * report.needs_administrator + report.text
+        sys.stderr.write(f"{line} [event: waiting]\n" if report.needs_administrator or awaits_node else f"{line}\n")
         replace_text(files.REPORT, text)
 
 

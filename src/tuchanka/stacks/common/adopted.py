@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
+from tuchanka.base.advice import advise
 from tuchanka.base.sections import limited, read_sections, side_by_side
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
@@ -57,7 +58,7 @@ async def complete_state(deployment: Deployment, cluster: Cluster, state: State)
         reasons = [reason for reason in copy.found if _applies(reason, found)]
         for unit in dict.fromkeys(units.get((name, copy.node), ())):
             why = f"is started by {unit} at boot, when the cluster may already run another primary"
-            reasons.append(Reason("boot", why, f"run 'systemctl disable {unit}' on that node"))
+            reasons.append(Reason("boot", why, *advise("run {} on that node", "systemctl", "disable", unit)))
         return replace(copy, found=tuple(reasons))
 
     instances = tuple(

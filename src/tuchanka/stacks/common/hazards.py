@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from tuchanka.base.advice import Advice, advise
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.node.archive.paths import CHECKER, FIRST, SECOND, STORE_CA, Repository
 from tuchanka.node.postgres.psql import as_owner, command
@@ -98,24 +99,33 @@ def read_hazards(instance: str, output: str) -> Hazards:
 
 
 def _judge_archive(instance: str, repository: Repository, report: str, text: str) -> Iterator[Reason]:
-    where, option = ("", "") if repository == FIRST else (f" in {repository}", f" --repository {repository.name}")
+    where, option = ("", []) if repository == FIRST else (f" in {repository}", ["--repository", repository.name])
     if report == "faulty":
-        todo = f"repair the data, then run 'tuchanka archive backup {instance} --full{option}'; good backups are kept"
-        yield Reason("backup", f"has pages with wrong checksums in the backup {text}{where}", todo)
+        backup = ("tuchanka", "archive", "backup", instance, "--full", *option)
+        todo = advise("repair the data, then run {}; good backups are kept", *backup)
+        yield Reason("backup", f"has pages with wrong checksums in the backup {text}{where}", *todo)
     elif report == "failed":
-        yield Reason("backup", f"has a failing archive{where} ({text})", "run 'tuchanka archive status'")
+        yield Reason(
+            "backup", f"has a failing archive{where} ({text})", *advise("run {}", "tuchanka", "archive", "status")
+        )
     elif report in TITLES and text.endswith("}") and (problem := json.loads(text)["problem"]):
-        check = f"{CHECKER} {repository.qualify(instance)} --now"
-        todo = f"correct the cause or take a full backup, then run '{check}' on that node"
-        yield Reason("backup", f"has an archive whose {TITLES[report]} has failed{where} ({problem})", todo)
+        check = (CHECKER, repository.qualify(instance), "--now")
+        todo = advise("correct the cause or take a full backup, then run {} on that node", *check)
+        yield Reason("backup", f"has an archive whose {TITLES[report]} has failed{where} ({problem})", *todo)
 
 
 def _describe_replica(finding: str) -> Reason:
     """Word a line of the node's watch; there is no line if the watch has stopped."""
     if not finding:
-        return Reason("replica", "has replicas that are not watched", "run 'systemctl status replica-watch' there")
+        return Reason(
+            "replica",
+            "has replicas that are not watched",
+            *advise("run {} there", "systemctl", "status", "replica-watch"),
+        )
     name, _, problem = finding.partition(" ")
-    return Reason("replica", f"has the replica {name}, which {problem}", "run 'tuchanka replicas' for the cause")
+    return Reason(
+        "replica", f"has the replica {name}, which {problem}", *advise("run {} for the cause", "tuchanka", "replicas")
+    )
 
 
 def _judge_backlog(age_s: float, failure: str) -> Iterator[Reason]:
@@ -123,7 +133,9 @@ def _judge_backlog(age_s: float, failure: str) -> Iterator[Reason]:
     if age_s > UNARCHIVED_S:
         says = f"has WAL that has waited {age_s / 60:.0f} min for the archive{failure and f' ({failure})'}"
         yield Reason(
-            "archive", says, "check the repository's free space and link, then run 'tuchanka archive status'"
+            "archive",
+            says,
+            *advise("check the repository's free space and link, then run {}", "tuchanka", "archive", "status"),
         )
 
 
@@ -158,7 +170,7 @@ def _judge_certificates(keyword: str, text: str, now: int) -> Iterator[Reason]:
     if keyword == "served":
         yield Reason("expiry", f"still presents a certificate that {when}", f"reload the server to use {file}")
         return
-    todo = (
-        "run 'tuchanka apply --renew certificates'" if file == TLS_CERTIFICATE else "renew it, and reload the server"
-    )
-    yield Reason("expiry", f"has a certificate in {file} that {when}", todo)
+    todo = Advice("renew it, and reload the server")
+    if file == TLS_CERTIFICATE:
+        todo = advise("run {}", "tuchanka", "apply", "--renew", "certificates")
+    yield Reason("expiry", f"has a certificate in {file} that {when}", *todo)

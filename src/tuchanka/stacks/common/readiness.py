@@ -10,6 +10,7 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
+from tuchanka.base.advice import advise
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import paced
@@ -315,7 +316,7 @@ def check_drift(
         yield from find_drift(here, there, instance.accept)
 
 
-def of_machine(here: Inspected) -> Iterator[Reason]:
+def of_machine(here: Inspected, node: str) -> Iterator[Reason]:
     """Yield what its machine has against a copy."""
     if here.refusal and here.refusal not in here.last_words and not (here.facts and any(of_any(here.facts))):
         yield Reason("configuration", f"would not start again: {here.refusal}", "correct the cause on that node")
@@ -325,7 +326,7 @@ def of_machine(here: Inspected) -> Iterator[Reason]:
         yield Reason(
             "data",
             f"has no data: {here.gone} is empty or missing",
-            "run 'tuchanka restore NODE' to copy the data to the node",
+            *advise("run {} to copy the data to the node", "tuchanka", "restore", node),
         )
     if here.mode:
         yield Reason(
@@ -370,8 +371,8 @@ def _of_slots(here: Inspected) -> Iterator[Reason]:
 def of_last_words(copy: Copy, here: Inspected, primary: str | None) -> Iterator[Reason]:
     """Yield why a copy streams nothing, or is stopped, in its server's words."""
     if copy.role == "standby" and primary and copy.state != "streaming" and "ERROR:" in here.last_words:
-        todo = f"run 'tuchanka restore {copy.node}' to resynchronize the standby"
-        yield Reason("not-streaming", f'receives no WAL: "{here.last_words}"', todo)
+        todo = advise("run {} to resynchronize the standby", "tuchanka", "restore", copy.node)
+        yield Reason("not-streaming", f'receives no WAL: "{here.last_words}"', *todo)
     if copy.role == "stopped" and here.last_words:
-        back = f"correct the cause, then run 'tuchanka restore {copy.node}'"
-        yield Reason("stopped", f'stopped with "{here.last_words}"', back)
+        back = advise("correct the cause, then run {}", "tuchanka", "restore", copy.node)
+        yield Reason("stopped", f'stopped with "{here.last_words}"', *back)

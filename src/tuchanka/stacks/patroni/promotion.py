@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from tuchanka.base.advice import advise
 from tuchanka.base.sizes import size
 from tuchanka.cluster.state import PairState
 from tuchanka.node.guard.values import barring, is_on, read_most_lag
@@ -65,14 +66,16 @@ class Race:
             return PairState("alone", leader, f"is running alone on {leader}", sole=instance.nodes)
         if self.awaits:
             return None  # a failover is under way
-        todo = "'tuchanka restore CLUSTER' brings that node back"
-        return PairState("waiting", last, f"is waiting for {last}, which ran alone", todo, sole=instance.nodes)
+        todo = advise("{} brings that node back", "tuchanka", "restore", "CLUSTER")
+        return PairState("waiting", last, f"is waiting for {last}, which ran alone", *todo, sole=instance.nodes)
 
     def against(self, node: str, received: str | None) -> Iterator[Reason]:
         """Yield what keeps the standby there from being promoted, however healthy it is."""
         if (tag := self._barring(node)) and not self._is_meant(node):
-            todo = f"remove the tag from {self.names.config}, then run 'systemctl reload {self.names.patroni}'"
-            yield Reason("score", f"is never promoted: its Patroni has the tag {tag}", todo)
+            todo = advise(
+                f"remove the tag from {self.names.config}, then run {{}}", "systemctl", "reload", self.names.patroni
+            )
+            yield Reason("score", f"is never promoted: its Patroni has the tag {tag}", *todo)
         most = read_most_lag(self.config)
         lacks = int(self.status.get("optime") or 0) - lsn(received) if received else 0
         if isinstance(told := self.members.get(node, {}).get("lag"), int):  # by the REST API

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar
 
+from tuchanka.base.advice import advise
 from tuchanka.base.quorum import QuorumState
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections, side_by_side
 from tuchanka.base.sizes import size
@@ -133,15 +134,20 @@ class PatroniState(ClusterState):
     def complaints(self) -> Iterator[Finding]:
         """Yield what is wrong with etcd, who has no successor, and a second primary, which only Patroni stops."""
         for name in self.absent:
-            text = f"etcd on {name} does not answer: if it has stopped, run 'tuchanka restore {self.name}'"
-            yield Finding(text, ("EtcdSilent", "NoQuorum"))
+            advice = advise("if it has stopped, run {}", "tuchanka", "restore", self.name)
+            says, alarms = f"etcd on {name} does not answer", ("EtcdSilent", "NoQuorum")
+            yield Finding("etcd-silent", name, says, *advice, alarms=alarms, is_general=True)
         if self.full:
-            yield Finding(f"{self.full}: run 'tuchanka restore {self.name}' to free space", ("EtcdFull",))
+            advice = advise("run {} to free space", "tuchanka", "restore", self.name)
+            yield Finding("etcd-full", self.name, self.full, *advice, alarms=("EtcdFull",))
         for name in self.paused if not self.maintenance else ():
-            text = f"{name} is paused, so Patroni does not fail over: run 'tuchanka maintenance off {self.name}'"
-            yield Finding(text, ("NoPrimary",), name)
+            advice = advise("run {}", "tuchanka", "maintenance", "off", self.name)
+            says = f"{name} is paused, so Patroni does not fail over"
+            yield Finding("maintenance", name, says, *advice, alarms=("NoPrimary",))
         for name in self.unsynchronised:
-            yield Finding(f"{name} has no synchronous standby: Patroni would not fail over")
+            yield Finding(
+                "no-synchronous-standby", name, f"{name} has no synchronous standby: Patroni would not fail over"
+            )
         yield from self._find_second_primaries()
 
     def explain_unknown(self) -> Iterator[str]:
@@ -157,7 +163,7 @@ class PatroniState(ClusterState):
             writable = [copy.node for copy in instance.copies if copy.in_recovery is False]
             if len(writable) > 1:
                 text = f"{instance.name} accepts writes on {' and '.join(writable)}: two primaries"
-                yield Finding(text, ("NoPrimary",), instance.name)
+                yield Finding("two-primaries", instance.name, text, alarms=("NoPrimary",))
 
 
 @dataclass(frozen=True, slots=True)
@@ -515,10 +521,16 @@ def _of_etcd(copy: PatroniCopy, race: Race, *, stuck: bool, whole: bool) -> Iter
         return
     if stuck:
         yield Reason(
-            "constraint", "can't be promoted: etcd rejects writes", "run 'tuchanka restore CLUSTER' to free space"
+            "constraint",
+            "can't be promoted: etcd rejects writes",
+            *advise("run {} to free space", "tuchanka", "restore", "CLUSTER"),
         )
     if race.paused and not whole:
-        yield Reason("constraint", "is paused: Patroni does not fail over", "run 'tuchanka maintenance off CLUSTER'")
+        yield Reason(
+            "constraint",
+            "is paused: Patroni does not fail over",
+            *advise("run {}", "tuchanka", "maintenance", "off", "CLUSTER"),
+        )
     yield from race.against(copy.node, copy.received)
 
 
@@ -526,8 +538,8 @@ def _of_node(copy: PatroniCopy, race: Race, report: NodeReport) -> Iterator[Reas
     """Yield what a thorough look has against the node of a copy."""
     yield from report.places
     if copy.role == "standby" and race.names.instance.name in report.unwatched:
-        todo = f"check that {WATCHDOG} exists, then run 'systemctl restart {race.names.patroni}'"
-        yield Reason("score", "can't be promoted: Patroni requires a watchdog, and can't open it", todo)
+        todo = advise(f"check that {WATCHDOG} exists, then run {{}}", "systemctl", "restart", race.names.patroni)
+        yield Reason("score", "can't be promoted: Patroni requires a watchdog, and can't open it", *todo)
 
 
 def _findings(
@@ -541,6 +553,6 @@ def _findings(
         yield from race.dropped(here.facts.slots)
     yield from readiness.check_durability(race.names.instance, here)
     yield from readiness.check_drift(race.names.instance, copy, leader, looks)
-    yield from readiness.of_machine(here)
+    yield from readiness.of_machine(here, copy.node)
     yield from readiness.check_dependencies(copy.node, leader, looks)
     yield from readiness.of_last_words(copy, here, leader)

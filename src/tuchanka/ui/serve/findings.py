@@ -1,12 +1,19 @@
 """What the page says of a cluster: how bad it is, why, and what to type. Pure."""
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from tuchanka.cluster.alarms import figures_of, judged
-from tuchanka.cluster.findings import COMMAND
-from tuchanka.cluster.health import against, describe_changes, describe_pairs, list_reported_problems, restarts
+from tuchanka.cluster.findings import list_service_findings
+from tuchanka.cluster.health import (
+    against,
+    describe_changes,
+    describe_pairs,
+    list_findings,
+    restarts,
+)
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState
 from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.types import Cluster, Topology
@@ -18,6 +25,10 @@ Level = Literal["critical", "warning", "unknown", "good"]
 LEVELS: tuple[Level, ...] = ("critical", "warning", "unknown", "good")
 """The worst first."""
 
+QUOTED_COMMAND = re.compile(
+    r"'((?:tuchanka|pcs|patronictl|etcdctl|stonith_admin|journalctl|systemctl|SELECT|ALTER) [^'\n]+)'(?!\w)"
+)
+"""Only for the markup of any text on the page."""
 WAITS = Reason("node", "waits for a primary, or to become one", "")
 
 
@@ -74,8 +85,8 @@ def findings(
     jobs: Mapping[str, int],
 ) -> Findings:
     """Judge a state as ``status`` and ``alarms`` do; ``services`` and ``jobs`` are as for ``figures_of``."""
-    wrong = (*list_reported_problems(state, cluster), *(line for lines in services.values() for line in lines))
-    alarms = []
+    problems = (*list_findings(state, cluster), *list_service_findings(services))
+    wrong, alarms = tuple(problem.text for problem in problems), []
     for found in judged(figures_of([(cluster, state)], services, jobs)):
         if found.on:
             says = found.alarm.says
@@ -94,20 +105,19 @@ def findings(
         if copy.role != "primary"
     }
     headline = wrong[0] if wrong else alarms[0].says if alarms else "healthy"
-    remedies = [reason.todo for reasons in unready.values() for reason in reasons] + [alarm.todo for alarm in alarms]
-    remedies.append("run 'tuchanka status' for details")
+    remedies = [reason.todo for reasons in unready.values() for reason in reasons if reason.remedy]
+    remedies += (*(alarm.todo for alarm in alarms), "run 'tuchanka status' for details")
     level: Level = alarms[0].level if alarms else "warning" if wrong else "good"
     if level == "critical":
         remedies = [f"{alarms[0].says}: {alarms[0].todo}"]
-    says, _, todo = headline.rpartition(": ")
-    if says and COMMAND.search(todo):
-        headline, remedies = says, [todo]
+    if problems and problems[0].todo and problems[0].remedy:
+        headline, remedies = problems[0].says, [problems[0].todo]
     unknown = not state.known and (state.unseen or state.running)
     return Findings(
         name=cluster.name,
         level=level,
         headline=headline,
-        todo="" if level == "good" else next(filter(COMMAND.search, remedies), ""),
+        todo="" if level == "good" else remedies[0],
         state=state,
         # If the roles are unknown, every server would be drawn as stopped.
         picture=None if unknown else seen(topology, cluster, state, wrong, when=""),
@@ -136,4 +146,4 @@ def _unready(state: ClusterState, instance: InstanceState, copy: Copy) -> tuple[
 
 def split_commands(text: str) -> list[str]:
     """Return a text in pieces, of which every second one is a command that it suggests."""
-    return COMMAND.split(text)
+    return QUOTED_COMMAND.split(text)

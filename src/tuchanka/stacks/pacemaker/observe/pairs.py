@@ -5,9 +5,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
+from tuchanka.base.advice import advise, quote_command
 from tuchanka.cluster.state import InstanceState, PairState, TimeAlone
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.topology.types import Cluster
+
+JOURNAL = ("journalctl", "-t", "pair-keeper")
+RESTORE = ("tuchanka", "restore", "CLUSTER")
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,8 +82,8 @@ def judge_pair(instance: InstanceState, keepers: Mapping[str, KeeperReport]) -> 
         says = "blocks commits"
         if found.mode == "alone":
             says = f"is running alone on {found.node}, but each commit waits until pair-keeper cancels the wait"
-        todo = f"correct the cause; 'journalctl -t pair-keeper' on {instance.primary} has the details"
-        found = replace(found, says=f"{says} ({cause})", todo=todo, blocked=True)
+        todo, remedy = advise(f"correct the cause; {{}} on {instance.primary} has the details", *JOURNAL)
+        found = replace(found, says=f"{says} ({cause})", todo=todo, remedy=remedy, blocked=True)
     time_alone = {node: keeper.time_alone for node, keeper in keepers.items() if keeper.time_alone}
     return found and replace(found, sole=sole, time_alone=time_alone)
 
@@ -97,16 +101,16 @@ def _judge_with_primary(
         why = own.why if own.runs else f"pair-keeper does not run on {primary}"
         says = f"has been running alone on {primary} since {since}{why and f' ({why})'}"
         return PairState(
-            "alone", primary, says, f"{name} cannot be promoted before it has caught up", own.sole_since, name
+            "alone", primary, says, f"{name} cannot be promoted before it has caught up", (), own.sole_since, name
         )
     if standby.state != "streaming":
-        todo = f"see 'journalctl -t pair-keeper' on {primary}, or run 'tuchanka restore {name}'"
-        return PairState("waiting", name, f"blocks commits: they wait for {name}", todo)
+        todo = advise(f"see {quote_command(JOURNAL)} on {primary}, or run {{}}", "tuchanka", "restore", name)
+        return PairState("waiting", name, f"blocks commits: they wait for {name}", *todo)
     for node, keeper, consequence in ((name, other, "take over"), (primary, own, "go on alone")):
         if why := _find_weakness(keeper):
             says = f"is synchronous, but {node} could not {consequence} ({why})"
-            todo = f"see 'journalctl -t pair-keeper -t corosync-qdevice' on {node}"
-            return PairState("synchronous", name, says, todo, held_back=name if node == name else "")
+            todo = advise(f"see {{}} on {node}", *JOURNAL, "-t", "corosync-qdevice")
+            return PairState("synchronous", name, says, *todo, held_back=name if node == name else "")
     return PairState("synchronous", name, f"is synchronous: commits wait for {name}")
 
 
@@ -126,14 +130,14 @@ def _judge_without_primary(
         says = (
             f"is waiting for a decision: {node} was running alone, but the other copy has been in service since then"
         )
-        return PairState("waiting", node, says, "'tuchanka restore CLUSTER' compares the copies", held_back=node)
+        return PairState("waiting", node, says, *advise("{} compares the copies", *RESTORE), held_back=node)
     runs = [node for node in nodes if keepers.get(node, KeeperReport()).runs]
     silent = [node for node in nodes if node not in keepers]
     awaited = next(iter(sole or silent or [node for node in nodes if node not in runs]), "")
     if not awaited or (awaited in runs and keepers[awaited].complete):
         return PairState("waiting", awaited, f"is waiting for the promotion of {awaited or 'a copy'}")
     why = "has the only complete copy" if sole else "may have acknowledged commits alone"
-    todo = "'tuchanka restore CLUSTER' brings that node back; if its data is lost, add --force to accept the loss"
+    todo = advise("{} brings that node back; if its data is lost, add --force to accept the loss", *RESTORE)
     held_back = next((node for node in nodes if node != awaited), "")
     since = keepers[awaited].sole_since if sole else None
-    return PairState("waiting", awaited, f"is waiting for {awaited}, which {why}", todo, since, held_back)
+    return PairState("waiting", awaited, f"is waiting for {awaited}, which {why}", *todo, since, held_back)

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from xml.etree import ElementTree
 
+from tuchanka.base.advice import advise
 from tuchanka.base.connections import format_environment
 from tuchanka.base.instance_paths import HELPERS_RUN, REPLICATOR, ROLE_PREFIX, SPARE_PGPASS, locate_pgpass
 from tuchanka.base.sections import knock, limited
@@ -218,13 +219,13 @@ def findings(
             yield Reason(
                 "constraint",
                 f"can't take over: the constraint {one.name} forbids it",
-                f"run 'pcs resource clear {one.resource}' on a node",
+                *advise("run {} on a node", "pcs", "resource", "clear", one.resource),
             )
     if here.unseen and instance.primary is None:
         yield Reason(
             "alone",
             f"is not promoted: it started without {here.unseen}, which may have newer data",
-            f"run 'tuchanka restore {copy.node}' to see what may be missing",
+            *advise("run {} to see what may be missing", "tuchanka", "restore", copy.node),
         )
     if instance.primary is None and not found:
         yield from _of_withheld_promotion(instance, copy, here)
@@ -248,7 +249,7 @@ def findings(
         )
     if here.unit:
         why = f"is started by {here.unit} at boot, when Pacemaker may already run another primary"
-        yield Reason("boot", why, f"run 'systemctl disable {here.unit}' on that node")
+        yield Reason("boot", why, *advise("run {} on that node", "systemctl", "disable", here.unit))
     yield from here.places
     if here.strange:
         yield Reason(
@@ -263,12 +264,12 @@ def findings(
                 "will lose its shared memory and refuse connections when a job or login session of the user "
                 "postgres ends"
             ),
-            (
-                "set 'RemoveIPC=no' in /etc/systemd/logind.conf on that node, then run 'systemctl restart "
-                "systemd-logind'"
+            *advise(
+                "set 'RemoveIPC=no' in /etc/systemd/logind.conf on that node, then run {}",
+                *("systemctl", "restart", "systemd-logind"),
             ),
         )
-    yield from readiness.of_machine(here)
+    yield from readiness.of_machine(here, copy.node)
     yield from readiness.check_dependencies(copy.node, instance.primary, inspected)
     yield from _of_logins(here, inspected)
     yield from _of_corosync(here, inspected)
@@ -304,5 +305,5 @@ def _of_corosync(here: Inspected, inspected: Mapping[str, Inspected]) -> Iterato
         yield Reason(
             "boot",
             f"may not rejoin after a reboot: its corosync.conf differs from that of {first} ({changed})",
-            "make that file identical on all nodes, then run 'corosync-cfgtool -R' on one node",
+            *advise("make that file identical on all nodes, then run {} on one node", "corosync-cfgtool", "-R"),
         )

@@ -16,6 +16,7 @@ from tuchanka.cluster.state import (
 from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.node.crm import CrmView, device_resource, parse, read_quorum
 from tuchanka.node.postgres.work_state import WorkState, read_running
+from tuchanka.node.rejoin.report import parse_report
 from tuchanka.postgres.tls import listen_addresses
 from tuchanka.stacks.common.copies import Answer, copies, read_answers
 from tuchanka.stacks.common.readiness import (
@@ -179,7 +180,7 @@ def _device(device: FencingDevice, view: CrmView) -> DeviceState:
 
 
 def _node(cluster: Cluster, name: str, look: NodeReport, view: CrmView) -> PacemakerNode:
-    seen = view.nodes.get(name)
+    seen, rejoin = view.nodes.get(name), parse_report(look.rejoin)
     ours = {instance.resource: instance.name for instance in cluster.instances}
     return PacemakerNode(
         name=name,
@@ -188,8 +189,10 @@ def _node(cluster: Cluster, name: str, look: NodeReport, view: CrmView) -> Pacem
         silent=look.silent,
         why_silent=look.why_silent,
         work=look.work,
-        rejoin=look.rejoin.partition(" ")[2],
-        needs_administrator=look.rejoin.startswith("waiting "),
+        rejoin=rejoin.text,
+        needs_administrator=rejoin.needs_administrator,
+        rejoin_state=rejoin.state,
+        rejoin_remedy=rejoin.remedy,
         stack_running=look.stack_running,
         online=bool(seen and seen.online),
         standby=bool(seen and seen.standby),

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import ClassVar
 
+from tuchanka.base.advice import advise
 from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.state import ClusterState, Copy, NodeState
 from tuchanka.postgres.readiness import Reason
@@ -102,21 +103,20 @@ class PacemakerState(ClusterState):
     def complaints(self) -> Iterator[Finding]:
         """Yield what commands have left behind."""
         for name in self.unmanaged:
-            text = f"{name} is not managed, so Pacemaker won't recover it: run 'pcs resource manage {name}' on a node"
-            yield Finding(text, ("Unmanaged",))
-        if self.unprotected:
-            yield Finding(
-                f"the commit fence does not protect {', '.join(self.unprotected)}, so a failover waits for the next "
-                "fencing level: remove what is unprotected from the CIB, or set commit_fence = false"
-            )
+            says = f"{name} is not managed, so Pacemaker won't recover it"
+            advice = advise("run {} on a node", "pcs", "resource", "manage", name)
+            yield Finding("unmanaged", self.name, says, *advice, alarms=("Unmanaged",))
+        if names := ", ".join(self.unprotected):
+            says = f"the commit fence does not protect {names}, so a failover waits for the next fencing level"
+            todo = "remove what is unprotected from the CIB, or set commit_fence = false"
+            yield Finding("unprotected", self.name, says, todo)
         for one in self.constraints:
             does = "keeps" if one.forbids else "pulls"
             way = f"off {one.node}" if one.forbids else f"to {one.node}"
-            yield Finding(
-                f"the leftover constraint {one.name} {does} {one.resource} {way}: run 'pcs resource clear "
-                f"{one.resource}' on a node",
-                ("ConstraintLeft", "NoPrimary"),
-            )
+            says = f"the leftover constraint {one.name} {does} {one.resource} {way}"
+            advice = advise("run {} on a node", "pcs", "resource", "clear", one.resource)
+            alarms = ("ConstraintLeft", "NoPrimary")
+            yield Finding("constraint", self.name, says, *advice, alarms=alarms, is_general=True)
 
     @property
     def counts(self) -> Mapping[str, int]:

@@ -1,0 +1,267 @@
+"""The alarms: each is defined once, for ``tuchanka alarms``, the monitors and Prometheus. Pure.
+
+A failover is over in seconds, and is no alarm. What it leaves, a node that has to be restored, is one alarm, and not
+one for each thing that the node had.
+"""
+
+from dataclasses import dataclass, replace
+from typing import Literal
+
+from tuchanka.base.advice import Advice, advise
+
+STATUS, RESTORE = ("tuchanka", "status"), ("tuchanka", "restore", "CLUSTER")
+
+
+@dataclass(frozen=True, slots=True)
+class Alarm:
+    """It is on where a figure compares so, and, for Prometheus, has done for ``seconds``.
+
+    ``unless`` names alarms of the same cluster that say more: where one of them is on, this one isn't.
+    """
+
+    name: str
+    severity: Literal["critical", "warning"]
+    figure: str
+    compares: Literal["==", "!=", ">"]
+    with_: float
+    seconds: int
+    says: str
+    advice: Advice
+    unless: tuple[str, ...] = ()
+
+    @property
+    def todo(self) -> str:
+        """The general advice."""
+        return self.advice.todo
+
+    def fill_names(self, cluster: str, about: str) -> "Alarm":
+        """Return the alarm with a remedy that can be pasted."""
+        todo, *remedy = (
+            part.replace("CLUSTER", cluster).replace("ABOUT", about) for part in (self.todo, *self.advice.remedy)
+        )
+        return replace(self, advice=Advice(todo, tuple(remedy)))
+
+
+ALARMS = (
+    Alarm(
+        *("Unread", "critical", "tuchanka_cluster_unread", "==", 1, 60),
+        says="can't be monitored: a fault would go unnoticed",
+        advice=advise("run {} for the cause", *STATUS),
+    ),
+    Alarm(
+        *("NoQuorum", "critical", "tuchanka_cluster_quorate", "==", 0, 30),
+        says="has no quorum: PostgreSQL is stopped or read-only to prevent split brain",
+        advice=advise(
+            "run 'tuchanka status' to find the missing nodes, and {} to start them", "tuchanka", "up", "CLUSTER"
+        ),
+    ),
+    Alarm(
+        *("NoPrimary", "critical", "tuchanka_instance_primaries", "!=", 1, 30),
+        says="has no primary, or more than one",
+        advice=advise("run {} for the cause", *STATUS),
+        unless=("NoQuorum",),
+    ),
+    Alarm(
+        *("CommitsBlocked", "critical", "tuchanka_instance_commits_blocked", "==", 1, 30),
+        says="blocks commits: they wait for a synchronous standby that does not confirm them",
+        advice=advise("run {} for the cause and the remedy", *STATUS),
+    ),
+    Alarm(
+        *("PairWaiting", "critical", "tuchanka_pair_waiting", "==", 1, 30),
+        says="is the copy that its synchronous pair is waiting for: no commit is acknowledged without it",
+        advice=advise("run {}; if that copy is permanently lost, add --force to accept the loss", *RESTORE),
+    ),
+    Alarm(
+        *("VipAway", "critical", "tuchanka_vip_nodes", "!=", 1, 60),
+        says="is not on exactly one node: clients can't reach the right server",
+        advice=advise("run {} for the cause", *STATUS),
+        unless=("NoQuorum", "NoPrimary"),
+    ),
+    Alarm(
+        *("StandbyAhead", "critical", "tuchanka_instance_standbys_ahead", ">", 0, 30),
+        says="has a standby with WAL that the primary lacks: commits may be missing on the primary",
+        advice=advise(
+            "run 'tuchanka status' for the amount; {} saves that WAL and then discards it from the standby", *RESTORE
+        ),
+    ),
+    Alarm(
+        *("CommitsLost", "critical", "tuchanka_copy_lost_commits", "==", 1, 30),
+        says="has lost commits in a failover",
+        advice=advise("run 'tuchanka status' for their number, and {} to save their WAL", *RESTORE),
+    ),
+    Alarm(
+        *("OtherServer", "critical", "tuchanka_instance_other_servers", ">", 0, 30),
+        says="has another PostgreSQL server on its port",
+        advice=advise("run 'tuchanka status' to identify that server, stop it, then run {}", *RESTORE),
+    ),
+    Alarm(
+        *("NeedsAdministrator", "warning", "tuchanka_node_needs_administrator", "==", 1, 60),
+        says="does not rejoin its cluster without an administrator",
+        advice=advise("run {} for the reason and the remedy", *STATUS),
+    ),
+    Alarm(
+        *("StandbyMissing", "warning", "tuchanka_instance_standbys_missing", ">", 0, 300),
+        says="is missing a standby: the next fault may cause an outage",
+        advice=advise("Pacemaker retries a failed server after a minute; run {} for a lost node", *RESTORE),
+        unless=("NoQuorum", "NoPrimary"),
+    ),
+    Alarm(
+        *("CommitsAtRisk", "warning", "tuchanka_instance_unsafe_settings", ">", 0, 30),
+        says="has a weakened synchronous_commit or fsync: a failover can lose acknowledged commits",
+        advice=advise("run {} for each setting and the command that removes it", *STATUS),
+    ),
+    Alarm(
+        *("RunningAlone", "warning", "tuchanka_pair_alone", "==", 1, 60),
+        says="is running alone: new commits are on one node only, and its standby would not be promoted",
+        advice=advise("run 'tuchanka status' for the cause and its start, and {} for a lost standby", *RESTORE),
+    ),
+    Alarm(
+        *("NotReady", "warning", "tuchanka_copy_ready", "==", 0, 30),
+        says="is not ready for the next failover",
+        advice=advise("run {} for the cause and the remedy", *STATUS),
+        unless=("NoQuorum", "NoPrimary", "CommitsBlocked"),
+    ),
+    Alarm(
+        *("SlotFailing", "warning", "tuchanka_copy_slots_failing", ">", 0, 60),
+        says="has a replication slot that has lost required WAL, or soon will",
+        advice=advise("run {} to identify the slot, then reconnect its client or drop the slot", *STATUS),
+    ),
+    Alarm(
+        *("SlotAtRisk", "warning", "tuchanka_instance_slots_at_risk", ">", 0, 300),
+        says="has a failover slot that would not survive a failover: its consumer would have to be reinitialised",
+        advice=advise("run {} to identify the slot and the cause", *STATUS),
+        unless=("NoQuorum", "NoPrimary"),
+    ),
+    Alarm(
+        *("ChecksumFailure", "critical", "tuchanka_instance_damaged_databases", ">", 0, 30),
+        says="has read pages with wrong checksums: data is damaged",
+        advice=advise("run {} to identify the copy, check its disk, and replace that copy", *STATUS),
+    ),
+    Alarm(
+        *("BackupFaulty", "critical", "tuchanka_instance_backup_problems", ">", 0, 60),
+        says="may not be recoverable: a backup, the archive's verification or a test restore has failed",
+        advice=advise("run {} for the cause and the remedy", *STATUS),
+    ),
+    Alarm(
+        *("ArchiveBehind", "warning", "tuchanka_instance_archive_behind", ">", 0, 30),
+        says="has WAL that does not reach the archive: a recovery would lack the latest commits",
+        advice=advise(
+            "run {}, and check the repository's disk and the network connection to it",
+            "tuchanka",
+            "archive",
+            "status",
+        ),
+    ),
+    Alarm(
+        *("ReplicaBehind", "warning", "tuchanka_instance_replicas_behind", ">", 0, 300),
+        says="has a replica that does not follow the primary: its readers see old data",
+        advice=advise("run {} for the cause", "tuchanka", "replicas"),
+    ),
+    Alarm(
+        *("CertificateExpiring", "warning", "tuchanka_instance_certificates_expiring", ">", 0, 60),
+        says="has a certificate that has expired, or soon will: standbys and clients then can't connect",
+        advice=advise("run {} to identify the certificate, renew it, and reload the servers", *STATUS),
+    ),
+    Alarm(
+        *("VacuumHeldBack", "warning", "tuchanka_instance_slots_holding_vacuum", ">", 0, 600),
+        says="has a replication slot that holds back VACUUM: dead rows accumulate",
+        advice=advise("run {} to identify the slot, then let its client catch up or drop the slot", *STATUS),
+    ),
+    Alarm(
+        *("FreezeOverdue", "warning", "tuchanka_instance_databases_unfrozen", ">", 0, 600),
+        says="has a database whose transaction IDs are running out: writes stop at an age of 2.1 billion",
+        advice=advise("run {} for the database, and find out what holds back autovacuum", *STATUS),
+    ),
+    Alarm(
+        *("ChecksLate", "warning", "tuchanka_instance_checks_late", ">", 0, 900),
+        says="is not checked for faulty backups, expiring certificates or old slots: those checks keep timing out",
+        advice=advise("check the nodes' load and storage, then run {}", *STATUS),
+    ),
+    Alarm(
+        *("SettingsDiffer", "warning", "tuchanka_instance_settings_differing", ">", 0, 300),
+        says="has ALTER SYSTEM settings that differ between its nodes: a failover would change them",
+        advice=advise("run {} to identify the parameters, then set them in the topology or on every node", *STATUS),
+    ),
+    Alarm(
+        *("ChangeUnfinished", "warning", "tuchanka_cluster_changes_unfinished", ">", 0, 30),
+        says="has a change that no command is working on",
+        advice=advise("run {} for the commands that continue the change and that go back", *STATUS),
+    ),
+    Alarm(
+        *("ConstraintLeft", "warning", "tuchanka_cluster_constraints", ">", 0, 30),
+        says="has a constraint left by 'pcs resource ban' or 'move': the next failover may find no eligible node",
+        advice=advise("run {} for the command that removes the constraint", *STATUS),
+    ),
+    Alarm(
+        *("Unmanaged", "warning", "tuchanka_cluster_unmanaged", ">", 0, 300),
+        says="has unmanaged resources: Pacemaker would not recover them after a fault",
+        advice=advise("run {} for the commands that let Pacemaker manage them again", *STATUS),
+    ),
+    Alarm(
+        *("QuorumDeviceSilent", "warning", "tuchanka_cluster_quorum_device", "==", 0, 300),
+        says="gets no vote from the quorum device",
+        advice=advise("check the witness and the network connection to it, then run {}", *STATUS),
+        unless=("NoQuorum",),
+    ),
+    Alarm(
+        *("PairNotReady", "warning", "tuchanka_pair_synchronous", "==", 0, 60),
+        says="would block commits after the loss of a node",
+        advice=advise("run {} for the node and the cause", *STATUS),
+        unless=("NoQuorum", "NoPrimary", "CommitsBlocked", "PairWaiting", "RunningAlone", "QuorumDeviceSilent"),
+    ),
+    Alarm(
+        *("EtcdSilent", "warning", "tuchanka_cluster_etcd_silent", ">", 0, 300),
+        says="has an etcd member that does not respond: losing another member may leave no primary",
+        advice=advise("run 'tuchanka status' to identify the member, and {} to start or replace it", *RESTORE),
+        unless=("NoQuorum", "StandbyMissing", "QuorumDeviceSilent"),
+    ),
+    Alarm(
+        *("EtcdFull", "critical", "tuchanka_cluster_etcd_full", "==", 1, 60),
+        says="has an etcd at or near its space quota: failover is impossible once etcd refuses writes",
+        advice=advise("run {} to free space in etcd", *RESTORE),
+    ),
+    Alarm(
+        *("WatchdogOff", "warning", "tuchanka_node_watchdog", "==", 0, 300),
+        says="has no armed watchdog: watchdog fencing would not work",
+        advice=advise("run {} on ABOUT", "systemctl", "status", "sbd"),
+    ),
+    Alarm(
+        *("FencingOff", "critical", "tuchanka_cluster_fencing", "==", 0, 300),
+        says="has fencing disabled: the next fault may leave two primaries, or none",
+        advice=advise("run {} on a node", "pcs", "property", "set", "stonith-enabled=true"),
+        unless=("NoQuorum",),
+    ),
+    Alarm(
+        *("FencingDeviceSilent", "warning", "tuchanka_node_fencing_device", "==", 0, 300),
+        says="has a fencing device that does not respond",
+        advice=advise(
+            "check the BMC and the network connection to it; run {} as a test",
+            "tuchanka",
+            "fence",
+            "ABOUT",
+            "--dry-run",
+        ),
+    ),
+    Alarm(
+        *("FailuresCounted", "warning", "tuchanka_node_failures", ">", 0, 300),
+        says="has recorded resource failures: another failure may move the resources",
+        advice=advise("find the cause, then run {} on the node", "pcs", "resource", "cleanup"),
+        unless=("StandbyMissing",),
+    ),
+    Alarm(
+        *("Maintenance", "warning", "tuchanka_cluster_maintenance", "==", 1, 3600),
+        says="is in maintenance mode: automatic failover is disabled",
+        advice=advise("run {} when the work is done", "tuchanka", "maintenance", "off", "CLUSTER"),
+    ),
+    Alarm(
+        *("JobStuck", "warning", "tuchanka_instance_jobs_stuck", ">", 0, 60),
+        says="has a job that failed or did not run on schedule",
+        advice=advise("run {} for details", "tuchanka", "jobs"),
+    ),
+    Alarm(
+        *("ServiceFailing", "warning", "tuchanka_machine_problems", ">", 0, 300),
+        says="has a service that is failing, or is about to fail",
+        advice=advise("run {} for the service and the cause", *STATUS),
+    ),
+)
+ALARM_OF = {alarm.figure: alarm.name for alarm in ALARMS}

@@ -1,0 +1,44 @@
+"""What a node's automatic rejoin tells ``status`` and the monitors. Pure.
+
+The first line of the file is for people and for earlier releases. The second line has the same report as JSON.
+"""
+
+import json
+from contextlib import suppress
+from typing import NamedTuple
+
+from tuchanka.base.advice import Words
+
+
+class RejoinReport(NamedTuple):
+    """``state`` is a label of ``decision.State``; it is empty if the node could not decide, or is older."""
+
+    reason: str = ""
+    needs_administrator: bool = False
+    state: str = ""
+    owner: str = ""
+    remedy: Words = ()
+
+    @property
+    def text(self) -> str:
+        """The reason with the state."""
+        return f"{self.reason} (state: {self.state}; owner: {self.owner})" if self.state else self.reason
+
+    @property
+    def is_restoring(self) -> bool:
+        """Whether the node is doing work that grows with its data."""
+        return self.state in {"restoring", "copying"}
+
+
+def format_report(report: RejoinReport) -> str:
+    """Return the text of the file."""
+    return f"{'waiting' if report.needs_administrator else 'working'} {report.text}\n{json.dumps(report._asdict())}\n"
+
+
+def parse_report(text: str) -> RejoinReport:
+    """Read the file, which a healthy node lacks."""
+    with suppress(ValueError, KeyError, TypeError):
+        members = json.loads(text.strip().rpartition("\n")[2])
+        return RejoinReport(*(members[name] for name in RejoinReport._fields))._replace(remedy=(*members["remedy"],))
+    word, _, reason = text.strip().partition(" ")
+    return RejoinReport(reason, word == "waiting")
