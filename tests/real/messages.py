@@ -39,6 +39,7 @@ CAUSES = {
         ("standby", {"resource-failed"}, "standby-promoted"),
         ("both", {"node-down"}, "blackout full-blackout standby-then-primary total-loss"),
         ("both", {"quorum-lost"}, "network-outage"),
+        ("primary", {"link-flapping"}, "flapping-link"),
         ("either", CUT, "split-sites"),
         ("either", {"vip-lost"}, "rogue-address"),
     )

@@ -14,6 +14,7 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, NODES, RealLab
 from tests.real.messages import CAUSES, ON_CALL, read_time, wait_until_settled
+from tests.real.outages import check_outages
 from tests.real.pairs import LARGE_AND_DISTANT, RECOMMENDED, omit_included_faults, run_trial, start_pair
 from tuchanka.api.injecting import explain_unavailable
 from tuchanka.machines.providers.registry import kind
@@ -65,6 +66,7 @@ def test_the_pair_recovers(pair: RealLab, tmp_path: Path, fault: str) -> None:
     assert trial["unattended"] or CATALOGUE[fault].needs_command
     assert pair.state()["problems"] == []
     check_messages(pair, fault, primary, tmp_path)
+    check_outages(pair, tmp_path)
 
 
 def check_messages(lab: RealLab, fault: str, primary: str, out: Path) -> None:

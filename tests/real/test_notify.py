@@ -76,7 +76,7 @@ def test_a_failover_and_an_alarm_are_notified(plain: str, at_first: str, tmp_pat
         receiver.lines.clear()
         lab.run("power-off", first)
         journal = ("journalctl", "--identifier=tuchanka-monitor")
-        wait_for(lambda: "running-alone" in lab.execute(second, *journal), "the failover", every=1)
+        wait_for(lambda: "running-alone: " in lab.execute(second, *journal), "the failover", every=1)
         waiting = json.loads(lab.execute(second, "cat", "/var/lib/tuchanka-monitor/state.json"))["messages"]
         waiting = [message for message in waiting if message["event"] != "heartbeat"]
         assert TOKEN not in lab.execute(second, "journalctl")

@@ -1,6 +1,7 @@
 """Reads the events of a cluster's nodes, for ``tuchanka events`` and the live page."""
 
 import shlex
+from bisect import bisect_right
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
@@ -10,15 +11,17 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.cluster.incidents.timeline import Outage, find_outages, merge_events
+from tuchanka.cluster.incidents.outages import Outage, find_outages
+from tuchanka.cluster.incidents.timeline import add_flapping, merge_events
 from tuchanka.cluster.open_changes import SHOW, OpenChange, join_changes
 from tuchanka.machines.base import Node
 from tuchanka.node.events.log import DIRECTORY, LOG, NodeEvent, parse_events
-from tuchanka.node.events.rules import EventRule, find_event, make_journal_command, name_instances
+from tuchanka.node.events.rules import EventFinder, EventRule, make_journal_command, name_instances
 from tuchanka.services.recorder import RECORDER_UNIT
 from tuchanka.topology.types import DAY_S, Cluster
 
 JOURNAL_S = 30
+SHOW_LOG = f"cat {LOG}.1; echo; cat {LOG}; echo"
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +36,11 @@ class Timeline:
 
     def describe_outage(self, event: NodeEvent) -> str:
         """Describe the outages that an event has ended, or has begun without an end; empty if there are none."""
-        return "; ".join(outage.describe() for outage in self.outages if (outage.ended or outage.began) == event.time)
+        return "; ".join(outage.describe() for outage in self.outages if self._find_event(outage) is event)
+
+    def _find_event(self, outage: Outage) -> NodeEvent:
+        index = bisect_right(self.events, (outage.end or outage.start).latest, key=lambda event: event.time)
+        return self.events[max(index - 1, 0)]
 
 
 async def read_timeline(deployment: Deployment, cluster: Cluster, since: float) -> Timeline:
@@ -41,8 +48,8 @@ async def read_timeline(deployment: Deployment, cluster: Cluster, since: float) 
     rules = name_instances(stack_of(cluster).event_rules, [instance.name for instance in cluster.instances])
     nodes = deployment.nodes(cluster)
     answers = await together(*(_read_node(node, rules, since) for node in nodes))
-    events = merge_events(event for found, *_ in answers for event in found)
-    outages = [outage for outage in find_outages(events) if (outage.ended or since) >= since]
+    events, _ = add_flapping(merge_events(event for found, *_ in answers for event in found))
+    outages = [outage for outage in find_outages(events, cluster.instances) if (outage.ended or since) >= since]
     unread = {node.name: why for node, (_, why, _) in zip(nodes, answers, strict=True) if why}
     changes = join_changes(cluster.name, (shown for *_, shown in answers))
     return Timeline(cluster.name, [event for event in events if event.time >= since], outages, unread, changes)
@@ -55,7 +62,7 @@ async def _read_node(node: Node, rules: Sequence[EventRule], since: float) -> tu
     """
     journal = limited(JOURNAL_S, shlex.join(make_journal_command(rules, max(since - DAY_S, 0))))
     script = f"""echo @@changes; {SHOW}
-    echo @@log; cat {LOG}.1; echo; cat {LOG}; echo; echo @@user; id -u postgres; echo @@journal
+    echo @@log; {SHOW_LOG}; echo @@user; id -u postgres; echo @@journal
     until=now; ! systemctl is-active --quiet {RECORDER_UNIT} || until=@$(stat -c %W {DIRECTORY})
     {journal} --until="$until"; {MARK_TIMEOUT}"""
     try:
@@ -65,7 +72,8 @@ async def _read_node(node: Node, rules: Sequence[EventRule], since: float) -> tu
     if "journal" not in shown:
         return [], "its answer was cut short", ""
     lines = (line for line in shown["journal"].split("\n") if line.startswith("{") and line.endswith("}"))
-    found = filter(None, (find_event(rules, node.name, line, shown["user"]) for line in lines))
+    finder = EventFinder(rules, node.name, shown["user"])
+    found = (event for line in lines for event in finder.read_line(line))
     is_late = shown["journal"].endswith(TIMED_OUT)
     why = "its journal is too long; use a later --since" * is_late
     return [*parse_events(shown["log"]), *found], why, shown.get("changes", "")

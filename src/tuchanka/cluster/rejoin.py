@@ -18,7 +18,7 @@ async def pause_rejoin(deployment: Deployment, only: Cluster | None = None, *, c
 
     The nodes record the command as an event, by which their monitors know planned work.
     """
-    line = f"the command 'tuchanka {command}' begins [event: command]"
+    line = f"the command 'tuchanka {command}' begins [event: command command={command.partition(' ')[0]}]"
     await _tell_nodes(deployment, f"{PAUSE} && logger --tag=tuchanka {shlex.quote(line)}", only)
 
 

@@ -5,7 +5,7 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import Protocol
 
-from tuchanka.measure.events.journal import JournalRule
+from tuchanka.node.events.rules import EventRule
 from tuchanka.stacks.common.survey import Account, Host
 from tuchanka.topology.traits import NAMES
 from tuchanka.topology.types import Instance
@@ -35,7 +35,7 @@ class Reader(Protocol):
     def account_of(self, hosts: Sequence[Host]) -> Account:
         """Return the cluster in the words of a topology."""
 
-    def failover_rules(self, instance: Instance) -> Sequence[JournalRule]:
+    def failover_rules(self, instance: Instance) -> Sequence[EventRule]:
         """Return the lines of a journal that tell of a failover of the instance, with its names filled in."""
 
 

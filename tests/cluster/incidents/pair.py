@@ -39,10 +39,12 @@ class Pair:
         self.record(A, "writable")
         self.play(20, PRIMARY, STANDBY)
 
-    def record(self, node: str, kind: str, machine: str = "", text: str = "") -> None:
+    def record(self, node: str, kind: str, machine: str = "", text: str = "", **facts: object) -> None:
         events = self.events[node]
         self.now += 0.01
-        events.append(NodeEvent(self.now, node, kind, machine or node, "krogan2", text or kind, len(events) + 1))
+        events.append(
+            NodeEvent(self.now, node, kind, machine or node, "krogan2", text or kind, len(events) + 1, **facts)
+        )
 
     def play(self, seconds: int, first: CopyNews | None, second: CopyNews | None) -> None:
         copies = {node: copy for node, copy in ((A, first), (B, second)) if copy}

@@ -18,6 +18,7 @@ from tuchanka.topology.body_template import MEMBERS
 
 def test_a_power_loss_that_heals_itself_takes_two_messages_and_pages_no_one():
     pair = Pair()
+    pair.record(B, "token-lost")
     pair.record(B, "node-lost", A)
     pair.play(5, None, CopyNews("standby"))
     pair.record(B, "writable")
@@ -74,6 +75,11 @@ def test_a_slow_server_or_a_silent_monitor_is_no_outage(servers: tuple[CopyNews 
             30,
             ["opened warning"],
         ),
+        ([(B, "stopped")], (DOWN, DOWN), 40, ["opened critical"]),
+        ([(B, "stopped")], (replace(ALONE, has_vip=False), DOWN), 40, ["opened critical"]),
+        ([(A, "stopped"), (A, "serving")], (ALONE, DOWN), 40, ["opened warning"]),
+        ([(B, "stopped"), (B, "rejoined")], (ALONE, CopyNews("standby")), 40, ["opened warning"]),
+        ([(A, "stopped")], (DOWN, CopyNews("standby")), 100, []),
         ([], (CopyNews("unknown"), STANDBY), 110, ["opened critical"]),
         ([(A, "stopped")], (DOWN, DOWN), 130, ["opened critical"]),
         ([(A, "command")], (replace(PRIMARY, is_blocked=True), DOWN), 130, ["opened critical"]),
@@ -225,3 +231,43 @@ def test_a_failed_start_is_planned_only_where_the_command_has_stopped_the_node(s
     pair.record(A, "command-ended")
     pair.play(60, PRIMARY, STANDBY)
     assert pair.list_states() == states
+
+
+def test_a_link_that_flaps_without_another_effect_is_one_incident():
+    pair = Pair()
+    for _ in range(30):
+        pair.record(A, "link-down")
+        pair.play(40, PRIMARY, STANDBY)
+    (opened,) = pair.got["chat"]
+    assert (opened["causes"], opened["machines"], "cable" in opened["action"]) == ("link-flapping", A, True)
+    pair.play(70, PRIMARY, STANDBY)
+    assert pair.list_states() == ["opened warning", "closed info"]
+
+
+def test_a_link_that_keeps_stopping_writes_causes_no_storm():
+    pair = Pair()
+    for _ in range(12):
+        pair.record(A, "node-silent", B)
+        pair.play(40, replace(PRIMARY, is_blocked=True), DOWN)
+        pair.play(60, PRIMARY, STANDBY)
+    assert pair.list_states() == ["opened critical", "closed info"] * 2 + ["opened critical", "updated critical"]
+    assert "link-flapping" in pair.got["chat"][-1]["causes"]
+
+
+def test_reboots_are_no_flapping_link():
+    pair = Pair()
+    for kind in ("link-down", "booted") * 3:
+        pair.record(A, kind)
+    pair.play(60, PRIMARY, STANDBY)
+    assert pair.list_states() == []
+
+
+def test_the_reason_for_a_failed_start_is_worth_a_message():
+    pair = Pair()
+    pair.record(B, "crash", needs_person=True)
+    pair.play(30, ALONE, DOWN)
+    pair.record(B, "start-failed", text="no such library")
+    pair.play(30, ALONE, DOWN)
+    assert ["no such library" in message["text"] for message in pair.got["chat"]] == [False, True]
+    assert pair.got["chat"][0]["action"].startswith("To do")
+    assert "krogan2: none was lost" in pair.got["chat"][0]["text"]

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ROOT
-from tuchanka.cluster.incidents.timeline import Outage, find_outages, merge_events
+from tuchanka.cluster.incidents.timeline import merge_events
 from tuchanka.node.events import log
 from tuchanka.node.events.log import NodeEvent, read_recent
 from tuchanka.node.events.recorder import Recorder, follow_journal
-from tuchanka.node.events.rules import find_event, make_journal_command, name_instances
+from tuchanka.node.events.rules import EventFinder, make_journal_command, name_instances
 from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as PACEMAKER
 from tuchanka.stacks.patroni.event_rules import EVENT_RULES as PATRONI
 
@@ -21,8 +21,21 @@ SERVER = "[62-1] 2027-01-31 03:12:00.796 UTC [1743] "
 KILLED = "LOG:  server process (PID 23) was terminated by signal 9: Killed"
 
 
-def write_entry(program: str, message: object, uid: str = "0") -> str:
-    return json.dumps({"SYSLOG_IDENTIFIER": program, "MESSAGE": message, "_UID": uid, "__REALTIME_TIMESTAMP": "5000"})
+def write_entry(program: str, message: object, uid: str = "0", pid: int = 1) -> str:
+    return json.dumps(
+        {
+            "SYSLOG_IDENTIFIER": program,
+            "MESSAGE": message,
+            "_UID": uid,
+            "_PID": str(pid),
+            "__REALTIME_TIMESTAMP": "5000",
+        }
+    )
+
+
+def read_events(*lines: str) -> list[NodeEvent]:
+    finder = EventFinder(RULES, "pg1", "26")
+    return [event for line in lines for event in finder.read_line(line)]
 
 
 def make_event(time: float, kind: str, node: str = "pg1", machine: str = "") -> NodeEvent:
@@ -42,6 +55,10 @@ def make_event(time: float, kind: str, node: str = "pg1", machine: str = "") -> 
         ("postgres-shop", f"[62-2] \t{KILLED}", ""),
         ("postgres-shop", f"{SERVER}ERROR:  x [event: crash]", ""),
         ("postgres-other", SERVER + KILLED, ""),
+        ("postgres-shop", "postgres: could not find the database system", "start-failed pg1 shop"),
+        ("patroni@17-shop", "2027-01-31 03:12:00.796 GMT [7] LOG:  syntax error in file", "start-failed pg1 shop"),
+        ("patroni@17-shop", "2027-01-31 03:12:00.796 UTC [7] LOG:  ending log output to stderr", ""),
+        ("pair-keeper", "shop: synchronous: pg2 has every commit [event: synchronous]", "synchronous pg1 shop"),
         ("sudo", "COMMAND=echo [event: crash]", ""),
         ("pgsqlms(shop)", "WARNING: first aid: {x} [event: hang]", "hang pg1 shop"),
         ("pair-keeper", "shop: running alone: pg2 is not streaming [event: running-alone]", "running-alone pg2 shop"),
@@ -57,16 +74,16 @@ def make_event(time: float, kind: str, node: str = "pg1", machine: str = "") -> 
     ],
 )
 def test_lines_become_events(program: str, message: str, found: str):
-    event = find_event(RULES, "pg1", write_entry(program, message, "26"), "26")
+    event = next(iter(read_events(write_entry(program, message, "26"))), None)
     assert (f"{event.kind} {event.machine} {event.instance}" if event else "") == found
     assert not found or re.search(make_journal_command(RULES, 0)[-1].removeprefix("--grep="), message)
-    assert find_event(RULES, "pg1", write_entry(program, message, "1000"), "26") is None
+    assert read_events(write_entry(program, message, "1000")) == []
 
 
 def test_every_kind_that_a_program_marks_is_documented():
     files = (file for file in (ROOT / "src").rglob("*") if file.suffix in {".py", ".pl", ".sh"})
     marked = {kind for file in files for kind in re.findall(r"\[event: ([a-z-]+)", file.read_text())}
-    assert {"withdrawn"} < marked | {rule.kind for rule in RULES if rule.kind} <= log.KINDS.keys()
+    assert {"withdrawn"} < marked | {rule.kind for rule in RULES if rule.kind} <= {*log.KINDS, "complaint"}
 
 
 def test_the_journal_can_be_read_twice_and_may_have_any_bytes(tmp_path: Path):
@@ -109,7 +126,7 @@ def test_events_wait_for_a_disk_and_a_flood_is_thinned(tmp_path: Path):
     [
         ("", "first", []),
         ("stopped", "second", [("booted", 900)]),
-        ("", "second", [("node-down", 102), ("booted", 900)]),
+        ("", "second", [("node-down", 104), ("booted", 900)]),
     ],
 )
 def test_a_boot_tells_a_power_loss_from_a_shutdown(tmp_path: Path, ending: str, boot: str, events: list):
@@ -120,28 +137,47 @@ def test_a_boot_tells_a_power_loss_from_a_shutdown(tmp_path: Path, ending: str, 
     assert [(event.kind, event.time) for event in recorder.recent] == events
 
 
-def test_only_the_end_of_the_primary_begins_an_outage():
-    events = [
-        make_event(0, "writable"),
-        make_event(10, "crash", "pg2"),
-        make_event(20, "node-silent", "pg2", "pg1"),
-        make_event(499, "token-lost", "pg2"),
-        make_event(503, "node-lost", "pg2", "pg1"),
-        make_event(506, "writable", "pg2"),
-        make_event(500, "node-down"),
-        make_event(600, "stopped", "pg2"),
-    ]
-    assert merge_events(events * 2) == sorted(events)
-    assert find_outages(sorted(events)) == [Outage("shop", 499, 506), Outage("shop", 600, None)]
+def test_a_mark_carries_facts_and_ignores_those_of_a_later_release():
+    event = make_event(7.25, "serving")._replace(since=6.5, timeline=3, needs_person=True)
+    line = log.format_mark(event).replace("]", " later=1 commits=many]")
+    assert read_events(write_entry("tuchanka", line)) == [event._replace(program="tuchanka")]
 
 
-@pytest.mark.parametrize(("between", "successor"), [("rejoined", "pg1"), ("synchronous", "pg2")])
-def test_a_cut_that_the_primary_has_outlived_is_not_part_of_its_next_outage(between: str, successor: str):
-    events = [make_event(0, "writable"), make_event(10, "node-silent", "pg2", "pg1"), make_event(20, between)]
-    events += make_event(30, "crash"), make_event(31, "writable", successor)
-    assert find_outages(events) == [Outage("shop", 30, 31)]
+def test_one_line_is_an_event_and_a_step():
+    line = "[TOTEM ] A processor failed, forming new configuration: token timed out (2ms)"
+    event, step = read_events(write_entry("corosync", line))
+    assert (event.kind, event.time, step.text) == ("token-lost", 0.003, line)
+    assert merge_events([event, step] * 2) == [event]
 
 
-def test_an_installation_is_no_outage():
-    kinds = ("writable", "stopped", "created", "writable", "crash", "writable")
-    assert find_outages([make_event(*numbered) for numbered in enumerate(kinds)]) == [Outage("shop", 4, 5)]
+@pytest.mark.parametrize(
+    ("lines", "reasons"),
+    [
+        (
+            [
+                (7, "FATAL:  no WAL"),
+                (8, "FATAL:  no role"),
+                (1, "LOG:  startup process (PID 7) exited with exit code 1"),
+            ],
+            ["no WAL"],
+        ),
+        ([(1, "FATAL:  no library"), (1, "LOG:  database system is shut down")], ["no library"]),
+        ([(8, "FATAL:  no role"), (1, "LOG:  database system is shut down")], []),
+    ],
+)
+def test_a_failed_start_quotes_the_process_that_has_failed(lines: list, reasons: list):
+    events = read_events(*(write_entry("postgres-shop", SERVER + line, pid=pid) for pid, line in lines))
+    assert [event.text.partition(": ")[2] for event in events] == reasons
+
+
+def test_the_monitor_adds_only_what_no_program_has_recorded(tmp_path: Path):
+    recorder, monitor = Recorder("pg1", str(tmp_path / "log"), "boot"), "tuchanka-monitor"
+    lines = (
+        ("running-alone", "pair-keeper"),
+        ("running-alone", monitor),
+        ("synchronous", monitor),
+        ("promoted", monitor),
+    )
+    for time, (kind, program) in enumerate(lines):
+        recorder.add(make_event(time, kind)._replace(program=program))
+    assert [event.time for event in recorder.recent] == [0, 2, 3]

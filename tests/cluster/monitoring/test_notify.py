@@ -24,9 +24,11 @@ from tuchanka.cluster.alarm_rules import ALARMS
 from tuchanka.cluster.alarms import figures_of, judged
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment import secrets
+from tuchanka.cluster.incidents.desk import Clock
+from tuchanka.cluster.incidents.news import CopyNews, News
 from tuchanka.cluster.incidents.service import Service
 from tuchanka.cluster.monitoring import delivery, sockets
-from tuchanka.cluster.monitoring.events import Sample, find_copy_events
+from tuchanka.cluster.monitoring.copy_watch import Sample
 from tuchanka.cluster.monitoring.monitor import ALERT_S, QUIET_S, WATCHED_S, Monitor
 from tuchanka.cluster.monitoring.outbox import TURN, Outbox
 from tuchanka.cluster.monitoring.settings import make_settings, read_settings, write_settings
@@ -35,6 +37,7 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.manage.apply.planning.scope import find_refused_keys
 from tuchanka.manage.install.own_files import read_url
 from tuchanka.manage.lint.monitoring import check_monitoring
+from tuchanka.node.events.log import NodeEvent
 from tuchanka.services.node_package import LINK, render_package
 from tuchanka.stacks.pacemaker.monitor import join_texts
 from tuchanka.topology.load import load, parse
@@ -43,7 +46,7 @@ from tuchanka.topology.traits import NAMES
 from tuchanka.topology.types import Topology
 
 SETTINGS = replace(make_settings(load(None), A), notifies=True)
-STANDBY, PRIMARY = Sample("1", receiver=7), Sample("1", timeline=2, standbys=1, epoch=4)
+STANDBY, PRIMARY = Sample("1", receiver=7), Sample("1", timeline=2, standbys=1)
 ALONE = replace(PRIMARY, is_alone=True)
 NOTIFY = '[notify]\ncommand = "true"\n'
 
@@ -56,6 +59,12 @@ def boot(folder: Path, *, has_run: bool = True) -> Monitor:
     monitor = Monitor(SETTINGS, join_texts, Outbox(str(folder / "state.json")), Notify("true").list_receivers())
     monitor.record("has run", has_run)
     return monitor
+
+
+def show(monitor: Monitor, sample: Sample, time: float = 1, *logged: tuple[float, str]) -> None:
+    monitor.note_sample("krogan2", sample, CopyNews("primary" if sample.timeline else "standby"), time)
+    events = [NodeEvent(moment, A, kind, A, "krogan2", f"<{kind}>", 1) for moment, kind in logged]
+    monitor.note_news({A: News(events=events, is_ready=False)}, Clock(time, time))
 
 
 def see(state: ClusterState) -> View:
@@ -75,21 +84,30 @@ def list_waiting(monitor: Monitor) -> list[str]:
         (STANDBY, ALONE, ["promoted", "running-alone"]),
         (PRIMARY, replace(PRIMARY, started="2"), []),
         (PRIMARY, replace(PRIMARY, timeline=4), ["promoted"]),
-        (PRIMARY, replace(PRIMARY, epoch=5), ["running-alone", "synchronous"]),
-        (ALONE, replace(ALONE, epoch=5), []),
-        (ALONE, replace(PRIMARY, epoch=5), ["synchronous"]),
+        (ALONE, PRIMARY, ["synchronous"]),
         (ALONE, Sample("2"), []),
         (PRIMARY, STANDBY, ["rejoined"]),
         (STANDBY, replace(STANDBY, started="2"), ["rejoined"]),
     ],
 )
-def test_events_are_found_even_between_two_samples(was: Sample, now: Sample, events: list[str]):
-    assert [event.event for event in find_copy_events("shop", A, was, now)] == events
+def test_events_are_found_even_between_two_samples(was: Sample, now: Sample, events: list[str], tmp_path: Path):
+    show(boot(tmp_path), was)
+    show(boot(tmp_path), now, 2)
+    assert list_waiting(boot(tmp_path)) == events
+
+
+@pytest.mark.parametrize("between", [PRIMARY, ALONE], ids=["too brief for a sample", "sampled"])
+def test_a_logged_change_of_mode_is_notified_once_with_its_cause(between: Sample, tmp_path: Path):
+    monitor, logged = boot(tmp_path), [(2, "crash"), (3, "running-alone"), (5, "synchronous")]
+    for time, sample in ((1, PRIMARY), (4, between), (6, PRIMARY), (7, PRIMARY)):
+        show(monitor, sample, time, *logged)
+    assert list_waiting(monitor) == ["running-alone", "synchronous"]
+    assert "<crash>" in monitor.outbox.messages[0]["text"]
 
 
 def test_a_reboot_neither_loses_nor_repeats_a_message(tmp_path: Path):
     for sample in (STANDBY, PRIMARY, PRIMARY):
-        boot(tmp_path).note_sample("shop", sample)
+        show(boot(tmp_path), sample)
     for report in ("working on it", "waiting no disk", "waiting still no disk", ""):
         boot(tmp_path).note_rejoin(report)
     assert boot(tmp_path).outbox.deliver_next(lambda _: "refused") == "refused"
@@ -102,7 +120,7 @@ def test_a_cluster_that_is_being_created_is_silent(tmp_path: Path):
     monitor = boot(tmp_path, has_run=False)
     monitor.note_rejoin("waiting for the first start")
     for step in (1, 2):
-        monitor.note_sample("shop", Sample("1", timeline=step, is_alone=True))
+        show(monitor, Sample("1", timeline=step, is_alone=True))
         monitor.note_view(replace(see(NO_QUORUM), is_running=False), 1000 * step, 1)
     assert list_waiting(monitor) == []
 
@@ -111,7 +129,7 @@ def test_neither_a_broken_disk_nor_a_rejected_message_blocks_delivery(tmp_path: 
     (tmp_path / "file").touch()
     monitor = boot(tmp_path / "file")
     for sample in (STANDBY, ALONE):
-        monitor.note_sample("shop", sample)
+        show(monitor, sample)
     for _ in range(TURN + 1):
         monitor.outbox.deliver_next(lambda message: "rejected" * (message["event"] == "promoted"))
     assert list_waiting(monitor) == ["promoted"]

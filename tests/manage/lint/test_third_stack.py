@@ -42,7 +42,7 @@ def test_a_name_alone_is_no_stack():
     assert refusal().startswith("stacks/third/blueprint.py: BLUEPRINT lacks derive_client_timeout, fencing_files, ")
 
 
-@pytest.mark.parametrize("lacking", ["lint_votes", "units_on_boot", "fencing_files", "journal_rules", "observe"])
+@pytest.mark.parametrize("lacking", ["lint_votes", "units_on_boot", "fencing_files", "event_rules", "observe"])
 def test_what_a_stack_lacks_is_named(room: Path, lacking: str):
     room.mkdir()
     for part in ("blueprint", "stack"):

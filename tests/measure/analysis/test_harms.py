@@ -26,7 +26,7 @@ from tuchanka.measure.analysis.checks.catalogue import EXAMINERS, Examiner
 from tuchanka.measure.analysis.trial_record import trial_records
 from tuchanka.measure.analysis.verdict import judge_trial
 from tuchanka.measure.events.kinds import CommitsCounted, Event, RoleProbe, TrialStarted, VipHolders
-from tuchanka.stacks.pacemaker.observe.journal import RULES
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 
 
 def checks(events: list[Event], examiners: tuple[Examiner, ...] = EXAMINERS) -> dict[str, CheckResult]:

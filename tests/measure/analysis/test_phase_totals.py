@@ -3,7 +3,7 @@ import pytest
 from tests.measure.analysis.forged import power_loss, renumber, standby_fault
 from tuchanka.measure.analysis.phases import COMPLETED_BY, PART_OF, PHASES, POINTS
 from tuchanka.measure.analysis.verdict import is_off, judge, sum_phases
-from tuchanka.stacks.pacemaker.observe.journal import RULES
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 from tuchanka.stacks.pacemaker.timing.derive import derive
 from tuchanka.stacks.pacemaker.timing.predict import PHASES as OF_REACTION
 from tuchanka.topology.load import load

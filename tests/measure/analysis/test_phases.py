@@ -6,7 +6,7 @@ from tests.measure.analysis.forged import INJECTED, JOURNAL, NEW, OLD, change, p
 from tuchanka.measure.analysis.phases import PHASES, Anatomy, anatomy
 from tuchanka.measure.analysis.trial_record import trial_records
 from tuchanka.measure.events.kinds import Event, Journal, VipHolders
-from tuchanka.stacks.pacemaker.observe.journal import RULES
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 
 
 def measured(events: list[Event], first_write: float | None = 113.42) -> Anatomy:

@@ -19,7 +19,7 @@ from tuchanka.measure.events.kinds import (
     TrialEnded,
     Write,
 )
-from tuchanka.stacks.pacemaker.observe.journal import RULES
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 from tuchanka.ui.report.summary import summarise
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tuchanka.stacks.pacemaker.observe.journal import recent_fencings
+from tuchanka.stacks.pacemaker.observe.evidence import recent_fencings
 
 T = 1764204
 F, E = "b pacemaker-fenced[298]:  notice:", "b pacemaker-fenced[298]:  error:"

@@ -6,7 +6,7 @@ from tests.measure.analysis.forged import INJECTED, INSTANCE, NEW, power_loss
 from tuchanka.measure.analysis.phases import anatomy
 from tuchanka.measure.analysis.trial_record import trial_records
 from tuchanka.measure.events.kinds import Journal
-from tuchanka.stacks.patroni.journal import RULES
+from tuchanka.stacks.patroni.event_rules import EVENT_RULES as RULES
 
 PATRONI = f"patroni@17-{INSTANCE}"
 RACE = (

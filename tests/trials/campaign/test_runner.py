@@ -44,7 +44,7 @@ class World:
     """Fake machines that are set up, and trials that ``played`` gives a problem ("!" first: not healthy then)."""
 
     evidence = STACK.evidence
-    journal_rules = STACK.journal_rules
+    event_rules = STACK.event_rules
     predict = staticmethod(STACK.predict)
 
     def __init__(self, folder: Path) -> None:

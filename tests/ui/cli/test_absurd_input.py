@@ -23,7 +23,7 @@ from tuchanka.measure.analysis.transactions.reading import read_history
 from tuchanka.measure.analysis.transactions.story import as_data
 from tuchanka.measure.events.history import from_json, to_json
 from tuchanka.measure.events.kinds import Event, TransactionsJudged, WritesServed
-from tuchanka.stacks.pacemaker.observe.journal import RULES
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 from tuchanka.ui.report import other_systems
 from tuchanka.ui.report.console import results
 from tuchanka.ui.report.runs import Report, run_of

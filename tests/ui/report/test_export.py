@@ -4,7 +4,7 @@ from pathlib import Path
 
 from tests.measure.analysis.forged import INJECTED, power_loss
 from tests.measure.analysis.forged_load import RATE, acknowledged, under_load
-from tuchanka.stacks.pacemaker.observe.journal import RULES
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 from tuchanka.ui.report.export import LOAD_METRICS, METRICS, openmetrics, otlp, spans, trace_events
 from tuchanka.ui.report.runs import Report, run_of
 

@@ -12,7 +12,7 @@ from tests.measure.analysis.forged import INJECTED, NEW, OLD, power_loss, renumb
 from tuchanka.measure.analysis.verdict import judge
 from tuchanka.measure.events.journal import SELF, Fencing
 from tuchanka.measure.events.kinds import Event, Journal
-from tuchanka.stacks.pacemaker.observe.journal import RULES
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 from tuchanka.ui.report.console import phases_table
 from tuchanka.ui.report.export import render_junit
 from tuchanka.ui.report.groups import groups_of

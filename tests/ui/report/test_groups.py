@@ -8,7 +8,7 @@ from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.measure.events.history import to_json
 from tuchanka.measure.events.kinds import Event, Write
-from tuchanka.stacks.pacemaker.observe.journal import RULES
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 from tuchanka.ui.report.charts.phases import offs
 from tuchanka.ui.report.compare import differences
 from tuchanka.ui.report.groups import Group, groups_of

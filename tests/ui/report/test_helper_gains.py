@@ -9,7 +9,7 @@ from tests.measure.analysis.forged import change, power_loss
 from tests.ui.report.test_text import printed
 from tuchanka.measure.events.history import from_json, to_json
 from tuchanka.measure.events.kinds import Event, RunStarted
-from tuchanka.stacks.pacemaker.observe.journal import RULES
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 from tuchanka.ui.report.compare import helper_gains
 from tuchanka.ui.report.console import results
 from tuchanka.ui.report.html import render_html

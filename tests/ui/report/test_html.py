@@ -21,7 +21,7 @@ from tuchanka.measure.events.kinds import (
     TrialStarted,
     Write,
 )
-from tuchanka.stacks.pacemaker.observe.journal import RULES
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 from tuchanka.topology.load import default_text
 from tuchanka.ui.report.html import render_html as render
 from tuchanka.ui.report.runs import Report, run_of

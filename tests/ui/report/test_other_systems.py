@@ -7,7 +7,7 @@ import pytest
 from tests.measure.analysis.forged import power_loss, standby_fault
 from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
-from tuchanka.stacks.pacemaker.observe.journal import RULES
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 from tuchanka.ui.report.html import render_html
 from tuchanka.ui.report.markdown import render_markdown
 from tuchanka.ui.report.other_systems import OtherFigure, OtherSystem, parse, read

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from tests.measure.analysis.forged import INJECTED, NEW, OLD, change, power_loss
 from tuchanka.measure.events.kinds import Event, FaultInjected, Journal, TrialEnded, Write
-from tuchanka.stacks.pacemaker.observe.journal import RULES
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 from tuchanka.ui.report.runs import run_of
 from tuchanka.ui.report.story import Story, story
 

@@ -14,7 +14,7 @@ from tests.refusals import raises_code
 from tuchanka.base.errors import HostError
 from tuchanka.measure.analysis.verdict import judge
 from tuchanka.measure.events.kinds import CommitsCounted, TrialEnded
-from tuchanka.stacks.pacemaker.observe.journal import RULES
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 from tuchanka.ui.report.console import has_phases, phases_table, results, trials_table
 from tuchanka.ui.report.export import render_junit
 from tuchanka.ui.report.markdown import render_markdown

@@ -21,7 +21,7 @@ from tuchanka.measure.events.kinds import (
     TrialStarted,
     Write,
 )
-from tuchanka.stacks.pacemaker.observe.journal import RULES
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES as RULES
 from tuchanka.ui.serve import register
 from tuchanka.ui.serve.course import Course, Moment
 from tuchanka.ui.serve.page import Page

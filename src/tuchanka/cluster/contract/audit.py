@@ -1,11 +1,10 @@
 """What a stack contributes to trials: predictions, evidence and audits."""
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Protocol
 
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.measure.events.facts import NodeFacts
-from tuchanka.measure.events.journal import JournalRule
 from tuchanka.topology.prediction import Prediction, Reaction
 from tuchanka.topology.types import Cluster, Topology
 
@@ -27,10 +26,6 @@ class Auditor(Protocol):
     @property
     def evidence(self) -> Mapping[str, str]:
         """File name → the shell command whose output is saved from each node after a failed trial."""
-
-    @property
-    def journal_rules(self) -> Sequence[JournalRule]:
-        """The rules that turn lines of the nodes' journals into events."""
 
     def predict(self, topology: Topology, cluster: Cluster, reaction: Reaction) -> Prediction | None:
         """Predict the cluster's reaction to a fault of the primary's node; ``None`` if it can't be predicted."""

@@ -15,7 +15,7 @@ class Observer(Protocol):
 
     @property
     def event_rules(self) -> Sequence[EventRule]:
-        """The lines of the stack's own programs that belong in a node's event log."""
+        """The lines of the stack's own programs that are events, or steps of a failover."""
 
     async def observe(self, deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> ClusterState:
         """Return the state of the cluster, read from all nodes at once.

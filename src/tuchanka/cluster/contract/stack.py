@@ -19,7 +19,7 @@ from tuchanka.cluster.deployment.system import system_files
 from tuchanka.cluster.state import ClusterState
 from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
 from tuchanka.machines.systems.server_files import render_server_files
-from tuchanka.measure.events.journal import JournalRule
+from tuchanka.node.events.rules import EventRule
 from tuchanka.postgres.replica_files import render_replica_files
 from tuchanka.services import registry
 from tuchanka.topology.traits import NAMES, StackName
@@ -108,9 +108,9 @@ def machine_files(topology: Topology, name: str) -> dict[str, File]:
     return files | render_server_files(topology, name, files.keys())
 
 
-def journal_rules() -> tuple[JournalRule, ...]:
+def journal_rules() -> tuple[EventRule, ...]:
     """Return the rules of every stack: a history doesn't say which one its clusters had."""
-    return tuple(rule for name in NAMES for rule in _stack(name).journal_rules)
+    return tuple(rule for name in NAMES for rule in _stack(name).event_rules)
 
 
 def _stack(name: StackName, module: str = "stack") -> Stack:

@@ -13,9 +13,10 @@ from typing import Any, NamedTuple
 from tuchanka.cluster.alarms import Judged
 from tuchanka.cluster.health import ADVISORY
 from tuchanka.cluster.incidents.news import Incident, News, build
+from tuchanka.cluster.incidents.outages import find_outages
 from tuchanka.cluster.incidents.reports import DOWN_S, NO_ACTION, Report, Situation, report_alarm, report_service
-from tuchanka.cluster.incidents.service import judge_service
-from tuchanka.cluster.incidents.timeline import find_outages, format_duration, merge_events
+from tuchanka.cluster.incidents.service import judge_service, list_lost_copies
+from tuchanka.cluster.incidents.timeline import add_flapping, format_duration, merge_events
 from tuchanka.node.events.log import NodeEvent, has_running_command
 from tuchanka.node.rejoin.report import parse_report
 from tuchanka.topology.monitoring import SEVERITIES
@@ -31,6 +32,7 @@ SILENT_S = 12.0
 """A node that has not answered for so long no longer sends the messages."""
 BUSY_S = 60.0
 """A primary that answers no query counts as busy for so long, if its standby still streams."""
+STOPS, RETURNS = frozenset({"stopped", "cluster-stopped", "cluster-started"}), frozenset({"rejoined", "serving"})
 EXPIRY_S, SKEW_S = 7 * DAY_S, 5
 INDEPENDENT = frozenset(
     {*ADVISORY.values(), "CommitsLost", "StandbyAhead", "SlotFailing", "EtcdFull", "QuorumDeviceSilent"}
@@ -87,8 +89,9 @@ class Desk:
             "served": sorted(self.served),
         }
 
-    def hear(self, news: Mapping[str, News], now: float) -> None:
+    def hear(self, news: Mapping[str, News], clock: Clock) -> None:
         """Take in the news of the nodes that have answered, including this node."""
+        now = clock.steady
         for node, told in news.items():
             # The start of a long story may have left the node's latest events.
             story = [event for event in self.situation.story if event.node == node][:100]
@@ -100,19 +103,24 @@ class Desk:
             self.settled |= {name: max(number, self.settled.get(name, 0)) for name, number in told.settled.items()}
             for key, incident in told.incidents.items():
                 self.incidents[key] = _merge(self.incidents.get(key, incident), incident)
-        self.situation = self._assess(news, now)
+        self.situation = self._assess(news, clock)
         if "troubled" in self._since or self.situation.has_command:
             self._disturbed_at = now
 
-    def _assess(self, news: Mapping[str, News], now: float) -> Situation:
+    def _assess(self, news: Mapping[str, News], clock: Clock) -> Situation:
+        now = clock.steady
         is_changing = self.served and any(has_running_command(told.events) for told in news.values())
         instances = [
             instance for instance in self.cluster.instances if instance.name in self.served or not is_changing
         ]
         service = judge_service(instances, self.node, news, may_be_busy=self.situation.mute_s < BUSY_S)
-        events = merge_events(event for known in self._events.values() for event in known)
+        events, steady_at = add_flapping(merge_events(event for known in self._events.values() for event in known))
         story = [event for event in events if event.number > self.settled.get(event.node, 0)]
-        outages = [outage for outage in find_outages(events) if story and (outage.ended or 0) >= story[0].time]
+        outages = find_outages(events, instances) if story else []
+        outages = [outage for outage in outages if (outage.ended or 0) >= story[0].time]
+        is_flapping = clock.wall < steady_at and any(event.kind == "link-flapping" for event in story)
+        lost = ((node, instance.name) for instance in instances for node in list_lost_copies(instance, news))
+        is_unexcused = any(not self._is_stopped(*copy, story) for copy in lost)
         fresh = {*story} - {*self.situation.story}
         if any(event.role != "note" or event.kind.endswith("stopped") for event in fresh):
             self._since.pop("calm", None)
@@ -125,12 +133,29 @@ class Desk:
             "down": not service.has_writes,
             "up": service.has_writes,
             "mute": any(copy.role == "unknown" for told in news.values() for copy in told.copies.values()),
-            "calm": service.is_whole,
+            "calm": service.is_whole and not is_flapping,
+            "unexcused": is_unexcused and service.is_whole is False and not is_changing,
             "stuck": service.is_whole is False and len(news) == len(self.cluster.nodes) and not is_restoring,
         }
         self._since = {name: self._since.get(name, now) for name in holds if holds[name]}
         durations = {f"{name}_s": now - since for name, since in self._since.items()}
-        return Situation(self.cluster, service, news, story, outages, (), frozenset(self.stopped), **durations)
+        return Situation(
+            self.cluster,
+            service,
+            news,
+            story,
+            outages,
+            (),
+            frozenset(self.stopped),
+            is_flapping=is_flapping,
+            **durations,
+        )
+
+    def _is_stopped(self, node: str, instance: str, story: Sequence[NodeEvent]) -> bool:
+        """Say whether a copy was told to stop, and has not been back since."""
+        own = (event for event in reversed(story) if event.node == node and event.instance in {"", instance})
+        turns = (event.kind for event in own if event.kind in STOPS or (event.kind in RETURNS and event.instance))
+        return node in self.stopped or next(turns, "") in STOPS
 
     def settle(self) -> None:
         """Declare that the known events need no further message."""
@@ -151,8 +176,7 @@ class Desk:
             return [self._write(SERVICE, "closed", report_service(now), clock)]
         is_undecided = not now.service.has_writes and now.down_s < DOWN_S
         if is_open:
-            is_ending = now.service.is_whole or (now.service.has_writes and now.up_s < CALM_S)
-            return [] if is_undecided or is_ending else self._continue(SERVICE, report_service(now), clock)
+            return [] if is_undecided else self._continue_service(now, clock)
         wait_s = LATEST_S if is_undecided else SETTLE_S
         if now.troubled_s >= (PLANNED_S if is_excused else wait_s):
             return [self._write(SERVICE, "opened", report_service(now), clock, now.troubled_s)]
@@ -178,6 +202,14 @@ class Desk:
             summary = f"{service.summary}; the alarm {name} of {about} has ended"
             changed.append(self._write(key, "closed", Report("info", summary, (), NO_ACTION, about, name), clock))
         return changed
+
+    def _continue_service(self, now: Situation, clock: Clock) -> list[Incident]:
+        report = report_service(now)
+        if now.is_flapping:  # the severity only rises, or each drop would take two messages
+            severity = max(report.severity, self.incidents[SERVICE].message["severity"], key=SEVERITIES.index)
+            return self._continue(SERVICE, replace(report, severity=severity), clock)
+        is_ending = now.service.is_whole or (now.service.has_writes and now.up_s < CALM_S)
+        return [] if is_ending else self._continue(SERVICE, report, clock)
 
     def _is_open(self, key: str) -> bool:
         return key in self.incidents and self.incidents[key].is_open

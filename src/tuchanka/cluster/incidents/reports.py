@@ -6,9 +6,11 @@ from datetime import UTC, datetime
 
 from tuchanka.base.advice import quote_command
 from tuchanka.cluster.alarms import Judged
+from tuchanka.cluster.incidents.losses import Loss, judge_loss
 from tuchanka.cluster.incidents.news import News
+from tuchanka.cluster.incidents.outages import Outage
 from tuchanka.cluster.incidents.service import Service
-from tuchanka.cluster.incidents.timeline import Outage, format_duration
+from tuchanka.cluster.incidents.timeline import format_duration
 from tuchanka.cluster.open_changes import OpenChange, join_changes
 from tuchanka.node.events.log import NodeEvent, has_running_command
 from tuchanka.node.rejoin.report import parse_report
@@ -37,6 +39,7 @@ class Situation:
     ``down_s`` or with them for ``up_s``, and whole without an event for ``calm_s``. For ``stuck_s``, all nodes have
     answered, and none has restored a missing copy. ``findings`` are those of a look at the present state.
     A running server has not answered for ``mute_s``. The cluster software was told to stop on the ``stopped`` nodes.
+    For ``unexcused_s``, a copy has been missing that no one has stopped.
     """
 
     cluster: Cluster
@@ -52,6 +55,8 @@ class Situation:
     up_s: float = 0.0
     calm_s: float = 0.0
     stuck_s: float = 0.0
+    unexcused_s: float = 0.0
+    is_flapping: bool = False
 
     @property
     def has_command(self) -> bool:
@@ -67,6 +72,8 @@ class Situation:
     def is_planned(self) -> bool:
         """Whether all that has happened follows from an orderly stop or from a command."""
         if self.down_s and any(change.has_control and change.state == "unfinished" for change in self.changes):
+            return False
+        if self.unexcused_s >= DOWN_S:
             return False
         kinds = {event.kind for event in self.story}
         orderly = self.stopped - {event.node for event in self.story if event.kind.startswith("cluster-")}
@@ -104,8 +111,12 @@ class Report:
 
 def report_service(now: Situation) -> Report:
     """Describe the trouble of the service."""
-    causes, absent = _find_causes(now.story), now.absent
+    causes, absent = find_causes(now.story), now.absent
     lines = [*map(_format_event, causes), *(f"the {change.subject}" for change in now.changes if change.has_control)]
+    if not (lines or now.is_planned):
+        lines = [_format_event(event) for event in now.story if event.kind == "interrupted"][-1:]
+    refusals, losses = _find_failed_starts(now.story), _judge_losses(now)
+    lines = [*lines[: MOST_LINES - len(refusals)], *map(_format_event, refusals)]
     lines = lines or ["planned work" if now.is_planned else "no node has recorded a cause"]
     futile = () if now.service.has_writes else ("promoted", "rejoined")
     actions = (event for event in now.story if event.role == "action" and event.kind not in futile)
@@ -117,13 +128,19 @@ def report_service(now: Situation) -> Report:
         *_make_section("Cause", lines),
         *_make_section("What the cluster did", map(_format_event, sorted(deeds.values())[-MOST_LINES:])),
         *_make_section("Outage", (outage.describe() for outage in now.outages if outage.ended)),
+        *_make_section("Acknowledged commits", (loss.describe(name) for name, loss in losses.items())),
         *_make_section("Now", () if now.service.is_whole else [*state, *now.findings]),
     ]
     need, action = _follow_change(now) or _choose_action(now, causes)
+    if now.is_flapping and not need:
+        status = f"'tuchanka status {now.cluster.name}'"
+        action = f"To do: check the cable, the switch port and the driver of that link. Then run {status}."
     machines = [*dict.fromkeys([*(event.machine for event in causes), *absent])]
     kinds = [*dict.fromkeys(event.kind for event in causes)]
     severity = "critical" if now.down_s >= DOWN_S and not now.is_planned else "warning"
     marks = [*filter(None, [need]), *machines, *(kind for kind in kinds if not kind.startswith("node-"))]
+    marks += (f"start on {event.node}" for event in refusals)
+    marks += (f"loss of {name}" for name, loss in losses.items() if loss.verdict == "yes")
     return Report(severity, now.service.summary, details, action, now.cluster.name, "", kinds, machines, marks)
 
 
@@ -132,6 +149,20 @@ def report_alarm(service: Service, judged: Judged) -> Report:
     action = judged.remedy or f"follow the remedy above: {quote_command(judged.command)}"
     summary, details = f"{service.summary}; {judged.headline}", _make_section("Cause", judged.causes)
     return Report(judged.alarm.severity, summary, details, f"To do: {action}", judged.about, judged.alarm.name)
+
+
+def _judge_losses(now: Situation) -> dict[str, Loss]:
+    primaries = [name for news in now.news.values() for name, copy in news.copies.items() if copy.role == "primary"]
+    return {
+        instance.name: judge_loss(instance, now.story, now.outages, primaries.count(instance.name))
+        for instance in now.cluster.instances
+    }
+
+
+def _find_failed_starts(story: Sequence[NodeEvent]) -> list[NodeEvent]:
+    """Return PostgreSQL's last reasons for failed starts; one reason may take two lines."""
+    latest = {(event.node, event.text): event for event in story if event.kind == "start-failed"}
+    return sorted(latest.values())[-MOST_LINES // 2 :]
 
 
 def _skip_restarts(story: Sequence[NodeEvent], *, has_command: bool) -> Iterator[NodeEvent]:
@@ -145,7 +176,7 @@ def _skip_restarts(story: Sequence[NodeEvent], *, has_command: bool) -> Iterator
             yield event
 
 
-def _find_causes(story: Sequence[NodeEvent]) -> list[NodeEvent]:
+def find_causes(story: Sequence[NodeEvent]) -> list[NodeEvent]:
     """Return the first event of each kind for each machine, without those that a more specific event explains."""
     causes: dict[tuple[str, str], NodeEvent] = {}
     for event in (event for event in story if event.role in {"fault", "symptom"}):
@@ -187,7 +218,7 @@ def _choose_action(now: Situation, causes: Sequence[NodeEvent]) -> tuple[str, st
     if full := [event.machine for event in causes if event.kind == "disk-full"]:
         return f"help for {full[0]}", f"To do: free disk space on {full[0]}, but delete no WAL. Then run {status}."
     has_work = any(event.role == "fault" for event in causes) or any(news.rejoin for news in now.news.values())
-    is_healing = cluster.heals_itself and has_work and not any("'tuchanka " in event.text for event in causes)
+    is_healing = cluster.heals_itself and has_work and not any(event.needs_person for event in causes)
     limit_s = HEALING_S if now.down_s < DOWN_S else DOWN_S
     if is_healing and now.stuck_s < limit_s:
         limit = format_duration(limit_s)

@@ -67,3 +67,13 @@ def _judge_primary(instance: Instance, node: str, copies: Mapping[str, CopyNews]
         protection = "and commits are replicated asynchronously"
     is_whole = not missing and (primary.is_synchronous or not instance.synchronous)
     return Service(f"{writes} work on {node}, {protection}{lack}", has_writes=True, is_whole=is_whole)
+
+
+def list_lost_copies(instance: Instance, news: Mapping[str, News]) -> list[str]:
+    """Return the nodes whose copy does not do its part. Without a primary, a standby's part is to wait."""
+    copies = {node: told.copies[instance.name] for node, told in news.items() if instance.name in told.copies}
+    primaries = {node: copy for node, copy in copies.items() if copy.role == "primary"}
+    working = {node for node, copy in copies.items() if copy.streams or (copy.role == "standby" and not primaries)}
+    working.update(node for node, copy in primaries.items() if copy.has_vip)
+    working.update(node for copy in primaries.values() for node in copy.standbys if node not in primaries)
+    return [node for node in instance.nodes if node not in working]

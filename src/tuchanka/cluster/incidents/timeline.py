@@ -1,33 +1,14 @@
-"""Merges the events of a cluster's nodes, and finds the times without a primary in them."""
+"""Merges the events of a cluster's nodes, and finds the links that flap."""
 
-import re
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Sequence
+from itertools import pairwise
 
 from tuchanka.node.events.log import NodeEvent
 
-ENDS_SERVER = frozenset({"crash", "hang", "stopped", "node-down", "withdrawn", "fenced"})
-MAY_END_SERVER = frozenset(
-    {"disk-full", "storage-failed", "quorum-lost", "node-lost", "node-silent", "resource-failed", "out-of-processes"}
-)
 SAME_S, COMMAND_S = 0.5, 5.0
-LEAD_S = 120.0
-"""An event that may end a server is the start of an outage if the next primary opens within this time."""
-
-
-@dataclass(frozen=True, slots=True)
-class Outage:
-    """From the first sign that an instance's primary had ended until a primary accepted writes, if one has."""
-
-    instance: str
-    began: float
-    ended: float | None
-
-    def describe(self) -> str:
-        """Return a sentence with the duration."""
-        if self.ended is None:
-            return f"{self.instance} has had no primary since then, as far as these logs show"
-        return f"{self.instance} had no primary for about {format_duration(self.ended - self.began)}"
+DROPS = frozenset({"link-down", "token-lost", "node-silent"})
+FLAPS, FLAPPING_S, STEADY_S = 3, 600.0, 60.0
+"""So many drops in this time make a link flap, until it has held twice their distance and ``STEADY_S``."""
 
 
 def format_duration(seconds: float) -> str:
@@ -40,7 +21,7 @@ def format_duration(seconds: float) -> str:
 def merge_events(events: Iterable[NodeEvent]) -> list[NodeEvent]:
     """Sort events by time, and keep one of those that several nodes, or a log and a journal, have recorded."""
     merged, last = [], dict[tuple[str, str], float]()
-    for event in sorted(events):
+    for event in sorted(event for event in events if event.kind != "step"):
         key = ("" if event.kind.startswith("command") else event.machine, event.text)
         if key not in last or event.time > last[key] + (COMMAND_S if event.kind == "command-ended" else SAME_S):
             merged.append(event)
@@ -48,42 +29,24 @@ def merge_events(events: Iterable[NodeEvent]) -> list[NodeEvent]:
     return merged
 
 
-def _date_losses(events: Iterable[NodeEvent]) -> Iterator[NodeEvent]:
-    """Give the loss of a node, of the quorum or of an answer the time at which the silence began."""
-    silences: dict[str, float] = {}
+def add_flapping(events: Sequence[NodeEvent]) -> tuple[list[NodeEvent], float]:
+    """Add an event where a link begins to flap; also return from when all links count as steady."""
+    result, drops, steady_at = [], dict[tuple[str, str, str], list[float]](), 0.0
     for event in events:
-        if event.kind == "token-lost":
-            silences[event.node] = event.time
-        began = silences.pop(event.node, event.time) if event.kind in {"node-lost", "quorum-lost"} else event.time
-        if waited := re.search(r"(?:takes longer than|does not answer for) (\d+) s", event.text):
-            began -= int(waited[1])
-        yield event._replace(time=began) if began > event.time - LEAD_S else event
-
-
-def find_outages(events: Sequence[NodeEvent]) -> list[Outage]:
-    """Return the outages in merged events."""
-    outages, primaries, signs = [], dict[str, str](), dict[str, list[NodeEvent]]()
-    for event in _date_losses(events):
-        if event.kind == "writable":
-            # A node that was itself cut off has also taken the primary for lost.
-            earlier = [
-                sign
-                for sign in signs.get(event.instance, ())
-                if sign.node == event.node or sign.machine != event.node
-            ]
-            starts = [sign.time for sign in earlier if sign.kind in ENDS_SERVER or sign.time > event.time - LEAD_S]
-            outages += [Outage(event.instance, began, event.time) for began in sorted(starts)[:1]]
-            primaries[event.instance], signs[event.instance] = event.node, []
-        elif event.kind == "created":  # the server of the setup has had no clients
-            primaries[event.instance], signs[event.instance] = "", []
-        elif event.kind == "synchronous":  # the node has outlived what might have ended its server
-            for found in signs.values():
-                found[:] = (sign for sign in found if sign.kind in ENDS_SERVER or sign.machine != event.node)
-        elif event.kind in ENDS_SERVER | MAY_END_SERVER:
-            for instance, primary in primaries.items():
-                if event.machine == primary and event.instance in {"", instance}:
-                    signs[instance].append(event)
-    for instance, last_signs in signs.items():
-        ends = [sign for sign in last_signs if sign.kind in ENDS_SERVER]
-        outages += [Outage(instance, sign.time, None) for sign in ends[:1]]
-    return outages
+        result.append(event)
+        if event.kind in {"booted", "command"}:  # either may explain the drops so far
+            drops.clear()
+        if event.kind not in DROPS:
+            continue
+        key = (event.kind, event.node, event.machine)
+        times = drops[key] = [*drops.get(key, ()), event.time][-FLAPS:]
+        if len(times) < FLAPS or times[0] < event.time - FLAPPING_S:
+            continue
+        if event.time > steady_at:
+            link = f"of {event.node}" if event.kind == "link-down" else f"between {event.node} and another node"
+            span = format_duration(event.time - times[0])
+            text = f"the network link {link} is flapping: it has dropped {FLAPS} times in {span}"
+            result.append(NodeEvent(event.time, event.node, "link-flapping", event.machine, "", text, event.number))
+        distance_s = max(later - earlier for earlier, later in pairwise(times))
+        steady_at = max(steady_at, event.time + max(2 * distance_s, STEADY_S))
+    return result, steady_at

@@ -21,12 +21,11 @@ from tuchanka.cluster import open_changes
 from tuchanka.cluster.incidents.desk import Clock
 from tuchanka.cluster.incidents.news import News, read_news, write_news
 from tuchanka.cluster.monitoring import sockets
+from tuchanka.cluster.monitoring.copy_watch import VIP_FAILURES, Sample
 from tuchanka.cluster.monitoring.delivery import read_receivers, send_message
-from tuchanka.cluster.monitoring.events import (
-    Event,
-    Sample,
-)
+from tuchanka.cluster.monitoring.events import Event
 from tuchanka.cluster.monitoring.exposition import UNREADABLE
+from tuchanka.cluster.monitoring.interface import Interface
 from tuchanka.cluster.monitoring.monitor import ALERT_S, Monitor
 from tuchanka.cluster.monitoring.outbox import Outbox, make_message
 from tuchanka.cluster.monitoring.sampling import can_reach_vip, take_sample
@@ -48,48 +47,53 @@ SAMPLE_S, NEWS_S, STIRRED_S = 1.0, 5.0, 2.0
 OLDER_PEER_S = 60.0
 """A monitor of 0.2.0 makes its expensive report for every client, so it is asked for news only so often."""
 NEWS_BYTES = 32 << 10
-VIP_SAMPLES, VIP_FAILURES, FAILURES_RECORDED = 5, 4, 2
+VIP_SAMPLES, FAILURES_RECORDED = 5, 2
 LONGEST_PAUSE_S, FAILURES_REPORTED = 60, 5
 
 
 def _watch_copy(monitor: Monitor, instance: Instance) -> None:
     session = Session(instance.paths.sockets, instance.port, "tuchanka-monitor")
     last: Sample | None = None
-    vip_failures = 0
+    watch, interface = monitor.watches[instance.name], Interface(monitor.address)
     for number in itertools.count():
+        asked_at = time.time()
         sample, news = take_sample(session, instance)
-        if not (news.streams and instance.has_vip and monitor.expects_vip(instance.name)):
-            vip_failures = 0
-        elif vip_failures or number % VIP_SAMPLES == 0:
-            vip_failures = 0 if can_reach_vip(instance) else vip_failures + 1
-            if vip_failures == VIP_FAILURES:
-                text = (
-                    "the VIP %s does not lead to the primary; another machine may use that address [event: vip-lost]"
-                )
-                LOG.warning(text, instance.primary_vip.address)
-        monitor.copies[instance.name] = replace(news, reaches_vip=vip_failures < VIP_FAILURES)
+        seen_at = time.time() if sample else asked_at
+        monitor.note_sample(instance.name, sample, news, seen_at, has_link=interface.has_link)
+        if instance.has_vip and (watch.vip_failures or number % VIP_SAMPLES == 0):
+            has_failed = news.streams and monitor.expects_vip(instance.name) and not can_reach_vip(instance)
+            probed_at = seen_at if has_failed else time.time()
+            monitor.log_events(watch.note_vip(str(instance.primary_vip.address), probed_at, has_failed=has_failed))
+        monitor.copies[instance.name] = replace(news, reaches_vip=watch.vip_failures < VIP_FAILURES)
         if sample != last:
             last, monitor.changed_at = sample, time.monotonic()
             monitor.stirred.set()
-            if sample:
-                monitor.note_sample(instance.name, sample)
-        time.sleep(SAMPLE_S)
+        slept_at = time.time()
+        if interface.wait(SAMPLE_S) and time.time() < slept_at + SAMPLE_S:  # unless the machine was paused
+            watch.note_steady(time.time())
 
 
 def _watch_peers(monitor: Monitor) -> None:
     failures, next_at = Counter[str](), dict[str, float]()
+    heard_at, missed_at = dict[str, float](), dict[str, float]()
 
     def ask(peer: Node) -> News | None:
         if time.monotonic() < next_at.get(peer.name, 0):
             return None
+        if not failures[peer.name]:
+            missed_at[peer.name] = time.time()
         try:
             text = sockets.read_peer_news(monitor.address, str(peer.address))
+            heard_at[peer.name] = time.time()
             failures[peer.name], next_at[peer.name] = 0, time.monotonic() + (0 if text else OLDER_PEER_S)
             return read_news(text) if text else None
         except sockets.NodeUnreachable:
             failures[peer.name] += 1
             if failures[peer.name] == FAILURES_RECORDED:
-                LOG.warning("%s does not answer on the network [event: node-silent %s]", peer.name, peer.name)
+                facts = f"since={heard_at.get(peer.name, 0):.3f} waited_s={time.time() - missed_at[peer.name]:.3f}"
+                LOG.warning(
+                    "%s does not answer on the network [event: node-silent %s %s]", peer.name, peer.name, facts
+                )
         except UNREADABLE as error:  # the next look reports a monitor that stays silent
             LOG.debug("%s has no news: %r", peer.name, error)
         return None

@@ -1,19 +1,25 @@
-"""Decides which events and alarms a node notifies. Pure.
+"""Decides which events and alarms a node notifies. Pure."""
 
-Events follow from what they leave behind (a timeline, an epoch, a new WAL receiver), so an event between two samples,
-or while the monitor was stopped, is still found.
-"""
-
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from tuchanka.cluster.alarms import COUNTED, Judged
+from tuchanka.cluster.incidents.reports import find_causes
+from tuchanka.cluster.monitoring.copy_watch import SENTENCES
+from tuchanka.node.events.log import MODES, NodeEvent
 from tuchanka.topology.monitoring import EventName, Severity
 
 OF_NO_SERVICE = frozenset({"Unread", "NoQuorum", "NoPrimary", "PairWaiting"})
 """A probe that is late on a busy node raises these alarms, which a primary that answers disproves."""
 UNREAD_S = 900
+NOTIFIED: Mapping[str, tuple[EventName, Severity]] = {
+    "promoted": ("promoted", "warning"),
+    "running-alone": ("running-alone", "warning"),
+    "synchronous": ("synchronous", "info"),
+    "rejoined": ("rejoined", "info"),
+}
+"""The kinds of a copy's events that have a message of their own."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,42 +33,28 @@ class Event:
     alarm: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Sample:
-    """The state of a local server.
+class Mode(NamedTuple):
+    """What the receivers were last told about a pair's commits, and the time of that event."""
 
-    ``timeline`` is 0 on a standby. ``receiver`` is the process ID of a WAL receiver that streams, or 0.
-    ``epoch`` grows whenever a pair under Pacemaker stops running alone.
-    """
-
-    started: str
-    timeline: int = 0
-    receiver: int = 0
-    standbys: int = 0
     is_alone: bool = False
-    epoch: int = 0
-
-    @property
-    def replicates(self) -> bool:
-        """Whether the server sends WAL to another node, or receives WAL."""
-        return bool(self.receiver or self.standbys)
+    time: float = 0.0
 
 
-def find_copy_events(instance: str, node: str, was: Sample, now: Sample) -> Iterator[Event]:
-    """Yield what has happened to a copy between two samples."""
-    if now.receiver and (now.started, now.receiver) != (was.started, was.receiver):
-        yield Event("rejoined", "info", instance, f"{instance} on {node} has rejoined as a streaming standby")
-    if not now.timeline:
-        return
-    is_promoted = now.timeline != was.timeline
-    if is_promoted:
-        yield Event("promoted", "warning", instance, f"{instance} was promoted on {node} (timeline {now.timeline})")
-    has_run_alone = not is_promoted and now.epoch > was.epoch
-    if not was.is_alone and (now.is_alone or has_run_alone):
-        text = f"{instance} is running alone on {node}: new commits are on one node only"
-        yield Event("running-alone", "warning", instance, text)
-    if not now.is_alone and (was.is_alone or has_run_alone):
-        yield Event("synchronous", "info", instance, f"{instance} on {node} has a synchronous standby again")
+def announce_events(mode: Mode, events: Iterable[NodeEvent], story: Sequence[NodeEvent]) -> tuple[Mode, list[Event]]:
+    """Return the next mode, and the messages about a copy's events, each with the faults that came before it.
+
+    The keeper and the monitor may both record a change of the mode, which gets one message.
+    """
+    messages = []
+    for event in sorted(event for event in events if event.kind in NOTIFIED):
+        was_alone, mode = mode.is_alone, Mode(event.kind == "running-alone", event.time)
+        if event.kind in MODES and mode.is_alone == was_alone:
+            continue
+        text = SENTENCES[event.kind].format(**event._asdict())
+        faults = find_causes([earlier for earlier in story if earlier.role == "fault" and earlier.time < event.time])
+        text += "".join(f"; earlier, on {fault.node}: {fault.text}" for fault in faults[-2:])
+        messages.append(Event(*NOTIFIED[event.kind], event.instance, text))
+    return mode, messages
 
 
 def describe_day(node: str, alarms: Sequence[Judged]) -> Event:

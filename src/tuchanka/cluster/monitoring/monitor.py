@@ -8,21 +8,21 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict
 from functools import partial
-from pathlib import Path
 
 from tuchanka.cluster.alarms import figures_of, judged
 from tuchanka.cluster.incidents.desk import SERVICE, Clock, Desk
-from tuchanka.cluster.incidents.news import CopyNews, Incident, Message, News
+from tuchanka.cluster.incidents.news import CopyNews, Incident, Message, News, build
 from tuchanka.cluster.incidents.service import Service
 from tuchanka.cluster.monitoring import sockets
+from tuchanka.cluster.monitoring.copy_watch import VIP_FAILURES, CopyWatch, Sample
 from tuchanka.cluster.monitoring.events import (
     UNREAD_S,
     AlarmState,
     Event,
-    Sample,
+    Mode,
     advance_alarms,
+    announce_events,
     describe_day,
-    find_copy_events,
     list_ended,
     temper_alarm,
 )
@@ -31,7 +31,6 @@ from tuchanka.cluster.monitoring.outbox import TO, Outbox, make_message
 from tuchanka.cluster.monitoring.settings import MonitorSettings
 from tuchanka.cluster.monitoring.view import Join, View, make_view
 from tuchanka.node.events import log
-from tuchanka.node.pair.settings import find_settings_file
 from tuchanka.node.rejoin.report import parse_report
 from tuchanka.services.monitor import PEER_PORT
 from tuchanka.topology.monitoring import Receiver
@@ -57,6 +56,8 @@ class Monitor:
         self._report, self._reported_at, self._reporting = "", -math.inf, threading.Lock()
         own = (instance.name for instance in settings.cluster.instances if settings.node in instance.nodes)
         self.copies = dict.fromkeys(own, CopyNews("unknown"))
+        self.watches = {name: self._recall_watch(name) for name in self.copies}
+        self._unannounced: list[log.NodeEvent] = []
         self.desk = Desk(settings.deployment, settings.cluster, settings.node, outbox.memory.get("desk", {}))
         self.stirred, self._turn = threading.Event(), threading.Condition()
         self.started_at, self._beat_at = time.monotonic(), -math.inf
@@ -80,21 +81,42 @@ class Monitor:
         for message in (message for message, _ in messages if message["event"] != "heartbeat"):
             LOG.info("%s: %s (%s)", message["event"], message["text"].replace("\n", " "), message["severity"])
 
-    def note_sample(self, instance: str, sample: Sample) -> None:
-        """Notify the events of a copy. A copy that has never replicated is still being created."""
-        key = f"copy {instance}"
-        if was := self.outbox.memory.get(key):
-            events = [*find_copy_events(instance, self.settings.node, Sample(**was), sample)]
-            self.record(key, asdict(sample), events)
-            has_keeper = Path(find_settings_file(instance)).exists()  # which records its own events, with the cause
-            for event in events:
-                if event.event == "rejoined" or not (has_keeper or event.event == "promoted"):
-                    LOG.info("%s [event: %s]", event.text, event.event)
-        elif sample.replicates:
-            self.record(key, asdict(sample))
-        if sample.timeline and not self.outbox.memory.get(f"sampled {instance}"):  # a new log lacks the promotion
-            LOG.info("%s accepts writes", instance)
-        self.record(f"sampled {instance}", value=True)
+    def _recall_watch(self, instance: str) -> CopyWatch:
+        stored = self.outbox.memory.get(f"copy {instance}", {})
+        last = build(Sample, stored) if stored else None
+        return CopyWatch(self.settings.node, instance, last, VIP_FAILURES * stored.get("lacks_vip", 0))
+
+    def note_sample(
+        self, instance: str, sample: Sample | None, news: CopyNews, wall: float, *, has_link: bool = True
+    ) -> None:
+        """Record the events of a copy. They are announced from memory, so a full disk delays no message."""
+        with self._turn:
+            watch = self.watches[instance]
+            is_new = watch.last is None
+            events = watch.note_sample(sample, news, wall, has_link=has_link)
+            self._unannounced += () if is_new else events
+        self.log_events(events)
+
+    def log_events(self, events: Iterable[log.NodeEvent]) -> None:
+        """Pass events to the recorder."""
+        for event in events:
+            LOG.info("%s", log.format_mark(event))
+            self.stirred.set()
+
+    def _announce_events(self, logged: Sequence[log.NodeEvent]) -> None:
+        """The log adds the changes of a primary's mode that were too brief for a sample."""
+        for name, watch in self.watches.items():
+            if watch.last is None:
+                continue
+            stored = self.outbox.memory.get(f"copy {name}") or asdict(watch.last)
+            mode = Mode(*stored.get("mode", (stored["is_alone"], watch.seen_at)))
+            begin = max(mode.time, watch.opened_at or math.inf)
+            brief = (event for event in logged if event.kind in log.MODES and begin < event.time < watch.seen_at)
+            events = (event for event in {*self._unannounced, *brief} if event.instance == name)
+            mode, messages = announce_events(mode, events, self.desk.situation.story)
+            state = {**asdict(watch.last), "mode": [*mode], "lacks_vip": watch.vip_failures >= VIP_FAILURES}
+            self.record(f"copy {name}", state, messages)
+        self._unannounced.clear()
 
     def gather_news(self, events: Sequence[log.NodeEvent], rejoin: str) -> News:
         """Return this node's news."""
@@ -111,9 +133,10 @@ class Monitor:
         """Advance the incident of the service, unless the cluster is still being created."""
         with self._turn:
             before = [change.state for change in self.desk.situation.changes]
-            self.desk.hear(news, clock.steady)
+            self.desk.hear(news, clock)
             if before != [change.state for change in self.desk.situation.changes]:
                 self.changed_at = clock.steady
+            self._announce_events(news[self.settings.node].events)
             service, changed = self.desk.situation.service, []
             if self.outbox.memory.get("has run"):
                 changed = self.desk.advance_service(self._findings.get(service, ()), clock)

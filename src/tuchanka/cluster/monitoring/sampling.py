@@ -5,11 +5,10 @@ import socket
 from pathlib import Path
 
 from tuchanka.cluster.incidents.news import CopyNews
-from tuchanka.cluster.monitoring.events import Sample
+from tuchanka.cluster.monitoring.copy_watch import Sample
 from tuchanka.node.data_directory import PID_FILE, is_working_in, parse_postmaster_pid, read_data_file
 from tuchanka.node.guard.node import has_address
 from tuchanka.node.pair.settings import PairFiles
-from tuchanka.node.rejoin.state import read_text
 from tuchanka.node.session import Session
 from tuchanka.topology.types import Instance
 
@@ -20,7 +19,7 @@ SAMPLE = """select extract(epoch from pg_postmaster_start_time()),
  case when pg_is_in_recovery() then '0' else left(pg_walfile_name(pg_current_wal_lsn()), 8) end,
  (select pid from pg_stat_wal_receiver where status = 'streaming' and last_msg_send_time <> last_msg_receipt_time),
  count(*), count(*) filter (where sync_state in ('sync', 'quorum')), string_agg(application_name, ' '),
- current_setting('synchronous_standby_names')
+ current_setting('synchronous_standby_names'), extract(epoch from pg_last_xact_replay_timestamp())
  from pg_stat_replication where state = 'streaming'"""
 
 
@@ -28,12 +27,11 @@ def take_sample(session: Session, instance: Instance) -> tuple[Sample | None, Co
     """Return the state of the local server if it answers, and what the other nodes are told."""
     if not (row := session.ask(SAMPLE, prepare=True, seconds=ANSWER_S)):
         return None, CopyNews("unknown" if _may_be_primary(instance.paths.data) else "down")
-    started, timeline, receiver, senders, confirming, standbys, standby_names = row
+    started, timeline, receiver, senders, confirming, standbys, standby_names, last_commit = row
     if timeline == "0":
         return Sample(started, receiver=int(receiver or 0)), CopyNews("standby", streams=bool(receiver))
     files = PairFiles(instance.name)
     is_alone = instance.is_pair and (not standby_names or Path(files.sole).exists())
-    epoch = read_text(files.epoch).strip()  # after the mark, which the keeper removes last
     needed = re.search(r"(\d+) *\(", standby_names)
     news = CopyNews(
         "primary",
@@ -42,7 +40,7 @@ def take_sample(session: Session, instance: Instance) -> tuple[Sample | None, Co
         is_blocked=bool(standby_names) and int(confirming) < (int(needed[1]) if needed else 1),
         has_vip=not instance.has_vip or has_address(str(instance.primary_vip.address)),
     )
-    return Sample(started, int(timeline, 16), 0, int(senders), is_alone, int(epoch) if epoch.isdecimal() else 0), news
+    return Sample(started, int(timeline, 16), 0, int(senders), is_alone, float(last_commit or 0)), news
 
 
 def _may_be_primary(data: str) -> bool:

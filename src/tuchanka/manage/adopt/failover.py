@@ -1,4 +1,4 @@
-"""The last failover of an instance, from its nodes' journals: nothing was recorded, so they are all that tells."""
+"""The last failover of an instance, from its nodes' event logs, and from the journals for what no log has."""
 
 import json
 import re
@@ -10,9 +10,12 @@ from pathlib import Path
 from tuchanka.base.errors import CommandFailed, DeploymentError, InputError, TuchankaError
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.event_log import SHOW_LOG
 from tuchanka.machines.base import Node
 from tuchanka.machines.providers.machine import plain
-from tuchanka.measure.events.journal import JOURNAL_POINTS, MONITOR, PROMOTION_DONE, TOKEN_LOST, VIP_UP, JournalRule
+from tuchanka.measure.events.journal import JOURNAL_POINTS, MONITOR, PROMOTION_DONE, TOKEN_LOST, VIP_UP
+from tuchanka.node.events.log import parse_events
+from tuchanka.node.events.rules import STEP, EventRule, join_messages
 from tuchanka.stacks.reader import readers
 from tuchanka.topology.types import Cluster
 
@@ -30,13 +33,13 @@ class Entry:
     message: str
 
 
-def last_failover(entries: Iterable[Entry], rules: Sequence[JournalRule]) -> dict[str, Entry]:
+def last_failover(entries: Iterable[Entry], rules: Sequence[EventRule]) -> dict[str, Entry]:
     """Return point → its line, in order of time, of the last promotion; nothing if there is none. Pure."""
     marks = [
         (rule, entry)
         for entry in sorted(entries, key=lambda entry: entry.t)
         for rule in rules
-        if re.fullmatch(rule.unit, entry.unit) and re.search(rule.message, entry.message)
+        if re.fullmatch(rule.program, entry.unit) and re.search(rule.message, entry.message)
     ]
     promotions = [entry for rule, entry in marks if rule.point == PROMOTION_DONE]
     if not promotions:
@@ -61,8 +64,16 @@ def last_failover(entries: Iterable[Entry], rules: Sequence[JournalRule]) -> dic
     return dict(sorted(told.items(), key=lambda pair: pair[1].t))
 
 
-async def _read_journal(node: Node, since: str, rules: Iterable[JournalRule]) -> list[Entry]:
-    wanted = "|".join(dict.fromkeys(rule.message for rule in rules))
+async def _read_steps(node: Node, since: float, rules: Iterable[EventRule]) -> list[Entry]:
+    """The log outlasts a reset. Only the journal has the steps of an adopted cluster, and of an earlier release."""
+    events = parse_events((await node.run(["sh", "-c", SHOW_LOG])).stdout)
+    steps = (event for event in events if event.kind == STEP and event.time >= since)
+    logged = (Entry(step.time, node.name, step.program, step.text) for step in steps)
+    return [*logged, *await _read_journal(node, f"@{since:.0f}", rules)]
+
+
+async def _read_journal(node: Node, since: str, rules: Iterable[EventRule]) -> list[Entry]:
+    wanted = join_messages(rules)
     options = ["--output=json", "--output-fields=SYSLOG_IDENTIFIER,MESSAGE", f"--since={since}"]
     # By standard input, or sudo would write the very words into the journal.
     command = ["sh", "-c", 'exec journalctl --quiet --grep="$(cat)" "$@"', "journalctl", *options]
@@ -72,10 +83,10 @@ async def _read_journal(node: Node, since: str, rules: Iterable[JournalRule]) ->
     return [read_entry(node.name, line) for line in done.stdout.split("\n") if line]
 
 
-async def _read_log_file(node: Node, file: str, since: float, rules: Iterable[JournalRule]) -> list[Entry]:
+async def _read_log_file(node: Node, file: str, since: float, rules: Iterable[EventRule]) -> list[Entry]:
     """Read Patroni's own log file and its rotated copies; the file is named after the program."""
     script = 'date +%z; [ ! -e "$1" ] || grep -hP -e "$(cat)" "$1"* | sort | tail -n 5000'
-    wanted = "|".join(dict.fromkeys(rule.message for rule in rules))
+    wanted = join_messages(rules)
     zone, *lines = (await node.run(["sh", "-c", script, "log", file], stdin=wanted.encode())).stdout.splitlines()
     entries = []
     for line in lines:
@@ -108,9 +119,7 @@ async def read_failovers(
         for instance in cluster.instances
     }
     every = [rule for own in rules.values() for rule in own]
-    journals, failed = await apart(
-        *(_read_journal(node, f"@{since:.0f}", every) for node in deployment.nodes(cluster))
-    )
+    journals, failed = await apart(*(_read_steps(node, since, every) for node in deployment.nodes(cluster)))
     if not journals:
         raise failed[0]
     entries = [entry for journal in journals for entry in journal]

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from tuchanka.measure.analysis.trial_record import TrialRecord
 from tuchanka.measure.events import journal
 from tuchanka.measure.events.kinds import Journal
+from tuchanka.node.events.rules import EventRule
 
 ANNOUNCED = "VIP announced"
 FIRST_WRITE, FIRST_READ, REDUNDANT = "first write", "first fresh read", "redundancy back"
@@ -77,7 +78,7 @@ class Anatomy:
 
 def anatomy(
     trial: TrialRecord,
-    rules: Iterable[journal.JournalRule],
+    rules: Iterable[EventRule],
     since: float | None,
     first_write: float | None,
     first_read: float | None = None,
@@ -118,7 +119,7 @@ def _within(phase: str, t: float | None, first_write: float | None) -> float | N
     return first_write if phase in TOLD_LATE else None
 
 
-def _told(trial: TrialRecord, rules: Iterable[journal.JournalRule], since: float) -> dict[str, Journal]:
+def _told(trial: TrialRecord, rules: Iterable[EventRule], since: float) -> dict[str, Journal]:
     """Return the first line after ``since`` (monotonic seconds) that marks a point, for each that one marks."""
     found: dict[str, Journal] = {}
     for rule in rules:
@@ -129,11 +130,11 @@ def _told(trial: TrialRecord, rules: Iterable[journal.JournalRule], since: float
     return found
 
 
-def _first(trial: TrialRecord, rule: journal.JournalRule, begin: float) -> Journal | None:
+def _first(trial: TrialRecord, rule: EventRule, begin: float) -> Journal | None:
     """Return the first line that the rule applies to, of the surviving nodes, if there are any."""
     nodes = {node for one in trial.watched for node in one.nodes}
     survivors = nodes.difference(trial.hit)
-    unit, message = re.compile(_filled(rule.unit, trial)), re.compile(_filled(rule.message, trial))
+    unit, message = re.compile(_filled(rule.program, trial)), re.compile(_filled(rule.message, trial))
     until = trial.end if trial.stable is None else trial.stable
     for line in trial.journal:
         if not begin <= line.t <= until or (nodes and line.node not in nodes):

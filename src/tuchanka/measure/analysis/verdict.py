@@ -27,9 +27,10 @@ from tuchanka.measure.analysis.roles import (
     shared_s,
 )
 from tuchanka.measure.analysis.trial_record import TrialRecord, Watched, trial_records
-from tuchanka.measure.events.journal import Fencing, JournalRule, fencings
+from tuchanka.measure.events.journal import Fencing, fencings
 from tuchanka.measure.events.kinds import Event
 from tuchanka.measure.ranges import Range, length, to_ranges
+from tuchanka.node.events.rules import EventRule
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,7 +173,7 @@ class Verdict:
         return sum(self.predicted.values()) if self.predicted else None
 
 
-def judge(events: Iterable[Event], rules: Sequence[JournalRule] = ()) -> tuple[Verdict, ...]:
+def judge(events: Iterable[Event], rules: Sequence[EventRule] = ()) -> tuple[Verdict, ...]:
     """Return the verdict on every trial of a history, in the order they started.
 
     ``rules`` say what the journals' lines mean; without them no phase is known from a journal.
@@ -181,7 +182,7 @@ def judge(events: Iterable[Event], rules: Sequence[JournalRule] = ()) -> tuple[V
 
 
 def judge_trial(
-    trial: TrialRecord, rules: Sequence[JournalRule] = (), examiners: Sequence[Examiner] = EXAMINERS
+    trial: TrialRecord, rules: Sequence[EventRule] = (), examiners: Sequence[Examiner] = EXAMINERS
 ) -> Verdict:
     """Return the verdict on one trial."""
     trial = replace(trial, fencings=_fencings(trial, rules) if rules else None)
@@ -212,7 +213,7 @@ def judge_trial(
     )
 
 
-def _fencings(trial: TrialRecord, rules: Sequence[JournalRule]) -> tuple[Fencing, ...]:
+def _fencings(trial: TrialRecord, rules: Sequence[EventRule]) -> tuple[Fencing, ...]:
     """Return who was fenced after the fault, as the journals of the trial's cluster tell."""
     injected = trial.injected
     if injected is None:

@@ -1,12 +1,14 @@
 """What the lines of the nodes' journals tell: the points of a reaction, and who fenced whom. Pure.
 
-What a stack's programs write is the stack's own knowledge: it has a ``JournalRule`` for each wording.
+What a stack's programs write is the stack's own knowledge: it has an ``EventRule`` for each wording.
 """
 
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
-from typing import Literal, Protocol
+from typing import Protocol
+
+from tuchanka.node.events.rules import EventRule
 
 MONITOR, TOKEN_LOST, RECOVERED = "monitor noticed", "token lost", "instance recovered"
 MEMBERSHIP, VOTED = "membership decided", "quorum device voted"
@@ -28,23 +30,6 @@ JOURNAL_POINTS: tuple[str, ...] = (
     VIP_UP,
 )
 """What a journal can tell, in the order in which it is expected."""
-
-
-@dataclass(frozen=True, slots=True)
-class JournalRule:
-    """A journal line that marks a point: ``unit`` is the whole syslog identifier, ``message`` is searched for.
-
-    Both are regular expressions in which ``INSTANCE``, ``TARGET`` and ``VIP`` stand for the trial's instance, the
-    machines that were hit and the name of the primary's VIP. ``after`` names a point that must have been seen
-    before. ``of`` says whose lines count: those of the nodes that the fault left alone (``survivors``), of those
-    that it hit, or of any, because a node may recover by itself.
-    """
-
-    point: str
-    unit: str
-    message: str
-    after: str = ""
-    of: Literal["survivors", "hit", "any"] = "survivors"
 
 
 # Who fenced whom, how, and how long it took: of a trial's journals, or of those of a live cluster.
@@ -117,13 +102,13 @@ class Fencing:
         return self.by == self.target
 
 
-def fencings(lines: Iterable[Line], rules: Iterable[JournalRule]) -> tuple[Fencing, ...]:
+def fencings(lines: Iterable[Line], rules: Iterable[EventRule]) -> tuple[Fencing, ...]:
     """Return every fencing that the lines tell of, in the order of the requests.
 
     The node that was asked has the request and the end in its own journal; what an agent says is there, too, or on
     another node that carried it out. Other nodes repeat the end: of those lines nothing is new.
     """
-    known = [(rule.point, re.compile(rule.unit), re.compile(rule.message)) for rule in rules if rule.point in SAID]
+    known = [(rule.point, re.compile(rule.program), re.compile(rule.message)) for rule in rules if rule.point in SAID]
     found: list[Fencing] = []
     wanted: dict[str, str] = {}
     for line in sorted(lines, key=lambda one: one.t):

@@ -34,6 +34,7 @@ my ( $KILLED, $LEFT_TO_PACEMAKER, $BUSY, $MAY_START ) = 100 .. 103;    # results
 
 my $BEGAN      = $ENV{TUCHANKA_BEGAN} // read_clock();
 my $TIMEOUT_MS = read_meta('timeout') || 20_000;
+my $stalled_s;    # for how long the last test write has not returned
 my $lock;    # the instance's open lock file, if it has one
 
 sub configure {
@@ -90,7 +91,7 @@ sub repair_server {
     return prepare_start('has crashed')  if !$postmaster;
     return $OK                           if $postmaster != $examined;                              # it has just been restarted
     return $BUSY                         if $answer != $ACCEPTS && is_busy($postmaster);
-    log_aid( "$hang: killing it", 'hang' );
+    log_aid( "$hang: killing it", $answer == $ACCEPTS ? 'hang' : "hang waited_s=$HANG_S" );
     return prepare_start('');
 }
 
@@ -321,6 +322,7 @@ sub find_write_error {
         $_->{advances} = StorageProgress::watch( $_->{directory}, $_->{pid}, @writers ) for @late;
         if ( grep { !$_->{advances}->() } wait_for_probes( $timeout_s - $first_s, @late ) ) {
             touch_file($HUNG_STAMP);
+            $stalled_s = $timeout_s;
             return "a write takes longer than $timeout_s s";
         }
     }
@@ -394,7 +396,7 @@ sub wait_for_lock {
 sub measure_elapsed   { return read_clock() - $BEGAN }
 sub measure_remaining { return $TIMEOUT_MS / 1000 - $MONITOR_S - measure_elapsed() }
 sub log_aid           { return log_warning( "first aid: the server $_[0]", $_[1] ) }
-sub name_write_error  { return $_[0] =~ /No space left|quota exceeded/ ? 'disk-full' : 'storage-failed' }
+sub name_write_error  { return $_[0] =~ /No space left|quota exceeded/ ? 'disk-full' : 'storage-failed' . ( $stalled_s ? " waited_s=$stalled_s" : '' ) }
 
 sub refuse {
     my ( $status, $reason, $kind ) = @_;

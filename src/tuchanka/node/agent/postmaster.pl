@@ -29,7 +29,16 @@ sub start {
         return 1 if find_postmaster() && ( is_serving() || $is_impatient->() );
         pause(0.01);
     }
-    return $? == 0;
+    my $has_started = $? == 0;
+    log_early_errors() if !$has_started;
+    return $has_started;
+}
+
+# A server that fails before it opens its log only prints the reason. "postgres -C" reads the same files, and starts nothing.
+sub log_early_errors {
+    my @lines = split /\n/, Server::run_program( 2, qw(postgres -C data_checksums -D), $CONFIG );
+    system 'logger', '-t', "postgres-$INSTANCE", '--', $_ for grep { /: / } @lines;
+    return;
 }
 
 # The file is flushed first: after a power loss, the data must not look like a primary's.

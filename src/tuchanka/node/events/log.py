@@ -1,7 +1,7 @@
 """The events of a node, and the two files that keep them.
 
 A program records an event by ending a line of its own log with ``[event: KIND]``. So no program waits for this log's
-disk: the recorder is its only writer.
+disk: the recorder is its only writer. A machine and ``FIELD=VALUE`` for further fields may follow the kind.
 """
 
 import json
@@ -32,6 +32,7 @@ KINDS: Mapping[str, tuple[Role, str]] = {
     "daemon-failed": ("fault", "A daemon of the cluster has crashed or hung."),
     "resource-failed": ("fault", "The cluster could not start, stop, promote or monitor a server."),
     "vip-lost": ("fault", "A VIP has vanished from its node, or a standby cannot connect to it."),
+    "link-flapping": ("fault", "A network link has dropped three times within ten minutes."),
     "running-alone": ("symptom", "A pair's primary acknowledges commits without its standby."),
     "node-silent": ("symptom", "Another node does not answer on the network."),
     "fenced": ("action", "The cluster has fenced a node."),
@@ -48,6 +49,12 @@ KINDS: Mapping[str, tuple[Role, str]] = {
     "stopped": ("note", "PostgreSQL was told to shut down, which ends all sessions."),
     "created": ("note", "A new instance is ready for its first start by the cluster."),
     "writable": ("note", "PostgreSQL accepts writes."),
+    "serving": ("note", "The primary answers, has its VIP and its link, and has the standbys that commits need."),
+    "interrupted": ("note", "The primary has ended, or lacks its VIP or its link."),
+    "vip-reached": ("note", "A standby no longer fails to connect to the VIP."),
+    "link-down": ("note", "The network interface with the node's address has lost its link."),
+    "start-failed": ("note", "PostgreSQL has given up its start or its recovery; the text quotes the reason."),
+    "step": ("note", "A line that marks a step of a failover. Only `tuchanka explain` shows it."),
     "cluster-stopped": ("note", "The cluster software was told to stop on this node."),
     "cluster-started": ("note", "The cluster software has started on this node."),
     "booted": ("note", "The machine has booted."),
@@ -55,6 +62,7 @@ KINDS: Mapping[str, tuple[Role, str]] = {
     "change": ("note", "A recorded change has begun, has failed or has ended."),
     "command-ended": ("note", "A tuchanka command has ended."),
 }
+MODES = frozenset({"running-alone", "synchronous"})
 
 
 class NodeEvent(NamedTuple):
@@ -70,6 +78,18 @@ class NodeEvent(NamedTuple):
     instance: str
     text: str
     number: int = 0
+    program: str = ""
+    since: float = 0.0
+    """When the previous state was last seen; the change has happened between then and ``time``."""
+    waited_s: float = 0.0
+    """For how long the program has waited for an answer before it has recorded the event."""
+    last_commit: float = 0.0
+    """The time of the last transaction that a primary has replayed before it opened."""
+    timeline: int = 0
+    commits: int = 0
+    """The number of commits that a restore discards."""
+    command: str = ""
+    needs_person: bool = False
 
     @property
     def role(self) -> Role:
@@ -77,13 +97,31 @@ class NodeEvent(NamedTuple):
         return KINDS[self.kind][0] if self.kind in KINDS else "note"
 
 
+def list_facts(event: NodeEvent) -> dict[str, object]:
+    """Return the optional fields that an event has."""
+    defaults = NodeEvent._field_defaults
+    return {name: value for name in defaults if (value := getattr(event, name)) != defaults[name]}
+
+
+def format_mark(event: NodeEvent) -> str:
+    """Return the line by which a program records an event."""
+    facts = {"time": event.time, "instance": event.instance, **list_facts(event)}
+    words = " ".join(f"{name}={value}" for name, value in facts.items() if value)
+    return f"{event.text} [event: {event.kind} {event.machine} {words}]"
+
+
+def _format_line(event: NodeEvent) -> str:
+    required = NodeEvent._fields[: NodeEvent._fields.index("number") + 1]
+    return json.dumps({name: getattr(event, name) for name in required} | list_facts(event)) + "\n"
+
+
 def parse_events(text: str) -> list[NodeEvent]:
     """Return the events in a log's text, without a line that a power loss has cut short."""
     events = []
     for line in text.split("\n"):
-        with suppress(ValueError, KeyError, TypeError):
+        with suppress(ValueError, TypeError):
             members = json.loads(line)
-            events.append(NodeEvent(*(members[name] for name in NodeEvent._fields)))
+            events.append(NodeEvent(**{name: members[name] for name in NodeEvent._fields if name in members}))
     return events
 
 
@@ -104,7 +142,7 @@ def append_events(path: str, events: Sequence[NodeEvent]) -> None:
         log.replace(f"{path}.1")
     with log.open("a+b") as file:
         is_torn = file.tell() > 0 and os.pread(file.fileno(), 1, file.tell() - 1) != b"\n"
-        file.write(b"\n" * is_torn + "".join(json.dumps(event._asdict()) + "\n" for event in events).encode())
+        file.write(b"\n" * is_torn + "".join(map(_format_line, events)).encode())
         file.flush()
         os.fsync(file.fileno())
 

@@ -15,13 +15,14 @@ from pathlib import Path
 from tuchanka.node.events.log import (
     FILE_BYTES,
     LOG,
+    MODES,
     SETTINGS,
     NodeEvent,
     append_events,
     has_running_command,
     read_recent,
 )
-from tuchanka.node.events.rules import EventRule, find_event, make_journal_command
+from tuchanka.node.events.rules import EventFinder, EventRule, make_journal_command
 from tuchanka.node.rejoin.state import is_paused, read_text, replace_text
 
 ALIVE_S = 4.0
@@ -29,7 +30,10 @@ ALIVE_S = 4.0
 CATCH_UP_S, OVERLAP_S = 86400, 10
 """At its start, the recorder reads the journal from shortly before its last sign of life, but at most for a day."""
 REPEAT_S, REMEMBERED = 60.0, 1000
-RECURRING = frozenset({"disk-full", "storage-failed", "discarded", "waiting", "restore", "quorum-lost"})
+NUMBERS = re.compile(r"\b[\dA-F]+\b")
+RECURRING = frozenset(
+    {"disk-full", "storage-failed", "discarded", "waiting", "restore", "quorum-lost", "start-failed", "step"}
+)
 """An event of these kinds that differs only by numbers is recorded once in ``REPEAT_S``, unless service resumes."""
 
 
@@ -49,7 +53,9 @@ class Recorder:
             return
         if not ending:
             text = f"{self.node} has stopped without a shutdown: a power loss, a reset or a kernel crash"
-            self.add_own(min(self.alive.stat().st_mtime + ALIVE_S / 2, booted_at - 0.001), "node-down", text)
+            since = min(self.alive.stat().st_mtime, booted_at - 0.001)
+            moment = min(since + ALIVE_S, booted_at - 0.001)
+            self.add(NodeEvent(moment, self.node, "node-down", self.node, "", text, since=since))
         self.add_own(booted_at, "booted", f"{self.node} has booted")
 
     def add_own(self, moment: float, kind: str, text: str) -> None:
@@ -58,17 +64,32 @@ class Recorder:
 
     def add(self, event: NodeEvent) -> None:
         """Add an event unless the log has it."""
-        if self._is_repeated(event) or any(known[:-1] == event[:-1] for known in self.recent):
+        if (
+            self._is_repeated(event)
+            or self._is_restated(event)
+            or any(known[:6] == event[:6] for known in self.recent)
+        ):
             return
         event = event._replace(number=max(int(1000 * event.time), self.recent[-1].number + 1 if self.recent else 0))
         self.recent.append(event)
         self.unsaved.append(event)
 
+    def _is_restated(self, event: NodeEvent) -> bool:
+        """Say whether the monitor has seen what the program that acted has already recorded, with its cause."""
+        kinds = MODES if event.kind in MODES else {"promoted"}
+        if event.program != "tuchanka-monitor" or event.kind not in kinds:
+            return False
+        earlier = [known for known in self.recent if known.instance == event.instance and known.kind in kinds]
+        return any(
+            (known.kind, known.timeline) == (event.kind, event.timeline) and known.program != event.program
+            for known in earlier[-1:]
+        )
+
     def _is_repeated(self, event: NodeEvent) -> bool:
         for known in reversed(self.recent) if event.kind in RECURRING else ():
             if known.kind in {"writable", "rejoined"} or abs(event.time - known.time) > REPEAT_S:
                 break
-            if len({re.sub(r"\b[\dA-F]+\b", "", text) for text in (known.text, event.text)}) == 1:
+            if known.kind == event.kind and NUMBERS.sub("", known.text) == NUMBERS.sub("", event.text):
                 return True
         return False
 
@@ -89,17 +110,17 @@ class Recorder:
 
 def follow_journal(recorder: Recorder, rules: list[EventRule], descriptor: int, postgres_uid: str) -> None:
     """Record the events that journalctl prints, until that program ends."""
-    rest, due = b"", 0.0
+    finder, rest, due = EventFinder(rules, recorder.node, postgres_uid), b"", 0.0
     while True:
         if recorder.unsaved or time.monotonic() >= due:  # a busy server logs far more often than that
             recorder.save()
-            due = time.monotonic() + ALIVE_S / 2
-        if select.select([descriptor], [], [], ALIVE_S)[0]:
+            due = time.monotonic() + ALIVE_S
+        if select.select([descriptor], [], [], max(due - time.monotonic(), 0))[0]:
             if not (part := os.read(descriptor, 1 << 20)):
                 return
             *lines, rest = (rest + part).split(b"\n")
             for line in lines:
-                if event := find_event(rules, recorder.node, line.decode(errors="replace"), postgres_uid):
+                for event in finder.read_line(line.decode(errors="replace")):
                     recorder.add(event)
         elif has_running_command(recorder.recent) and not is_paused():
             recorder.add_own(time.time(), "command-ended", "the command has ended")

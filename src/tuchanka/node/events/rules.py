@@ -2,25 +2,46 @@
 
 import json
 import re
-from collections.abc import Collection, Sequence
-from typing import NamedTuple
+from collections import deque
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Literal, NamedTuple
 
 from tuchanka.node.events.log import NodeEvent
+from tuchanka.node.postgres.complaints import last_complaint
 
-LONGEST_TEXT, FIRST_PERSON_UID = 600, 1000
+LONGEST_TEXT, FIRST_PERSON_UID, MOST_COMPLAINTS = 600, 1000, 200
+COLOURS = re.compile(r"\x1b\[[0-9;]*m")
+FACTS = {"time": 0.0, "instance": "", **NodeEvent._field_defaults}
+STEP, COMPLAINT = "step", "complaint"
+"""A complaint is no event; it is quoted if its process turns out to have ended a start."""
 
 
 class EventRule(NamedTuple):
     """Regular expressions for a program's identifier and its message, in which ``INSTANCE`` is any instance.
 
-    ``text`` may use their groups, and ``{node}``. The groups ``kind``, ``machine`` and ``instance`` set these fields,
-    and ``ago_ms`` dates the event back.
+    A rule with a ``text`` makes an event. That text may use the groups, and ``{node}``. A group with the name of an
+    event's field sets that field, and ``ago_ms`` dates the event back.
+
+    A rule with a ``point`` marks that step of a failover, for ``explain`` and the reports of trials. There,
+    ``TARGET`` is a machine that was hit, and ``VIP`` the name of the primary's VIP. The step counts only ``after``
+    another point, and in the journals ``of`` these nodes.
     """
 
     kind: str
     program: str
     message: str
     text: str
+    point: str = ""
+    after: str = ""
+    of: Literal["survivors", "hit", "any"] = "any"
+
+
+def match_step(
+    point: str, program: str, message: str, *, after: str = "", of: Literal["survivors", "hit", "any"] = "any"
+) -> EventRule:
+    """Return a rule for a line that is only a step of a failover."""
+    return EventRule(STEP, program, message, "", point, after, of)
 
 
 def match_server(kind: str, message: str, text: str) -> EventRule:
@@ -28,7 +49,17 @@ def match_server(kind: str, message: str, text: str) -> EventRule:
     return EventRule(kind, "postgres-INSTANCE", rf"^\[\d+(?:-1)?\] (?:(?!:  ).)*?{message}", text)
 
 
-MARKED = r"^(?:WARNING: )?(?P<text>.*) \[event: (?P<kind>[a-z-]+)(?: (?P<machine>[\w.-]+))?\]$"
+MARKED = (
+    r"^(?:WARNING: )?(?P<text>.*) \[event: (?P<kind>[a-z-]+)(?: (?P<machine>[\w.-]+))?(?P<facts>(?: \w+=[\w.-]*)*)\]$"
+)
+READY = "database system is ready to accept connections"
+EARLY_ERROR = (
+    r"^(?:[-\d]+ [\d:.]+ \S+ \[\d+\] "
+    r"(?:FATAL:  |LOG:  (?=syntax|invalid value|unrecognized|could not open|.* is outside))"
+    r"|postgres: )(?P<error>.*)"
+)
+"""What PostgreSQL prints when it fails before it has opened its log."""
+CANNOT_START = "PostgreSQL cannot start: {error}"
 OUR_PROGRAMS = r"tuchanka(?:-monitor)?|[a-z]+-(?:keeper|watch|guard)|rejoin|restore|withdraw|python3"
 COMMON_RULES = (
     EventRule(
@@ -37,9 +68,9 @@ COMMON_RULES = (
         r"^INSTANCE: running alone: (?P<machine>[a-z][a-z0-9-]*) (?P<why>(?:is|has) .*) \[event: running-alone\]$",
         "{instance} runs alone, because {machine} {why}",
     ),
+    EventRule("", "pair-keeper|restore", f"^(?=INSTANCE: ){MARKED}", "{text}"),
     EventRule("", rf"{OUR_PROGRAMS}|archive-INSTANCE", MARKED, "{text}"),
     EventRule("created", "tuchanka", "^INSTANCE is created$", "{instance} is created"),
-    EventRule("writable", "tuchanka-monitor", "^INSTANCE accepts writes$", "{instance} accepts writes"),
     match_server(
         "disk-full",
         r"(?:PANIC|FATAL):  (?P<error>could not .*No space left on device)",
@@ -59,9 +90,24 @@ COMMON_RULES = (
     ),
     match_server("stopped", r"LOG:  received (?P<mode>\w+) shutdown request", "{instance} shuts down ({mode})"),
     match_server(
-        "promoted", r"LOG:  selected new timeline ID: (?P<number>\d+)", "{instance} is promoted (timeline {number})"
+        "promoted",
+        r"LOG:  selected new timeline ID: (?P<timeline>\d+)",
+        "{instance} is promoted (timeline {timeline})",
     ),
-    match_server("writable", r"LOG:  database system is ready to accept connections", "{instance} accepts writes"),
+    match_server("writable", f"LOG:  {READY}", "{instance} accepts writes"),
+    EventRule("start-failed", "postgres-INSTANCE", EARLY_ERROR, CANNOT_START),
+    match_server(
+        COMPLAINT,
+        r"(?P<line>FATAL:  (?!the database system|terminating|connection to|could not connect"
+        r"|sorry|.*authentication).*"
+        r"|CONTEXT:  line \d+ of configuration file .*)",
+        "{line}",
+    ),
+    match_server(
+        "start-failed",
+        r"LOG:  (?:startup process \(PID (?P<failed>\d+)\) exited with exit code 1|database system is shut down)",
+        CANNOT_START,
+    ),
     EventRule(
         "out-of-memory",
         "kernel",
@@ -72,38 +118,84 @@ COMMON_RULES = (
 
 
 def name_instances(rules: Sequence[EventRule], instances: Collection[str]) -> list[EventRule]:
-    """Return a stack's rules and the common rules, for these instances."""
+    """Return a stack's rules and the common rules, for these instances and any machine."""
     names = f"(?P<instance>{'|'.join(map(re.escape, instances))})"
-    return [
-        rule._replace(
-            program=rule.program.replace("INSTANCE", names), message=rule.message.replace("INSTANCE", names)
-        )
-        for rule in (*COMMON_RULES, *rules)
-    ]
+    return fill_names((*COMMON_RULES, *rules), {"INSTANCE": names, "TARGET": r"\S+", "VIP": r"\S+"})
+
+
+def fill_names(rules: Iterable[EventRule], names: Mapping[str, str]) -> list[EventRule]:
+    """Replace each placeholder in the rules with its regular expression."""
+
+    def fill(pattern: str) -> str:
+        return re.sub("|".join(names), lambda word: names[word[0]], pattern)
+
+    return [rule._replace(program=fill(rule.program), message=fill(rule.message)) for rule in rules]
+
+
+def join_messages(rules: Iterable[EventRule]) -> str:
+    """Return one regular expression for the messages of all rules."""
+    return re.sub(r"\?P<\w+>", "?:", "|".join(dict.fromkeys(rule.message for rule in rules)))
 
 
 def make_journal_command(rules: Sequence[EventRule], since: float) -> list[str]:
     """Return the command that prints the journal's entries which may be events."""
-    pattern = re.sub(r"\?P<\w+>", "?:", "|".join(dict.fromkeys(rule.message for rule in rules)))
-    fields = "--output-fields=MESSAGE,SYSLOG_IDENTIFIER,_UID"
-    return ["journalctl", "--quiet", "--all", "--output=json", fields, f"--since=@{int(since)}", f"--grep={pattern}"]
+    options = ["--output=json", "--output-fields=MESSAGE,SYSLOG_IDENTIFIER,_UID,_PID", f"--since=@{int(since)}"]
+    return ["journalctl", "--quiet", "--all", *options, f"--grep={join_messages(rules)}"]
 
 
-def find_event(rules: Sequence[EventRule], node: str, line: str, postgres_uid: str) -> NodeEvent | None:
-    """Return the event in a line of that command. Any user can write to the journal, so only services count."""
-    entry = json.loads(line)
-    message, program = entry.get("MESSAGE"), str(entry.get("SYSLOG_IDENTIFIER"))
-    if (uid := entry.get("_UID", "0")) != postgres_uid and int(uid) >= FIRST_PERSON_UID:
-        return None
-    if isinstance(message, list):  # text that is not UTF-8
-        message = bytes(byte for byte in message if isinstance(byte, int)).decode(errors="replace")
-    for rule in rules:
-        if (source := re.fullmatch(rule.program, program)) and (found := re.search(rule.message, str(message))):
-            groups = source.groupdict("") | found.groupdict("")
-            text = "".join(
-                letter if letter.isprintable() else " " for letter in rule.text.format(node=node, **groups)
-            )
-            kind, machine = groups.get("kind", rule.kind), groups.get("machine") or node
-            time = int(entry["__REALTIME_TIMESTAMP"]) / 1e6 - int(groups.get("ago_ms", 0)) / 1000
-            return NodeEvent(time, node, kind, machine, groups.get("instance", ""), text[:LONGEST_TEXT])
-    return None
+class EventFinder:
+    """Reads the lines of that command in their order."""
+
+    def __init__(self, rules: Sequence[EventRule], node: str, postgres_uid: str) -> None:
+        self._rules, self._node, self._postgres_uid = rules, node, postgres_uid
+        self._complaints: deque[tuple[str, NodeEvent]] = deque(maxlen=MOST_COMPLAINTS)
+
+    def read_line(self, line: str) -> Iterator[NodeEvent]:
+        """Yield a line's event and its step. Any user can write to the journal, so only services count."""
+        entry = json.loads(line)
+        message, program = entry.get("MESSAGE"), str(entry.get("SYSLOG_IDENTIFIER"))
+        if (uid := entry.get("_UID", "0")) != self._postgres_uid and int(uid) >= FIRST_PERSON_UID:
+            return
+        if isinstance(message, list):  # text that is not UTF-8
+            message = bytes(byte for byte in message if isinstance(byte, int)).decode(errors="replace")
+        message, time = COLOURS.sub("", str(message)), int(entry["__REALTIME_TIMESTAMP"]) / 1e6
+        step = NodeEvent(time, self._node, STEP, self._node, "", _clean_text(message), program=program)
+        matches = [
+            (rule, source.groupdict("") | found.groupdict(""))
+            for rule in self._rules
+            if (source := re.fullmatch(rule.program, program)) and (found := re.search(rule.message, message))
+        ]
+        for rule, groups in [match for match in matches if match[0].text][:1]:
+            yield from self._apply_rule(rule, groups, step, entry.get("_PID", ""))
+        if any(rule.point for rule, _ in matches):
+            yield step
+
+    def _apply_rule(self, rule: EventRule, groups: dict[str, str], line: NodeEvent, pid: str) -> Iterator[NodeEvent]:
+        if "failed" in groups:
+            own = (event for author, event in self._complaints if author == (groups["failed"] or pid))
+            groups["error"] = last_complaint("\n".join(event.text for event in own if event.time > line.time - 60))
+            if not groups["error"]:
+                return
+        event = line._replace(
+            time=line.time - int(groups.get("ago_ms") or 0) / 1000,
+            kind=groups.get("kind", rule.kind),
+            machine=groups.get("machine") or line.node,
+            text=_clean_text(rule.text.format(node=line.node, **groups)),
+        )
+        if event.kind == COMPLAINT:
+            self._complaints.append((pid, event))
+        else:
+            yield event._replace(**_read_facts(groups))
+
+
+def _read_facts(groups: Mapping[str, str]) -> dict[str, Any]:
+    """Return the fields that groups and a mark set, without those of a later release."""
+    facts = {}
+    for name, value in (*groups.items(), *(word.split("=") for word in groups.get("facts", "").split())):
+        with suppress(KeyError, ValueError):
+            facts[name] = type(FACTS[name])(value)
+    return facts
+
+
+def _clean_text(text: str) -> str:
+    return "".join(letter if letter.isprintable() else " " for letter in text[:LONGEST_TEXT])

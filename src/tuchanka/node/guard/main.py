@@ -94,9 +94,9 @@ class Guard:
         is_lasting = time.monotonic() - self._well_at >= float(config.get("retry_timeout", 10))
         if keys.get("leader") != settings.node or not is_lasting:
             return False
-        standbys, event = self._find_standbys(keys), f"[event: {_name_trouble(trouble)}]"
+        standbys, kind = self._find_standbys(keys), _name_trouble(trouble)
         if objection := UNKNOWN if standbys is None else find_objection(config, sync, standbys):
-            self._say(f"the primary {trouble}, but stays: {objection} {event}")
+            self._say(f"the primary {trouble}, but stays: {objection} [event: {kind}]")
             return False
         if not node.signal_program(settings.patroni_unit, "patroni", signal.SIGTERM):
             return False
@@ -104,6 +104,7 @@ class Guard:
             os.kill(postmaster, signal.SIGINT)  # a fast shutdown, even if Patroni fails before it asks for one
         self._session.close()
         self._has_stopped_patroni = True
+        event = f"[event: {kind} needs_person=1 since={time.time() - time.monotonic() + self._well_at:.3f}]"
         todo = f"remove the cause, then run 'tuchanka restore {settings.node}'"
         self._say(
             f"the primary {trouble}: stopping PostgreSQL and Patroni, so that a standby takes over; {todo} {event}"

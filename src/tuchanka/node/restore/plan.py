@@ -176,6 +176,8 @@ class RestoreStep:
     why: str = ""
     evidence: str = ""
     wal: DiscardedWal | None = None
+    commits: int = 0
+    """The number of commits in ``wal``."""
 
     @property
     def summary(self) -> str:
@@ -314,7 +316,7 @@ def plan_saving_wal(seen: Seen, choice: MethodChoice) -> list[RestoreStep]:
     if begin and seen.ends_before(begin):
         return []
     wal = DiscardedWal(seen.instance, data.system, data.timeline, begin or ALL_WAL, data.segment_bytes)
-    return [RestoreStep("save-wal", seen.instance, wal.description, wal=wal)]
+    return [RestoreStep("save-wal", seen.instance, wal.description, wal=wal, commits=seen.tail.commits)]
 
 
 def _refuse_unknown_size(seen: Seen, held: list[str]) -> None:

@@ -244,7 +244,7 @@ class Restorer(ABC):
         may_lose = self.capabilities.is_attended or self.settings.instance(step.instance).accepts_loss
         if "discards" in text and not may_lose:
             text += "; no acknowledged synchronous commit is among that"
-        await self._write_journal(f"{text} [event: restore]")
+        await self._write_journal(f"{text} [event: restore commits={step.commits}]")
 
     async def _write_journal(self, line: str) -> None:
         await self.machine.run(["logger", "--tag=restore", "--", line], check=False)

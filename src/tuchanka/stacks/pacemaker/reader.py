@@ -4,14 +4,12 @@ import math
 import re
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
-from functools import partial
 from xml.etree import ElementTree
 
 from tuchanka.base.errors import DeploymentError, InputError
 from tuchanka.base.sections import limited
-from tuchanka.measure.events.journal import JournalRule
 from tuchanka.node.crm import CIB
+from tuchanka.node.events.rules import EventRule, fill_names
 from tuchanka.stacks.common import survey
 from tuchanka.stacks.common.survey import ASK_S, DIFFERING, FILES, USED, Account, Host, Table, plain_name
 from tuchanka.stacks.pacemaker.adopt import fencing, installed, simulation
@@ -30,7 +28,7 @@ from tuchanka.stacks.pacemaker.adopt.cib import (
 from tuchanka.stacks.pacemaker.adopt.corosync import MEMBERS, Corosync, read_corosync
 from tuchanka.stacks.pacemaker.adopt.risks import STACK, judge_holds, judge_outcomes, risks
 from tuchanka.stacks.pacemaker.adopt.unknowns import find_unknowns
-from tuchanka.stacks.pacemaker.observe.journal import RULES
+from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.timing.derive import LONGEST_S
 from tuchanka.topology.types import Instance
@@ -323,7 +321,7 @@ def _notes(corosync: Corosync, cib: Cib) -> Iterator[str]:
         yield f"fencing level {level.get('index')} of {level.get('target', 'some nodes')}: {level.get('devices')}"
 
 
-def failover_rules(instance: Instance) -> list[JournalRule]:
+def failover_rules(instance: Instance) -> list[EventRule]:
     """Return the rules of trials, with the instance's own names, and for any node that was lost."""
     vip = instance.primary_vip
     names = {
@@ -331,7 +329,6 @@ def failover_rules(instance: Instance) -> list[JournalRule]:
         "VIP-vip": re.escape(vip.resource or f"{vip.name}-vip"),
         "TARGET": r"\S+",
     }
-    fill = partial(re.compile("|".join(names)).sub, lambda word: names[word[0]])
     # Whichever node coordinates tells of the fencing.
-    rules = (replace(rule, of="any") if "TARGET" in rule.message else rule for rule in RULES if rule.of != "hit")
-    return [replace(rule, unit=fill(rule.unit), message=fill(rule.message)) for rule in rules]
+    rules = (rule._replace(of="any") if "TARGET" in rule.message else rule for rule in EVENT_RULES)
+    return fill_names((rule for rule in rules if rule.point and rule.of != "hit"), names)

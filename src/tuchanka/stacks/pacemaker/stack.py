@@ -14,13 +14,12 @@ from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.machines.base import Node
-from tuchanka.measure.events.journal import JournalRule
 from tuchanka.node.events.rules import EventRule
 from tuchanka.stacks.common import on_duty
 from tuchanka.stacks.common.proxy_files import render_proxy_files
 from tuchanka.stacks.pacemaker.importing import lazily
 from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES
-from tuchanka.stacks.pacemaker.observe.journal import EVIDENCE, RULES
+from tuchanka.stacks.pacemaker.observe.evidence import EVIDENCE
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
@@ -51,7 +50,6 @@ class Pacemaker:
 
     evidence: Mapping[str, str] = EVIDENCE
     event_rules: Sequence[EventRule] = EVENT_RULES
-    journal_rules: Sequence[JournalRule] = RULES
     plans_restores = True
     fencer: Fencer = fence
     reconfigurer: Reconfigurer = reconfigure

@@ -1,8 +1,14 @@
-"""The lines of Patroni, and of systemd about Patroni and etcd, that are events. Pure."""
+"""The lines of Patroni, vip-manager and systemd that are events, or steps of a failover. Pure."""
 
-from tuchanka.node.events.rules import EventRule
+from tuchanka.measure.events.journal import PROMOTION_DONE, PROMOTION_STARTED, TOKEN_LOST, VIP_UP, VOTED
+from tuchanka.node.events.rules import CANNOT_START, EARLY_ERROR, EventRule, match_step
 
 PATRONI = r"patroni(?:@\d+-INSTANCE)?"
+LEASE_ENDED = match_step(TOKEN_LOST, "vip-manager", r"Current leader from DCS:\s*$", of="survivors")
+RACE = match_step(TOKEN_LOST, PATRONI, r"Got response from ", of="survivors")
+"""Where vip-manager asks Patroni instead of etcd, only the standbys' race for the key shows the end of the lease."""
+ELECTED = match_step(VOTED, PATRONI, r"promoted self to leader")
+VIP_ADDED = match_step(VIP_UP, "vip-manager", r"Configuring address ")
 
 EVENT_RULES = (
     EventRule(
@@ -40,4 +46,12 @@ EVENT_RULES = (
     ),
     EventRule("cluster-stopped", "systemd", r"^Stopping (?:patroni@|Patroni for)", "Patroni was told to stop"),
     EventRule("cluster-started", "systemd", r"^Started (?:patroni@|Patroni for)", "Patroni starts"),
+    EventRule("start-failed", PATRONI, EARLY_ERROR, CANNOT_START),
+    LEASE_ENDED,
+    RACE,
+    match_step(TOKEN_LOST, "patroni-guard", r"stopping PostgreSQL and Patroni", of="hit"),
+    ELECTED,
+    match_step(PROMOTION_STARTED, "postgres-INSTANCE", r"received promote request", after=VOTED),
+    match_step(PROMOTION_DONE, "postgres-INSTANCE", r"archive recovery complete", after=VOTED),
+    VIP_ADDED,
 )

@@ -9,12 +9,14 @@ from urllib.parse import urlsplit
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
-from tuchanka.measure.events.journal import PROMOTION_DONE, TOKEN_LOST, VIP_UP, VOTED, JournalRule
+from tuchanka.measure.events.journal import PROMOTION_DONE, VOTED
+from tuchanka.node.events.rules import EventRule
 from tuchanka.node.guard.values import is_on
 from tuchanka.stacks.common import survey
 from tuchanka.stacks.common.survey import ASK_S, Account, Host, Risk, Table, plain_name
 from tuchanka.stacks.patroni.adopt import judging, summary
 from tuchanka.stacks.patroni.api import CHECK_DCS, ask_api, describe_disagreement, read_api
+from tuchanka.stacks.patroni.event_rules import ELECTED, LEASE_ENDED, RACE, VIP_ADDED
 from tuchanka.stacks.patroni.names import InstanceNames
 from tuchanka.stacks.patroni.settings import KEYS, Settings
 from tuchanka.topology.types import Instance
@@ -240,12 +242,12 @@ def _of_vip(node: str, patroni: Table, manager: dict[str, str], address: str | N
             yield Risk(what, f"set the {key} to {right}")
 
 
-def failover_rules(instance: Instance) -> list[JournalRule]:
+def failover_rules(instance: Instance) -> list[EventRule]:
     """Return what Patroni and vip-manager write: where PostgreSQL logs isn't known."""
     patroni = f"patroni|{re.escape(InstanceNames(instance).patroni.removesuffix('.service'))}"
     return [
-        JournalRule(TOKEN_LOST, "vip-manager", r"Current leader from DCS:\s*$"),
-        JournalRule(VOTED, patroni, r"Got response from |Request failed to "),
-        JournalRule(PROMOTION_DONE, patroni, r"promoted self to leader"),
-        JournalRule(VIP_UP, "vip-manager", rf"Configuring address {re.escape(str(instance.primary_vip.address))}/"),
+        LEASE_ENDED,
+        RACE._replace(point=VOTED, program=patroni, message=f"{RACE.message}|Request failed to "),
+        ELECTED._replace(point=PROMOTION_DONE, program=patroni),
+        VIP_ADDED._replace(message=f"{VIP_ADDED.message}{re.escape(str(instance.primary_vip.address))}/"),
     ]

@@ -13,7 +13,6 @@ from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.machines.base import Node
-from tuchanka.measure.events.journal import JournalRule
 from tuchanka.measure.events.kinds import Event
 from tuchanka.node.events.rules import EventRule
 from tuchanka.services.monitor import has_monitor
@@ -22,8 +21,9 @@ from tuchanka.stacks.common import audit, on_duty
 from tuchanka.stacks.common.daemons import render_daemons_files
 from tuchanka.stacks.common.monitor_files import render_monitor_files
 from tuchanka.stacks.common.proxy_files import render_proxy_files
-from tuchanka.stacks.patroni import audit_facts, from_archive, journal, operate, planned_work, render, settings
+from tuchanka.stacks.patroni import audit_facts, from_archive, operate, planned_work, render, settings
 from tuchanka.stacks.patroni.event_rules import EVENT_RULES
+from tuchanka.stacks.patroni.evidence import EVIDENCE
 from tuchanka.stacks.patroni.names import InstanceNames
 from tuchanka.stacks.patroni.reports import PatroniState, report_script
 from tuchanka.topology.prediction import Prediction, Reaction
@@ -33,9 +33,8 @@ from tuchanka.topology.types import Cluster, Instance, Topology
 class Patroni:
     """Patroni, etcd and vip-manager, with nothing added to them."""
 
-    evidence: Mapping[str, str] = journal.EVIDENCE
+    evidence: Mapping[str, str] = EVIDENCE
     event_rules: Sequence[EventRule] = EVENT_RULES
-    journal_rules: Sequence[JournalRule] = journal.RULES
     plans_restores = False
     fencer = None
     reconfigurer = None

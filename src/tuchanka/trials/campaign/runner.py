@@ -162,7 +162,7 @@ class _Campaign:
             trial = await self._arrange(cluster, planned, fault)
             note(f"{fault.name} on {trial.target.name}; {self.left()}")
             healthy = await run_trial(self.deployment, trial, self.history, self.progress)
-            verdicts = judge(self.history.events[begin:], stack_of(cluster).journal_rules)
+            verdicts = judge(self.history.events[begin:], stack_of(cluster).event_rules)
             (verdict,) = [one for one in verdicts if one.subject.trial == number]
             if not verdict.recovered:
                 self.failed = True

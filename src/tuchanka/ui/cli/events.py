@@ -33,7 +33,7 @@ def events(
         str, typer.Option(metavar="TIME", help="Show the events since this time: 2h, 7d, '2027-01-31 03:00'.")
     ] = "24h",
 ) -> None:
-    """Show what has happened on the nodes, why, and for how long there was no primary.
+    """Show what has happened on the nodes, why, and for how long clients had no primary.
 
     The exit status is 1 if a node's events could not be read.
     """
@@ -90,6 +90,7 @@ def _describe_timeline(timeline: Timeline) -> dict[str, Any]:
                 "began": _format_utc(outage.began),
                 "ended": outage.ended and _format_utc(outage.ended),
                 "seconds": outage.ended and round(outage.ended - outage.began, 1),
+                "range": outage.range_s,
             }
             for outage in timeline.outages
         ],

@@ -10,8 +10,8 @@ from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.measure.analysis.trial_record import TrialRecord, trial_records
 from tuchanka.measure.analysis.verdict import Verdict, judge_trial
 from tuchanka.measure.events.history import FILE, stream
-from tuchanka.measure.events.journal import JournalRule
 from tuchanka.measure.events.kinds import Clock, Event, RunStarted, TrialStarted
+from tuchanka.node.events.rules import EventRule
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology
 from tuchanka.ui.report.other_systems import OtherSystem
@@ -81,7 +81,7 @@ class Report:
 def read_report(
     folders: Sequence[Path],
     out: Path,
-    rules: Sequence[JournalRule],
+    rules: Sequence[EventRule],
     *,
     compare: bool = False,
     other_systems: tuple[OtherSystem, ...] = (),
@@ -121,7 +121,7 @@ def read_events(file: Path, note: Note = str) -> list[Event]:
 def run_of(
     events: Iterable[Event],
     folder: Path,
-    rules: Sequence[JournalRule],
+    rules: Sequence[EventRule],
     *,
     name: str = "",
     first: int | None = None,

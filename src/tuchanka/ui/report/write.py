@@ -5,8 +5,8 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from tuchanka.base.files import write_atomically
-from tuchanka.measure.events.journal import JournalRule
 from tuchanka.measure.events.kinds import Event
+from tuchanka.node.events.rules import EventRule
 from tuchanka.ui.report.export import openmetrics, otlp, render_junit, trace_events
 from tuchanka.ui.report.html import render_html
 from tuchanka.ui.report.markdown import render_markdown
@@ -15,7 +15,7 @@ from tuchanka.ui.report.summary import summary
 from tuchanka.ui.report.wording import clean
 
 
-def write_reports(out: Path, events: Iterable[Event], rules: Sequence[JournalRule]) -> Report:
+def write_reports(out: Path, events: Iterable[Event], rules: Sequence[EventRule]) -> Report:
     """Write the files of one run into its folder ``out``, beside its history; return the report.
 
     ``rules`` say what the lines of its journals mean.

@@ -82,7 +82,7 @@ class Watch:
         self.looked: float | None = None
         self.timeline: Timeline | None = None
         self._cluster, self._past, self._stuck_jobs, self._on_news = cluster, past, stuck_jobs, on_news
-        pattern = wanted_lines(stack_of(cluster).journal_rules)
+        pattern = wanted_lines(stack_of(cluster).event_rules)
         self._pulses = {
             machine.name: Pulse(machine, pattern, self._take_sign, self._take_line)
             for machine in deployment.machines_of((cluster,))

@@ -17,7 +17,6 @@ from tuchanka.measure.analysis.phases import anatomy
 from tuchanka.measure.analysis.trial_record import TrialRecord, trial_records
 from tuchanka.measure.analysis.verdict import Verdict, judge_trial
 from tuchanka.measure.events.drill import Attempt, DrillStarted
-from tuchanka.measure.events.journal import JournalRule
 from tuchanka.measure.events.kinds import (
     CampaignPlanned,
     CommitsCounted,
@@ -35,6 +34,7 @@ from tuchanka.measure.events.kinds import (
     WritesServed,
 )
 from tuchanka.measure.ranges import length
+from tuchanka.node.events.rules import EventRule
 from tuchanka.trials.campaign.plan import Planned, durations, left_s, undone
 from tuchanka.trials.campaign.runner import side_by_side
 from tuchanka.ui.report.nodes import NodeRow, node_rows
@@ -143,7 +143,7 @@ class Course:
     ``lost`` maps the number of a trial to the commits that its counts missed for the first time.
     """
 
-    def __init__(self, rules: Sequence[JournalRule]) -> None:
+    def __init__(self, rules: Sequence[EventRule]) -> None:
         self.started: RunStarted | None = None
         self.plan: CampaignPlanned | None = None
         self.drill: DrillStarted | None = None

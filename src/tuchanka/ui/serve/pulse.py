@@ -4,7 +4,6 @@ A look at a cluster starts dozens of programs on every node. With this it is onl
 """
 
 import asyncio
-import re
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -14,8 +13,8 @@ from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.runner import ENVIRONMENT, Runner
 from tuchanka.base.waiting import paced
 from tuchanka.machines.base import Power
-from tuchanka.measure.events.journal import JournalRule
 from tuchanka.measure.events.kinds import Journal
+from tuchanka.node.events.rules import EventRule, fill_names, join_messages
 
 Sign = Literal["alive", "silent", "off", "unknown"]
 """``unknown``: the command hasn't run there, so only a look can tell."""
@@ -32,10 +31,10 @@ END_S = 2.0
 PROGRAM = Path(__file__).with_name("pulse.pl").read_text(encoding="utf-8")
 
 
-def wanted_lines(rules: Iterable[JournalRule]) -> str:
+def wanted_lines(rules: Iterable[EventRule]) -> str:
     """Return the pattern of every message that a rule may apply to, whatever is named in it. Pure."""
-    patterns = (re.sub("INSTANCE|TARGET|VIP", r"\\S+", rule.message) for rule in rules)
-    return "|".join(f"(?:{pattern})" for pattern in dict.fromkeys(patterns)) or "(?!)"
+    names = dict.fromkeys(("INSTANCE", "TARGET", "VIP"), r"\S+")
+    return join_messages(fill_names((rule for rule in rules if rule.point), names)) or "(?!)"
 
 
 class Pulse:

@@ -28,7 +28,7 @@ from tuchanka.stacks.common.readiness import (
     pending,
     with_reachability,
 )
-from tuchanka.stacks.pacemaker.observe.journal import recent_fencings
+from tuchanka.stacks.pacemaker.observe.evidence import recent_fencings
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport, judge_pair, read_keepers
 from tuchanka.stacks.pacemaker.observe.readiness import Inspected, findings, read_constraints, read_inspected
 from tuchanka.stacks.pacemaker.observe.state import Constraint, PacemakerCopy, PacemakerNode, PacemakerState

@@ -13,6 +13,10 @@ table start => { args => [ sub { 0 } ], find_postmaster => 9, is_serving => 0, w
     [ 'a stale lock file is removed',        '=, -data/postmaster.pid', 'data/postmaster.pid' => 9 ],
     [ 'a child runs pg_ctl with all options', 'exec(*run-server * data -o -i -o -F)', fork => 0, OCF_RESKEY_start_opts => '-i', args => [ 0, '-F' ] ];
 
+table log_early_errors => { acts => 'system()' },
+    [ 'an error goes to the journal',        'system(logger *FATAL:  bad), =', 'Server::run_program' => "FATAL:  bad\n" ],
+    [ 'the value of the setting does not',   '=', 'Server::run_program' => "on\n" ];
+
 table clear_remains => { 'data/postmaster.pid' => 9, acts => 'kill_all', list_processes => 10, read_title => 'postgres: app SELECT', kill_all => 1 },
     [ 'an orphan is killed',                 'kill_all, = 1, -data/postmaster.pid' ],
     [ 'an exiting process is awaited',       'kill_all, = 1, -data/postmaster.pid', read_title => '' ],

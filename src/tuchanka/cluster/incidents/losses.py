@@ -1,0 +1,70 @@
+"""Says whether an incident has lost acknowledged commits. Without evidence for either answer, that is unknown."""
+
+from collections.abc import Sequence
+from typing import Literal, NamedTuple
+
+from tuchanka.cluster.incidents.outages import LEAD_S, Outage
+from tuchanka.node.events.log import MODES, NodeEvent
+from tuchanka.topology.types import Instance
+
+MAY_DISCARD = frozenset({"", "restore", "archive", "upgrade", "detach"})
+"""The commands that can start a primary which lacks commits. An earlier release does not record the name."""
+
+
+class Loss(NamedTuple):
+    """Whether acknowledged commits were lost, and the reason for that answer."""
+
+    verdict: Literal["no", "unknown", "yes"]
+    reason: str
+
+    def describe(self, instance: str) -> str:
+        """Return the line of a message."""
+        words = {"no": "none was lost", "unknown": "unknown whether any were lost", "yes": "some were LOST"}
+        return f"{instance}: {words[self.verdict]} ({self.reason})"
+
+
+def judge_loss(instance: Instance, story: Sequence[NodeEvent], outages: Sequence[Outage], primaries: int) -> Loss:
+    """Return the worst answer for the promotions in a story, which begins with a whole cluster."""
+    events = [event for event in story if event.instance in {"", instance.name}]
+    own = [outage for outage in outages if outage.instance == instance.name]
+    losses = [_judge_promotion(instance, event, events, own) for event in events if event.kind == "promoted"]
+    if primaries != 1:
+        losses.insert(0, Loss("unknown", "there are two primaries" if primaries else "no primary answers"))
+    losses.append(Loss("no", "the primary has not changed"))
+    return min(losses, key=lambda loss: ("yes", "unknown", "no").index(loss.verdict))
+
+
+def _judge_promotion(
+    instance: Instance, promotion: NodeEvent, events: Sequence[NodeEvent], outages: Sequence[Outage]
+) -> Loss:
+    node, time = promotion.node, promotion.time
+    outage = next((outage for outage in outages if outage.end and outage.began <= time <= outage.end.latest), None)
+    if outage is None:
+        return Loss("unknown", f"{node} was promoted, and no log shows that the earlier primary had ended")
+    before = [event for event in events if event.time < time]
+    modes = [event.kind for event in before if event.kind in MODES and event.node == outage.old]
+    if outage.old != node and (not instance.synchronous or modes[-1:] == ["running-alone"]):
+        later = (event for event in events if event.time > time and event.node == outage.old)
+        if commits := max((event.commits for event in later), default=0):
+            return Loss("yes", f"the restore of {outage.old} has saved the WAL of {commits} that {node} lacks")
+        return Loss("unknown", f"commits did not wait for {node}; 'tuchanka explain --since 1d' counts them")
+    if doubt := _find_doubt(instance, promotion, before, outage):
+        return Loss("unknown", doubt)
+    return Loss("no", f"{node} is the primary again" if outage.old == node else f"commits had waited for {node}")
+
+
+def _find_doubt(instance: Instance, promotion: NodeEvent, before: Sequence[NodeEvent], outage: Outage) -> str:
+    """Return why the cluster's own rules may not have chosen the new primary; empty if they have."""
+    node, during = promotion.node, [event for event in before if event.time >= outage.began]
+    if any(event.kind == "command" and event.command in MAY_DISCARD for event in before):
+        return "a command has chosen the data; its output says what was given up"
+    if any(event.kind == "restore" and event.node == node for event in during):
+        return f"the data on {node} was replaced"
+    if outage.old == node:
+        return ""
+    if promotion.time > outage.began + LEAD_S:
+        return f"{node} was promoted late, possibly by hand"
+    failed = {event.machine for event in before if event.role == "fault" or event.kind == "node-silent"}
+    if not instance.is_pair and len(failed) > 1:
+        return "more than one node has failed"
+    return ""

@@ -1,0 +1,255 @@
+"""Finds the times in which an instance had no primary that clients could reach.
+
+Few events are recorded at the moment of their cause, so an outage's start and end each lie between two bounds.
+"""
+
+import math
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from tuchanka.cluster.incidents.timeline import format_duration
+from tuchanka.node.events.log import NodeEvent
+from tuchanka.topology.types import Instance
+
+ENDS_SERVICE = frozenset({"crash", "hang", "stopped", "node-down", "withdrawn", "fenced", "interrupted"})
+SILENCES = frozenset({"quorum-lost", "node-lost", "node-silent"})
+POLLED = frozenset({"hang", "disk-full", "storage-failed", "resource-failed", "out-of-processes"})
+NOTICE_S, LEAD_S = 15.0, 120.0
+"""A check may find a fault so late; and a fault that may end the service does that within this time."""
+PRECISE_S, RECONNECT_S = 2.0, 1.0
+"""Bounds that are further apart are given as a range, which allows for the clients' new connections."""
+BRIEF_S, OPENING_S = 2.0, 10.0
+"""Outages are one if the primary between them has served so briefly, or has run so briefly without serving."""
+ANOTHER = "*"
+"""The primary is on a node whose log does not show it."""
+
+
+class Bounds(NamedTuple):
+    """The earliest and the latest time at which something can have happened."""
+
+    earliest: float
+    latest: float
+
+
+@dataclass(frozen=True, slots=True)
+class Outage:
+    """The ``old`` and the ``new`` primary are nodes. ``new`` is empty if no server has opened: the old one ran on."""
+
+    instance: str
+    start: Bounds
+    end: Bounds | None
+    old: str = ""
+    new: str = ""
+
+    @property
+    def began(self) -> float:
+        """The estimated start."""
+        return sum(self.start) / 2
+
+    @property
+    def ended(self) -> float | None:
+        """The estimated end."""
+        return max(sum(self.end) / 2, self.began) if self.end else None
+
+    @property
+    def range_s(self) -> tuple[int, int] | None:
+        """The least and the greatest duration, if the estimate is not precise."""
+        if self.end is None:
+            return None
+        least, most = max(self.end.earliest - self.start.latest, 0), self.end.latest - self.start.earliest
+        return (math.floor(least), math.ceil(most + RECONNECT_S)) if most - least > PRECISE_S else None
+
+    def describe(self) -> str:
+        """Return a sentence with the duration."""
+        if self.ended is None:
+            return f"{self.instance} has had no reachable primary since then, as far as these logs show"
+        duration = f"about {format_duration(self.ended - self.began)}"
+        if bounds := self.range_s:
+            least, most = bounds
+            duration = f"{least} to {most} s" if most < 600 else f"{least // 60} to {math.ceil(most / 60)} min"
+        return f"{self.instance} {'had no primary' if self.new else 'could not be reached'} for {duration}"
+
+
+def find_outages(events: Sequence[NodeEvent], instances: Iterable[Instance]) -> list[Outage]:
+    """Return the outages in merged events, oldest first."""
+    # The monitor may see an interruption only when the next server has opened.
+    dated = sorted(_date_silences(events), key=_place_event)
+    outages = []
+    for instance in instances:
+        own = [event for event in dated if event.instance in {"", instance.name}]
+        course = _Course(instance)
+        for event in own:
+            course.follow(event)
+        outages += _join_outages([*course.list_outages(), *_find_misled(own)])
+    return sorted(outages, key=lambda outage: outage.began)
+
+
+def _place_event(event: NodeEvent) -> tuple[float, bool]:
+    return (event.since, True) if event.kind == "interrupted" and event.since else (event.time, False)
+
+
+def _date_silences(events: Iterable[NodeEvent]) -> Iterator[NodeEvent]:
+    """Date the loss of a node or of the quorum by Corosync's token."""
+    tokens: dict[str, float] = {}
+    for event in events:
+        if event.kind == "token-lost":
+            tokens[event.node] = event.time
+        lost_at = tokens.get(event.node, -math.inf)
+        is_dated = event.kind in {"node-lost", "quorum-lost"} and lost_at > event.time - LEAD_S
+        yield event._replace(since=lost_at, waited_s=event.time - lost_at) if is_dated else event
+        if event.kind in {"synchronous", "rejoined", "booted"}:
+            tokens.clear()
+
+
+@dataclass(slots=True)
+class _Gap:
+    """An outage whose events are still being read. It ``is_confirmed`` once a monitor has seen the primary serve."""
+
+    signs: list[NodeEvent]
+    end: Bounds
+    old: str
+    new: str
+    last_commit: float = 0.0
+    is_confirmed: bool = False
+
+
+class _Course:
+    """Follows the primary of one instance, and collects the signs of its end."""
+
+    def __init__(self, instance: Instance) -> None:
+        self.instance, self.primary, self.is_serving = instance, "", False
+        self.signs: list[NodeEvent] = []
+        self.gaps: list[_Gap] = []
+
+    def follow(self, event: NodeEvent) -> None:
+        """Take the next event."""
+        if event.kind == "created":  # the server of the setup has had no clients
+            self.primary, self.signs, self.is_serving = "", [], False
+        elif event.kind == "writable":
+            self._note_opening(event)
+        elif event.kind == "serving":
+            self._note_serving(event)
+        elif event.kind == "rejoined" and event.instance:
+            self._note_standby(event)
+        elif event.kind == "synchronous" and event.node == self.primary:
+            self._forget_doubts()
+        elif event.kind in ENDS_SERVICE | SILENCES | POLLED and self._concerns_primary(event):
+            self.signs.append(event)
+
+    def list_outages(self) -> Iterator[Outage]:
+        """Yield the outages so far."""
+        name, is_synchronous = self.instance.name, bool(self.instance.synchronous)
+        for gap in self.gaps:
+            start = _bound_start(gap.signs, gap.last_commit, gap.end.latest, is_synchronous=is_synchronous)
+            end = Bounds(max(gap.end.earliest, start.earliest), gap.end.latest)
+            yield Outage(name, start, end, gap.old, gap.new)
+        if self.primary != ANOTHER and any(sign.kind in ENDS_SERVICE for sign in self.signs):
+            start = _bound_start(self.signs, 0, math.inf, is_synchronous=is_synchronous)
+            yield Outage(name, start, None, self.primary)
+
+    def _concerns_primary(self, event: NodeEvent) -> bool:
+        if event.kind == "interrupted" and not event.since and not self.gaps:  # the first start is slow
+            return False
+        if self.primary == ANOTHER:
+            return event.machine != event.node or event.kind == "node-down"
+        return event.machine == self.primary
+
+    def _forget_doubts(self) -> None:
+        """The primary has outlived what might have ended it."""
+        if self.primary == ANOTHER or not any(sign.kind in ENDS_SERVICE for sign in self.signs):
+            self.signs = []
+
+    def _close_gap(self, end: Bounds, new: str) -> bool:
+        # A node that was itself cut off has also taken the primary for lost.
+        signs = [sign for sign in self.signs if sign.node == new or sign.machine != new]
+        if signs:
+            self.gaps.append(_Gap(signs, end, self.primary, new))
+        self.signs = []
+        return bool(signs)
+
+    def _note_opening(self, event: NodeEvent) -> None:
+        is_second = self.is_serving and event.node != self.primary and not self.signs
+        if not is_second:
+            self._close_gap(Bounds(event.time, event.time), event.node)
+            self.primary, self.is_serving = event.node, False
+
+    def _note_serving(self, event: NodeEvent) -> None:
+        is_same = event.node == self.primary
+        if is_same:
+            self._forget_doubts()
+        has_run_on = is_same and all(sign.kind == "interrupted" or sign.kind in SILENCES for sign in self.signs)
+        self._close_gap(Bounds(event.since, event.time), "" if has_run_on else event.node)
+        self.primary, self.is_serving = event.node, True
+        if not self.gaps or (gap := self.gaps[-1]).is_confirmed:
+            return
+        gap.is_confirmed = True
+        if event.time > gap.end.latest + OPENING_S:  # the monitor was not running
+            return
+        gap.end, gap.last_commit = Bounds(max(gap.end.earliest, event.since), event.time), event.last_commit
+        while len(self.gaps) > 1:
+            earlier = self.gaps[-2]
+            if earlier.is_confirmed or gap.signs[0].time > earlier.end.latest + OPENING_S:
+                break
+            gap.signs, gap.old, gap.new = [*earlier.signs, *gap.signs], earlier.old, gap.new or earlier.new
+            del self.gaps[-2]
+
+    def _note_standby(self, event: NodeEvent) -> None:
+        """A standby that streams proves that another node has a primary."""
+        if self.primary not in {"", event.node}:
+            self._forget_doubts()
+            return
+        if self._close_gap(Bounds(0, event.time), ANOTHER):
+            self.gaps[-1].is_confirmed = True
+        self.primary, self.is_serving = ANOTHER, False
+
+
+def _bound_start(signs: Sequence[NodeEvent], last_commit: float, end: float, *, is_synchronous: bool) -> Bounds:
+    """Return when the service has ended. A commit refutes earlier signs, except the monitor's, as a job may be local.
+
+    A synchronous primary acknowledges nothing once it is cut off; another primary may go on, if its own log says so.
+    """
+    ended_at = min((sign.time for sign in signs if sign.kind in ENDS_SERVICE), default=signs[-1].time)
+    signs = [sign for sign in signs if sign.time > ended_at - LEAD_S]
+    has_lived_on = any(sign.node == sign.machine and sign.kind != "node-down" for sign in signs)
+    certain = ENDS_SERVICE | SILENCES if is_synchronous or not has_lived_on else ENDS_SERVICE
+    latest = end
+    for sign in signs:
+        noticed = sign.time - sign.waited_s
+        if sign.kind == "interrupted":
+            latest = min(latest, noticed)
+        elif (sign.kind in certain or (sign.kind in POLLED and sign.waited_s)) and noticed > last_commit - 1:
+            latest = min(latest, max(noticed, last_commit))
+    # Signs that were seen to begin describe one moment, if their bounds overlap.
+    seen = [sign.since for sign in signs if 0 < sign.since <= latest <= sign.time - sign.waited_s + 0.001]
+    earliest = max(seen, default=latest)
+    for sign in signs:
+        noticed = sign.time - sign.waited_s
+        if sign.kind in POLLED | SILENCES and (noticed < earliest or (noticed <= latest and not seen)):
+            earliest = min(earliest, sign.since or noticed - NOTICE_S)
+    return Bounds(max(earliest, last_commit) if last_commit <= latest else earliest, latest)
+
+
+def _find_misled(events: Sequence[NodeEvent]) -> Iterator[Outage]:
+    """Yield the times in which a standby could not connect to the VIP of a primary that it streamed from."""
+    lost: dict[str, Outage] = {}
+    for event in events:
+        if event.kind == "vip-lost" and event.since:
+            lost.setdefault(event.node, Outage(event.instance, Bounds(event.since, event.time), None))
+        elif event.kind == "vip-reached" and (outage := lost.pop(event.node, None)):
+            yield replace(outage, end=Bounds(max(event.since, outage.start.latest), event.time))
+        elif event.kind in SILENCES:  # the standby itself may have been cut off
+            lost.pop(event.node, None)
+    yield from lost.values()
+
+
+def _join_outages(outages: Iterable[Outage]) -> list[Outage]:
+    joined: list[Outage] = []
+    for outage in sorted(outages, key=lambda outage: outage.start.latest):
+        if not joined or outage.began > (joined[-1].ended or math.inf) + BRIEF_S:
+            joined.append(outage)
+            continue
+        last = joined[-1]
+        end = max(last.end, outage.end) if last.end and outage.end else None
+        joined[-1] = replace(last, end=end, old=last.old or outage.old, new=outage.new or last.new)
+    return joined

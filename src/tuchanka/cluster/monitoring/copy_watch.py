@@ -1,0 +1,141 @@
+"""Turns the samples of a local server into events, with the time at which the previous state was last seen. Pure.
+
+A promotion and a rejoin follow from what they leave behind, so they are also found after a pause of the monitor.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any
+
+from tuchanka.cluster.incidents.news import CopyNews
+from tuchanka.node.events.log import NodeEvent
+
+OPENING_S = 5.0
+"""A new primary may lack its VIP or its standby for so long before that is an event."""
+VIP_FAILURES = 4
+SENTENCES = {
+    "promoted": "{instance} was promoted on {node} (timeline {timeline})",
+    "running-alone": "{instance} is running alone on {node}: new commits are on one node only",
+    "synchronous": "{instance} on {node} has a synchronous standby again",
+    "rejoined": "{instance} on {node} has rejoined as a streaming standby",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    """The state of a local server.
+
+    ``timeline`` is 0 on a standby. ``receiver`` is the process ID of a WAL receiver that streams, or 0.
+    ``last_commit`` is that of an event.
+    """
+
+    started: str
+    timeline: int = 0
+    receiver: int = 0
+    standbys: int = 0
+    is_alone: bool = False
+    last_commit: float = 0.0
+
+    @property
+    def replicates(self) -> bool:
+        """Whether the server sends WAL to another node, or receives WAL."""
+        return bool(self.receiver or self.standbys)
+
+
+@dataclass(slots=True)
+class CopyWatch:
+    """``last`` is the last sample since the copy has first replicated; until then, the copy is being created.
+
+    All times are in seconds since 1970, and 0 for none. At ``seen_at``, the copy was last known to serve clients or
+    not to serve them. The present server was first seen as a primary at ``opened_at``.
+    """
+
+    node: str
+    instance: str
+    last: Sample | None = None
+    vip_failures: int = 0
+    seen_at: float = 0.0
+    opened_at: float = 0.0
+    _serving: Sample | None = None
+    _is_opening: bool = False
+    _mute_since: float = 0.0
+    _has_link: bool = True
+    _vip_probes: list[float] = field(default_factory=lambda: [0.0])
+
+    def note_sample(self, sample: Sample | None, news: CopyNews, time: float, *, has_link: bool) -> list[NodeEvent]:
+        """Return the events since the previous sample. A server that runs and does not answer may only be busy."""
+        events = []
+        if self._has_link and not has_link:
+            text = f"{self.node} has lost its network link"
+            events.append(NodeEvent(time, self.node, "link-down", self.node, "", text))
+        self._has_link = has_link
+        if news.role == "unknown":
+            self._mute_since = self._mute_since or time
+            return events
+        if news.role != "primary":
+            self.opened_at, self._is_opening = 0.0, False
+        elif not self.opened_at:
+            self.opened_at, self._is_opening = time, True
+        if sample and (self.last or sample.replicates):
+            for kind in _list_changes(self.last or Sample("", sample.timeline, is_alone=sample.is_alone), sample):
+                timeline = sample.timeline if kind == "promoted" else 0
+                text = SENTENCES[kind].format(instance=self.instance, node=self.node, timeline=timeline)
+                events.append(self._make_event(kind, text, time, timeline=timeline))
+            self.last = sample
+        events += self._follow_service(sample, news, time)
+        self.seen_at, self._mute_since = time, 0.0
+        return events
+
+    def note_steady(self, time: float) -> None:
+        """Note that nothing has changed until this time, at which the kernel has reported a change of the network."""
+        if not self._mute_since:
+            self.seen_at = time
+
+    def note_vip(self, address: str, time: float, *, has_failed: bool) -> list[NodeEvent]:
+        """Return the events after a standby's attempt to connect to the VIP."""
+        was_lost, probes = self.vip_failures >= VIP_FAILURES, self._vip_probes
+        self.vip_failures = self.vip_failures + 1 if has_failed else 0
+        self._vip_probes = [*probes[:2], time] if has_failed else [time]
+        if self.vip_failures == VIP_FAILURES:
+            text = f"the VIP {address} does not lead to the primary; another machine may use that address"
+            return [self._make_event("vip-lost", text, probes[1], since=probes[0] or probes[1])]
+        if was_lost and not has_failed:
+            text = f"connections to the VIP {address} no longer fail"
+            return [self._make_event("vip-reached", text, time, since=probes[-1])]
+        return []
+
+    def _follow_service(self, sample: Sample | None, news: CopyNews, time: float) -> Iterator[NodeEvent]:
+        lack = self._describe_lack(news)
+        is_restarted = bool(self._serving and sample and sample.started != self._serving.started)
+        if self._serving and (lack or is_restarted):
+            self._serving, text = None, f"{self.instance} {lack or 'was restarted'}"
+            yield self._make_event("interrupted", text, self._mute_since or time, since=self.seen_at)
+        if self._serving or not sample:
+            return
+        if not lack and not news.is_blocked:
+            self._serving, self._is_opening, text = sample, False, f"{self.instance} serves clients"
+            yield self._make_event("serving", text, time, since=self.seen_at, last_commit=sample.last_commit)
+        elif self._is_opening and time > self.opened_at + OPENING_S:
+            self._is_opening, text = False, f"{self.instance} {lack or 'waits for a synchronous standby'}"
+            yield self._make_event("interrupted", text, time)
+
+    def _describe_lack(self, news: CopyNews) -> str:
+        if news.role != "primary":
+            return "no longer runs as the primary"
+        if not self._has_link:
+            return "has no network link"
+        return "" if news.has_vip else "does not have its VIP"
+
+    def _make_event(self, kind: str, text: str, time: float, **facts: Any) -> NodeEvent:
+        return NodeEvent(time, self.node, kind, self.node, self.instance, text, **facts)
+
+
+def _list_changes(was: Sample, now: Sample) -> Iterator[str]:
+    if now.receiver and (now.started, now.receiver) != (was.started, was.receiver):
+        yield "rejoined"
+    if not now.timeline:
+        return
+    if is_promoted := now.timeline != was.timeline:
+        yield "promoted"
+    if now.is_alone != (was.is_alone and not is_promoted):
+        yield "running-alone" if now.is_alone else "synchronous"

@@ -1,0 +1,41 @@
+"""Compares the outages in ``tuchanka events`` with those of a trial's client."""
+
+import json
+import time
+from collections.abc import Iterator
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+from tests.real.lab import CLUSTER, RealLab
+from tuchanka.measure.analysis.outages import outages
+from tuchanka.measure.analysis.trial_record import trial_records
+from tuchanka.measure.events.history import load
+
+TOLERANCE_S = 2.0
+
+
+def compare_outages(told: list[dict[str, Any]], gaps: list[tuple[float, float]]) -> Iterator[tuple[bool, str]]:
+    """Yield for each outage whether it fits the client's gaps at that time, and both durations."""
+    for outage in told:
+        if not outage["ended"]:
+            yield False, f"the outage since {outage['began']} has no end"
+            continue
+        began, ended = (datetime.fromisoformat(outage[key]).timestamp() for key in ("began", "ended"))
+        own = [gap for gap in gaps if gap[0] < ended + 1 and gap[1] > began - 1]
+        client_s = own[-1][1] - own[0][0] if own else 0.0
+        least, most = outage["range"] or (outage["seconds"] - TOLERANCE_S, outage["seconds"] + TOLERANCE_S)
+        yield least <= client_s <= most, f"client {client_s:.1f} s, events {outage['range'] or outage['seconds']} s"
+
+
+def check_outages(lab: RealLab, out: Path) -> None:
+    """Also leave the events beside the trial's history."""
+    (trial,), offset = trial_records(load(out / "history.jsonl")), time.time() - time.monotonic()
+    gaps = [(gap.began + offset, (gap.over or gap.known) + offset) for gap in outages(trial.writes)]
+    text = lab.run("events", CLUSTER, "--since", f"{time.monotonic() - trial.started.t:.0f}s", "--json").stdout
+    (out / "events.json").write_text(text)
+    (timeline,) = json.loads(text)
+    results = [*compare_outages(timeline["outages"], gaps)]
+    assert all(fits for fits, _ in results), results
+    has_failed_over = any(event["kind"] == "serving" for event in timeline["events"])
+    assert results or not (has_failed_over and gaps), "the client's outage is missing"
