@@ -1,6 +1,7 @@
 """What the person on call reads about faults that last, and about planned work, under both stacks."""
 
 import json
+import re
 import time
 from collections.abc import Iterator
 from typing import Any
@@ -79,6 +80,7 @@ def test_a_power_loss_takes_at_most_three_messages_and_its_duration_is_recorded(
         True,
     )
     assert (last["state"], "node-down" in last["causes"], last["action"]) == ("closed", True, "No action is needed.")
+    assert f"{INSTANCE}: none was lost" in last["text"]
     (outage,) = read_timeline(pair, began)["outages"]
     assert 0 < outage["seconds"] < time.time() - began
 
@@ -115,6 +117,21 @@ def test_only_wal_that_waits_makes_the_archive_late(pair: RealLab) -> None:
     wait_for(lambda: "Permission denied" in str(list_reasons()), "the alarm with its cause", every=2)
     pair.execute("witness", "chmod", "-R", "u+w", "/var/lib/postgresql/archive")
     wait_for(lambda: not list_reasons(), "the end of the alarm", every=3)
+
+
+@pytest.mark.parametrize("line", ["work_mem = absurd", "shared_preload_libraries = absurd"], ids=["early", "logged"])
+def test_a_failed_start_has_the_reason_that_postgresql_gives(pair: RealLab, line: str) -> None:
+    standby, began, file = pair.standby, time.time(), f"{DATA}/postgresql.auto.conf"
+    pair.execute(standby, "sh", "-c", f"echo '{line}' >> {file}; kill -KILL $(head -n1 {DATA}/postmaster.pid)")
+    try:
+        reason = re.compile(r"PostgreSQL cannot start: .*absurd")
+        wait_for(
+            lambda: any(reason.search(told["text"]) for told in read_service(pair, began)), "the reason", every=2
+        )
+    finally:
+        pair.execute(standby, "sed", "-i", "/absurd/d", file)
+        pair.repair()
+    assert wait_until_settled(pair, began)[-1]["state"] == "closed"
 
 
 def test_a_primary_that_cannot_start_again_is_reported(pair: RealLab) -> None:

@@ -29,6 +29,7 @@ def test_events_have_a_power_loss_and_the_rejoin_but_no_outage_for_the_installat
         lab.run("power-off", NODES[0])
         after = time.time()
         wait_for(lambda: read_pair(lab)["mode"] == "alone", "the failover", every=2)
+        assert len(json.loads(lab.run("--json", "events", status=1).stdout)[0]["outages"]) == 1
         lab.run("power-on", NODES[0])
         wait_for(lab.is_healthy, "health", every=3)
 
@@ -39,3 +40,8 @@ def test_events_have_a_power_loss_and_the_rejoin_but_no_outage_for_the_installat
         (outage,) = read_timeline(lab)["outages"]
         assert before - 5 < datetime.fromisoformat(outage["began"]).timestamp() < after + 5
         lab.run("plan")
+        lab.execute(NODES[1], "journalctl", "--rotate", "--vacuum-time=1us")
+        (story,) = json.loads(lab.run("--json", "explain", "--since", "1h").stdout)
+        assert (NODES[1], "declared a silent node lost") in [
+            (step["who"], step["what"]) for step in story["happened"]
+        ]
