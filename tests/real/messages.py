@@ -10,6 +10,7 @@ ON_CALL = f"""notify.receivers.on-call.command = "cat >> {FILE} && sync {FILE}"
 notify.receivers.on-call.events = ["incident", "alarm"]
 """
 """These keys go before a topology's first table."""
+LAST_EVENT = """grep -av '"kind": "step"' /var/lib/tuchanka-events/events.jsonl | tail -n1"""
 
 LOST = {"node-lost", "node-down", "node-silent"}
 CUT = {*LOST, "quorum-lost"}
@@ -69,7 +70,7 @@ def wait_until_settled(lab: RealLab, since: float = 0) -> list[dict[str, str]]:
 
     def is_settled(node: str) -> bool:
         state = lab.execute(node, "cat", "/var/lib/tuchanka-monitor/state.json", status=None)
-        last = lab.execute(node, "tail", "-n1", "/var/lib/tuchanka-events/events.jsonl", status=None)
+        last = lab.execute(node, "sh", "-c", LAST_EVENT, status=None)
         if not (state.startswith("{") and last.startswith("{")):
             return False
         stored = json.loads(state)

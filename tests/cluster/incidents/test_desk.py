@@ -250,7 +250,7 @@ def test_a_link_that_keeps_stopping_writes_causes_no_storm():
         pair.record(A, "node-silent", B)
         pair.play(40, replace(PRIMARY, is_blocked=True), DOWN)
         pair.play(60, PRIMARY, STANDBY)
-    assert pair.list_states() == ["opened critical", "closed info"] * 2 + ["opened critical", "updated critical"]
+    assert pair.list_states() == ["opened critical", "closed info"] * 2 + ["opened critical"]
     assert "link-flapping" in pair.got["chat"][-1]["causes"]
 
 

@@ -181,3 +181,10 @@ def test_the_monitor_adds_only_what_no_program_has_recorded(tmp_path: Path):
     for time, (kind, program) in enumerate(lines):
         recorder.add(make_event(time, kind)._replace(program=program))
     assert [event.time for event in recorder.recent] == [0, 2, 3]
+
+
+def test_the_news_follow_the_log_and_have_no_steps(tmp_path: Path):
+    path = str(tmp_path / "log")
+    for count in range(3):
+        assert [event.kind for event in log.read_latest(path)] == ["crash"] * count
+        log.append_events(path, [make_event(count, "crash"), make_event(count, "step")])

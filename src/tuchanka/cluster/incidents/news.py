@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any, Literal, TypeVar
 
 from tuchanka.node.events.log import NodeEvent
@@ -67,7 +67,7 @@ class News:
 
 def write_news(news: News) -> str:
     """Return the news as JSON."""
-    return json.dumps(asdict(news))
+    return json.dumps(asdict(replace(news, events=())) | {"events": news.events})  # asdict would copy each field
 
 
 def read_news(text: str) -> News:

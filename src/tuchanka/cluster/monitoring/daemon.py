@@ -46,7 +46,6 @@ SAMPLE_S, NEWS_S, STIRRED_S = 1.0, 5.0, 2.0
 """The intervals of the samples, of the news, and of the news while something is happening."""
 OLDER_PEER_S = 60.0
 """A monitor of 0.2.0 makes its expensive report for every client, so it is asked for news only so often."""
-NEWS_BYTES = 32 << 10
 VIP_SAMPLES, FAILURES_RECORDED = 5, 2
 LONGEST_PAUSE_S, FAILURES_REPORTED = 60, 5
 
@@ -111,7 +110,7 @@ def _watch_peers(monitor: Monitor) -> None:
 
 
 def _read_own_news(monitor: Monitor) -> News:
-    news = monitor.gather_news(log.read_recent(log.LOG, NEWS_BYTES), read_text(REPORT))
+    news = monitor.gather_news(log.read_latest(log.LOG), read_text(REPORT))
     changes = read_text(open_changes.FILE)
     return replace(news, changes=f"{measure_age(open_changes.FILE):.0f}\n{changes}") if changes else news
 

@@ -8,6 +8,7 @@ import json
 import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -15,6 +16,7 @@ DIRECTORY, SETTINGS = "/var/lib/tuchanka-events", "/etc/tuchanka/events.json"
 LOG = f"{DIRECTORY}/events.jsonl"
 FILE_BYTES = 1 << 20
 """A file of this size replaces the older file, whose name ends with ``.1``."""
+LATEST_EVENTS, LATEST_BYTES = 160, 128 << 10
 
 Role = Literal["fault", "symptom", "action", "note"]
 """A fault is never part of planned work, but a symptom may be. An action is what the cluster did about either."""
@@ -133,6 +135,20 @@ def read_recent(path: str, most_bytes: int) -> list[NodeEvent]:
             file.seek(max(file.seek(0, os.SEEK_END) - max(most_bytes - len(tail), 0), 0))
             tail = file.read() + b"\n" + tail
     return parse_events(tail.decode(errors="replace"))
+
+
+def read_latest(path: str) -> Sequence[NodeEvent]:
+    """Return the latest events other than steps. A log that has not changed is not read again."""
+    try:
+        status = Path(path).stat()
+    except FileNotFoundError:
+        return _read_version(path, ())
+    return _read_version(path, (status.st_mtime_ns, status.st_size))
+
+
+@lru_cache(maxsize=1)
+def _read_version(path: str, _version: tuple[int, ...]) -> Sequence[NodeEvent]:
+    return [event for event in read_recent(path, LATEST_BYTES) if event.kind != "step"][-LATEST_EVENTS:]
 
 
 def append_events(path: str, events: Sequence[NodeEvent]) -> None:
