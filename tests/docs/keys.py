@@ -4,7 +4,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import fields
-from typing import Any
+from typing import Any, get_args, get_origin
 
 from pydantic import BaseModel
 from pydantic_core import PydanticUndefined
@@ -15,10 +15,9 @@ from tuchanka.topology.key import key_of
 from tuchanka.topology.model import ONLY_IN_THE_FILE, TopologyInput
 from tuchanka.topology.schema import schema
 
-# What a table of tables is called by.
+# What a table of tables is called by, unless that is NAME.
 NAMED = {
     "sites": "SITE",
-    "services": "NAME",
     "clusters": "CLUSTER",
     "nodes": "NODE",
     "instances": "INSTANCE",
@@ -62,7 +61,7 @@ def list_change_kinds(
     for name, written in keys(model).items():
         inner = declared[name].all_keys or inherited
         if table := _model_in(written.annotation):
-            yield from list_change_kinds(table[0], f"{path}.{name}.{NAMED.get(name, '')}".strip("."), inner)
+            yield from list_change_kinds(table[0], _extend_path(path, name, written.annotation), inner)
         else:
             yield f"{path}.{name}".strip("."), declared[name].change or inner
 
@@ -92,9 +91,19 @@ def _sections(model: type[BaseModel], path: str, brackets: str = "[]", about: st
             facts = filter(None, [_value(written[name]), _default(field.default, written[name])])
             rows.append(f"- `{name}` ({'; '.join(facts)}): {meanings[name]}")
     yield "\n".join(rows)
-    for name, (inner, is_collection) in tables.items():
-        below = f"{path}.{name}.{NAMED.get(name, '')}".strip(".")
-        yield from _sections(inner, below, "[[]]" if is_collection and name not in NAMED else "[]", meanings[name])
+    for name, (inner, _) in tables.items():
+        annotation = keys(model)[name].annotation
+        below = _extend_path(path, name, annotation)
+        yield from _sections(inner, below, "[[]]" if _has_origin(annotation, list) else "[]", meanings[name])
+
+
+def _has_origin(annotation: Any, origin: type) -> bool:
+    return get_origin(annotation) is origin or any(_has_origin(inner, origin) for inner in get_args(annotation))
+
+
+def _extend_path(path: str, name: str, annotation: Any) -> str:
+    placeholder = NAMED.get(name, "NAME") if _has_origin(annotation, dict) else ""
+    return f"{path}.{name}.{placeholder}".strip(".")
 
 
 def _value(written: Mapping[str, Any]) -> str:

@@ -11,6 +11,8 @@ MEMBERS = (
 )
 SECRET = "secret"  # noqa: S105 - the name by which a template uses the receiver's secret_file
 LONGEST = 8000
+FOREIGN_PLACEHOLDER = re.compile(r"(?:(?<!\$)\{{1,3} ?\.?|%\()(\w+)(?: ?\|[^{}]*)? ?(?:\}{1,3}|\)s)")
+"""The placeholders of Jinja, Mustache, Go and Python."""
 
 
 def is_json(template: str) -> bool:
@@ -21,6 +23,12 @@ def is_json(template: str) -> bool:
 def list_members(template: str) -> list[str]:
     """Return the names that a template uses."""
     return Template(template).get_identifiers()
+
+
+def find_foreign_placeholders(template: str) -> dict[str, str]:
+    """Return the placeholders that name a member in another program's syntax, each with that member."""
+    names = {found[0]: found[1].lower() for found in FOREIGN_PLACEHOLDER.finditer(template)}
+    return {written: name for written, name in names.items() if name in {*MEMBERS, SECRET}}
 
 
 def check_template(template: str) -> str:

@@ -10,6 +10,7 @@ from pydantic import BaseModel, ValidationError
 from pydantic.fields import FieldInfo
 
 from tuchanka.topology.shorthands import PGBOUNCER_KEYS
+from tuchanka.topology.values import advise_on_controlled, controlled
 
 EXAMPLE = "run 'tuchanka topology --example servers' for an example"
 
@@ -128,6 +129,8 @@ def _explain_unknown_key(model: type[BaseModel], parts: Sequence[str | int], val
         return what, f"use [{table}], and set the domain of all machines with the top-level key domain"
     if key in PGBOUNCER_KEYS and table.endswith(".proxy"):
         return f"is another name for {PGBOUNCER_KEYS[key]}", "remove one of the two keys"
+    if "settings" in known and "pooling" not in known and controlled(key):
+        return "there is no such key", advise_on_controlled(key)
     hints = near or [f"the keys here are: {', '.join(known)}"]
     if "settings" in known and "_" in key:
         program = "PgBouncer" if "pooling" in known else "PostgreSQL"

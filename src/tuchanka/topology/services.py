@@ -98,7 +98,7 @@ class Archive:
     full_s: Annotated[
         int,
         Key(
-            "the interval between full backups: an integer with `s`, `m`, `h` or `d`",
+            "the interval between full backups",
             "Duration",
             called="full",
             default=86400,

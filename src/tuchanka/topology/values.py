@@ -22,6 +22,7 @@ from pydantic import (
 )
 
 from tuchanka.topology.body_template import check_template
+from tuchanka.topology.durations import DURATION, read_duration
 from tuchanka.topology.matching import Matching, require_text
 from tuchanka.topology.storage import read_archive_directory, read_directory
 
@@ -83,6 +84,14 @@ The measurement finds the servers' lines in the journal by program and text, see
 their titles; the cluster and the recorder connect through the socket and find their table by its plain name.
 """
 
+_SET_BY_KEY = {
+    "recovery_min_apply_delay": 'delay in [clusters.NAME.replicas.NAME], such as delay = "4h"',
+    "port": "port in the instance's table",
+    "synchronous_standby_names": "synchronous in the instance's table",
+    **dict.fromkeys(("timezone", "log_timezone"), "timezone at the top of the file"),
+    **dict.fromkeys(("archive_command", "archive_mode", "archive_timeout", "restore_command"), "the table [archive]"),
+}
+
 LOG_FILES = frozenset({"log_destination", "logging_collector"})
 """Parameters to which tuchanka adds the journal. They mean something else on adopted servers, and are not adopted."""
 
@@ -132,8 +141,6 @@ _SET_BY_TUCHANKA = frozenset(
 )
 _AGENT_VALUE = re.compile(r"[A-Za-z0-9_.,:/@+-]{1,200}")
 _FILE_PATH = re.compile(r"(~/|[^~$\x00-\x1f\x7f])[^\x00-\x1f\x7f]{0,249}")
-_DURATION = re.compile(r"([1-9][0-9]{0,5}) ?(min|[smhd])")
-_SECONDS = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400}
 _PERCENT = re.compile(r"([1-9][0-9]?)%")
 _LIMIT = re.compile(rf"{_PERCENT.pattern}|{_SIZE.pattern}")
 _TCP_PORT = r"(6553[0-5]|655[0-2][0-9]|65[0-4][0-9]{2}|6[0-4][0-9]{3}|[1-5][0-9]{4}|[1-9][0-9]{0,3})"
@@ -235,13 +242,6 @@ def _bytes(value: object) -> int:
     return int(match[1]) * UNITS[match[2]]
 
 
-def _duration(value: object) -> int:
-    match = _DURATION.fullmatch(require_text(value))
-    if not match:
-        raise ValueError("isn't a duration", 'use a whole number with its unit, such as "60s", "6h" or "14d"')
-    return int(match[1]) * _SECONDS[match[2]]
-
-
 def _limit(value: object) -> str:
     text = require_text(value)
     if _PERCENT.fullmatch(text):
@@ -296,14 +296,18 @@ def controlled(name: str) -> bool:
     return name in CONTROLLED or name.startswith("recovery_target")
 
 
+def advise_on_controlled(name: str) -> str:
+    """Return what to write instead of a controlled parameter."""
+    if name in _SET_BY_KEY:
+        return f"remove the parameter, and use {_SET_BY_KEY[name]}"
+    return "remove the parameter, because tuchanka derives it from the topology"
+
+
 def _parameter(value: object, info: ValidationInfo) -> str:
     text = _parameter_name(value)
     # What an existing lab was built from was fine for the version that built it.
     if controlled(text) and not (info.context or {}).get(EXISTING):
-        raise ValueError(
-            "this PostgreSQL parameter is controlled by tuchanka",
-            "remove the parameter, because tuchanka derives it from the topology",
-        )
+        raise ValueError("this PostgreSQL parameter is controlled by tuchanka", advise_on_controlled(text))
     return text
 
 
@@ -484,7 +488,7 @@ RepositoryHost = Annotated[
     str, Matching(_ENDPOINT, "isn't the name of a machine", 'use name or name:port, like "vault"')
 ]
 Url = Annotated[str, Matching(_URL, "isn't an address", 'use a value such as "http://10.0.0.1:2379"')]
-Duration = Annotated[int, BeforeValidator(_duration), _like(_DURATION)]
+Duration = Annotated[int, BeforeValidator(read_duration), _like(DURATION)]
 """Seconds."""
 Limit = Annotated[str, BeforeValidator(_limit), _like(_LIMIT)]
 """A share of a disk, like ``25%``, or a number of bytes."""

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator
 
 from tuchanka.base.errors import Finding
 from tuchanka.cluster.contract.blueprint import group_clusters_by_stack, require_complete_stack
+from tuchanka.manage.lint.bodies import check_bodies
 from tuchanka.manage.lint.clusters import (
     fencing_holds,
     servers_heal_themselves,
@@ -60,6 +61,7 @@ CHECKS: tuple[Callable[[Topology], Iterator[Remark]], ...] = (
     zabbix_can_read_clusters,
     check_monitoring,
     check_replicas,
+    check_bodies,
     timing_rules_hold,
 )
 OF_LABS = (time_zone_is_there, locale_is_there, addresses_are_inside, subnets_fit, settings_of_services_are_theirs)

@@ -1,0 +1,21 @@
+"""Whether the receivers' bodies will be filled in. Pure.
+
+Loading does not check this, so that commands still open a deployment that has such a body.
+"""
+
+from collections.abc import Iterator
+
+from tuchanka.topology.body_template import find_foreign_placeholders
+from tuchanka.topology.remarks import Remark
+from tuchanka.topology.types import Topology
+
+
+def check_bodies(topology: Topology) -> Iterator[Remark]:
+    """No body has a placeholder that would be sent as it is."""
+    for receiver in topology.notify.receivers if topology.notify else ():
+        key, body = f"{receiver.key}.body", receiver.body or ""
+        foreign = find_foreign_placeholders(body)
+        for written, member in foreign.items():
+            yield Remark("error", key, f"has {written}, which is not filled in", f"write ${{{member}}}")
+        if not foreign and "{{" in body:  # the receiver may have templates of its own
+            yield Remark("warning", key, "has {{, which is sent as it is", "write a member of the message as ${text}")
