@@ -1,6 +1,7 @@
 """What a client meets during each fault of a pair."""
 
 import asyncio
+import math
 import select
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -9,8 +10,12 @@ import psycopg
 import pytest
 from psycopg import errors
 
+from tests.patience import HANGS_S
 from tuchanka import api
-from tuchanka.api.lab_instance import find_real_fault
+from tuchanka.api.lab_instance import find_real_fault, judge_outage
+from tuchanka.measure.client.beat import Tick
+from tuchanka.measure.session.session import Session
+from tuchanka.trials.pair.faults import fail_over
 from tuchanka.trials.pair.proxy import can_drop_packets
 
 
@@ -117,6 +122,44 @@ def test_a_session_continues_on_a_real_standby_unless_it_holds_a_lock(pair: api.
         assert old.execute("SHOW app.tenant").fetchone() == ("7",)
         with pytest.raises(errors.AdminShutdown):
             leader.execute("SELECT 1")
+
+
+@pytest.mark.slow
+def test_a_listener_continues_on_the_standby_unless_it_only_waits(pair: api.Pair, old: psycopg.Connection):
+    def write() -> None:
+        with pytest.raises(errors.ReadOnlySqlTransaction):
+            old.execute("INSERT INTO orders VALUES (2)")
+
+    old.execute("LISTEN jobs")
+    with closing(psycopg.connect(pair.url, autocommit=True)) as waiter:
+        waiter.execute("LISTEN jobs")
+        pair.failover("read-only", during=write)
+        with pytest.raises(psycopg.OperationalError):
+            list(waiter.notifies(timeout=HANGS_S))
+    write()
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("old")
+def test_an_outage_that_a_starved_heartbeat_misses_is_not_zero(pair: api.Pair, monkeypatch: pytest.MonkeyPatch):
+    async def skip_beat(session: Session, _: object, tick: Tick, **__: bool) -> None:
+        session.outages.end(tick.seq, None)
+
+    async def fail_over_unobserved(*arguments) -> float:
+        with monkeypatch.context() as starved:
+            starved.setattr(Session, "_beat", skip_beat)
+            await asyncio.sleep(0.2)
+            return await fail_over(*arguments)
+
+    monkeypatch.setattr("tuchanka.api.pair_outage.fail_over", fail_over_unobserved)
+    monkeypatch.setattr(pair, "downtime_s", 1.0)
+    assert pair.failover("crash").seconds >= 1.0
+
+
+def test_an_outage_that_a_labs_heartbeat_misses_is_unknown():
+    assert math.isnan(judge_outage(find_real_fault("crash"), 0.0))
+    assert judge_outage(find_real_fault("crash"), 2.5) == 2.5
+    assert judge_outage(find_real_fault("switchover"), 0.0) == 0  # a proxy can hide it
 
 
 @pytest.mark.slow

@@ -15,7 +15,8 @@ from tuchanka.base.errors import InputError
 class Outage:
     """A failover as the heartbeat has measured it.
 
-    Writes failed for ``seconds``. Of the heartbeat's ``acknowledged`` commits, the new primary lacks ``lost``.
+    Writes failed for ``seconds``, which is NaN if that is unknown.
+    Of the heartbeat's ``acknowledged`` commits, the new primary lacks ``lost``.
     """
 
     fault: str

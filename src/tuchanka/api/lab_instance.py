@@ -1,6 +1,7 @@
 """An instance of a real lab for the tests of an application, used like a pair."""
 
 import fcntl
+import math
 import os
 import subprocess
 from collections.abc import Iterator
@@ -65,12 +66,18 @@ class LabInstance(Failovers):
         downtime = self.deployment.measure(self._instance, inject)
         if downtime.write_s is None:
             raise DeploymentError("writes did not resume", where=self._instance, hint="run 'tuchanka status'")
-        return Outage(name, downtime.write_s, downtime.acknowledged, downtime.lost)
+        return Outage(name, judge_outage(fault, downtime.write_s), downtime.acknowledged, downtime.lost)
 
     def _repair(self) -> None:
         if self._is_disturbed:
             self.deployment.up(self._cluster)
             self._is_disturbed = False
+
+
+def judge_outage(fault: Fault, measured_s: float) -> float:
+    """Return the measured outage, or NaN if the fault has ended the primary and the heartbeat has missed that."""
+    ends_primary = fault in (find_real_fault("crash"), find_real_fault("silent"))
+    return math.nan if ends_primary and not measured_s else measured_s
 
 
 def find_real_fault(name: str) -> Fault:

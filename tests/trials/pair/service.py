@@ -30,6 +30,31 @@ def restore() -> None:
         time.sleep(3)
 
 
+def listen() -> None:
+    while True:
+        with suppress(psycopg.Error), psycopg.connect(autocommit=True) as listener:
+            listener.execute("LISTEN jobs")
+            next(listener.notifies())
+        time.sleep(0.2)
+
+
+def listen_and_write() -> None:
+    """Handle only the error of a standby, once connected."""
+    background.execute("CREATE TABLE orders (id int)")
+    while True:
+        with suppress(psycopg.errors.ReadOnlySqlTransaction), psycopg.connect(autocommit=True) as writer:
+            writer.execute("LISTEN orders")
+            while True:
+                writer.execute("INSERT INTO orders VALUES (1)")
+                time.sleep(0.05)
+        time.sleep(0.2)
+
+
+def listen_in_both_ways() -> None:
+    threading.Thread(target=listen, daemon=True).start()
+    listen_and_write()
+
+
 def die_late() -> None:
     with suppress(psycopg.Error):
         hang()

@@ -31,6 +31,7 @@ LOOP = """for id in $(seq 9999); do
 done"""
 SERVICE = shlex.join([sys.executable, str(Path(__file__).with_name("service.py"))])
 WORKER = shlex.join([sys.executable, str(Path(__file__).with_name("worker.py"))])
+FINITE = shlex.join([sys.executable, str(Path(__file__).with_name("finite.py"))])
 APPLICATION_SESSIONS = "SELECT count(*) FROM pg_stat_activity WHERE datname = 'app'"
 # Writes down the primary's data directory, its own PID and those of both servers, and then waits.
 REPORTER = """
@@ -131,6 +132,25 @@ def test_a_correct_client_passes_all_faults_over_tls():
 def test_a_correct_client_passes_in_any_rhythm(fault: str, pauses: str):
     strikes = "0" if pauses == "22" else "1"
     run("--fault", fault, "--strikes", strikes, "--client", f"PAUSES='{pauses}' {CLIENT}", *KEYS, status=0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("mode", "status", "text"),
+    [
+        ("finish", 0, "finished in round 1"),
+        pytest.param("count", 0, "because the client ended first", marks=pytest.mark.long, id="count"),
+        pytest.param("quit", 1, "never came back after a connection broke", marks=pytest.mark.long, id="quit"),
+    ],
+)
+def test_a_client_may_finish_during_the_strikes_but_not_give_up(mode: str, status: int, text: str):
+    assert text in run(*ORDERS, "--client", f"{FINITE} {mode}", status=status)
+
+
+@pytest.mark.slow
+@pytest.mark.long
+def test_listeners_learn_of_a_demotion_by_a_write_or_by_their_end():
+    run("--fault", "read-only", "--client", f"{SERVICE} listen_in_both_ways", status=0)
 
 
 @pytest.mark.slow

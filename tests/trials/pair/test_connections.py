@@ -6,6 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tuchanka.measure.application.attempts import EXITED
+from tuchanka.measure.events.drill import Attempt
+from tuchanka.trials.pair.exits import MOST_FAILURES, Ending, judge_ending
 from tuchanka.trials.pair.monitor import SessionState
 from tuchanka.trials.pair.strikes import Schedule
 from tuchanka.trials.pair.wire import KEPT_BYTES, Address, Dialogue, Framer, Moment, Traffic, encode_message
@@ -120,3 +123,21 @@ def test_only_lasting_locks_must_come_back(before: str, after: str, missing: str
         if second == len(before.split()):
             state.note_fault(second)
     assert [*state.missing] == [f"lock {key}" for key in missing]
+
+
+@pytest.mark.parametrize(
+    ("after_strike", "status", "ending"),
+    [
+        ("failed ok ended ended", "0", Ending.FINISHED),
+        ("failed ok ended", "0: all done", Ending.FINISHED),
+        ("failed ok ended", "1", Ending.FAILED),
+        ("ended", "0", Ending.UNCLEAR),
+        ("ok failed ended", "0", Ending.UNCLEAR),
+        ("failed " * (MOST_FAILURES + 1) + "ended", "0", Ending.FAILED),
+        ("failed silent", "0", Ending.FAILED),
+    ],
+)
+def test_only_a_clean_exit_after_a_success_is_surely_the_end_of_the_work(after_strike, status, ending):
+    outcomes = enumerate(["ok", *after_strike.split()])
+    attempts = [Attempt(second, "pair", second, outcome, f"{EXITED} {status}") for second, outcome in outcomes]
+    assert judge_ending(attempts, struck_at=0.5) is ending

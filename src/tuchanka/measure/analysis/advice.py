@@ -33,8 +33,8 @@ RELEASE_CONNECTIONS = (
     "release the connection even if BEGIN, COMMIT or ROLLBACK fails."
 )
 KEEP_RUNNING = (
-    "A client must run until it is stopped. If it has a fixed number of attempts, raise that number or lower "
-    "--strikes. Node.js also exits with status 0 when it waits for a pool that has lost all of its slots."
+    "The client exited with status 0, but had not recovered from the broken connection. Retry instead of leaving "
+    "the loop. Node.js also exits with status 0 when it waits for a pool that has lost all of its slots."
 )
 READ_FROM_PRIMARY = "A standby can lack the latest commits. Read your own writes from the primary."
 ADVICE = {

@@ -38,6 +38,11 @@ def find_error(lines: Sequence[str]) -> str:
     return next((text for text in reversed(texts) if NAMES_ERROR.search(text)), texts[-1] if texts else "")
 
 
+def is_clean_exit(attempt: Attempt) -> bool:
+    """Whether an attempt records that the client has exited with status 0."""
+    return attempt.outcome == "ended" and attempt.error.partition(":")[0] == f"{EXITED} 0"
+
+
 class AttemptRecorder:
     """Gives ``sink`` the attempts of one application, in order of time.
 

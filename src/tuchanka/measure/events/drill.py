@@ -63,7 +63,8 @@ class ConnectionsObserved(Event):
     ``replaced`` under another name. ``was_silent`` and ``failed_over`` describe the fault.
 
     ``strikes`` counts the connections that were broken after the failover, by the state of the protocol.
-    ``fatal_strike`` is the state after which the application did not recover.
+    ``fatal_strike`` is the state after which the application did not recover. A client whose work was done before
+    the strikes ended has ``finished_in_round``.
     """
 
     kind: ClassVar[str] = "connections-observed"
@@ -77,6 +78,7 @@ class ConnectionsObserved(Event):
     failed_over: bool = True
     strikes: dict[str, int] = field(default_factory=dict)
     fatal_strike: str = ""
+    finished_in_round: int = 0
 
 
 @dataclass(frozen=True, slots=True)

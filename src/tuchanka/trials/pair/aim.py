@@ -98,6 +98,14 @@ class Aim:
             what = "the application did not read from the standby while it lagged"
             self._miss = NotTested(what, hint="pass a longer --wait")
 
+    async def end_deaf_listeners(self, demoted: Address, limit_s: float) -> None:
+        """End the sessions that would wait in vain for notifications; writers first get time for a refused write."""
+        links = self._servers.list_links(demoted)
+        writers = [link for link in links if link.dialogue.has_written]
+        await self._wait(truth(lambda: not any(link.is_deaf for link in writers)), limit_s)
+        for link in links:
+            await link.end_if_deaf()
+
     async def wait_for_demoted(self, demoted: Address, *, is_writer: bool) -> None:
         """Wait for a new session on the demoted primary, unless a session that matters has continued there."""
         self._demoted = demoted

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from tuchanka.base.errors import DeadlineExceeded, UnknownName
 from tuchanka.base.waiting import UNLIMITED_S, together, truth, wait_until
 from tuchanka.trials.pair.aim import Aim, NotApplicable
-from tuchanka.trials.pair.link import Link
+from tuchanka.trials.pair.link import TERMINATED, Link
 from tuchanka.trials.pair.proxy import can_drop_packets, drop_packets
 from tuchanka.trials.pair.servers import ADMIN, Server, Servers
 from tuchanka.trials.pair.strikes import Break
@@ -20,6 +20,8 @@ DOWNTIME_S = 1.0
 STALL_S = 0.5
 """How long a silent primary's kernel still acknowledges, so that a busy client is caught waiting for a reply."""
 LOSS_S = 1.0
+LISTENER_S = 2.0
+"""How long a session with LISTEN may take to find out by a write that its server has become a standby."""
 STRIKES = 12
 """Enough to exhaust a leaking pool of ten connections, which is a common default."""
 WAITING = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
@@ -46,6 +48,7 @@ class Timing:
     commit_s: float = 60.0
     needs_commit: bool = True
     aim: Aim | None = None
+    listener_s: float = LISTENER_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +84,7 @@ async def fail_over(servers: Servers, standby: Server, fault: PairFault, timing:
     is_writer = servers.traffic.commits > 0
     servers.note_fault()
     if timing.aim and servers.standby and servers.standby is not standby:
+        await timing.aim.end_deaf_listeners(servers.standby.address, timing.listener_s)
         await timing.aim.wait_for_demoted(servers.standby.address, is_writer=is_writer)
     await asyncio.sleep(began + timing.downtime_s - time.monotonic())
     await servers.promote(standby)
@@ -213,7 +217,7 @@ async def _terminate_link(link: Link, moment: Moment) -> None:
     if moment is Moment.LOGIN:
         await link.end(encode_fatal("57P03", "the database system is shutting down"))
     else:
-        await link.end(encode_fatal("57P01", "terminating connection due to administrator command"))
+        await link.end(TERMINATED)
 
 
 FAULTS = {

@@ -11,7 +11,7 @@ from contextlib import suppress
 from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.waiting import truth, wait_until
 from tuchanka.trials.pair.stream import HOST, Stream, Tls
-from tuchanka.trials.pair.wire import MOST_NAMES, Address, Dialogue, Moment, Traffic, encode_message
+from tuchanka.trials.pair.wire import MOST_NAMES, Address, Dialogue, Moment, Traffic, encode_fatal, encode_message
 
 CANCEL, SSL_REQUEST, GSS_REQUEST = (code.to_bytes(4) for code in (80877102, 80877103, 80877104))
 LONGEST_STARTUP = 10_000
@@ -25,12 +25,13 @@ SESSION = b"""SELECT json_build_array(
            UNION ALL SELECT custom FROM unnest('{NAMES}'::text[]) AS custom
                       WHERE current_setting(custom, true) IS NOT NULL AND custom NOT IN (SELECT name FROM pg_settings)
            UNION ALL VALUES ('session_authorization'), ('role')) AS changed),
-  array(SELECT json_build_array(name, statement, parameter_types::oid[]::int8[]) FROM pg_prepared_statements))
+  array(SELECT json_build_array(name, statement, parameter_types::oid[]::int8[]) FROM pg_prepared_statements),
+  EXISTS (SELECT FROM pg_listening_channels()))
 WHERE pg_my_temp_schema() = 0 AND NOT EXISTS (
   SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()
-  UNION ALL SELECT FROM pg_listening_channels()
   UNION ALL SELECT FROM pg_cursors
   UNION ALL SELECT FROM pg_prepared_statements WHERE from_sql)\0"""
+TERMINATED = encode_fatal("57P01", "terminating connection due to administrator command")
 FIRST_VALUE = 6
 """The offset of the first column's value in a DataRow."""
 Intercept = Callable[["Link", Moment], Awaitable[None]]
@@ -61,6 +62,8 @@ class Link:
         self._released = asyncio.Event()
         self._released.set()
         self._replying: asyncio.Task[None] | None = None
+        self._ending: asyncio.Task[None] | None = None
+        self._has_lost_channels = False
         self.task = asyncio.create_task(self._run())
         self.task.add_done_callback(lambda _: self._close())
 
@@ -68,6 +71,22 @@ class Link:
     def is_cancel_request(self) -> bool:
         """Whether the connection only cancels the query of another connection."""
         return self._startup[4:8] == CANCEL
+
+    @property
+    def is_deaf(self) -> bool:
+        """Whether the session listens on a standby, which sends no notifications, and no error has told it so."""
+        return self._has_lost_channels and not self.dialogue.was_refused and not self.task.done()
+
+    async def end_if_deaf(self, delay_s: float = 0.0) -> None:
+        """End the session as a restart does, if it is still deaf after a delay."""
+        await asyncio.sleep(delay_s)
+        if self.is_deaf:
+            await self.end(TERMINATED)
+
+    def end_later_if_deaf(self, delay_s: float) -> None:
+        """Run ``end_if_deaf`` in the background."""
+        if self.is_deaf and self._ending is None:
+            self._ending = asyncio.create_task(self.end_if_deaf(delay_s))
 
     def reset(self) -> None:
         """End the ``task``, and reset the client's connection."""
@@ -101,7 +120,7 @@ class Link:
         with suppress(DeadlineExceeded):  # the next condition finds it
             is_over = truth(lambda: dialogue.is_idle or self.task.done())
             await wait_until(is_over, deadline_s=OPEN_TRANSACTION_S, interval_s=0.01, what="a transaction's end")
-        if self.task.done() or not dialogue.is_idle or dialogue.channels or len(dialogue.setting_names) >= MOST_NAMES:
+        if self.task.done() or not dialogue.is_idle or len(dialogue.setting_names) >= MOST_NAMES:
             return
         await self._stop_replies()
         query = SESSION.replace(b"NAMES", ",".join(dialogue.setting_names).encode())
@@ -132,7 +151,9 @@ class Link:
         for parameter in await self._exchange(self._startup, b"S"):
             if parameter.startswith(b"in_hot_standby\0"):
                 await self.client.send(encode_message(b"S", parameter))
-        settings, statements = json.loads(session.decode("latin-1"))  # keeps the bytes of the client's encoding
+        # Latin-1 keeps the bytes of the client's encoding.
+        settings, statements, self._has_lost_channels = json.loads(session.decode("latin-1"))
+        self.dialogue.was_refused = False
         await self._exchange(encode_message(b"Q", f"{settings}\0".encode("latin-1")))
         for name, query, types in statements:
             body = f"{name}\0{query}\0".encode("latin-1") + struct.pack(f"!H{len(types)}I", len(types), *types)
@@ -230,5 +251,7 @@ class Link:
             await asyncio.wait([self._replying])
 
     def _close(self) -> None:
+        if self._ending:
+            self._ending.cancel()
         self.client.socket.close()
         self._backend.socket.close()

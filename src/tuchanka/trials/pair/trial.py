@@ -4,7 +4,7 @@ import asyncio
 import math
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
@@ -25,7 +25,8 @@ from tuchanka.measure.session.session import Screen, Session
 from tuchanka.trials.pair.aim import Aim, NotApplicable, NotTested
 from tuchanka.trials.pair.background import BackgroundPair
 from tuchanka.trials.pair.command import SILENT_S, Command, follow, require_success, run_command, run_to_end
-from tuchanka.trials.pair.faults import PairFault, Timing, fail_over
+from tuchanka.trials.pair.exits import Ending, has_exited, judge_ending
+from tuchanka.trials.pair.faults import LISTENER_S, PairFault, Timing, fail_over
 from tuchanka.trials.pair.monitor import SAMPLE_S, Monitor
 from tuchanka.trials.pair.strikes import Striker
 from tuchanka.trials.pair.wire import Moment
@@ -56,10 +57,20 @@ class TrialPlan:
 
 
 class PairTrial(Rounds):
-    """The only round of a session on a pair. A trial that was interrupted has no result."""
+    """The only round of a session on a pair. A trial that was interrupted has no result.
+
+    ``can_finish`` tells whether the client exits within some seconds on new servers, without any fault.
+    """
 
     def __init__(
-        self, session: Session, pair: BackgroundPair, plan: TrialPlan, keep: Callable[[Event], None], screen: Screen
+        self,
+        session: Session,
+        pair: BackgroundPair,
+        plan: TrialPlan,
+        keep: Callable[[Event], None],
+        screen: Screen,
+        *,
+        can_finish: Callable[[float], Awaitable[bool]],
     ) -> None:
         super().__init__(session)
         self.was_interrupted = self.is_applicable = True
@@ -71,6 +82,8 @@ class PairTrial(Rounds):
         self._aim: Aim | None = None
         self._strikes: dict[str, int] = {}
         self._fatal_strike = ""
+        self._finished_in_round = 0
+        self._can_finish, self._started = can_finish, time.monotonic()
         self._transcript = Transcript(keeps_keys=bool(plan.keys))
         session.oversight = Oversight(self._transcript.add_line, self._is_silence_a_failure, UNLIMITED_S)
 
@@ -177,26 +190,42 @@ class PairTrial(Rounds):
         striker, attempts = Striker(self._servers, fault.break_link), list[Attempt]()
         self.session.oversight.divert = attempts.append
         self._say("the application is back; breaking its connections in each state")
-        has_recovered = True
+        has_recovered, survived = True, Counter[Moment]()
         for number in range(1, rounds + 1):
             self._say(f"round {number} of {rounds} (--strikes)")
             striker.schedule.begin_round()
             while has_recovered and await self._wait_for_strike(striker, attempts):
                 has_recovered = await self._wait_after_strike(striker, attempts)
+                if has_recovered:
+                    survived = striker.schedule.counts.copy()
             await self._pair.call(striker.disarm())
-            if not has_recovered or self._seen.waiting or len(striker.schedule.pending) == len(Moment):
+            if not has_recovered or has_exited(attempts):
+                break
+            if self._seen.waiting or len(striker.schedule.pending) == len(Moment):
                 break
         self._strikes = {moment.value: striker.schedule.counts[moment] for moment in Moment}
         if has_recovered and await self._wait_until_calm(attempts):
+            return True
+        if await self._has_finished(judge_ending(attempts, striker.struck_at)):
+            self._strikes = {moment.value: survived[moment] for moment in Moment}
+            self._finished_in_round = number
             return True
         self._fatal_strike = " and then ".join(striker.latest)
         for attempt in attempts:
             self.session.take_attempt(attempt)
         return False
 
+    async def _has_finished(self, ending: Ending) -> bool:
+        """Return whether the client has exited because its work was done."""
+        if ending is not Ending.UNCLEAR:
+            return ending is Ending.FINISHED
+        limit_s = 2 * (time.monotonic() - self._started)
+        self._say(f"the client has exited after a strike; does it also exit within {limit_s:.0f} s without faults?")
+        return await self._can_finish(limit_s)
+
     async def _wait_for_strike(self, striker: Striker, attempts: list[Attempt]) -> bool:
         """Arm the striker, and return whether the application has come to one of the round's remaining moments."""
-        if not striker.schedule.pending:
+        if not striker.schedule.pending or has_exited(attempts):
             return False
         del attempts[:-1]
         began, quiet_s = time.monotonic(), max(QUIET_S, self._plan.watch_s)
@@ -206,7 +235,7 @@ class PairTrial(Rounds):
             await self._pair.call(striker.strike_idle())
             successes = sum(attempt.outcome == "ok" for attempt in attempts)
             is_quiet = successes > QUIET_SUCCESSES and time.monotonic() - began > quiet_s
-            return not striker.is_armed or is_quiet or _has_exited(attempts)
+            return not striker.is_armed or is_quiet or has_exited(attempts)
 
         with suppress(DeadlineExceeded):  # the result says so
             await wait_until(is_decided, deadline_s=self._wait_s + quiet_s, interval_s=SAMPLE_S / 4, what="a strike")
@@ -219,14 +248,14 @@ class PairTrial(Rounds):
             return any(attempt.outcome == "ok" and attempt.t > striker.struck_at for attempt in attempts)
 
         def is_decided() -> bool:
-            if _has_exited(attempts) or time.monotonic() - striker.struck_at > self._recovery_s:
+            if has_exited(attempts) or time.monotonic() - striker.struck_at > self._recovery_s:
                 return True
             return has_succeeded() and not self._seen.waiting
 
         await self._watch(UNLIMITED_S, is_decided)
         if self._seen.waiting:  # each further strike would take the whole limit, too
             striker.schedule.pending.clear()
-        return has_succeeded() and not _has_exited(attempts)
+        return has_succeeded()
 
     async def _wait_until_calm(self, attempts: list[Attempt]) -> bool:
         """Wait for steady successes after the last strike, and return whether they came."""
@@ -238,7 +267,7 @@ class PairTrial(Rounds):
                 watch.feed(attempt)
             fed, wait_s = len(attempts), self._monitor.longest_wait_s
             is_hang_decided = wait_s is None or wait_s >= self._wait_s
-            return _has_exited(attempts) or (watch.is_steady(0.0, self.options.stable_s) and is_hang_decided)
+            return has_exited(attempts) or (watch.is_steady(0.0, self.options.stable_s) and is_hang_decided)
 
         await self._watch(self._recovery_s + self.options.stable_s, is_decided)
         return watch.is_steady(0.0, self.options.stable_s)
@@ -280,7 +309,8 @@ class PairTrial(Rounds):
         timing = Timing(downtime_s, has_ended=has_ended, commit_s=self._wait_s)
         if self._plan.command or self.options.application:
             self._aim = aim = Aim(self._servers, self._wait_s, has_ended)
-            timing = replace(timing, aim=aim, on_effect=aim.release)
+            listener_s = max(LISTENER_S, 2 * self.session.application.longest_pause_s)
+            timing = replace(timing, aim=aim, on_effect=aim.release, listener_s=listener_s)
             if fault.break_link:  # a command gets no strikes, so the failover comes at its hardest moment
                 await self._pair.call(aim.hold(prefers_commit=bool(self._plan.command)))
             elif fault.loses_commits:
@@ -370,6 +400,7 @@ class PairTrial(Rounds):
     def _record_connections(self) -> None:
         fault = self._plan.fault
         seen = replace(self._seen, strikes=self._strikes, fatal_strike=self._fatal_strike)
+        seen = replace(seen, finished_in_round=self._finished_in_round)
         self._keep(replace(seen, was_silent=fault.is_silent, failed_over=fault.fails_over))
 
     async def _compare_keys(self) -> KeysCompared:
@@ -383,10 +414,6 @@ class PairTrial(Rounds):
 
     def _say(self, line: str) -> None:
         self._screen.say(f"{words.clock(time.monotonic())}  {line}")
-
-
-def _has_exited(attempts: list[Attempt]) -> bool:
-    return bool(attempts) and attempts[-1].outcome == "ended"
 
 
 def compare_keys(now: float, trial: int, acknowledged: Mapping[str, float], stored: Counter[str]) -> KeysCompared:

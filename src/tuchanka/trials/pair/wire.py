@@ -110,6 +110,7 @@ class Dialogue:
         self.channels: set[str] = set()
         self.setting_names: set[str] = set()
         self.is_logged_in = self.has_written = self.takes_session_locks = self._is_writing = False
+        self.was_refused = False
         self._traffic = traffic
         self._requests, self._replies = Framer(), Framer()
         self._prepared: dict[bytes, str] = {}
@@ -169,6 +170,7 @@ class Dialogue:
                     self._traffic.succeeded[server] += 1
                 case b"E" if READ_ONLY in body:
                     self._traffic.refused += 1
+                    self.was_refused = True
 
     def _follow_writes(self, kind: bytes, body: bytes) -> None:
         if kind == b"C" and body.startswith(WRITES) and not body.endswith(b" 0\0"):

@@ -24,10 +24,11 @@ from tuchanka.measure.session.session import MeasureOptions, Session
 from tuchanka.trials.campaign.history import History
 from tuchanka.trials.pair.background import BackgroundPair, run_in_background
 from tuchanka.trials.pair.command import Command, run_to_end
+from tuchanka.trials.pair.exits import can_finish
 from tuchanka.trials.pair.faults import FAULTS, STRIKES, PairFault, find_fault
 from tuchanka.trials.pair.options import ServerOptions
 from tuchanka.trials.pair.programs import find_programs
-from tuchanka.trials.pair.servers import Servers
+from tuchanka.trials.pair.servers import Servers, run_servers
 from tuchanka.trials.pair.trial import PairTrial, TrialPlan
 from tuchanka.ui.cli.drill import (
     Client,
@@ -247,7 +248,7 @@ class _Runner:
             terminal = Terminal(errors=settings(self.context).json, live=not plan.command and not plan.check)
             with closing(terminal), History(folder / FILE) as history:
                 session = Session(self._describe_session(pair.servers, plan), history.add, _StatusLine(terminal))
-                trial = PairTrial(session, pair, plan, history.add, terminal)
+                trial = PairTrial(session, pair, plan, history.add, terminal, can_finish=self._can_finish)
                 about = asyncio.run(session.visit.open())
                 with announce_run(folder, rounds=1) as session.on_beat:
                     asyncio.run(run_session(session, trial, about, None, folder))
@@ -257,6 +258,16 @@ class _Runner:
         has_finding = bool(report.trials[0].recorded.connections and report.trials[0].verdict.problems[1:])
         is_applicable = trial.is_applicable or has_finding
         return TrialResult(plan.fault.name, report.trials[0], is_applicable, has_check=bool(plan.check))
+
+    async def _can_finish(self, limit_s: float) -> bool:
+        """Return whether the client exits by itself on a new pair; the trial's heartbeat keeps running meanwhile."""
+        if self.application is None:
+            return False
+        async with run_servers(self.programs, self.options) as servers:
+            if self.setup:
+                await run_to_end(servers, self.setup)
+                await servers.complete_setup()
+            return await can_finish(servers, self.application, limit_s)
 
     def _set_up(self, pair: BackgroundPair) -> None:
         """Run ``--setup``. If it fails, nothing has been tested, so the exit status is not that of a finding."""

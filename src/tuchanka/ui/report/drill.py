@@ -71,7 +71,10 @@ def list_caveats(trial: ReportedTrial) -> Iterator[str]:
     if struck := [f"{number} {moment}" for moment, number in seen.strikes.items() if number]:
         yield f"The application survived further broken connections: {', '.join(struck)}."
     if absent := [moment for moment, number in seen.strikes.items() if not number]:
-        yield f"Not tested, because no connection was seen in that state: {', '.join(absent)}."
+        reason = "the client ended first" if seen.finished_in_round else "no connection was seen in that state"
+        yield f"Not tested, because {reason}: {', '.join(absent)}."
+    if seen.finished_in_round:
+        yield f"The client finished in round {seen.finished_in_round} of the strikes. A longer run can find leaks."
     if seen.stale:
         yield f"Connections that still lead to the old primary: {seen.stale}. --watch TIME waits for their next use."
     if seen.missing:
