@@ -56,7 +56,7 @@ READY = "database system is ready to accept connections"
 EARLY_ERROR = (
     r"^(?:[-\d]+ [\d:.]+ \S+ \[\d+\] "
     r"(?:FATAL:  |LOG:  (?=syntax|invalid value|unrecognized|could not open|.* is outside))"
-    r"|postgres: )(?P<error>.*)"
+    r"|postgres: |but (?=could not open))(?P<error>.*)"
 )
 """What PostgreSQL prints when it fails before it has opened its log."""
 CANNOT_START = "PostgreSQL cannot start: {error}"
