@@ -20,6 +20,9 @@ class SteppedTime:
         for module in modules:
             monkeypatch.setattr(module, "time", self)
 
+    def time(self) -> float:
+        return self.monotonic()
+
     def monotonic(self) -> float:
         return self.now
 
