@@ -147,7 +147,8 @@ def outage(lab: Lab) -> tuple[str, str]:
         healed = lab.wait_whole()
     made = len(lab.status()["backups"]) - before
     return f"{AWAY_S} s without the store, 5 MB/s of WAL, a limit of {LIMIT_BYTES >> 20} MiB", (
-        f"at most {most >> 20} MiB waited; whole {healed:.0f} s after healing, {made} new backup; "
+        f"at most {most >> 20} MiB waited; the archive was complete {healed:.0f} s after the store had returned, "
+        f"{made} new backup; "
         f"{disturbed(lab.writes())}"
     )
 

@@ -61,6 +61,22 @@ def test_every_example_is_understood():
     assert wrong == []
 
 
+def test_the_inline_commands_for_emergencies_are_understood():
+    lines = re.findall(r"`tuchanka ([^`]+)`", read(ROOT / "docs/how-to/emergency.md"))
+    assert lines
+    for line in lines:
+        parse(shlex.split(line))
+
+
+def test_each_section_that_a_long_test_types_has_commands():
+    sources = "".join(map(read, (ROOT / "tests/real").glob("*.py")))
+    sections = re.findall(r'read_commands\("([^"]+)", "([^"]+)"\)', sources)
+    assert sections
+    for page, heading in sections:
+        section = read(ROOT / "docs/how-to" / page).partition(f"# {heading}\n")[2].partition("\n#")[0]
+        assert any(commands_in(section)), (page, heading)
+
+
 def test_nothing_is_mentioned_that_does_not_exist():
     inline = {word for file in PAGES for word in re.findall(r"`tuchanka ([a-z][a-z-]*)", read(file))}
     assert inline <= {name.split()[0] for name in COMMANDS}

@@ -95,7 +95,7 @@ def test_the_loss_of_the_sole_copy_is_accepted_and_its_node_returns(bed: Bed) ->
     lose_the_sole_copy(bed)
     for words in read_commands("site-loss.md", "If the cluster has lost quorum"):
         assert "--force" in refuse(bed, words, "start-would-lose-commits")
-    preview, force = read_commands("site-loss.md", "If a pair waits for the lost node")
+    preview, force = read_commands("emergency.md", "If a pair waits for the lost node")
     assert "after WAL position" in run(bed, preview)
     run(bed, force)
     as_lab(bed).sql("pg2", "insert into kept values ('pg2')")
@@ -139,7 +139,7 @@ def test_a_stopped_pair_starts_from_its_sole_copy(bed: Bed, section: tuple[str, 
 
 
 def test_a_lost_machine_is_replaced(bed: Bed) -> None:
-    (apply,) = read_commands("site-loss.md", "Replace the lost machines")
+    (apply,) = read_commands("emergency.md", "Replace the lost machines")
     bed.run(*BED, "wipe", "pg1")
     run(bed, apply)
     assert (primary(bed), read_rows(bed, "pg1")) == ("pg2", {"both"})
