@@ -41,6 +41,8 @@ class Output:
 
     reviewer: Reviewer | None = None
     """Shows the plans of ``apply`` and asks for confirmation, instead of the argument ``confirm``."""
+    shows_age = False
+    """Whether ``status`` may answer from the machines' last reports."""
 
     def reword(self, problem: str) -> str:
         """Return a problem of a cluster as the reader should see it."""
@@ -143,8 +145,11 @@ class Deployment:
         """Return the roles and the problems of the named clusters, or of all clusters that have been created."""
         from tuchanka.api.watching import watch_clusters
 
-        reword = self._output.reword
-        seen = self._call("status", lambda call: run(watch_clusters(call, clusters, reword).look_twice()))
+        def observe(call: Call) -> Seen:
+            watch = watch_clusters(call, clusters, self._output.reword)
+            return run(watch.look_at_once(call.frontend.inform) if self._output.shows_age else watch.look_twice())
+
+        seen = self._call("status", observe)
         self._output.show_status(seen)
         return results.Status(
             {

@@ -2,24 +2,32 @@
 
 import asyncio
 import math
+import socket
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 
 from tuchanka.api.call import Call, by_hand
 from tuchanka.api.opening import open_as_described, select_clusters
-from tuchanka.base.waiting import both, together
+from tuchanka.base.waiting import both, paced, together
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.service_health import MachineHealth
-from tuchanka.cluster.health import list_reported_problems, with_findings_of
+from tuchanka.cluster.findings import Finding, list_service_findings, stamp_findings
+from tuchanka.cluster.health import list_findings, with_findings_of
+from tuchanka.cluster.monitoring.view import list_service_problems
+from tuchanka.cluster.observations import Kept, describe_service, read_kept
+from tuchanka.cluster.outlook import list_warnings
 from tuchanka.cluster.state import ClusterState
 from tuchanka.topology.types import Cluster
 
 THOROUGH_S = 10.0
 AGAIN_S = 2.0
+FRESH_S, POLL_S = 1.5, 0.1
+"""An overloaded node gets so long for fresh probes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,12 +35,16 @@ class Seen:
     """One observation: the clusters' states, each cluster's problems (``reasons``), and the machines for services.
 
     ``found`` maps each machine, including the nodes, to the problems that its services report.
+    ``findings`` are the ``reasons`` as data. ``age_s`` is set if the machines' last reports have stood in for probes.
     """
 
     states: Sequence[ClusterState]
     reasons: Mapping[str, Sequence[str]]
     services: Sequence[MachineHealth] = ()
     found: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    findings: Mapping[str, Sequence[Finding]] = field(default_factory=dict)
+    warnings: Mapping[str, Sequence[Finding]] = field(default_factory=dict)
+    age_s: float | None = None
 
 
 class ClusterWatch:
@@ -50,6 +62,8 @@ class ClusterWatch:
         self._services: tuple[MachineHealth, ...] = ()
         self._looked = -math.inf
         self._states: dict[str, ClusterState] = {}
+        self._kept: dict[str, Kept] = {}
+        self._machines = {cluster.name: service_health.around(deployment, cluster) for cluster in chosen}
         self.reasons: dict[str, tuple[str, ...]] = {}
 
     async def look(self) -> Seen:
@@ -57,22 +71,69 @@ class ClusterWatch:
         thorough = time.monotonic() - self._looked >= THOROUGH_S
         looks = together(*(stack_of(one).observe(self.deployment, one, thorough=thorough) for one in self.chosen))
         if thorough:
-            names = [name for cluster in self.chosen for name in service_health.around(self.deployment, cluster)]
-            states, self._problems = await both(looks, service_health.problems(self.deployment, names))
+            names, self._kept = [*chain(*self._machines.values())], {}
+            probes = both(looks, service_health.problems(self.deployment, names))
+            _, (states, self._problems) = await both(read_kept(self.deployment, names, self._kept), probes)
             states = await together(*map(self._add_losses, self.chosen, states))
             self._services = await service_health.machines(self.deployment, self._problems)
             self._states = {state.name: state for state in states}
             self._looked = time.monotonic()
         else:
             states = [with_findings_of(self._states.get(state.name), state) for state in await looks]
-        self.reasons = {
-            cluster.name: (
-                *(self.say(self.here(line)) for line in list_reported_problems(state, cluster)),
-                *(line for name in service_health.around(self.deployment, cluster) for line in self._problems[name]),
-            )
-            for cluster, state in zip(self.chosen, states, strict=True)
-        }
-        return Seen(states, self.reasons, self._services, self._problems)
+        return self._judge(states)
+
+    def _judge(self, states: Sequence[ClusterState], age_s: float | None = None) -> Seen:
+        stamp = partial(stamp_findings, observer=socket.gethostname(), observed_at=time.time() - (age_s or 0))
+        findings, warnings, self.reasons = {}, {}, {}
+        for cluster, state in zip(self.chosen, states, strict=True):
+            own = list_findings(state, cluster)
+            of_services = list_service_findings({name: self._problems[name] for name in self._machines[cluster.name]})
+            lines = (self.say(self.here(finding.text)) for finding in own)
+            self.reasons[cluster.name] = (*lines, *(finding.text for finding in of_services))
+            findings[cluster.name] = stamp((*own, *of_services))
+            warnings[cluster.name] = stamp(list_warnings(state, cluster, self.get_outlooks(cluster)))
+        return Seen(states, self.reasons, self._services, self._problems, findings, warnings, age_s)
+
+    def get_outlooks(self, cluster: Cluster) -> dict[str, str]:
+        """Return the outlook of each machine of a cluster that has answered the last look."""
+        return {name: self._kept[name].outlook for name in self._machines[cluster.name] if name in self._kept}
+
+    async def look_at_once(self, inform: Callable[[str], None]) -> Seen:
+        """Observe the clusters, but let valid reports of the machines stand in for the probes of an overloaded node.
+
+        A probe that is slow on an idle node points to a fault, so no report hides that probe.
+        """
+        fresh, untold = asyncio.create_task(self.look_twice()), [*self.chosen]
+        try:
+            await asyncio.wait([fresh], timeout=paced(FRESH_S))
+            late_at = time.monotonic() + paced(FRESH_S)
+            while untold and not fresh.done():
+                is_complete = self._kept.keys() >= {*chain(*self._machines.values())}
+                is_overloaded = any(kept.observation.is_overloaded for kept in self._kept.values())
+                if is_overloaded and is_complete and (seen := await self._recall()):
+                    return seen
+                while untold and is_overloaded and (is_complete or time.monotonic() > late_at):
+                    if summary := describe_service(cluster := untold.pop(0), self._kept):
+                        inform(f"{cluster.name}: {summary}; waiting for the details")
+                await asyncio.wait([fresh], timeout=POLL_S)
+            return await fresh
+        finally:
+            fresh.cancel()
+            await asyncio.wait([fresh])
+
+    async def _recall(self) -> Seen | None:
+        kept, states = self._kept, []
+        ages = [own.age_s for own in kept.values() if own.age_s is not None]
+        if len(ages) < len(kept):
+            return None
+        for cluster in self.chosen:
+            reports = {node.name: kept[node.name].report for node in cluster.nodes}
+            if not (state := stack_of(cluster).join_kept_reports(self.deployment.topology, cluster, reports)):
+                return None
+            states.append(state)
+        self._problems = {name: list_service_problems(name, own.report) for name, own in kept.items()}
+        self._services = await service_health.machines(self.deployment, self._problems)
+        return self._judge(states, max(ages))
 
     async def _add_losses(self, cluster: Cluster, state: ClusterState) -> ClusterState:
         if not any(copy.role == "stopped" for instance in state.instances for copy in instance.copies):

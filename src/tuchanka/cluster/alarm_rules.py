@@ -42,7 +42,7 @@ class Alarm:
         return replace(self, advice=Advice(todo, tuple(remedy)))
 
 
-ALARMS = (
+SPECIFIC = (
     Alarm(
         *("Unread", "critical", "tuchanka_cluster_unread", "==", 1, 60),
         says="can't be monitored: a fault would go unnoticed",
@@ -174,7 +174,7 @@ ALARMS = (
     ),
     Alarm(
         *("ChecksLate", "warning", "tuchanka_instance_checks_late", ">", 0, 900),
-        says="is not checked for faulty backups, expiring certificates or old slots: those checks keep timing out",
+        says="is not checked for faulty backups, expiring certificates or old slots: those checks keep failing",
         advice=advise("check the nodes' load and storage, then run {}", *STATUS),
     ),
     Alarm(
@@ -263,5 +263,22 @@ ALARMS = (
         says="has a service that is failing, or is about to fail",
         advice=advise("run {} for the service and the cause", *STATUS),
     ),
+    Alarm(
+        *("DiskFilling", "warning", "tuchanka_machine_disks_filling", ">", 0, 600),
+        says="has a disk that will soon be full at its present growth",
+        advice=advise("add disk space, or find out what grows; {} shows the result", *STATUS),
+    ),
+    Alarm(
+        *("UpdatesPending", "warning", "tuchanka_machine_updates_pending", ">", 0, 3600),
+        says="may lack security updates of the packages that are excluded from automatic updates",
+        advice=advise("run {}", "tuchanka", "update", "CLUSTER", "--dry-run"),
+    ),
 )
+OF_OUTLOOK = ("DiskFilling", "UpdatesPending")
+UNHEALTHY = Alarm(
+    *("Unhealthy", "warning", "tuchanka_cluster_other_problems", ">", 0, 900),
+    says="has a problem that no other alarm reports",
+    advice=advise("run {} for the cause", *STATUS),
+)
+ALARMS = (*SPECIFIC, UNHEALTHY)
 ALARM_OF = {alarm.figure: alarm.name for alarm in ALARMS}

@@ -5,9 +5,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from tuchanka.base.advice import Words
-from tuchanka.cluster.alarm_rules import ALARM_OF, ALARMS, Alarm
+from tuchanka.cluster.alarm_rules import ALARM_OF, ALARMS, OF_OUTLOOK, UNHEALTHY, Alarm
 from tuchanka.cluster.findings import Finding, list_service_findings
 from tuchanka.cluster.health import ADVISORY, NO_HINDRANCE, list_findings
+from tuchanka.cluster.outlook import judge_outlook
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, PairState
 from tuchanka.topology.types import Cluster
 
@@ -33,6 +34,7 @@ class Figure:
 HELP = {
     "tuchanka_cluster_unread": "1 if the state of the cluster or a primary is unknown; unknown metrics are absent.",
     "tuchanka_cluster_healthy": "1 if the cluster can survive the next fault.",
+    "tuchanka_cluster_other_problems": "Problems of a cluster that has no other alarm about its failover.",
     "tuchanka_cluster_quorate": "1 if the cluster has quorum.",
     "tuchanka_cluster_quorum_device": "1 if the quorum device gives its vote to every node.",
     "tuchanka_cluster_constraints": "Constraints left by commands such as 'pcs resource ban'.",
@@ -56,7 +58,7 @@ HELP = {
     "tuchanka_instance_certificates_expiring": "Certificates that have expired, or soon will, on all copies.",
     "tuchanka_instance_slots_holding_vacuum": "Replication slots that hold back VACUUM, on all copies.",
     "tuchanka_instance_databases_unfrozen": "Databases that autovacuum should have frozen long ago.",
-    "tuchanka_instance_checks_late": "1 if the checks of backups, certificates and slots timed out; else absent.",
+    "tuchanka_instance_checks_late": "1 if a check of a running server has failed or timed out; else absent.",
     "tuchanka_instance_slots_at_risk": "Failover slots that would not survive a failover.",
     "tuchanka_instance_archive_behind": "1 if WAL has waited for the archive for more than five minutes.",
     "tuchanka_instance_replicas_behind": "Replicas that do not answer, do not follow, or lag beyond their delay.",
@@ -81,11 +83,13 @@ HELP = {
     "tuchanka_pair_waiting": "1 if the pair takes no commits until this copy's node is back.",
     "tuchanka_vip_nodes": "Nodes that hold the VIP; should be 1.",
     "tuchanka_machine_problems": "Number of problems with the services of a running machine.",
+    "tuchanka_machine_disks_filling": "Disks that will soon be full at their present growth.",
+    "tuchanka_machine_updates_pending": "1 if the cluster's packages lack security updates, or that is unknown.",
     "tuchanka_alarm": "1 while the condition holds; the label 'after' has the seconds until the alert fires.",
 }
 COUNTED = (*ADVISORY.values(), "SlotAtRisk")
 """The alarms whose metric is the number of an instance's advisory findings."""
-OF_ONE_NODE = ("NeedsAdministrator", "ServiceFailing", "ChangeUnfinished", *COUNTED)
+OF_ONE_NODE = ("NeedsAdministrator", "ServiceFailing", "ChangeUnfinished", *COUNTED, *OF_OUTLOOK)
 """The alarms that one node's answer can prove, whatever the other nodes would say."""
 
 
@@ -135,7 +139,18 @@ def figures(
     """Yield every figure of a cluster as it was seen; ``services`` has the problems of each machine."""
     findings = [*list_findings(state, cluster), *list_service_findings(services)]
     yield Figure("tuchanka_cluster_healthy", {"cluster": state.name}, float(not findings and not has_other_problems))
-    yield from (_explain(figure, findings) for figure in _measure_cluster(cluster, state, services))
+    measured = [_explain(figure, findings) for figure in _measure_cluster(cluster, state, services)]
+    yield from measured
+    is_reported = any(found.on and found.alarm.name not in OF_ONE_NODE for found in judged(measured))
+    others = tuple(own for own in findings if not (is_reported or own.is_advisory or own.code == "service"))
+    yield Figure(UNHEALTHY.figure, {"cluster": state.name}, len(others), others)
+
+
+def measure_outlooks(cluster: Cluster, outlooks: Mapping[str, str]) -> Iterator[Figure]:
+    """Yield the figures of the machines' warnings."""
+    for machine, text in outlooks.items():
+        warnings, labels = [*judge_outlook(cluster, machine, text)], {"cluster": cluster.name, "machine": machine}
+        yield from (_explain(Figure(name, labels, 0), warnings) for name in ALARM_OF if ALARM_OF[name] in OF_OUTLOOK)
 
 
 def _explain(figure: Figure, findings: Iterable[Finding]) -> Figure:

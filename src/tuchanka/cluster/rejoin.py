@@ -34,12 +34,9 @@ async def reset_rejoin(deployment: Deployment, cluster: Cluster) -> None:
 
 async def _tell_nodes(deployment: Deployment, script: str, only: Cluster | None) -> None:
     """A node that does not answer is left out: a command that restores that node pauses it then."""
+    clusters = (only,) if only else deployment.topology.clusters
     nodes = [
-        node.name
-        for cluster in ((only,) if only else deployment.topology.clusters)
-        for node in cluster.nodes
-        if (cluster.heals_itself and not cluster.traits.always_starts_on_boot)
-        or has_monitor(deployment.topology, node.name)
+        node.name for cluster in clusters for node in cluster.nodes if has_monitor(deployment.topology, node.name)
     ]
     machines = [deployment.machine(name) for name in nodes if deployment.made(name)]
     argv = ["sh", "-c", script, "rejoin"]

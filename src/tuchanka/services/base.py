@@ -15,6 +15,8 @@ from tuchanka.topology.types import Cluster, Instance, Topology
 
 TLS_CERTIFICATE = "/etc/tuchanka/tls.pem"
 """A machine's own certificate, and behind it the authority's."""
+EXPIRY_S = 28 * 86400
+"""A certificate is reported for so long before it expires."""
 TLS_KEY = "/etc/tuchanka/tls.key"
 LAB_CA = "/etc/tuchanka/ca.pem"
 """The certificate of the deployment's own authority."""

@@ -1,4 +1,4 @@
-"""The units of the monitor, which nodes run for ``[notify]`` and ``[metrics]``. Each stack renders the program."""
+"""The units of the monitor, which is the observer of every node. Each stack renders the program."""
 
 import json
 from collections.abc import Iterator, Mapping
@@ -19,18 +19,20 @@ PROGRAM, REPORT = "/usr/lib/tuchanka/monitor", "/usr/lib/tuchanka/report"
 SETTINGS, RECEIVERS = "/etc/tuchanka/monitor.json", "/etc/tuchanka/notify.json"
 STATE, UNDELIVERED = "/var/lib/tuchanka-monitor/state.json", "/run/tuchanka-monitor/undelivered"
 SOCKET = "/run/tuchanka-report.socket"
+PATIENT_REPORT = f"{REPORT}-patiently"
+OBSERVATION, OUTLOOK_DIRECTORY = "/run/tuchanka-monitor/observation", "/var/lib/tuchanka-outlook"
 PEER_PORT = 9751
+ALERT_S, WATCHED_S, QUIET_S = 30, 60, 300
+"""The intervals of the looks: after a change, during an alarm or while Prometheus scrapes, and otherwise."""
+REPORT_S = 60
 UNIT, SOCKET_UNIT = "tuchanka-monitor.service", "tuchanka-report.socket"
 ORDER = f"/etc/systemd/system/{UNIT}.d/order.conf"
 COMMAND = ("/usr/bin/python3", "-ISB", PROGRAM)
-RESTART = (
-    f"systemctl daemon-reload; systemctl try-restart '{UNIT}*' '{RECORDER_UNIT}*'; "
-    f"[ -e /etc/systemd/system/{UNIT} ] || rm -f {STATE}"
-)
+RESTART = f"systemctl daemon-reload; systemctl try-restart '{UNIT}*' '{RECORDER_UNIT}*'"
 UNITS = {
     UNIT: f"""\
 [Unit]
-Description=Sends the cluster's notifications, and serves its metrics
+Description=Observes the node, and sends the cluster's notifications and metrics
 Wants={SOCKET_UNIT} {RECORDER_UNIT}
 After={SOCKET_UNIT} {RECORDER_UNIT} network.target
 StartLimitIntervalSec=0
@@ -43,10 +45,10 @@ ExecStart={" ".join(COMMAND)}
 SyslogIdentifier=tuchanka-monitor
 StateDirectory=tuchanka-monitor
 RuntimeDirectory=tuchanka-monitor
+RuntimeDirectoryMode=0750
 Restart=always
 RestartSec=5s
 TimeoutStopSec=5s
-Nice=10
 
 [Install]
 WantedBy=multi-user.target
@@ -74,12 +76,13 @@ ExecStart={REPORT}
 StandardInput=null
 StandardOutput=socket
 StandardError=journal
-RuntimeMaxSec=30s
+RuntimeMaxSec={REPORT_S}s
 TimeoutStopSec=2s
 LogLevelMax=notice
 """,
 }
 CHECK = f"""\
+[ -e /etc/systemd/system/{UNIT} ] || exit 0
 systemctl is-active --quiet {UNIT} || echo "the monitor is not running: see 'journalctl -u {UNIT}'"
 [ "$(systemctl is-active {RECORDER_UNIT})" != activating ] ||
     echo "no events are recorded: see 'journalctl -u {RECORDER_UNIT}'"
@@ -89,12 +92,17 @@ systemctl is-active --quiet {UNIT} || echo "the monitor is not running: see 'jou
 
 def has_monitor(topology: Topology, machine: str) -> bool:
     """Say whether the machine runs the monitor."""
-    return bool(topology.notify or topology.metrics) and topology.is_node(machine)
+    return not topology.adopted and topology.is_node(machine)
+
+
+def has_exchange(topology: Topology) -> bool:
+    """Say whether the monitors ask the other machines. Otherwise no machine opens a port for them."""
+    return bool(topology.notify or topology.metrics)
 
 
 def is_monitor_file(path: str) -> bool:
     """Say whether the path is a file that follows the cluster, and that ``RESTART`` puts in force."""
-    return path in {SETTINGS, REPORT, RECORDER, log.SETTINGS, ORDER} or path.startswith(f"{PROGRAM}/")
+    return path in {SETTINGS, REPORT, PATIENT_REPORT, RECORDER, log.SETTINGS, ORDER} or path.startswith(f"{PROGRAM}/")
 
 
 def locate_secret(receiver: Receiver, key: str) -> str:
@@ -122,8 +130,8 @@ class MonitorService(Service):
     removable = True
 
     def used(self, topology: Topology) -> bool:
-        """Say whether the topology has one of the two tables."""
-        return bool(topology.notify or topology.metrics)
+        """Adopted machines get no programs."""
+        return not topology.adopted
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return the units and the receiver. Another ``url_file`` changes a file, so ``apply`` installs its URL."""
@@ -137,7 +145,7 @@ class MonitorService(Service):
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
         """Yield the port for the other nodes, and the port of the metrics."""
-        if not has_monitor(topology, machine):
+        if not (has_monitor(topology, machine) and has_exchange(topology)):
             return
         yield Port(PEER_PORT, "the monitor", tuple(node.name for node in topology.cluster_of(machine).nodes))
         if metrics := topology.metrics:
@@ -150,6 +158,7 @@ class MonitorService(Service):
         if not has_monitor(topology, machine):
             return
         yield OwnedPath(str(PurePath(STATE).parent), "the monitor's state")
+        yield OwnedPath(OUTLOOK_DIRECTORY, "the record of free disk space")
         for key, _, path in list_secret_files(topology):
             yield OwnedPath(path, f"the copy of {key}", "installed")
 

@@ -8,10 +8,11 @@ from tuchanka.services.accounts.nodes import AccountsService
 from tuchanka.services.accounts.servers import DirectoryService, KdcService
 from tuchanka.services.archive.repository import RepositoryService
 from tuchanka.services.archive.service import ArchiveService
-from tuchanka.services.base import TLS_CERTIFICATE, Service, Sql
+from tuchanka.services.base import EXPIRY_S, TLS_CERTIFICATE, Service, Sql
 from tuchanka.services.extensions import Extensions, Jobs
 from tuchanka.services.heartbeat import Heartbeat
 from tuchanka.services.monitor import MonitorService
+from tuchanka.services.observer import ObserverService
 from tuchanka.services.proxy.service import ProxyService
 from tuchanka.services.recorder import RecorderService
 from tuchanka.services.replicas import ReplicaService
@@ -24,18 +25,17 @@ SERVICES: tuple[Service, ...] = (
     *(Extensions(), Heartbeat(), TlsService()),
     *(StoreService(), RepositoryService(), ArchiveService()),
     *(KdcService(), DirectoryService(), AccountsService()),
-    *(ZabbixService(), ZabbixAgents(), RecorderService(), MonitorService()),
+    *(ZabbixService(), ZabbixAgents(), RecorderService(), MonitorService(), ObserverService()),
     *(ProxyService(), Jobs(), ReplicaService()),
 )
 
-WEEK_S = 7 * 86400
 EXPIRES = f"""\
 [ -e {TLS_CERTIFICATE} ] && command -v openssl > /dev/null || exit 0
-if ! openssl x509 -noout -checkend {WEEK_S} -in {TLS_CERTIFICATE} > /dev/null; then
+if ! openssl x509 -noout -checkend {EXPIRY_S} -in {TLS_CERTIFICATE} > /dev/null; then
     echo "its certificate is valid until $(openssl x509 -noout -enddate -in {TLS_CERTIFICATE} | cut -d = -f 2)"
 fi
 """
-"""Tells of a certificate a week before it expires; a machine of an earlier version may have none."""
+"""Tells of a certificate that expires soon; a machine of an earlier version may have none."""
 
 
 def must_be_provided(topology: Topology) -> None:

@@ -7,7 +7,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.state import ClusterState
 from tuchanka.node.events.rules import EventRule
-from tuchanka.topology.types import Cluster, Instance
+from tuchanka.topology.types import Cluster, Instance, Topology
 
 
 class Observer(Protocol):
@@ -22,6 +22,11 @@ class Observer(Protocol):
 
         With ``thorough``, also check whether each copy could take over, which takes the nodes some time.
         """
+
+    def join_kept_reports(
+        self, topology: Topology, cluster: Cluster, texts: Mapping[str, str]
+    ) -> ClusterState | None:
+        """Return the state by node → its monitor's last report; ``None`` if a probe of those reports was late."""
 
     async def read_roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         """Return node → role (``primary``, ``standby``, ``stopped``) of each copy of the instance."""

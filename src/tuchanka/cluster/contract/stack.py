@@ -14,6 +14,7 @@ from tuchanka.cluster.contract.install import Installer
 from tuchanka.cluster.contract.observe import Observer
 from tuchanka.cluster.contract.operate import Operator
 from tuchanka.cluster.contract.restore import Restorer
+from tuchanka.cluster.deployment.machine_checks import render_observer_check
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.system import system_files
 from tuchanka.cluster.state import ClusterState
@@ -102,7 +103,7 @@ def stacks_of(topology: Topology) -> tuple[Stack, ...]:
 def machine_files(topology: Topology, name: str) -> dict[str, File]:
     """Return path → file of one machine, without its secrets. Pure."""
     files = system_files(topology, topology.machine(name)) | registry.files(topology, name)
-    files |= render_replica_files(topology, name)
+    files |= render_replica_files(topology, name) | render_observer_check(topology, name)
     for stack in stacks_of(topology):
         files |= stack.render_files(topology, name)
     return files | render_server_files(topology, name, files.keys())

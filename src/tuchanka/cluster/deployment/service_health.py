@@ -1,17 +1,15 @@
 """How the services around the clusters are, as the machines say themselves."""
 
-import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.deployment.asking import ask
+from tuchanka.cluster.deployment.machine_checks import list_checks
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.cluster.deployment.record import RECORD
 from tuchanka.machines.base import Node, Power, PowerState, make_ready
-from tuchanka.postgres.proxy_access import BREACH_HINT, find_proxy_rules
 from tuchanka.services import registry
 from tuchanka.services.archive.repository import is_repository_host
 from tuchanka.services.proxy.service import ProxyService, render_check
@@ -21,11 +19,6 @@ from tuchanka.topology.types import Cluster, Topology
 
 CHECK_S = 10.0
 SERVING_S = 60.0
-EDITED_RULES = """\
-recorded=$(grep -s ' {path}$' {record} | tail -n 1)
-[ -z "$recorded" ] || echo "$recorded" | sha256sum --check --status ||
-    echo "{path} was edited, and the proxies do not enforce the edit: put the rules in the topology's hba"
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,17 +31,6 @@ class MachineHealth:
     runs: tuple[str, ...]
     power: PowerState
     problems: tuple[str, ...]
-
-
-def list_checks(topology: Topology, machine: str) -> list[str]:
-    """Return the scripts of the machine's services, and those that report rules which the proxies do not enforce."""
-    scripts = [*registry.checks(topology, machine)]
-    for instance in topology.cluster_of(machine).instances if topology.is_node(machine) else ():
-        if instance.proxy and machine in instance.nodes:
-            scripts.append(EDITED_RULES.format(record=RECORD, path=f"{instance.paths.config}/pg_hba.conf"))
-            breaches = find_proxy_rules(topology, instance).breaches
-            scripts += (shlex.join(["echo", f"{instance.name}: {breach}; {BREACH_HINT}"]) for breach in breaches[:1])
-    return scripts
 
 
 async def wait_for_proxies(deployment: Deployment, machine: str, clusters: Iterable[Cluster], note: Note) -> None:

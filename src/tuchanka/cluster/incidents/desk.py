@@ -10,6 +10,7 @@ from dataclasses import asdict, replace
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
+from tuchanka.cluster.alarm_rules import OF_OUTLOOK
 from tuchanka.cluster.alarms import Judged
 from tuchanka.cluster.health import ADVISORY
 from tuchanka.cluster.incidents.news import Incident, News, build
@@ -35,7 +36,7 @@ BUSY_S = 60.0
 STOPS, RETURNS = frozenset({"stopped", "cluster-stopped", "cluster-started"}), frozenset({"rejoined", "serving"})
 EXPIRY_S, SKEW_S = 7 * DAY_S, 5
 INDEPENDENT = frozenset(
-    {*ADVISORY.values(), "CommitsLost", "StandbyAhead", "SlotFailing", "EtcdFull", "QuorumDeviceSilent"}
+    {*ADVISORY.values(), *OF_OUTLOOK, "CommitsLost", "StandbyAhead", "SlotFailing", "EtcdFull", "QuorumDeviceSilent"}
     | {"FencingOff", "WatchdogOff", "OtherServer", "ChangeUnfinished"}
 )
 """The alarms that neither a failover nor planned work explains."""

@@ -26,7 +26,7 @@ from tuchanka.cluster.monitoring.delivery import read_receivers, send_message
 from tuchanka.cluster.monitoring.events import Event
 from tuchanka.cluster.monitoring.exposition import UNREADABLE
 from tuchanka.cluster.monitoring.interface import Interface
-from tuchanka.cluster.monitoring.monitor import ALERT_S, Monitor
+from tuchanka.cluster.monitoring.monitor import Monitor
 from tuchanka.cluster.monitoring.outbox import Outbox, make_message
 from tuchanka.cluster.monitoring.sampling import can_reach_vip, take_sample
 from tuchanka.cluster.monitoring.settings import MonitorSettings, read_settings
@@ -36,7 +36,7 @@ from tuchanka.node.rejoin.files import REPORT
 from tuchanka.node.rejoin.state import measure_age, read_text
 from tuchanka.node.session import Session
 from tuchanka.node.timers import MISUSED, report_exit
-from tuchanka.services.monitor import PEER_PORT, RECEIVERS, SETTINGS, STATE, UNDELIVERED
+from tuchanka.services.monitor import ALERT_S, PEER_PORT, RECEIVERS, SETTINGS, STATE, UNDELIVERED
 from tuchanka.topology.monitoring import Receiver
 from tuchanka.topology.types import DAY_S, Instance, Node
 
@@ -64,6 +64,7 @@ def _watch_copy(monitor: Monitor, instance: Instance) -> None:
             probed_at = seen_at if has_failed else time.time()
             monitor.log_events(watch.note_vip(str(instance.primary_vip.address), probed_at, has_failed=has_failed))
         monitor.copies[instance.name] = replace(news, reaches_vip=watch.vip_failures < VIP_FAILURES)
+        monitor.reporter.sampled_at[instance.name] = time.time()
         if sample != last:
             last, monitor.changed_at = sample, time.monotonic()
             monitor.stirred.set()
@@ -120,8 +121,13 @@ def _watch_cluster(monitor: Monitor) -> None:
         began = time.time()
         time.sleep(ALERT_S - began % ALERT_S)
         tick, now = (int(began) // ALERT_S + 1) * ALERT_S, time.monotonic()
-        if tick % monitor.choose_interval(now) == 0:
+        if monitor.settings.has_exchange and tick % monitor.choose_interval(now) == 0:
             monitor.note_view(monitor.look(), round(now), tick // DAY_S)
+        elif monitor.reporter.is_due(tick):
+            try:
+                monitor.reporter.read_report()
+            except OSError as error:
+                LOG.warning("the node's report has failed: %s", error)
 
 
 def _deliver_messages(monitor: Monitor, receiver: Receiver, complaints: dict[str, str]) -> None:
@@ -157,14 +163,16 @@ def _listen(address: str, port: int, networks: list[str], answer: Callable[[sock
 def _list_duties(monitor: Monitor, complaints: dict[str, str]) -> list[Callable[[], None]]:
     settings = monitor.settings
     peers = [str(node.address) for node in settings.cluster.nodes]
-    answer_peer = partial(sockets.answer_peer, monitor.read_report, lambda: write_news(_read_own_news(monitor)))
+    answer_peer = partial(
+        sockets.answer_peer, monitor.reporter.read_report, lambda: write_news(_read_own_news(monitor))
+    )
     duties: list[Callable[[], None]] = [
         *(partial(_watch_copy, monitor, settings.cluster.instance(name)) for name in monitor.copies),
-        partial(_watch_peers, monitor),
         partial(_watch_cluster, monitor),
-        partial(_listen, monitor.address, PEER_PORT, peers, answer_peer),
         *(partial(_deliver_messages, monitor, receiver, complaints) for receiver in monitor.receivers),
     ]
+    if settings.has_exchange:
+        duties += (partial(_watch_peers, monitor), partial(_listen, monitor.address, PEER_PORT, peers, answer_peer))
     if metrics := settings.metrics:
         address, clients = "" if metrics.client_networks else "127.0.0.1", ["127.0.0.1", *metrics.client_networks]
         answer = partial(sockets.answer_scrape, monitor.read_metrics)
@@ -194,7 +202,12 @@ def run_monitor(join: Join) -> int:
     if sys.argv[1:]:
         return report_exit("usage: monitor [test]", MISUSED)
     complaints = {receiver.name: "" for receiver in receivers}
-    duties = _list_duties(Monitor(settings, join, Outbox(STATE, [*complaints]), receivers), complaints)
+    outbox = Outbox(STATE, [*complaints])
+    if not settings.has_exchange and outbox.memory.get("has run"):  # a later receiver must not get old incidents
+        Path(STATE).unlink()
+        outbox = Outbox(STATE, [])
+    monitor = Monitor(settings, join, outbox, receivers)
+    duties = _list_duties(monitor, complaints)
     threads = [threading.Thread(target=duty, daemon=True) for duty in duties]
     for thread in threads:
         thread.start()
@@ -205,5 +218,6 @@ def run_monitor(join: Join) -> int:
             Path(UNDELIVERED).write_text(undelivered, encoding="utf-8")
         else:
             Path(UNDELIVERED).unlink(missing_ok=True)
+        monitor.reporter.publish_observation()
         time.sleep(STIRRED_S)
     return 0

@@ -92,6 +92,8 @@ def list_ended(keys: Iterable[str], alarms: Sequence[Judged], *, complete: bool)
     def has_ended(key: str) -> bool:
         if key not in known:
             return complete and "Unread" not in active
+        if known[key].alarm.name in {"NotReady", "SlotFailing"} and "ChecksLate" in active:
+            return False
         if known[key].alarm.name in COUNTED and (not complete or "ChecksLate" in active):  # the finding may be unseen
             return False
         return not known[key].on and active.isdisjoint(known[key].alarm.unless)

@@ -28,19 +28,16 @@ from tuchanka.cluster.monitoring.events import (
 )
 from tuchanka.cluster.monitoring.exposition import UNREADABLE, format_metrics, with_alarms
 from tuchanka.cluster.monitoring.outbox import TO, Outbox, make_message
+from tuchanka.cluster.monitoring.reporter import SHARED_S, Reporter
 from tuchanka.cluster.monitoring.settings import MonitorSettings
 from tuchanka.cluster.monitoring.view import Join, View, make_view
 from tuchanka.node.events import log
 from tuchanka.node.rejoin.report import parse_report
-from tuchanka.services.monitor import PEER_PORT
+from tuchanka.services import observer
+from tuchanka.services.monitor import ALERT_S, PEER_PORT, QUIET_S, WATCHED_S
 from tuchanka.topology.monitoring import Receiver
-from tuchanka.topology.types import Node
 
 LOG = logging.getLogger(__name__)
-ALERT_S, WATCHED_S, QUIET_S = 30, 60, 300
-"""The intervals of the looks: after a change, during an alarm or while Prometheus scrapes, and otherwise."""
-SHARED_S = 10.0
-"""A report serves all nodes for so long. They look at the same multiples of the interval."""
 READY_S, HEARTBEAT_S = 5.0, 60.0
 
 
@@ -53,11 +50,11 @@ class Monitor:
         self.alarms = AlarmState(raised=frozenset(outbox.memory.get("raised", ())))
         self.changed_at, self.scraped_at = time.monotonic(), -math.inf
         self._metrics, self._looked_at = "", -math.inf
-        self._report, self._reported_at, self._reporting = "", -math.inf, threading.Lock()
         own = (instance.name for instance in settings.cluster.instances if settings.node in instance.nodes)
         self.copies = dict.fromkeys(own, CopyNews("unknown"))
         self.watches = {name: self._recall_watch(name) for name in self.copies}
         self._unannounced: list[log.NodeEvent] = []
+        self.reporter = Reporter(self.copies)
         self.desk = Desk(settings.deployment, settings.cluster, settings.node, outbox.memory.get("desk", {}))
         self.stirred, self._turn = threading.Event(), threading.Condition()
         self.started_at, self._beat_at = time.monotonic(), -math.inf
@@ -220,30 +217,24 @@ class Monitor:
         self.scraped_at = time.monotonic()
         return self._metrics if self.scraped_at - self._looked_at < QUIET_S + WATCHED_S else ""
 
-    def read_report(self) -> str:
-        """Return this node's report, or raise ``OSError``."""
-        with self._reporting:
-            if time.monotonic() - self._reported_at > SHARED_S:
-                self._report = sockets.read_own_report()
-                self._reported_at = time.monotonic()
-            return self._report
-
-    def _ask_node(self, node: Node) -> tuple[str, str]:
-        """Return the node's report, and the reason that applies if the report is empty."""
-        is_own = node.name == self.settings.node
+    def _ask_machine(self, name: str, address: str) -> tuple[str, str]:
+        """Return the machine's report, and the reason that applies if the report is empty."""
+        is_own, program = name == self.settings.node, "observer" if name in self.settings.observers else "monitor"
         try:
-            report = self.read_report() if is_own else sockets.read_peer_report(self.address, str(node.address))
+            report = self.reporter.read_report() if is_own else sockets.read_peer_report(self.address, address)
         except OSError as error:
-            return "", f"its monitor does not answer on port {PEER_PORT} ({error})"
-        return report, "its monitor has no report; check the node's /tmp"
+            return "", f"its {program} does not answer on port {PEER_PORT} ({error})"
+        todo = "check the node's /tmp" if program == "monitor" else f"check {observer.UNIT}"
+        return report, f"its {program} has no report; {todo}"
 
     def look(self) -> View:
-        """Ask all nodes at once."""
+        """Ask all machines at once."""
         cluster = self.settings.cluster
-        with ThreadPoolExecutor(len(cluster.nodes)) as pool:
-            answers = [*zip(cluster.nodes, pool.map(self._ask_node, cluster.nodes), strict=True)]
-        reports = {node.name: report for node, (report, _) in answers if report}
-        silent = {node.name: why for node, (report, why) in answers if not report}
+        machines = {**{node.name: str(node.address) for node in cluster.nodes}, **self.settings.observers}
+        with ThreadPoolExecutor(len(machines)) as pool:
+            answers = [*zip(machines, pool.map(self._ask_machine, machines, machines.values()), strict=True)]
+        reports = {name: report for name, (report, _) in answers if report}
+        silent = {name: why for name, (report, why) in answers if not report}
         try:
             return make_view(self.settings, self.join, reports, silent)
         except UNREADABLE:

@@ -1,11 +1,14 @@
 """What a node's monitor knows of the topology, in a file that the standard library can read. Pure."""
 
 import json
-from dataclasses import dataclass, fields, replace
+from collections.abc import Mapping
+from dataclasses import dataclass, field, fields, replace
 from importlib import import_module
 from ipaddress import IPv4Address
 from typing import Any
 
+from tuchanka.services.monitor import has_exchange
+from tuchanka.services.observer import list_observed
 from tuchanka.topology.endpoint import list_trusted_subnets
 from tuchanka.topology.monitoring import Metrics
 from tuchanka.topology.network import Witness
@@ -22,6 +25,13 @@ class MonitorSettings:
     witness: Witness | None
     notifies: bool
     metrics: Metrics | None
+    observers: Mapping[str, str] = field(default_factory=dict)
+    """The addresses of the other machines whose reports the monitor fetches."""
+
+    @property
+    def has_exchange(self) -> bool:
+        """Whether the monitor asks the other machines."""
+        return bool(self.notifies or self.metrics)
 
 
 def make_settings(topology: Topology, node: str) -> MonitorSettings:
@@ -38,7 +48,9 @@ def make_settings(topology: Topology, node: str) -> MonitorSettings:
     if metrics:
         named = (list_trusted_subnets(topology) if name == "subnet" else (name,) for name in metrics.client_networks)
         metrics = replace(metrics, client_networks=tuple(str(network) for networks in named for network in networks))
-    return MonitorSettings(topology.name, node, cluster, topology.witness, bool(topology.notify), metrics)
+    asked = (name for name in list_observed(topology, cluster) if has_exchange(topology))
+    observers = {name: str(topology.machine(name).address) for name in asked}
+    return MonitorSettings(topology.name, node, cluster, topology.witness, bool(topology.notify), metrics, observers)
 
 
 def write_settings(settings: MonitorSettings) -> str:
@@ -56,7 +68,7 @@ def _encode(value: Any) -> dict[str, Any]:
     kind = f"{type(value).__module__}:{type(value).__name__}"
     if isinstance(value, IPv4Address):
         return {"@": kind, "address": str(value)}
-    return {"@": kind, **{field.name: getattr(value, field.name) for field in fields(value)}}
+    return {"@": kind, **{member.name: getattr(value, member.name) for member in fields(value)}}
 
 
 def _decode(members: dict[str, Any]) -> Any:

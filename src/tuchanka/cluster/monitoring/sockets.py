@@ -6,13 +6,15 @@ import ssl
 import threading
 import time
 from collections.abc import Callable, Collection
+from functools import lru_cache
 from ipaddress import IPv4Address, IPv4Network
+from pathlib import Path
 
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
-from tuchanka.services.monitor import PEER_PORT, SOCKET
+from tuchanka.services.monitor import PEER_PORT, REPORT_S, SOCKET
 
 LOG = logging.getLogger(__name__)
-CONNECT_S, REPORT_S = 3.0, 15.0
+CONNECT_S = 3.0
 MOST_BYTES, MOST_CLIENTS = 4 << 20, 32
 NEWS, NEWS_S = "tuchanka-news", 2.0
 """A client asks for the news by this protocol of ALPN. The monitor of 0.2.0 knows only the report."""
@@ -38,12 +40,22 @@ def read_own_report() -> str:
         return _receive(connection, REPORT_S)
 
 
-def _make_context(*, is_server: bool) -> ssl.SSLContext:
-    """Read the certificates for each connection, so that their renewal needs no restart."""
+def _make_context(*, is_server: bool, for_news: bool = False) -> ssl.SSLContext:
+    """Load the certificates again when a file has changed, so that their renewal needs no restart."""
+    stamps = tuple(Path(path).stat().st_ctime_ns for path in (LAB_CA, TLS_CERTIFICATE, TLS_KEY))
+    return _load_context(stamps, is_server=is_server, for_news=for_news)
+
+
+@lru_cache(maxsize=3)
+def _load_context(_: tuple[int, ...], *, is_server: bool, for_news: bool) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(LAB_CA)
     context.load_cert_chain(TLS_CERTIFICATE, TLS_KEY)
+    if for_news:
+        context.set_alpn_protocols([NEWS])
+    if is_server:
+        context.num_tickets = 0  # no client resumes a session
     return context
 
 
@@ -62,8 +74,7 @@ class NodeUnreachable(OSError):
 
 def read_peer_news(own_address: str, address: str) -> str:
     """Return the news of another node, which are empty if its monitor is older; or raise ``OSError``."""
-    context = _make_context(is_server=False)
-    context.set_alpn_protocols([NEWS])
+    context = _make_context(is_server=False, for_news=True)
     try:
         plain = socket.create_connection((address, PEER_PORT), NEWS_S, (own_address, 0))
     except ConnectionRefusedError:
@@ -76,8 +87,7 @@ def read_peer_news(own_address: str, address: str) -> str:
 
 def answer_peer(read_report: Callable[[], str], read_news: Callable[[], str], plain: socket.socket) -> None:
     """Send the report or the news to a client that has a certificate of the deployment. No request is read."""
-    context = _make_context(is_server=True)
-    context.set_alpn_protocols([NEWS])
+    context = _make_context(is_server=True, for_news=True)
     with context.wrap_socket(plain, server_side=True) as connection:
         connection.sendall((read_news if connection.selected_alpn_protocol() else read_report)().encode())
 

@@ -4,9 +4,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from tuchanka.base.sections import read_sections
-from tuchanka.cluster.alarms import Figure, figures_of
+from tuchanka.cluster.alarms import Figure, figures_of, measure_outlooks
 from tuchanka.cluster.health import list_findings
 from tuchanka.cluster.monitoring.settings import MonitorSettings
+from tuchanka.cluster.outlook import OUTLOOK
 from tuchanka.cluster.state import ClusterState
 from tuchanka.services.zabbix.names import SERVICES
 
@@ -30,13 +31,19 @@ class View:
     is_running: bool = False
 
 
+def list_service_problems(machine: str, report: str) -> tuple[str, ...]:
+    """Return the problems of a machine's services, by its report."""
+    return tuple(f"{machine}: {line}" for line in read_sections(report).get(SERVICES, "").splitlines())
+
+
 def make_view(settings: MonitorSettings, join: Join, reports: Mapping[str, str], silent: Mapping[str, str]) -> View:
     """Return the view. The first node that reports, and that reaches the receiver, raises the alarms."""
-    cluster, state = settings.cluster, join(settings, reports, silent)
+    of_nodes = ({name: told[name] for name in told if name not in settings.observers} for told in (reports, silent))
+    cluster, state = settings.cluster, join(settings, *of_nodes)
     sections = {name: read_sections(text) for name, text in reports.items()}
-    services = {
-        name: [f"{name}: {line}" for line in shown.get(SERVICES, "").splitlines()] for name, shown in sections.items()
-    }
+    services = {name: list_service_problems(name, text) for name, text in reports.items()}
+    services |= {name: (f"{name}: {why}",) for name, why in silent.items() if name in settings.observers}
+    outlooks = {name: shown[OUTLOOK] for name, shown in sections.items() if OUTLOOK in shown}
     jobs = {
         instance.name: int(count)
         for instance in state.instances
@@ -46,9 +53,9 @@ def make_view(settings: MonitorSettings, join: Join, reports: Mapping[str, str],
     findings = (finding for finding in list_findings(state, cluster) if not finding.is_advisory)
     remedied = (finding.text for finding in findings if finding.todo and finding.remedy)
     return View(
-        figures_of([(cluster, state)], services, jobs),
+        (*figures_of([(cluster, state)], services, jobs), *measure_outlooks(cluster, outlooks)),
         tuple(remedied),
         sends=next(able, settings.node) == settings.node,
-        complete=not silent,
+        complete=silent.keys() <= settings.observers.keys(),
         is_running=state.running,
     )

@@ -55,6 +55,11 @@ NEEDS_REBOOT = """\
 newest=$(ls /boot/vmlinuz-* 2> /dev/null | sort -V | tail -n 1)
 [ -n "$newest" ] && [ "$newest" != "/boot/vmlinuz-$(uname -r)" ] && ! systemd-detect-virt --quiet --container
 """
+# PostgreSQL's own repository marks no update, and most minor releases have a security fix.
+SECURITY_UPDATES = r"""found=$(apt list --upgradable)
+echo "$found" | awk -F '[/ ]' '/upgradable/ { split($3, new, "-"); split($NF, old, "-")
+    if ($2 ~ /security/ || ($1 ~ /^postgresql-[0-9]+$/ && new[1] "" != old[1] "")) print $1 }'
+"""
 SOURCES = {
     "postg|pg|patroni|vip-manager": "add the repository apt.postgresql.org",
     "python3$|pcs|pacemaker$|haproxy": "run 'apt-get update'; only a newer release of the system has a newer version",
@@ -118,6 +123,8 @@ DEBIAN = System(
         list_files="dpkg --listfiles",
         find_dependents=read_script("debian_dependents.sh"),
         add_service=read_script("debian_service.sh"),
+        find_security_updates=SECURITY_UPDATES,
+        package_state="/var/lib/dpkg/status /var/lib/apt/lists",
         needs_reboot=NEEDS_REBOOT,
         install_by_hand="apt-get install",
         make_locale="dpkg-reconfigure locales",

@@ -29,6 +29,7 @@ PATRONI = StackPackages(
     not_on_boot=("patroni.service", "etcd.service", "vip-manager.service"),
 )
 ENABLE = "run 'dnf config-manager --set-enabled"
+UPGRADES = "dnf --cacheonly --quiet repoquery --upgrades --queryformat '%{name}'"
 SOURCES = {
     "resource-agents-paf": "remove helpers.stock, or install PAF 2.3.0 from its source into /usr/lib/ocf",
     "pacemaker|pcs|sbd|corosync|libknet|resource-agents|fence-agents": (
@@ -119,6 +120,8 @@ RED_HAT = System(
         ),
         has_firewall="systemctl is-active --quiet firewalld",
         open_ports=read_script("firewalld.sh"),
+        find_security_updates=f"{UPGRADES} --security; {UPGRADES} 'postgresql*-server'",
+        package_state="/var/lib/rpm/rpmdb.sqlite /var/cache/dnf/*.solv",
         needs_reboot="dnf --disablerepo='*' needs-restarting --reboothint | grep -q '^Reboot is required'",
         install_by_hand="dnf install",
         make_locale="dnf install glibc-all-langpacks",

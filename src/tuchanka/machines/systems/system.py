@@ -100,6 +100,10 @@ class Commands:
     has_firewall: str = ""
     open_ports: str = ""
     """For bash; see ``manage.install.firewall``."""
+    find_security_updates: str
+    """Prints the packages that have a security update, by the lists that the machine has already fetched."""
+    package_state: str
+    """Patterns of the files that change with those lists, and with the installed packages."""
     needs_reboot: str
     install_by_hand: str
     make_locale: str

@@ -8,7 +8,8 @@ from tuchanka.machines.systems import system_of
 from tuchanka.services import registry
 from tuchanka.services.archive.repository import RepositoryService, is_repository_host
 from tuchanka.services.archive.service import with_version
-from tuchanka.services.monitor import has_monitor
+from tuchanka.services.monitor import has_exchange
+from tuchanka.services.observer import is_asked
 from tuchanka.services.proxy.service import ProxyService, is_pooled
 from tuchanka.services.replicas import view_as_node
 from tuchanka.topology.endpoint import list_proxied
@@ -22,7 +23,7 @@ def instances_on(topology: Topology, machine: str) -> tuple[Instance, ...]:
 
 
 def find_hosting_needs(topology: Topology, machine: str) -> Needs:
-    """Return what the repository and the proxies need on a machine that runs them."""
+    """Return what the repository, the proxies and the observer need on a machine that runs them."""
     packages, proxied = list[str](), list_proxied(topology, machine)
     if topology.archive and is_repository_host(topology, machine):
         names = system_of(topology).packages.for_services(RepositoryService().machine_packages())
@@ -35,7 +36,12 @@ def find_hosting_needs(topology: Topology, machine: str) -> Needs:
         names = system_of(topology).packages.for_services(purposes)
         packages += (*(name.format(topology.versions[-1]) for name in names), "nftables")
         packages += ["pgbouncer>=1.21"] if any(map(is_pooled, proxied)) else []
-    return Needs(tuple(packages), "")
+    return Needs((*dict.fromkeys((*packages, *find_observer_needs(topology, machine))),), "")
+
+
+def find_observer_needs(topology: Topology, machine: str) -> tuple[str, ...]:
+    """Return the packages with which an observer answers the monitors."""
+    return ("python3",) if is_asked(topology, machine) else ()
 
 
 def needs_authority(topology: Topology, machine: str) -> bool:
@@ -70,7 +76,7 @@ def needs_of(topology: Topology, machine: str) -> Needs:
         if of_services:
             names = (*known.for_services(of_services), known.certificate_authorities)
             packages += (with_version(topology, name) for name in names)
-    if has_monitor(topology, machine) and topology.environment.has_mirror:
+    if topology.is_node(machine) and has_exchange(topology) and topology.environment.has_mirror:
         packages.append(known.certificate_authorities)
     taken = "".join(dict.fromkeys(needs.taken for needs in every))
     return Needs(tuple(dict.fromkeys(packages)), taken, any(needs.watchdog for needs in every))

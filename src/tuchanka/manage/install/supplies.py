@@ -16,7 +16,7 @@ from tuchanka.machines.providers.machine import Executor
 from tuchanka.machines.systems import carry_packages, system_of
 from tuchanka.machines.systems.system import PAF, PAF_PACKAGE
 from tuchanka.manage.install.inventory import list_required_files
-from tuchanka.manage.install.needs import find_hosting_needs, instances_on, needs_of
+from tuchanka.manage.install.needs import find_hosting_needs, find_observer_needs, instances_on, needs_of
 from tuchanka.manage.install.own_files import read_required_file
 from tuchanka.manage.lint.ownership import refuse_path_conflicts
 from tuchanka.node.postgres import storage
@@ -123,10 +123,12 @@ async def meet_requirements(deployment: Deployment, machine: Node) -> None:
 
 
 async def carry_hosting_packages(deployment: Deployment, machine: Node) -> None:
-    """Give a lab's node or witness the packages of a proxy or a repository, which its image may lack."""
+    """Give a lab's machine the packages of a proxy, a repository or an observer, which its image may lack."""
     topology = deployment.topology
-    if not topology.environment.has_mirror and topology.machine(machine.name) not in topology.services:
+    if not topology.environment.has_mirror:
         needed = find_hosting_needs(topology, machine.name).packages
+        if topology.machine(machine.name) in topology.services:
+            needed = find_observer_needs(topology, machine.name)
         await _add_packages(deployment, machine, sorted({name.partition(">")[0] for name in needed}))
 
 

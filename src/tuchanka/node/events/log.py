@@ -59,6 +59,7 @@ KINDS: Mapping[str, tuple[Role, str]] = {
     "step": ("note", "A line that marks a step of a failover. Only `tuchanka explain` shows it."),
     "cluster-stopped": ("note", "The cluster software was told to stop on this node."),
     "cluster-started": ("note", "The cluster software has started on this node."),
+    "finding": ("note", "The problems of a machine that is no node have changed."),
     "booted": ("note", "The machine has booted."),
     "command": ("note", "A tuchanka command has begun to change the cluster."),
     "change": ("note", "A recorded change has begun, has failed or has ended."),

@@ -14,11 +14,11 @@ from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.node.archive.paths import CHECKER, FIRST, SECOND, STORE_CA, Repository
 from tuchanka.node.postgres.psql import as_owner, command
 from tuchanka.postgres.readiness import Reason
-from tuchanka.services.base import DIRECTORY_CA, TLS_CERTIFICATE
-from tuchanka.topology.types import DAY_S, Instance
+from tuchanka.services.base import DIRECTORY_CA, EXPIRY_S, TLS_CERTIFICATE
+from tuchanka.topology.types import Instance
 
 SCRIPT = Path(__file__).with_name("hazards.sh").read_text(encoding="utf-8")
-HOUR_S, EXPIRY_S = 3600, 28 * DAY_S
+HOUR_S = 3600
 INACTIVE_AGE, ACTIVE_AGE = 1_000_000, 50_000_000
 """The age in transactions from which a slot is reported."""
 FREEZE_MARGIN = 300_000_000
@@ -72,8 +72,8 @@ def render_hazards_probe(instance: Instance) -> str:
     return limited(3, f"{as_owner(paths)} {script} <<'END'{QUERIES}END\n{MARK_TIMEOUT}")
 
 
-def read_hazards(instance: str, output: str) -> Hazards:
-    """Judge the probe's output, by the node's own clock."""
+def read_hazards(instance: str, output: str, *, has_failed: bool = False) -> Hazards:
+    """Judge the probe's output, by the node's own clock. ``has_failed``: another check of the copy has."""
     reasons, gauges, now = list[Reason](), dict[str, float](), 0
     for keyword, _, text in (line.partition(" ") for line in output.removesuffix(TIMED_OUT).splitlines()):
         if keyword == "now" and text.isdecimal():
@@ -94,7 +94,7 @@ def read_hazards(instance: str, output: str) -> Hazards:
             if keyword in TITLES and text.endswith("}") and (outcome := json.loads(text))["passed"]:
                 gauges[f"archive_{keyword}_duration_seconds"] = outcome["seconds"]
                 gauges[f"archive_{keyword}_passed_seconds"] = outcome["passed"]
-    gauges |= {"instance_checks_late": 1} if output.endswith(TIMED_OUT) else {}
+    gauges |= {"instance_checks_late": 1} if has_failed or output.endswith(TIMED_OUT) else {}
     return Hazards(tuple(reasons), gauges)
 
 

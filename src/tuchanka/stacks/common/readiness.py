@@ -16,7 +16,7 @@ from tuchanka.base.sizes import size
 from tuchanka.base.waiting import paced
 from tuchanka.cluster.state import Copy, VipState
 from tuchanka.node.postgres.complaints import complaints
-from tuchanka.node.postgres.psql import as_owner, command
+from tuchanka.node.postgres.psql import as_owner, command, skip_to_json
 from tuchanka.node.postgres.trial_start import glance, read_glance
 from tuchanka.postgres.dependencies import Inventory, compare_inventories, parse_inventory, render_probe
 from tuchanka.postgres.drift import find_drift
@@ -180,12 +180,19 @@ def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
                 last_words=last_words(shown.get(f"last {name}", "")),
                 certificate=_expiry(shown.get(f"certificate {name}", "")),
                 claims=read_claims(shown.get(f"claims {name}", "")),
-                hazards=read_hazards(name, shown.get(f"hazards {name}", "")),
+                hazards=read_hazards(name, shown.get(f"hazards {name}", ""), has_failed=_has_failed(shown, name)),
                 gone=shown.get(f"gone {name}", ""),
                 refusal=read_glance(shown.get(f"start {name}", "")),
                 no_files=next((one[4] for one in inodes if len(one) == 5 and _lacks_inodes(one[2], one[3])), ""),
             )
     return found
+
+
+def _has_failed(shown: Mapping[str, str], instance: str) -> bool:
+    """Say whether a server has answered the first question, but not each check."""
+    facts, hazards = _facts(shown.get(f"facts {instance}", "")), shown.get(f"hazards {instance}")
+    is_checked = facts and facts.files is not None and (hazards is None or "\nserver {" in hazards)
+    return bool(skip_to_json(shown.get(f"sql {instance}", ""))) and not is_checked
 
 
 def _read_reaches(shown: Mapping[str, str], instance: str) -> Iterator[tuple[str, bool]]:

@@ -21,6 +21,7 @@ from tuchanka.stacks.pacemaker.importing import lazily
 from tuchanka.stacks.pacemaker.observe.event_rules import EVENT_RULES
 from tuchanka.stacks.pacemaker.observe.evidence import EVIDENCE
 from tuchanka.stacks.pacemaker.observe.nodes import observe
+from tuchanka.stacks.pacemaker.observe.reports import find_incomplete, join_reports, read_report
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.predict import predict
@@ -143,6 +144,14 @@ class Pacemaker:
     async def observe(self, deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PacemakerState:
         """Ask Pacemaker, Corosync and PostgreSQL on every node."""
         return await observe(deployment, cluster, thorough=thorough)
+
+    def join_kept_reports(
+        self, topology: Topology, cluster: Cluster, texts: Mapping[str, str]
+    ) -> PacemakerState | None:
+        """Join the reports as a monitor does."""
+        del topology
+        reports = {node: read_report(text) for node, text in texts.items()}
+        return None if any(find_incomplete(cluster, reports)) else join_reports(cluster, reports)
 
     async def read_roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         """Return the roles as Pacemaker sees them."""

@@ -25,7 +25,7 @@ from tuchanka.stacks.patroni import audit_facts, from_archive, operate, planned_
 from tuchanka.stacks.patroni.event_rules import EVENT_RULES
 from tuchanka.stacks.patroni.evidence import EVIDENCE
 from tuchanka.stacks.patroni.names import InstanceNames
-from tuchanka.stacks.patroni.reports import PatroniState, report_script
+from tuchanka.stacks.patroni.reports import PatroniState, find_incomplete, join_reports, read_report, report_script
 from tuchanka.topology.prediction import Prediction, Reaction
 from tuchanka.topology.types import Cluster, Instance, Topology
 
@@ -51,7 +51,7 @@ class Patroni:
             files = render.node_files(topology, cluster, machine)
             files |= render_recorder_files(cluster, machine, EVENT_RULES)
             if has_monitor(topology, machine):
-                script = report_script(topology, cluster, machine, thorough=True)
+                script = partial(report_script, topology, cluster, machine, thorough=True)
                 units = [InstanceNames(instance).patroni for instance in cluster.instances]
                 files |= render_monitor_files(topology, machine, "tuchanka.stacks.patroni.monitor", script, units)
             vip_manager = ["vip-manager@%i.service"]
@@ -141,6 +141,13 @@ class Patroni:
     async def observe(self, deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PatroniState:
         """Look at PostgreSQL, etcd and the addresses."""
         return await operate.observe(deployment, cluster, thorough=thorough)
+
+    def join_kept_reports(
+        self, topology: Topology, cluster: Cluster, texts: Mapping[str, str]
+    ) -> PatroniState | None:
+        """Join the reports as a monitor does."""
+        reports = {node: read_report(text) for node, text in texts.items()}
+        return None if any(find_incomplete(topology, cluster, reports)) else join_reports(topology, cluster, reports)
 
     async def read_roles(self, deployment: Deployment, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         """Return the roles as etcd has them."""

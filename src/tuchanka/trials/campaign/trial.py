@@ -18,7 +18,6 @@ from tuchanka.machines.base import Node, OwnClock, Pause
 from tuchanka.machines.slowness import wait_for_slow_machines
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.operations.outage import ServiceWatch, are_stable, are_steady, count_commits, describe_missing
-from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.analysis.checks import audit as of_audit
 from tuchanka.measure.analysis.checks.audit import unsettled
 from tuchanka.measure.analysis.checks.catalogue import EXAMINERS
@@ -61,6 +60,7 @@ from tuchanka.trials.campaign.loaded import HabitSwitch, TrialHabits, loaded, re
 from tuchanka.trials.campaign.pinned import pin_writer, run_cancelling_client
 from tuchanka.trials.campaign.plan import INTERRUPTED
 from tuchanka.trials.campaign.promises import BY_NAME, instances_of, promises
+from tuchanka.trials.campaign.repair import REPAIR_S, repair_cluster
 from tuchanka.trials.campaign.transacting import transacting
 from tuchanka.trials.campaign.unattended import wait_for_failures_to_expire, wait_for_rejoin
 from tuchanka.trials.faults.fault import Fault, Spot, Target
@@ -80,7 +80,6 @@ SERVICE_S = 180.0
 HOLD_S = 10.0
 # The longest healings restore a whole cluster from its archive.
 HEAL_S = 600.0
-REPAIR_S = 600.0
 # Without an outage nothing says that the cluster has reacted, so it is watched for as long as a reaction would take:
 # as predicted, or where clients should notice nothing as long as a fencing.
 QUIET_MARGIN_S = 3.0
@@ -310,7 +309,7 @@ async def _recover(
             kept = await keep_evidence(deployment, cluster, history.folder, trial.number, "unrepaired")
             history.add(EvidenceKept(time.monotonic(), trial.number, kept))
     what = f"a repaired {cluster.name}"
-    repair = [within(REPAIR_S, bring_up(deployment, cluster, progress), what=what)] if needs_repair else []
+    repair = [within(REPAIR_S, repair_cluster(deployment, cluster, progress), what=what)] if needs_repair else []
     service = [_service_returns(trial.number, awaited, history, lambda _: None)] if awaited else []
     await together(*repair, *service)
 

@@ -17,7 +17,7 @@ from tuchanka.api.running import run
 from tuchanka.api.watching import ClusterWatch, omit_uncreated
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, InputError, MachineError
 from tuchanka.base.waiting import together
-from tuchanka.cluster.alarms import Figure, figures_of, judged
+from tuchanka.cluster.alarms import Figure, figures_of, judged, measure_outlooks
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.monitoring.dashboard import dashboard
 from tuchanka.cluster.monitoring.exposition import UNREADABLE, with_alarms
@@ -61,7 +61,8 @@ async def _figures(watching: ClusterWatch, *, once: bool = True) -> tuple[Figure
     try:
         seen = await (watching.look() if once else watching.look_twice())
         states = tuple(zip(watching.chosen, seen.states, strict=True))
-        return figures_of(states, seen.found, await stuck_jobs(watching.deployment, states))
+        outlooks = (measure_outlooks(cluster, watching.get_outlooks(cluster)) for cluster in watching.chosen)
+        return (*figures_of(states, seen.found, await stuck_jobs(watching.deployment, states)), *chain(*outlooks))
     except UNREADABLE as error:
         if len(watching.chosen) == 1:
             name = watching.chosen[0].name

@@ -1,20 +1,27 @@
 """``tuchanka status``: the roles and the health of the clusters."""
 
+from collections.abc import Iterable
 from dataclasses import asdict, replace
 from functools import partial
-from typing import Any
+from typing import Annotated, Any, TypeVar
 
 import typer
 
 from tuchanka.api.call import by_hand
 from tuchanka.api.deployment import Output, open_for_command
 from tuchanka.api.watching import Seen
+from tuchanka.base.advice import quote_command
+from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.health import against
 from tuchanka.cluster.state import ClusterState
+from tuchanka.postgres.readiness import Reason
 from tuchanka.ui.cli.context import Clusters, call_of
 from tuchanka.ui.cli.options import Globals, settings, worded
 from tuchanka.ui.cli.output import show, show_json
 from tuchanka.ui.tui.cluster_state import service_table, state_view
+
+FINDING_KEYS = ("code", "subject", "observer", "observed_at", "remedy", "text")
+Advised = TypeVar("Advised", Finding, Reason)
 
 
 def add_to(app: typer.Typer) -> None:
@@ -22,18 +29,23 @@ def add_to(app: typer.Typer) -> None:
     app.command()(status)
 
 
-def status(context: typer.Context, clusters: Clusters = None) -> None:
+def status(
+    context: typer.Context,
+    clusters: Clusters = None,
+    fresh: Annotated[bool, typer.Option("--fresh", help="Wait for fresh probes, also on overloaded nodes.")] = False,
+) -> None:
     """Show the roles and the health of the clusters, and how to fix problems.
 
     The exit status is 1 if a cluster isn't healthy.
     """
-    if not open_for_command(call_of(context), _StatusOutput(settings(context))).status(*clusters or ()).healthy:
+    output = _StatusOutput(settings(context), is_fresh=fresh)
+    if not open_for_command(call_of(context), output).status(*clusters or ()).healthy:
         raise typer.Exit(1)
 
 
 class _StatusOutput(Output):
-    def __init__(self, options: Globals) -> None:
-        self.options = options
+    def __init__(self, options: Globals, *, is_fresh: bool) -> None:
+        self.options, self.shows_age = options, not is_fresh
 
     def reword(self, problem: str) -> str:
         return problem if self.options.json else worded(self.options, problem)
@@ -43,17 +55,26 @@ class _StatusOutput(Output):
             show_json([self._describe_cluster(state, seen) for state in seen.states])
             return
         for state in seen.states:
-            show(state_view(state, seen.reasons[state.name]))
+            warnings = [self.reword(warning.text) for warning in seen.warnings.get(state.name, ())]
+            show(state_view(state, seen.reasons[state.name], warnings, seen.age_s))
         if seen.services:
             show(service_table(seen.services))
 
-    def _describe_cluster(self, state: ClusterState, seen: Seen) -> dict[str, Any]:
+    def _adapt(self, advised: Advised) -> Advised:
+        """Drop the advice of a command that an adopted cluster does not have."""
         adapt = partial(by_hand, managed=self.options.managed) if self.options.adopted else str
+        command = quote_command(advised.remedy)
+        return replace(advised, todo=adapt(advised.todo), remedy=advised.remedy if adapt(command) == command else ())
+
+    def _describe_findings(self, findings: Iterable[Finding]) -> list[dict[str, Any]]:
+        return [{key: getattr(finding, key) for key in FINDING_KEYS} for finding in map(self._adapt, findings)]
+
+    def _describe_cluster(self, state: ClusterState, seen: Seen) -> dict[str, Any]:
         readiness = []
         for instance in state.instances:
             for copy in (copy for copy in instance.copies if copy.role != "primary"):
                 found = against(state, instance.name, copy)
-                reasons = [asdict(replace(reason, todo=adapt(reason.todo))) for reason in found]
+                reasons = [asdict(self._adapt(reason)) for reason in found]
                 readiness.append(
                     {"instance": instance.name, "node": copy.node, "ready": not reasons, "reasons": reasons}
                 )
@@ -61,6 +82,9 @@ class _StatusOutput(Output):
             **asdict(state),
             "healthy": not seen.reasons[state.name],
             "problems": seen.reasons[state.name],
+            "findings": self._describe_findings(seen.findings.get(state.name, ())),
+            "warnings": self._describe_findings(seen.warnings.get(state.name, ())),
+            "age_s": seen.age_s,
             "readiness": readiness,
             "services": [asdict(machine) for machine in seen.services],
         }

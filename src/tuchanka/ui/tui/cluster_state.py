@@ -13,10 +13,13 @@ from tuchanka.cluster.state import ClusterState, Copy, NodeState
 
 # The program that wanted a node fenced, where that is the cluster itself; nothing where no line tells it yet.
 WANTED_BY = {"pacemaker-controld": "the cluster", "": "-"}
+RECALLED = "  a node is overloaded; the roles are current, and --fresh checks the rest"
 ROLE_COLOURS = {"primary": "bold green", "standby": "cyan", "stopped": "red", "unknown": "yellow"}
 
 
-def state_view(state: ClusterState, problems: Sequence[str]) -> RenderableType:
+def state_view(
+    state: ClusterState, problems: Sequence[str], warnings: Sequence[str] = (), age_s: float | None = None
+) -> RenderableType:
     """Return a heading that says healthy or why not, then nodes, instances and floating addresses."""
     if state.unreached:
         return Group(
@@ -32,9 +35,12 @@ def state_view(state: ClusterState, problems: Sequence[str]) -> RenderableType:
     if state.is_undetermined:
         heading = Text(f"{state.name}: ", "bold").append("state unknown", "bold yellow")
         summary = votes if quorum.quorate else "quorum unknown"
+    if age_s is not None:
+        heading.append(f", as checked {age_s:.0f} s ago\n{RECALLED}", "not bold yellow")
     return Group(
         heading,
         *(Text(f"  - {problem}", "red") for problem in problems),
+        *(Text(f"  - warning: {warning}", "yellow") for warning in warnings),
         *(
             Text(f"  - {own.name} {doubt.says}", "yellow")
             for own in state.instances

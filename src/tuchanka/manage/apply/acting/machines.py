@@ -29,7 +29,7 @@ from tuchanka.manage.install.supplies import carry_hosting_packages
 from tuchanka.manage.operations import up
 from tuchanka.node.archive.paths import PROBE
 from tuchanka.node.postgres.long_work import run_long
-from tuchanka.services import registry
+from tuchanka.services import observer, registry
 from tuchanka.services.archive import repository
 from tuchanka.services.archive.service import SERVER
 from tuchanka.services.node_package import HOME as PROGRAMS_HOME
@@ -209,13 +209,15 @@ async def retire_service_machine(deployment: Deployment, name: str) -> None:
 
 
 async def retire_witness(deployment: Deployment, name: str) -> None:
-    """Remove the proxies and the repository's server from a former witness, which may vote for other deployments."""
+    """Remove the deployment's services from a former witness, which may vote for other deployments."""
     topology, machine = deployment.topology, deployment.machine(name)
     changes.record_note(deployment.path, "machine", name, changes.BEGUN)
     if repository.is_repository_host(topology, name):
         await stop_services(deployment, name)
         paths = [*repository.RepositoryService().files(topology, name), *machines.all_secrets(deployment, name)]
         await machine.run(["sh", "-ec", 'rm -f "$@"; systemctl daemon-reload', "retire", *paths])
+    if paths := [*filter(observer.is_observer_file, machine_files(topology, name))]:
+        await machine.run(["sh", "-ec", f'rm -f "$@"\n{observer.ACTIVATION}', "retire", *paths])
     if list_proxied(topology, name):
         paths = [path for path in machine_files(topology, name) if path.startswith(PROXY_PATHS)]
         await machine.run(["sh", "-ec", f'rm -f "$@"\n{RELOAD}', "retire", *paths])

@@ -13,7 +13,7 @@ from tuchanka.machines.systems.server_files import NOTE_DRIVER, is_server_file
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.node.archive.paths import KEPT as ARCHIVE_SCHEDULE
 from tuchanka.node.archive.paths import SETTINGS as ARCHIVE_SETTINGS
-from tuchanka.services import monitor, replicas
+from tuchanka.services import monitor, observer, replicas
 from tuchanka.services.node_package import LINK
 from tuchanka.services.proxy import service as proxy
 from tuchanka.services.zabbix.monitored import MONITORED
@@ -76,13 +76,14 @@ def _files(topology: Topology, machine: str) -> dict[str, File]:
 
 def find_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:
     """Return what it takes to change a file on a machine."""
-    if topology.is_replica(machine):  # no stack renames or guards its files
+    if topology.is_replica(machine) and not observer.is_observer_file(path):  # no stack renames or guards its files
         return ChangeImpact("reload", activation="")
     if is_server_file(topology, path):
         return ChangeImpact("nothing", activation=f"systemctl daemon-reload; {NOTE_DRIVER}")
     for belongs, activation in (
         (is_storage_file, "systemctl daemon-reload"),
         (daemons.is_daemons_file, daemons.ACTIVATION),
+        (observer.is_observer_file, observer.ACTIVATION),
         (slot_guard.is_guard_file, slot_guard.ACTIVATION),
         (replicas.is_watch_file, replicas.ACTIVATION),
     ):

@@ -3,11 +3,13 @@
 import math
 import shlex
 from dataclasses import replace
+from functools import partial
 
 from tuchanka.base.files import File
 from tuchanka.base.sections import limited, side_by_side
 from tuchanka.base.system_paths import locate_environment
 from tuchanka.cluster.deployment.late_address import LATE_ADDRESS, wait_for_address
+from tuchanka.cluster.deployment.machine_checks import render_service_checks
 from tuchanka.machines.providers import registry as providers
 from tuchanka.node.archive.paths import SETTINGS
 from tuchanka.node.pair.settings import PairFiles
@@ -27,7 +29,7 @@ from tuchanka.services.templating import fill
 from tuchanka.services.zabbix.names import jobs_section
 from tuchanka.services.zabbix.service import LOOK_PROGRAM, ZabbixAgents
 from tuchanka.stacks.common.daemons import render_daemons_files
-from tuchanka.stacks.common.monitor_files import JOBS_S, render_monitor_files, render_service_checks
+from tuchanka.stacks.common.monitor_files import JOBS_S, render_monitor_files
 from tuchanka.stacks.common.slot_guard import guard_files
 from tuchanka.stacks.common.storage import storage_files
 from tuchanka.stacks.pacemaker.observe import readiness
@@ -262,7 +264,7 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
         files[node_state.SETTINGS] = File(write_settings(settings))
     files |= render_recorder_files(cluster, machine, EVENT_RULES)
     if has_monitor(topology, machine):
-        script = report_script(cluster, machine, thorough=True)
+        script = partial(report_script, cluster, machine, thorough=True)
         files |= render_monitor_files(
             topology, machine, "tuchanka.stacks.pacemaker.monitor", script, ["corosync.service"]
         )

@@ -1,0 +1,56 @@
+"""What a node's monitor keeps for ``status``, which reads it when the node is too busy for fresh probes. Pure."""
+
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field
+
+from tuchanka.cluster.incidents.news import CopyNews, build
+from tuchanka.services.monitor import OBSERVATION
+
+LAST_REPORT = f"{OBSERVATION}.report"
+OLDEST_SAMPLE_S, OLDEST_REPORT_S = 10, 400
+SPARE_TASKS = 16
+"""A machine is overloaded if it has so many more running and blocked tasks than twice its processors."""
+
+
+@dataclass(frozen=True, slots=True)
+class Observation:
+    """The ``copies`` as the monitor's open connections have shown them; times are by the node's clock.
+
+    ``reported_at`` is when the last report began, or 0 if a copy has changed or an event was recorded since then.
+    """
+
+    copies: Mapping[str, CopyNews] = field(default_factory=dict)
+    sampled_at: float = 0.0
+    reported_at: float = 0.0
+    is_overloaded: bool = False
+
+    def has_sample(self, now: float) -> bool:
+        """Say whether the ``copies`` are still valid."""
+        return abs(now - self.sampled_at) < OLDEST_SAMPLE_S
+
+    def has_report(self, now: float) -> bool:
+        """Say whether the last report may stand in for fresh probes."""
+        return self.has_sample(now) and abs(now - self.reported_at) < OLDEST_REPORT_S
+
+
+def format_observation(observation: Observation) -> str:
+    """Return the text of the file."""
+    return json.dumps(asdict(observation)) + "\n"
+
+
+def parse_observation(text: str) -> Observation:
+    """Read the file; an earlier release has none."""
+    try:
+        members = json.loads(text)
+        copies = {name: build(CopyNews, copy) for name, copy in members["copies"].items()}
+        return build(Observation, members | {"copies": copies})
+    except (ValueError, KeyError, TypeError):
+        return Observation()
+
+
+def is_overloaded(statistics: str) -> bool:
+    """Judge the text of /proc/stat."""
+    tasks = sum(map(int, re.findall(r"\nprocs_(?:running|blocked) (\d+)", statistics)))
+    return tasks >= 2 * len(re.findall(r"\ncpu\d", statistics)) + SPARE_TASKS
