@@ -51,7 +51,11 @@ def measure_lab(lab: Path) -> bool:
     rows, has_held = {}, time_status(lab)[1] == standby
     for name, answers, limit_s in (("idle", idle, IDLE_S), ("40 busy processes", busy, BUSY_S)):
         times, right = [took_s for took_s, _ in answers], sum(named == primary for _, named in answers)
-        rows[name] = {"median": f"{median(times):.1f} s", "longest": f"{max(times):.1f} s", "right answers": f"{right} of {ROUNDS}"}
+        rows[name] = {
+            "median": f"{median(times):.1f} s",
+            "longest": f"{max(times):.1f} s",
+            "right answers": f"{right} of {ROUNDS}",
+        }
         has_held &= max(times) <= limit_s and right == ROUNDS
     record("status", "benchmarks/status.py", rows)
     return has_held

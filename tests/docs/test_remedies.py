@@ -3,6 +3,7 @@
 import ast
 import re
 import shlex
+from importlib import import_module
 
 from typer.exceptions import TyperException
 
@@ -45,3 +46,28 @@ def test_every_advised_command_is_understood():
     wrong = [f"{file.relative_to(SOURCE)}: {own}: {error}" for file, own in advised if (error := find_error(own))]
     assert len(advised) > 200
     assert not wrong, "\n".join(sorted(wrong))
+
+
+def list_remedies(file):
+    """Yield the arguments of each call of ``advise``, and each tuple that is a tuchanka command."""
+    text = file.read_text(encoding="utf-8")
+    if "base.advice import" not in text:
+        return
+    module = import_module(".".join(file.relative_to(SOURCE.parent).with_suffix("").parts))
+
+    def evaluate(node):
+        if isinstance(node, ast.Starred):
+            return getattr(module, ast.unparse(node.value), ())
+        return [node.value if isinstance(node, ast.Constant) else VALUE]
+
+    for node in ast.walk(ast.parse(text)):
+        if isinstance(node, ast.Call) and getattr(node.func, "id", "") == "advise":
+            yield [word for argument in node.args[1:] for word in evaluate(argument)]
+        elif isinstance(node, ast.Tuple) and len(node.elts) > 2:
+            yield [word for argument in node.elts for word in evaluate(argument)]
+
+
+def test_every_remedy_is_understood_and_accepts_no_loss():
+    remedies = [words for file in SOURCE.rglob("*.py") for words in list_remedies(file) if words[:1] == ["tuchanka"]]
+    assert len(remedies) > 70
+    assert not [words for words in remedies if "--force" in words or find_error(" ".join(words[1:]))]

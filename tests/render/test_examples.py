@@ -46,8 +46,12 @@ def test_of_a_stock_cluster_nothing_is_ours_but_what_the_lab_needs():
     assert script.replace("4620ms", "4300ms") == ours["pcs/tuchanka2/00-cluster.sh"] != script
     assert " ocf:heartbeat:pgsqlms " in files["pcs/tuchanka2/01-krogan2.sh"]
     left = {path for path, text in files.items() if "ocf:tuchanka" in text or "/etc/tuchanka" in path}
-    # A node's restore and the recorder are no helpers: neither acts by itself.
-    assert {f"/{path.split('/', 2)[2]}" for path in left} == {SETTINGS, "/etc/tuchanka/events.json"}
+    # A node's restore, the recorder and the monitor are no helpers: none acts by itself.
+    assert {f"/{path.split('/', 2)[2]}" for path in left} == {
+        SETTINGS,
+        "/etc/tuchanka/events.json",
+        "/etc/tuchanka/monitor.json",
+    }
 
 
 def test_examples_can_stand_beside_each_other_and_the_built_in_one():

@@ -12,6 +12,19 @@ SETTINGS = {"search_path": SEARCH_PATH, "role": "none"}
 """The owner of a database can set both parameters for all sessions in that database."""
 ON_STANDBY = {"default_transaction_isolation": "read committed"}
 """For probes: a standby refuses every query if a role's or a database's default is ``serializable``."""
+NEWER_TIMEOUTS = {"idle_session_timeout": 14, "transaction_timeout": 17}
+"""The limits for clients that end a session, with the first version of PostgreSQL that has them."""
+LIFT_TIMEOUTS = (
+    "set transaction isolation level read committed; "
+    f"select from unnest(array{[*NEWER_TIMEOUTS]}) name "
+    "where case when current_setting(name, true) <> '0' then set_config(name, '0', false) is null end"
+)
+"""Turns those off on a server of any version, and returns no row."""
+RESET_TIMEOUTS = (
+    f"select from pg_settings where case when name = any (array{[*NEWER_TIMEOUTS]}) "  # noqa: S608
+    "then set_config(name, null, false) is null end;"
+)
+"""Undoes that for a query about the server's own settings."""
 
 FOR_TRANSACTION = f"SET LOCAL search_path = {SEARCH_PATH}; "
 """Precedes a statement in the same message, where a pooler may be in between, or the account is the user's.
@@ -41,3 +54,9 @@ def format_statements(**further: str) -> str:
     return "; ".join(
         f"set {name} = {repr(value) if ' ' in value else value}" for name, value in (SETTINGS | further).items()
     )
+
+
+def format_patient_environment(version: int) -> str:
+    """Return ``format_environment`` for another program whose sessions last as long as a backup."""
+    timeouts = (name for name, since in NEWER_TIMEOUTS.items() if version >= since)
+    return format_environment(**dict.fromkeys(("statement_timeout", *timeouts), "0"), **ON_STANDBY)

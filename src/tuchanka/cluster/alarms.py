@@ -91,6 +91,8 @@ COUNTED = (*ADVISORY.values(), "SlotAtRisk")
 """The alarms whose metric is the number of an instance's advisory findings."""
 OF_ONE_NODE = ("NeedsAdministrator", "ServiceFailing", "ChangeUnfinished", *COUNTED, *OF_OUTLOOK)
 """The alarms that one node's answer can prove, whatever the other nodes would say."""
+OWN_ALARM_OR_NONE = frozenset({"service", "node-silent", "state-unknown", "closed"})
+"""The findings that never raise ``UNHEALTHY``: silence has its own alarms, and ``closed`` needs no person."""
 
 
 def figures_of(
@@ -142,7 +144,7 @@ def figures(
     measured = [_explain(figure, findings) for figure in _measure_cluster(cluster, state, services)]
     yield from measured
     is_reported = any(found.on and found.alarm.name not in OF_ONE_NODE for found in judged(measured))
-    others = tuple(own for own in findings if not (is_reported or own.is_advisory or own.code == "service"))
+    others = tuple(own for own in findings if not (is_reported or own.is_advisory or own.code in OWN_ALARM_OR_NONE))
     yield Figure(UNHEALTHY.figure, {"cluster": state.name}, len(others), others)
 
 

@@ -4,10 +4,11 @@ import shlex
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from operator import attrgetter
 
 from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections
-from tuchanka.base.waiting import together
+from tuchanka.base.waiting import apart, both, together
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment
@@ -17,6 +18,7 @@ from tuchanka.cluster.open_changes import SHOW, OpenChange, join_changes
 from tuchanka.machines.base import Node
 from tuchanka.node.events.log import DIRECTORY, LOG, NodeEvent, parse_events
 from tuchanka.node.events.rules import EventFinder, EventRule, make_journal_command, name_instances
+from tuchanka.services.observer import list_observed
 from tuchanka.services.recorder import RECORDER_UNIT
 from tuchanka.topology.types import DAY_S, Cluster
 
@@ -47,11 +49,14 @@ async def read_timeline(deployment: Deployment, cluster: Cluster, since: float) 
     """Merge the nodes' logs. The journal stands in for a stopped recorder, and for the time before the log began."""
     rules = name_instances(stack_of(cluster).event_rules, [instance.name for instance in cluster.instances])
     nodes = deployment.nodes(cluster)
-    answers = await together(*(_read_node(node, rules, since) for node in nodes))
+    others = map(deployment.machine, filter(deployment.made, list_observed(deployment.topology, cluster)))
+    of_others = apart(*(ask(machine, SHOW_LOG, timeout=JOURNAL_S) for machine in others))  # no outage rests on those
+    answers, (logs, _) = await both(together(*(_read_node(node, rules, since) for node in nodes)), of_others)
     events, _ = add_flapping(merge_events(event for found, *_ in answers for event in found))
     outages = [outage for outage in find_outages(events, cluster.instances) if (outage.ended or since) >= since]
     unread = {node.name: why for node, (_, why, _) in zip(nodes, answers, strict=True) if why}
     changes = join_changes(cluster.name, (shown for *_, shown in answers))
+    events = sorted([*events, *(event for log in logs for event in parse_events(log.stdout))], key=attrgetter("time"))
     return Timeline(cluster.name, [event for event in events if event.time >= since], outages, unread, changes)
 
 

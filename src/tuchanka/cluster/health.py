@@ -272,9 +272,9 @@ def _of_instances(state: ClusterState) -> Iterator[Finding]:
 
 def _describe_pair(instance: str, pair: PairState) -> Finding:
     alarms = ("PairWaiting", "RunningAlone", "PairNotReady", *(["CommitsBlocked"] if pair.blocked else []))
-    code = "commits" if pair.blocked else "pair-unready" if pair.mode == "synchronous" else f"pair-{pair.mode}"
+    kind = "commits" if pair.blocked else "pair-unready" if pair.mode == "synchronous" else f"pair-{pair.mode}"
     return Finding(
-        code, f"{instance} on {pair.node}", f"{instance} {pair.says}", pair.todo, pair.remedy, alarms=alarms
+        kind, f"{instance} on {pair.node}", f"{instance} {pair.says}", pair.todo, pair.remedy, alarms=alarms
     )
 
 

@@ -218,12 +218,11 @@ sub is_outside {
 
 sub read_server {
     my ($program, $sockets, $port, $seconds, $which) = @_;
-    @psql = ($program, '-XAtqwz0', '-v', 'ON_ERROR_STOP=1', '-h', $sockets, '-p', $port);
+    @psql = ($program, '-XAtqwz0', '-v', 'ON_ERROR_STOP=1', '-h', $sockets, '-p', $port, '-c', $ENV{LIFT_TIMEOUTS});
     # These options override what a database's owner has set. The caller's options have the search path.
     my $options = $ENV{PGOPTIONS} // die "PGOPTIONS is not set\n";
     local $ENV{PGOPTIONS} = join ' ', $options, map { "-c $_" } "statement_timeout=${ANSWER_S}s",
-        qw(jit=off client_min_messages=error log_min_messages=fatal),
-        'default_transaction_isolation=read\ committed';
+        qw(jit=off client_min_messages=error log_min_messages=fatal standard_conforming_strings=on quote_all_identifiers=off);
     local $ENV{PGCLIENTENCODING} = 'SQL_ASCII';
     my ($rows, $said) = finish_query(start_query('postgres', $OF_SERVER), 3);
     die "$said\n" if !$rows;

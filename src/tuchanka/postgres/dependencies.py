@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import unquote
 
-from tuchanka.base.connections import format_environment
+from tuchanka.base.connections import LIFT_TIMEOUTS, ON_STANDBY, format_environment
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import printable
 from tuchanka.base.instance_paths import PG_SOCKETS
@@ -20,7 +20,7 @@ from tuchanka.topology.inheritance import PRELOADED, split_list
 from tuchanka.topology.types import Instance
 
 PROBE = Path(__file__).with_name("dependencies.pl").read_text(encoding="utf-8")
-READ = ("env", format_environment(), "perl", "-", "read")
+READ = ("env", format_environment(**ON_STANDBY), f"LIFT_TIMEOUTS={LIFT_TIMEOUTS}", "perl", "-", "read")
 GLANCE_S, COMPLETE_S, ANSWER_S = 2, 150, 40
 NOUNS = {"module": "library", "preload": "library", "dictionary": "text search file", "log": "directory"}
 NEEDED_TO_START = frozenset({"preload", "certificate"})

@@ -10,9 +10,9 @@ from tests.cluster.incidents.pair import ALONE, DOWN, PRIMARY, STANDBY, Pair
 from tests.stacks.pacemaker.views import A, B
 from tuchanka.cluster.alarm_rules import ALARMS
 from tuchanka.cluster.alarms import Judged
-from tuchanka.cluster.findings import COMMAND
 from tuchanka.cluster.incidents.desk import Clock
 from tuchanka.cluster.incidents.news import CopyNews
+from tuchanka.node.rejoin.report import RejoinReport, format_report
 from tuchanka.topology.body_template import MEMBERS
 
 
@@ -37,7 +37,7 @@ def test_a_power_loss_that_heals_itself_takes_two_messages_and_pages_no_one():
 def test_a_blackout_with_a_dead_node_pages_reminds_and_stops_the_heartbeat():
     pair = Pair()
     pair.play(60, None, None)
-    beats, pair.rejoins[A] = len(pair.got["ping"]), f"working waiting for {B} (state: awaiting-peers; owner: x)"
+    beats, pair.rejoins[A] = len(pair.got["ping"]), format_report(RejoinReport(f"waiting for {B}", state="x"))
     pair.play(1900, DOWN, None)
     assert 0 < beats == len(pair.got["ping"])
     pair.play(20, ALONE, DOWN)
@@ -99,7 +99,8 @@ def test_planned_work_is_silent_until_something_goes_wrong(events: list, servers
 
 
 @pytest.mark.parametrize(
-    ("rejoin", "needs_person"), [("", True), ("waiting full", True), ("working x (state: restoring; y)", False)]
+    ("rejoin", "needs_person"),
+    [("", True), ("waiting full", True), (format_report(RejoinReport(state="restoring")), False)],
 )
 def test_a_cluster_that_does_not_heal_asks_for_a_person(rejoin: str, needs_person: bool):
     pair = Pair()
@@ -153,7 +154,7 @@ def test_whatever_happens_the_fault_is_told_and_each_receiver_hears_the_end(step
     pair.play(60, PRIMARY, STANDBY)
     assert (pair.list_states()[-1], "crash" in pair.got["chat"][-1]["causes"]) == ("closed info", True)
     assert pair.list_states("pager")[-1:] in ([], ["closed info"])
-    assert all(COMMAND.search(told["action"]) or told["action"].startswith("No action") for told in pair.got["chat"])
+    assert all("'tuchanka " in told["action"] or told["action"].startswith("No action") for told in pair.got["chat"])
 
 
 def test_the_pager_hears_the_end_although_only_one_side_of_a_cut_was_critical():

@@ -16,7 +16,7 @@ from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy
 from tests.stacks.patroni import test_reports
 from tuchanka.api.watching import ClusterWatch
 from tuchanka.cluster.alarm_rules import ALARMS
-from tuchanka.cluster.alarms import HELP, figures, figures_of, judged
+from tuchanka.cluster.alarms import HELP, figures, figures_of, judged, measure_outlooks
 from tuchanka.cluster.health import ADVISORY, problems
 from tuchanka.cluster.monitoring.dashboard import dashboard
 from tuchanka.cluster.monitoring.exposition import as_figures
@@ -110,7 +110,7 @@ def test_every_figure_is_told_and_explained() -> None:
     seen.append(
         (replace(CLUSTER, rejoin="automatic"), copies(**{B: {"gauges": read_hazards("krogan2", checks).gauges}}))
     )
-    found = figures_of(seen, {"depot": ()}, {"krogan2": 0})
+    found = (*figures_of(seen, {"depot": ()}, {"krogan2": 0}), *measure_outlooks(CLUSTER, {A: ""}))
     text = generate_latest(registry((*found, *as_figures(judged(found))))).decode()
     for name in HELP:
         assert f"\n{name}{{" in text

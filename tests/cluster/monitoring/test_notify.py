@@ -22,7 +22,6 @@ from tests.stacks.pacemaker.views import A, B
 from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.cluster.alarm_rules import ALARMS
 from tuchanka.cluster.alarms import figures_of, judged
-from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment import secrets
 from tuchanka.cluster.incidents.desk import Clock
 from tuchanka.cluster.incidents.news import CopyNews, News
@@ -35,6 +34,7 @@ from tuchanka.cluster.monitoring.settings import make_settings, read_settings, w
 from tuchanka.cluster.monitoring.view import UNDELIVERABLE, View, make_view
 from tuchanka.cluster.state import ClusterState
 from tuchanka.manage.apply.planning.scope import find_refused_keys
+from tuchanka.manage.install.inventory import list_ports
 from tuchanka.manage.install.own_files import read_url
 from tuchanka.manage.lint.monitoring import check_monitoring
 from tuchanka.node.events.log import NodeEvent
@@ -230,10 +230,10 @@ def test_check_warns_about_silent_servers():
     assert [*check_monitoring(make_servers(NOTIFY)), *check_monitoring(load(None))] == []
 
 
-def test_apply_adds_and_removes_the_monitor_and_nothing_runs_without_it():
+def test_apply_adds_and_removes_the_receivers_and_no_port_is_open_without_them():
     plain, monitored = make_servers(), make_servers(f"{NOTIFY}[metrics]")
     assert find_refused_keys(plain, monitored) == find_refused_keys(monitored, plain) == []
-    assert not [path for path in machine_files(plain, "pg1") if "monitor" in path and not path.startswith(LINK)]
+    assert [9751 in {port.number for port in list_ports(own, "pg1")} for own in (plain, monitored)] == [False, True]
 
 
 def test_the_settings_of_every_example_can_be_read_back():

@@ -122,7 +122,7 @@ def test_the_servers_get_this_versions_rules_also_while_one_runs_alone():
 
 def test_pooling_is_changed_in_place():
     pooled, plain = (make_topology([], NETWORKS, pooling) for pooling in ("transaction", "none"))
-    assert list_steps(pooled, plain) == ["equip proxy1", "equip proxy2", "run sql main"]
+    assert list_steps(pooled, plain) == ["equip proxy1", "equip proxy2", "write pg1", "write pg2", "run sql main"]
     assert list_steps(plain, pooled)[:3] == ["admit proxies pg1", "admit proxies pg2", "equip proxy1"]
 
 

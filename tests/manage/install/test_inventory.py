@@ -244,6 +244,7 @@ def test_every_port_in_the_rendering_is_in_the_inventory():
     for topology in list_samples():
         for machine in topology.machines:
             files = machine_files(topology, machine.name)
+            files.pop("/etc/tuchanka/monitor.json", None)  # it describes the other nodes, too
             texts = (file.content for path, file in files.items() if path.startswith("/etc/"))
             rendered = {int(number) for text in texts for number in listens.findall(text)}
             assert rendered <= {port.number for port in list_ports(topology, machine.name)}, topology.source

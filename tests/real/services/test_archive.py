@@ -110,6 +110,20 @@ def test_a_primary_that_loses_its_power_in_a_backup_keeps_nobody_from_the_next(p
 
 
 @pytest.mark.long
+def test_a_backup_reads_the_primary_while_the_standby_is_behind(pair: LabWithServices) -> None:
+    (standby,) = {*NODES} - {primary(pair)}
+    wait_for(lambda: whole(pair), "the first backup", seconds=WHOLE_S, every=EVERY_S)
+    assert "isolation=read\\ committed" in pair.execute(
+        standby, "sh", "-c", "cat /proc/$(pgrep -of 'rest serve[r]')/environ"
+    )
+    pair.sql(standby, "select pg_wal_replay_pause()")
+    try:
+        pair.run("archive", "backup", INSTANCE, "--full", seconds=900)
+    finally:
+        pair.sql(standby, "select pg_wal_replay_resume()")
+
+
+@pytest.mark.long
 def test_a_standby_that_was_away_too_long_needs_no_copy(pair: LabWithServices) -> None:
     node = primary(pair)
     away = next(name for name in NODES if name != node)

@@ -23,6 +23,7 @@ from tuchanka.node.rejoin.decision import (
 )
 from tuchanka.node.rejoin.healer import RUN_S
 from tuchanka.node.rejoin.limits import MAX_STARTS, Record
+from tuchanka.node.rejoin.report import parse_report
 
 JOIN = ["start corosync", "start pacemaker", "forget-score", "clean-up"]
 DAMAGE, LAST_WORDS = "journalctl .*--priority=err", "^journalctl -t"
@@ -160,8 +161,8 @@ def test_a_full_disk_is_named_and_waited_out_without_a_new_copy(node: FakeNode):
     reports = read_report_at(node, 900, answers={})
     assert (node.heal(), node.effects, node.now < 910, state.read_record()) == (0, JOIN, True, Record(starts=1))
     assert reports[0].startswith("waiting the disk of /")
-    assert reports[0].endswith(
-        "is full; free disk space; the node then continues (state: disk-full; owner: the rejoin)\n"
+    assert parse_report(reports[0]).text.endswith(
+        "is full; free disk space; the node then continues (state: disk-full; owner: the rejoin)"
     )
 
 

@@ -12,7 +12,7 @@ import pytest
 from tests.stacks.pacemaker.fake_node import redirect_rejoin_files
 from tuchanka.node.rejoin import files, healer, main, state
 from tuchanka.node.rejoin.limits import STABLE_S, Record
-from tuchanka.node.rejoin.report import RejoinReport
+from tuchanka.node.rejoin.report import RejoinReport, parse_report
 
 PACEMAKER = ("pacemakerd", 1, "pacemakerd")
 STREAMS = ("postgres", 10, "postgres: shop: walreceiver streaming 0/3000060")
@@ -94,9 +94,9 @@ def test_the_first_run_after_a_boot_reports_a_failed_disk(show_processes: Mock, 
     show_processes()
     Path(files.RUNTIME).rmdir()
     heal_node.side_effect = OSError("Read-only file system")
-    assert (main.main(), state.read_text(files.REPORT)) == (
+    assert (main.main(), parse_report(state.read_text(files.REPORT))) == (
         3,
-        "waiting Read-only file system; check the node's disks\n",
+        RejoinReport("Read-only file system; check the node's disks", needs_administrator=True),
     )
 
 

@@ -83,7 +83,7 @@ class World:
     async def read_alarms(self, *_: object) -> tuple[list[str], list[str]]:
         return [], []
 
-    async def bring_up(self, *_: object) -> None:
+    async def repair_cluster(self, *_: object) -> None:
         """Repair the cluster."""
         self.fail("repair")
         self.repaired = True
@@ -146,7 +146,7 @@ class World:
 def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     made = World(tmp_path / "lab", away_s=0.2)
     made.lab.folder.path.mkdir()
-    for name in ("recording", "count_commits", "read_journal", "keep_evidence"):
+    for name in ("recording", "count_commits", "read_journal", "keep_evidence", "repair_cluster"):
         monkeypatch.setattr(module, name, getattr(made, name))
     monkeypatch.setattr("tuchanka.manage.operations.outage.STABLE_S", 0.2)
     monkeypatch.setattr(module, "AFTERMATH_S", 0.3)

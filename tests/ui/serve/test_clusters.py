@@ -72,7 +72,7 @@ def test_what_a_node_says_stays_text_and_its_command_can_be_copied():
     page.clusters.past.note(4e9, found({}), found({A: "off"}))
     tree = html.fromstring(page.render("page", view="clusters", message=""))
     assert not tree.xpath("//u")
-    assert tree.xpath("//*[@id='verdict']//button/code/text()") == ["tuchanka logs <u>"]
+    assert tree.xpath("//*[@id='verdict']//button/code/text()") == ["tuchanka logs <u>", "tuchanka status"]
     assert "ready to take over" in tree.text_content()
     assert [f"{node} is switched off" in tree.text_content() for node in (A, B)] == [True, False]
 

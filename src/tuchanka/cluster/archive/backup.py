@@ -88,10 +88,14 @@ async def make_backup(
     repository = get_repository(machine)
     paths, others = InstancePaths(postgresql, instance), Meter(machine, commands=[BACKING_UP.format(instance)])
 
-    async def made() -> bool:
+    async def made(*options: str) -> bool:
+        backup = pgbackrest.backup_command(instance, kind, REPORTING, *options, version=postgresql)
         try:
-            await run_work(machine, work, note)
+            await run_work(machine, make_work([Command(repository.redirect(backup))]), note)
         except CommandFailed as error:
+            if pgbackrest.STANDBY_LATE in error.output and not options:
+                note("the standby is behind, so the backup reads the primary")
+                return await made(pgbackrest.FROM_PRIMARY)
             if pgbackrest.LOCKED in error.output:
                 note("waiting for another backup")
                 await others.measure()
@@ -133,12 +137,10 @@ async def make_backup(
         await wait_for_work(machine, paths, note, lane=repository.qualify(LANE))
     await psql_long(machine, port, pgbackrest.BEFORE, what="the checkpoint")
     total = int((await psql_long(machine, port, SIZE, what="the size")).stdout or 0) if kind == "full" else 0
-    program, *arguments = pgbackrest.backup_command(instance, kind)
-    backup = [Command(repository.redirect([program, REPORTING, *arguments]))]
-    work = Work(
+    make_work = partial(
+        Work,
         name,
         paths,
-        backup,
         lane=repository.qualify(LANE),
         program="pgbackrest",
         counter="rchar",

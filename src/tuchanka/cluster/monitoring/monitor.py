@@ -91,7 +91,7 @@ class Monitor:
             watch = self.watches[instance]
             is_new = watch.last is None
             events = watch.note_sample(sample, news, wall, has_link=has_link)
-            self._unannounced += () if is_new else events
+            self._unannounced += events if self.settings.has_exchange and not is_new else ()
         self.log_events(events)
 
     def log_events(self, events: Iterable[log.NodeEvent]) -> None:

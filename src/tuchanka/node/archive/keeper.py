@@ -190,7 +190,7 @@ async def complete_archive(machine: Runner, kept: KeptInstance, found: Info, log
         _note(f"{kept.name}: a {wanted.kind} backup is due: {wanted.why}")
         await _repair(machine, kept.instance, found)
         await psql_long(machine, kept.port, pgbackrest.BEFORE, what="the checkpoint")
-        await _back_up(machine, kept.instance, wanted.kind)
+        await _back_up(machine, kept, wanted.kind)
         _publish(kept.name, "window", superseded and f"{kept.name}: {superseded}")
     return next((rest_s for rest_s in RESTS_S if was_complete and not find_due(time.time() + rest_s)), 0)
 
@@ -266,16 +266,22 @@ async def _copy_segment(machine: Runner, kept: KeptInstance, name: str, source: 
     return not done.status
 
 
-async def _back_up(machine: Runner, instance: str, kind: Kind) -> None:
+async def _back_up(machine: Runner, kept: KeptInstance, kind: Kind, *options: str) -> None:
     """Make a backup, for as long as it makes progress."""
     sharing = asyncio.create_task(_share_link())
     try:
-        await run_long(machine, pgbackrest.backup_command(instance, kind), what="the backup")
+        backup = pgbackrest.backup_command(kept.instance, kind, *options, version=kept.postgresql)
+        await run_long(machine, backup, what="the backup")
     except CommandFailed as error:
-        what = f"'pgbackrest backup' failed: {pgbackrest.reason(error.output)}"
-        raise DeploymentError(what, code="backup-failed") from error
+        if options or pgbackrest.STANDBY_LATE not in error.output:
+            what = f"'pgbackrest backup' failed: {pgbackrest.reason(error.output)}"
+            raise DeploymentError(what, code="backup-failed") from error
+    else:
+        return
     finally:
         sharing.cancel()
+    _note(f"{kept.name}: the standby is behind, so the backup reads the primary")
+    await _back_up(machine, kept, kind, pgbackrest.FROM_PRIMARY)
 
 
 async def _share_link() -> None:

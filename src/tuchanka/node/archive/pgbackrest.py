@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Literal, TypeAlias
 
+from tuchanka.base.connections import format_patient_environment
 from tuchanka.node.archive.paths import FIRST, REPOSITORY_CONF
 from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment, parse_segment, segment_name
@@ -154,10 +155,17 @@ def info_command(stanza: str) -> list[str]:
     return command(stanza, "--output=json", "info")
 
 
-def backup_command(stanza: str, kind: Kind) -> list[str]:
+def backup_command(stanza: str, kind: Kind, *options: str, version: int = 0) -> list[str]:
     """Return the command that makes a backup. It deletes nothing, because the keeper decides on the expiry."""
-    return command(stanza, "--no-expire-auto", f"--type={kind}", "backup")
+    backup = command(stanza, *options, "--no-expire-auto", f"--type={kind}", "backup")
+    return ["env", format_patient_environment(version), *backup]
 
+
+STANDBY_LATE, FROM_PRIMARY = "timeout before standby", "--backup-standby=n"
+"""A backup that fails with these words is repeated with this option.
+
+pgBackRest asks the standby for one restartpoint, which comes too early if that standby is replaying a batch job.
+"""
 
 BEFORE = "checkpoint;\n"
 """What the primary is told before a backup: until then its control file may say the timeline before a promotion."""

@@ -2,7 +2,7 @@
 
 import shlex
 
-from tuchanka.base.connections import ON_STANDBY, format_statements
+from tuchanka.base.connections import LIFT_TIMEOUTS, ON_STANDBY, format_statements
 from tuchanka.base.instance_paths import PG_SOCKETS, InstancePaths
 from tuchanka.base.runner import Completed, Runner
 
@@ -12,7 +12,7 @@ ANSWER_S = 60.0
 NOT_CONNECTED = 2
 """Status of psql when it had no connection."""
 # A limit for the clients' statements isn't meant for what looks after the server, which has deadlines of its own.
-OPENING = format_statements(statement_timeout="0", client_encoding="'UTF8'", **ON_STANDBY)
+OPENING = format_statements(statement_timeout="0", client_encoding="'UTF8'", **ON_STANDBY) + f"; {LIFT_TIMEOUTS}"
 
 
 def as_account(user: str) -> str:

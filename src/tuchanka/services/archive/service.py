@@ -3,9 +3,11 @@
 Source: pgBackRest 2.55, "Configuration Reference".
 """
 
+import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 
+from tuchanka.base.connections import format_patient_environment
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.node.archive.paths import (
@@ -345,6 +347,8 @@ class ArchiveService(Service):
         files |= {KEPT: File(keeper_json(kept)), IS_DUE: File(read_resource("is_due.sh"), mode=0o755)}
         if self.certified(topology, machine):
             files |= {f"{UNITS}/{SERVER}.d/lost-peer.conf": File(read_resource("lost-peer.conf"))}
+            options = format_patient_environment(min(one.postgresql for one in kept))
+            files[f"{UNITS}/{SERVER}.d/sessions.conf"] = File(f"[Service]\nEnvironment={json.dumps(options)}\n")
         files |= render_program("archive-keeper") | render_program("archive-check", CHECKER)
         for one in kept:
             for kind in ("service", "timer"):

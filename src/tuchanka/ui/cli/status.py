@@ -32,7 +32,10 @@ def add_to(app: typer.Typer) -> None:
 def status(
     context: typer.Context,
     clusters: Clusters = None,
-    fresh: Annotated[bool, typer.Option("--fresh", help="Wait for fresh probes, also on overloaded nodes.")] = False,
+    fresh: Annotated[
+        bool,
+        typer.Option("--fresh", envvar="TUCHANKA_FRESH", help="Wait for fresh probes, also on overloaded nodes."),
+    ] = False,
 ) -> None:
     """Show the roles and the health of the clusters, and how to fix problems.
 

@@ -9,12 +9,14 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from tuchanka.base.connections import RESET_TIMEOUTS
 from tuchanka.postgres.effective import boolean
 from tuchanka.postgres.known import amount
 
 # reset_val is without what this session has set, and isn't dressed up: "setting" says 0 of TCP on a socket.
-QUERY = """
+QUERY = f"""
 begin;
+{RESET_TIMEOUTS}
 reset statement_timeout;
 reset default_transaction_isolation;
 select json_build_object(
@@ -23,11 +25,11 @@ select json_build_object(
   'settings', (select json_object_agg(lower(name), json_build_array(
       coalesce(reset_val, ''), vartype, coalesce(unit, ''), context, source, coalesce(boot_val, ''),
       coalesce(sourcefile, '')))
-    from pg_settings where context <> 'internal' and name !~ '{hidden}'),
+    from pg_settings where context <> 'internal' and name !~ '{{hidden}}'),
   'lines', (select coalesce(json_agg(json_build_array(sourcefile, lower(name), setting) order by seqno), '[]')
-    from pg_file_settings where name !~* '{hidden}' and setting is not null));
+    from pg_file_settings where name !~* '{{hidden}}' and setting is not null));
 commit;
-"""
+"""  # noqa: S608
 SYSTEM = "postgresql.auto.conf"
 CONFIGURED = frozenset({"configuration file", "command line"})
 PERSONAL = frozenset({"global", "database", "user", "database user", "client"})
