@@ -21,7 +21,7 @@ LIFT_TIMEOUTS = (
 )
 """Turns those off on a server of any version, and returns no row."""
 RESET_TIMEOUTS = (
-    f"select from pg_settings where case when name = any (array{[*NEWER_TIMEOUTS]}) "  # noqa: S608
+    f"select from pg_settings where case when name = any (array{[*NEWER_TIMEOUTS]}) "
     "then set_config(name, null, false) is null end;"
 )
 """Undoes that for a query about the server's own settings."""

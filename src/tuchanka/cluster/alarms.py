@@ -91,7 +91,7 @@ COUNTED = (*ADVISORY.values(), "SlotAtRisk")
 """The alarms whose metric is the number of an instance's advisory findings."""
 OF_ONE_NODE = ("NeedsAdministrator", "ServiceFailing", "ChangeUnfinished", *COUNTED, *OF_OUTLOOK)
 """The alarms that one node's answer can prove, whatever the other nodes would say."""
-OWN_ALARM_OR_NONE = frozenset({"service", "node-silent", "state-unknown", "closed"})
+OWN_ALARM_OR_NONE = frozenset({"service", "node-silent", "state-unknown", "no-coordinator", "closed"})
 """The findings that never raise ``UNHEALTHY``: silence has its own alarms, and ``closed`` needs no person."""
 
 
