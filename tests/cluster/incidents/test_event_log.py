@@ -188,3 +188,5 @@ def test_the_news_follow_the_log_and_have_no_steps(tmp_path: Path):
     for count in range(3):
         assert [event.kind for event in log.read_latest(path)] == ["crash"] * count
         log.append_events(path, [make_event(count, "crash"), make_event(count, "step")])
+    log.append_events(path, [make_event(5, "serving"), *[make_event(6, "discarded")] * 200])
+    assert [event.kind for event in log.read_latest(path)] == ["serving", *["discarded"] * log.LATEST_EVENTS]

@@ -11,7 +11,7 @@ from tuchanka.cluster.incidents.outages import find_outages
 from tuchanka.cluster.monitoring.copy_watch import CopyWatch, Sample
 from tuchanka.node.events.log import NodeEvent
 
-(PAIR,) = TOPOLOGY.clusters[0].instances
+PAIR = replace(TOPOLOGY.clusters[0].instances[0], nodes=("a", "b"))
 ASYNCHRONOUS = replace(PAIR, synchronous=None)
 LOSS = "100 b token-lost; 104 b>a node-lost; 105 b>a fenced; 105.9 b promoted; 106 b writable"
 
@@ -49,6 +49,10 @@ STORIES = {
     ),
     "a cut of the standby": ("10 b>a node-silent; 30 a crash; 31 a writable", ["about 1 s"]),
     "an outlived cut": ("10 b>a node-silent; 20 a synchronous; 30 a crash; 31 b writable", ["about 1 s"]),
+    "a blackout": (
+        "13 a node-down since=9; 29 b rejoined; 30 a rejoined; 35 a writable; 35.1 a serving last_commit=12",
+        ["22 to 28 s"],
+    ),
     "a second primary": ("10 b writable; 20 b stopped", []),
     "an installation": ("5 a stopped; 6 a created; 30 a writable; 36 a interrupted; 40 a serving", []),
     "a successor whose log is unread": ("10 a stopped; 14 a rejoined", ["0 to 5 s"]),

@@ -121,9 +121,11 @@ class _Course:
         self.instance, self.primary, self.is_serving = instance, "", False
         self.signs: list[NodeEvent] = []
         self.gaps: list[_Gap] = []
+        self.logged: set[str] = set()
 
     def follow(self, event: NodeEvent) -> None:
         """Take the next event."""
+        self.logged.add(event.node)
         if event.kind == "created":  # the server of the setup has had no clients
             self.primary, self.signs, self.is_serving = "", [], False
         elif event.kind == "writable":
@@ -141,7 +143,10 @@ class _Course:
         """Yield the outages so far."""
         name, is_synchronous = self.instance.name, bool(self.instance.synchronous)
         for gap in self.gaps:
-            start = _bound_start(gap.signs, gap.last_commit, gap.end.latest, is_synchronous=is_synchronous)
+            # A primary that has lost its standby also replays the commits that were still waiting.
+            was_apart = gap.old == gap.new and any(sign.kind in {*SILENCES, "node-down"} for sign in gap.signs)
+            last_commit = 0.0 if is_synchronous and was_apart else gap.last_commit
+            start = _bound_start(gap.signs, last_commit, gap.end.latest, is_synchronous=is_synchronous)
             end = Bounds(max(gap.end.earliest, start.earliest), gap.end.latest)
             yield Outage(name, start, end, gap.old, gap.new)
         if self.primary != ANOTHER and any(sign.kind in ENDS_SERVICE for sign in self.signs):
@@ -195,8 +200,8 @@ class _Course:
             del self.gaps[-2]
 
     def _note_standby(self, event: NodeEvent) -> None:
-        """A standby that streams proves that another node has a primary."""
-        if self.primary not in {"", event.node}:
+        """Standbys also stream from each other, so a primary is assumed only where no log could show it."""
+        if self.primary and (self.primary != event.node or self.logged.issuperset(self.instance.nodes)):
             self._forget_doubts()
             return
         if self._close_gap(Bounds(0, event.time), ANOTHER):

@@ -59,8 +59,14 @@ class CopyWatch:
     _serving: Sample | None = None
     _is_opening: bool = False
     _mute_since: float = 0.0
+    _interrupted_at: float = 0.0
     _has_link: bool = True
     _vip_probes: list[float] = field(default_factory=lambda: [0.0])
+
+    @property
+    def expects_service(self) -> bool:
+        """Whether the copy may serve clients again at any moment."""
+        return not self._serving and 0 <= self.seen_at - max(self.opened_at, self._interrupted_at) < OPENING_S
 
     def note_sample(self, sample: Sample | None, news: CopyNews, time: float, *, has_link: bool) -> list[NodeEvent]:
         """Return the events since the previous sample. A server that runs and does not answer may only be busy."""
@@ -71,6 +77,7 @@ class CopyWatch:
         self._has_link = has_link
         if news.role == "unknown":
             self._mute_since = self._mute_since or time
+            self.seen_at = self.seen_at if self._serving else time
             return events
         if news.role != "primary":
             self.opened_at, self._is_opening = 0.0, False
@@ -108,7 +115,7 @@ class CopyWatch:
         lack = self._describe_lack(news)
         is_restarted = bool(self._serving and sample and sample.started != self._serving.started)
         if self._serving and (lack or is_restarted):
-            self._serving, text = None, f"{self.instance} {lack or 'was restarted'}"
+            self._serving, self._interrupted_at, text = None, time, f"{self.instance} {lack or 'was restarted'}"
             yield self._make_event("interrupted", text, self._mute_since or time, since=self.seen_at)
         if self._serving or not sample:
             return

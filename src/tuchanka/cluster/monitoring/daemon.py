@@ -68,8 +68,8 @@ def _watch_copy(monitor: Monitor, instance: Instance) -> None:
         if sample != last:
             last, monitor.changed_at = sample, time.monotonic()
             monitor.stirred.set()
-        slept_at = time.time()
-        if interface.wait(SAMPLE_S) and time.time() < slept_at + SAMPLE_S:  # unless the machine was paused
+        slept_at, pause_s = time.time(), SAMPLE_S / 4 if watch.expects_service else SAMPLE_S
+        if interface.wait(pause_s) and time.time() < slept_at + pause_s:  # unless the machine was paused
             watch.note_steady(time.time())
 
 

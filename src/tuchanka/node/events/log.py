@@ -16,7 +16,7 @@ DIRECTORY, SETTINGS = "/var/lib/tuchanka-events", "/etc/tuchanka/events.json"
 LOG = f"{DIRECTORY}/events.jsonl"
 FILE_BYTES = 1 << 20
 """A file of this size replaces the older file, whose name ends with ``.1``."""
-LATEST_EVENTS, LATEST_BYTES = 160, 128 << 10
+LATEST_EVENTS = 160
 
 Role = Literal["fault", "symptom", "action", "note"]
 """A fault is never part of planned work, but a symptom may be. An action is what the cluster did about either."""
@@ -139,7 +139,7 @@ def read_recent(path: str, most_bytes: int) -> list[NodeEvent]:
 
 
 def read_latest(path: str) -> Sequence[NodeEvent]:
-    """Return the latest events other than steps. A log that has not changed is not read again."""
+    """Return the latest events other than steps, after each copy's earlier role. An unchanged log is read once."""
     try:
         status = Path(path).stat()
     except FileNotFoundError:
@@ -149,7 +149,9 @@ def read_latest(path: str) -> Sequence[NodeEvent]:
 
 @lru_cache(maxsize=1)
 def _read_version(path: str, _version: tuple[int, ...]) -> Sequence[NodeEvent]:
-    return [event for event in read_recent(path, LATEST_BYTES) if event.kind != "step"][-LATEST_EVENTS:]
+    events = [event for event in read_recent(path, FILE_BYTES) if event.kind != "step"]
+    earlier = (event for event in events[:-LATEST_EVENTS] if event.kind in {"serving", "interrupted", "rejoined"})
+    return [*{event.instance: event for event in earlier}.values(), *events[-LATEST_EVENTS:]]
 
 
 def append_events(path: str, events: Sequence[NodeEvent]) -> None:
