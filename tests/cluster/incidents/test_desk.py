@@ -242,6 +242,8 @@ def test_a_link_that_flaps_without_another_effect_is_one_incident():
     (opened,) = pair.got["chat"]
     assert (opened["causes"], opened["machines"], "cable" in opened["action"]) == ("link-flapping", A, True)
     pair.play(70, PRIMARY, STANDBY)
+    pair.record(A, "link-down")
+    pair.play(30, PRIMARY, STANDBY)
     assert pair.list_states() == ["opened warning", "closed info"]
 
 

@@ -119,6 +119,7 @@ def test_a_reboot_neither_loses_nor_repeats_a_message(tmp_path: Path):
 def test_a_cluster_that_is_being_created_is_silent(tmp_path: Path):
     monitor = boot(tmp_path, has_run=False)
     monitor.note_rejoin("waiting for the first start")
+    show(monitor, STANDBY)
     for step in (1, 2):
         show(monitor, Sample("1", timeline=step, is_alone=True))
         monitor.note_view(replace(see(NO_QUORUM), is_running=False), 1000 * step, 1)

@@ -39,7 +39,8 @@ def add_flapping(events: Sequence[NodeEvent]) -> tuple[list[NodeEvent], float]:
         if event.kind not in DROPS:
             continue
         key = (event.kind, event.node, event.machine)
-        times = drops[key] = [*drops.get(key, ()), event.time][-FLAPS:]
+        earlier = (time for time in drops.get(key, ()) if not time < steady_at < event.time)
+        times = drops[key] = [*earlier, event.time][-FLAPS:]
         if len(times) < FLAPS or times[0] < event.time - FLAPPING_S:
             continue
         if event.time > steady_at:
@@ -47,6 +48,6 @@ def add_flapping(events: Sequence[NodeEvent]) -> tuple[list[NodeEvent], float]:
             span = format_duration(event.time - times[0])
             text = f"the network link {link} is flapping: it has dropped {FLAPS} times in {span}"
             result.append(NodeEvent(event.time, event.node, "link-flapping", event.machine, "", text, event.number))
-        distance_s = max(later - earlier for earlier, later in pairwise(times))
+        distance_s = max(second - first for first, second in pairwise(times))
         steady_at = max(steady_at, event.time + max(2 * distance_s, STEADY_S))
     return result, steady_at

@@ -89,9 +89,11 @@ class Monitor:
         """Record the events of a copy. They are announced from memory, so a full disk delays no message."""
         with self._turn:
             watch = self.watches[instance]
-            is_new = watch.last is None
+            was = watch.last
             events = watch.note_sample(sample, news, wall, has_link=has_link)
-            self._unannounced += events if self.settings.has_exchange and not is_new else ()
+            self._unannounced += events if was else ()
+            if not self.settings.has_exchange and (events or watch.last != was):  # no news will follow
+                self._announce_events(())
         self.log_events(events)
 
     def log_events(self, events: Iterable[log.NodeEvent]) -> None:
@@ -112,7 +114,7 @@ class Monitor:
             events = (event for event in {*self._unannounced, *brief} if event.instance == name)
             mode, messages = announce_events(mode, events, self.desk.situation.story)
             state = {**asdict(watch.last), "mode": [*mode], "lacks_vip": watch.vip_failures >= VIP_FAILURES}
-            self.record(f"copy {name}", state, messages)
+            self.record(f"copy {name}", state, messages if self.outbox.memory.get("has run") else ())
         self._unannounced.clear()
 
     def gather_news(self, events: Sequence[log.NodeEvent], rejoin: str) -> News:
