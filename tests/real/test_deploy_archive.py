@@ -194,3 +194,22 @@ def test_the_archive_outlives_all_data(bed: Bed) -> None:
     wait_until_whole(bed)
     bed.tuchanka("restore", "prod", "--from-archive", "--force", "--yes")
     assert sql(bed, "select sum(n) from kept") == "174"
+
+
+@on_host
+def test_a_second_repository_in_a_shared_directory_outlives_the_host(bed: Bed) -> None:
+    for node in NODES:
+        mount(bed, node)
+    bed.file.write_text(f'{bed.file.read_text()}second.directory = "{MOUNT_POINT}"\n')
+    bed.tuchanka(*APPLY)
+    wait_until_whole(bed)
+    bed.on("vault", "sync")
+    bed.run(*BED, "off", "vault")
+    sql(bed, f"create table later as select 7 as n; {WAL.format(3)}")
+    then = sql(bed, "select now()")
+    sql(bed, "drop table later")
+    bed.tuchanka("archive", "restore", "shop", "--at", then, "--yes")
+    assert sql(bed, "table later") == "7"
+    bed.run(*BED, "on", "vault")
+    wait_until_whole(bed)
+    assert [seen["gaps"] for seen in bed.json("archive", "status")] == [[], []]

@@ -45,7 +45,7 @@ def list_warnings(state: ClusterState, cluster: Cluster, outlooks: Mapping[str, 
     for instance in state.instances:
         for node in (copy.node for copy in instance.copies if copy.gauges.get("instance_checks_late")):
             about = f"{instance.name} on {node}"
-            says = f"{about} may have further problems: a check has failed or timed out"
+            says = f"{about} may have further problems, because a check has failed or timed out"
             advice = advise("check the node's load and storage, and {}", "tuchanka", "logs", node)
             warnings.append(Finding("check-failed", about, says, *advice, alarms=("ChecksLate",), observer=node))
     return tuple(warnings)

@@ -36,8 +36,9 @@ def list_checks(topology: Topology, machine: str) -> list[str]:
 
 
 def render_service_checks(topology: Topology, machine: str) -> dict[str, str]:
-    """Return the section that prints the problems of a machine's services. A check that hangs is a problem."""
-    checks = "\n".join(f"sh <<'CHECK'\n{script}\nCHECK" for script in list_checks(topology, machine))
+    """Return the section that prints the problems of a machine's services. A check that fails is a problem."""
+    failed = 'echo "a check of its services has failed with the exit status $?"'
+    checks = "\n".join(f"sh <<'CHECK' || {failed}\n{script}\nCHECK" for script in list_checks(topology, machine))
     late = "[ $? != 124 ] || echo 'the checks of its services have timed out: check its load and its storage'"
     return {SERVICES: limited(SERVICES_S, f"sh <<'CHECKS'\n{checks}\nCHECKS\n{late}")}
 

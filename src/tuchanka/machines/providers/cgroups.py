@@ -10,6 +10,7 @@ import contextlib
 import os
 import signal
 from collections.abc import Sequence
+from functools import cache
 from pathlib import Path
 
 from tuchanka.base.errors import HostError
@@ -28,6 +29,7 @@ def is_v2(root: Path = ROOT) -> bool:
     return (root / "cgroup.controllers").exists()
 
 
+@cache
 def hierarchies(root: Path = ROOT) -> tuple[Path, ...]:
     """Return the mount point of every hierarchy in which a lab has groups."""
     if is_v2(root):

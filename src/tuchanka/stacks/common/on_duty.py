@@ -21,5 +21,9 @@ async def alarms(
     away = {node.name for node in state.nodes if not node.online}
     services = await of_services(deployment, (name for name in around(deployment, cluster) if name not in away))
     wrong = (*problems(state, cluster), *(line for lines in services.values() for line in lines))
-    found = [alarm for alarm in judged(figures(cluster, state, services)) if alarm.alarm.name not in COUNTED]
+    found = [
+        alarm
+        for alarm in judged(figures(cluster, state, services))
+        if alarm.alarm.name not in {*COUNTED, "ChecksLate"}
+    ]
     return [f"{one.alarm.name} ({one.about})" for one in found if one.on], wrong

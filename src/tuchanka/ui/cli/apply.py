@@ -58,8 +58,7 @@ def apply(
 ) -> None:
     """Apply the topology to a lab or to servers.
 
-    This command deploys to bare servers, and changes the settings, timeouts, nodes, instances and fencing of running
-    clusters.
+    This command deploys to bare servers, and changes the settings, nodes, instances and fencing of running clusters.
 
     Example: [bold]tuchanka --topology my.toml apply[/]
     """

@@ -258,8 +258,9 @@ def archive_restore(
 ) -> None:
     """Run a point-in-time recovery (PITR) from the archive.
 
-    With --aside, a temporary server gets the earlier state and the instance keeps running. Without --aside, the state
-    is recovered beside the live data, and then replaces it.
+    With --aside, a temporary server gets the earlier state and the instance keeps running.
+
+    Without --aside, the state is recovered beside the live data, and then replaces it.
 
     Example: [bold]tuchanka archive restore krogan2 --at 2026-11-27T14:05 --aside NODE:5499[/]
     """
