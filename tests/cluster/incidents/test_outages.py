@@ -53,6 +53,7 @@ STORIES = {
         "13 a node-down since=9; 29 b rejoined; 30 a rejoined; 35 a writable; 35.1 a serving last_commit=12",
         ["22 to 28 s"],
     ),
+    "a full disk": ("10 a write-failed; 14 a crash; 20 b writable; 20.1 b serving last_commit=14", ["6 to 12 s"]),
     "a second primary": ("10 b writable; 20 b stopped", []),
     "an installation": ("5 a stopped; 6 a created; 30 a writable; 36 a interrupted; 40 a serving", []),
     "a successor whose log is unread": ("10 a stopped; 14 a rejoined", ["0 to 5 s"]),

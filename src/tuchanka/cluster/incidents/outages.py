@@ -14,7 +14,7 @@ from tuchanka.topology.types import Instance
 
 ENDS_SERVICE = frozenset({"crash", "hang", "stopped", "node-down", "withdrawn", "fenced", "interrupted"})
 SILENCES = frozenset({"quorum-lost", "node-lost", "node-silent"})
-POLLED = frozenset({"hang", "disk-full", "storage-failed", "resource-failed", "out-of-processes"})
+POLLED = frozenset({"hang", "disk-full", "storage-failed", "write-failed", "resource-failed", "out-of-processes"})
 NOTICE_S, LEAD_S = 15.0, 120.0
 """A check may find a fault so late; and a fault that may end the service does that within this time."""
 PRECISE_S, RECONNECT_S = 2.0, 1.0
@@ -216,6 +216,8 @@ def _bound_start(signs: Sequence[NodeEvent], last_commit: float, end: float, *, 
     """
     ended_at = min((sign.time for sign in signs if sign.kind in ENDS_SERVICE), default=signs[-1].time)
     signs = [sign for sign in signs if sign.time > ended_at - LEAD_S]
+    # PostgreSQL's time of the last transaction also counts rollbacks.
+    last_commit = min([last_commit, *(sign.time for sign in signs if sign.kind == "write-failed")])
     has_lived_on = any(sign.node == sign.machine and sign.kind != "node-down" for sign in signs)
     certain = ENDS_SERVICE | SILENCES if is_synchronous or not has_lived_on else ENDS_SERVICE
     latest = end

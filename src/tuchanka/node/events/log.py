@@ -56,6 +56,7 @@ KINDS: Mapping[str, tuple[Role, str]] = {
     "vip-reached": ("note", "A standby no longer fails to connect to the VIP."),
     "link-down": ("note", "The network interface with the node's address has lost its link."),
     "start-failed": ("note", "PostgreSQL has given up its start or its recovery; the text quotes the reason."),
+    "write-failed": ("note", "A statement could not extend a table or an index."),
     "step": ("note", "A line that marks a step of a failover. Only `tuchanka explain` shows it."),
     "cluster-stopped": ("note", "The cluster software was told to stop on this node."),
     "cluster-started": ("note", "The cluster software has started on this node."),

@@ -32,7 +32,17 @@ CATCH_UP_S, OVERLAP_S = 86400, 10
 REPEAT_S, REMEMBERED = 60.0, 1000
 NUMBERS = re.compile(r"\b[\dA-F]+\b")
 RECURRING = frozenset(
-    {"disk-full", "storage-failed", "discarded", "waiting", "restore", "quorum-lost", "start-failed", "step"}
+    {
+        "disk-full",
+        "storage-failed",
+        "discarded",
+        "waiting",
+        "restore",
+        "quorum-lost",
+        "start-failed",
+        "write-failed",
+        "step",
+    }
 )
 """An event of these kinds that differs only by numbers is recorded once in ``REPEAT_S``, unless service resumes."""
 

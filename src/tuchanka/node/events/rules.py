@@ -81,6 +81,7 @@ COMMON_RULES = (
         r"(?:PANIC|FATAL):  (?P<error>could not .*(?:Input/output error|Read-only file system))",
         "the storage of {instance} has failed: {error}",
     ),
+    match_server("write-failed", r"ERROR:  (?P<error>could not extend file .*)", "a write has failed: {error}"),
     match_server("crash", r"PANIC:  (?P<error>.*)", "PostgreSQL has crashed: {error}"),
     match_server(
         "crash",
