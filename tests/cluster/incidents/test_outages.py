@@ -127,3 +127,10 @@ def test_lost_commits_are_denied_or_confirmed_only_with_evidence(instance, story
     events = read_story(f"1 a serving; {story}")
     assert judge_loss(instance, events, find_outages(events, [instance]), 1).verdict == verdict
     assert judge_loss(instance, events, find_outages(events, [instance]), 0).verdict != "no"
+
+
+@pytest.mark.parametrize(("timeline", "kinds"), [(1, []), (2, ["interrupted"])])
+def test_only_the_server_of_the_setup_may_stay_without_its_vip(timeline: int, kinds: list[str]):
+    watch, sample, copy = CopyWatch("a", PAIR.name), Sample("1", timeline), replace(PRIMARY, has_vip=False)
+    events = [event for time in range(1, 20) for event in watch.note_sample(sample, copy, time, has_link=True)]
+    assert [event.kind for event in events] == kinds

@@ -119,10 +119,11 @@ class CopyWatch:
             yield self._make_event("interrupted", text, self._mute_since or time, since=self.seen_at)
         if self._serving or not sample:
             return
+        is_setup = sample.timeline == 1 and not self._interrupted_at
         if not lack and not news.is_blocked:
             self._serving, self._is_opening, text = sample, False, f"{self.instance} serves clients"
             yield self._make_event("serving", text, time, since=self.seen_at, last_commit=sample.last_commit)
-        elif self.last and self._is_opening and time > self.opened_at + OPENING_S:
+        elif not is_setup and self._is_opening and time > self.opened_at + OPENING_S:
             self._is_opening, text = False, f"{self.instance} {lack or 'waits for a synchronous standby'}"
             yield self._make_event("interrupted", text, time)
 
