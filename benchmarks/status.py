@@ -20,7 +20,8 @@ from measure import COMMAND, tuchanka
 
 NODES, INSTANCE = (MACHINES["primary"], MACHINES["standby"]), "krogan2"
 ROUNDS, SETTLE_S, IDLE_S, BUSY_S = 10, 70, 1.0, 5.0
-BUSY = "for n in $(seq 20); do while :; do :; done & done; wait"
+BUSY = "for n in $(seq 20); do setsid sh -c 'while :; do :; done' & done; wait"
+"""Like a backend of PostgreSQL, each process has its own session; the scheduler may share the time by sessions."""
 
 
 def time_status(lab: Path) -> tuple[float, str]:

@@ -27,7 +27,7 @@ DEFAULTS = (
 FILL = """cd /var/lib/postgresql; set -- $(df -B1 --output=used,avail . | tail -n 1)
 fallocate -l $(($2 - ($1 + $2) * 7 / 100)) ballast"""
 # A week of growth can't be waited for.
-GROW = """cd /var/lib/tuchanka-outlook; set -- $(tail -n 1 disks)
+GROW = """cd /var/lib/tuchanka-outlook; rm disks; /usr/lib/tuchanka/observer-check; set -- $(tail -n 1 disks)
 for hours in $(seq 160); do echo "disk $(($2 - 3600 * hours)) $(($3 + 9 * hours)) $4"; done >> disks"""
 
 

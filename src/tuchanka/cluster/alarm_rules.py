@@ -264,7 +264,7 @@ SPECIFIC = (
         advice=advise("run {} for the service and the cause", *STATUS),
     ),
     Alarm(
-        *("DiskFilling", "warning", "tuchanka_machine_disks_filling", ">", 0, 600),
+        *("DiskFilling", "warning", "tuchanka_machine_disks_filling", ">", 0, 300),
         says="has a disk that will soon be full at its present growth",
         advice=advise("add disk space, or find out what grows; {} shows the result", *STATUS),
     ),

@@ -133,9 +133,9 @@ def test_a_standby_that_was_away_too_long_needs_no_copy(pair: LabWithServices) -
     wait_for(lambda: whole(pair), "a whole archive", seconds=WHOLE_S, every=EVERY_S)
     # The log that is no longer kept is gone with a checkpoint after it was archived.
     pair.sql(node, f"select pg_drop_replication_slot('copy_on_{away}'); checkpoint")
-    restored = pair.run("restore", away)
-    assert "the archive has the WAL that the primary has removed" in restored.stderr
-    assert "copy the data" not in restored.stderr
+    restored = pair.run("--json", "restore", away)
+    assert "the archive has the WAL that the primary has removed" in restored.stdout
+    assert "copy the data" not in restored.stdout + restored.stderr
     pair.run("status", CLUSTER)
 
 
