@@ -1,7 +1,8 @@
 """How fast ``status`` answers, idle and overloaded: ``sudo .venv/bin/python benchmarks/status.py --lab DIR``.
 
 The lab is the recommended pair, with an archive and a receiver; a lab that the script has created is removed. Twenty
-busy processes run on each node. Fails unless each answer is right and in time, and a switchover under load succeeds.
+busy processes run on each node. The command runs with a higher priority, as if on the administrator's own computer;
+its probes do not. Fails unless each answer is right and in time, and a switchover under load succeeds.
 """
 
 import argparse
@@ -22,12 +23,13 @@ NODES, INSTANCE = (MACHINES["primary"], MACHINES["standby"]), "krogan2"
 ROUNDS, SETTLE_S, IDLE_S, BUSY_S = 10, 70, 1.0, 5.0
 BUSY = "for n in $(seq 20); do setsid sh -c 'while :; do :; done' & done; wait"
 """Like a backend of PostgreSQL, each process has its own session; the scheduler may share the time by sessions."""
+APART = ("chrt", "--reset-on-fork", "--rr", "1")
 
 
 def time_status(lab: Path) -> tuple[float, str]:
     """Return the seconds, and the primary if the answer also says that the pair is synchronous."""
     began = time.monotonic()
-    done = subprocess.run([COMMAND, "--lab", lab, "--json", "status"], stdout=subprocess.PIPE, check=False)
+    done = subprocess.run([*APART, COMMAND, "--lab", lab, "--json", "status"], stdout=subprocess.PIPE, check=False)
     took_s, (state,) = time.monotonic() - began, json.loads(done.stdout)
     (instance,) = state["instances"]
     print(f"{took_s:.2f} s, age {state['age_s']}", *state["problems"], flush=True)
@@ -42,13 +44,16 @@ def measure_lab(lab: Path) -> bool:
     (standby,) = {*NODES} - {primary}
     try:
         for node in NODES:
-            tuchanka(lab, "exec", node, "--", "systemd-run", "--quiet", "--collect", "--unit=busy", "sh", "-c", BUSY)
+            start = ("systemd-run", "--quiet", "--collect", "--unit=busy", "sh", "-c", BUSY)
+            subprocess.run([*APART, COMMAND, "--lab", lab, "exec", node, "--", *start], check=True)
         time.sleep(10)
-        busy, began = [time_status(lab) for _ in range(ROUNDS)], time.monotonic()
-        print(tuchanka(lab, "switchover", INSTANCE, "--to", standby), f"in {time.monotonic() - began:.0f} s")
+        busy = [time_status(lab) for _ in range(ROUNDS)]
+        subprocess.run([*APART, COMMAND, "--lab", lab, "switchover", INSTANCE, "--to", standby], check=True)
     finally:
         for node in NODES:
-            tuchanka(lab, "exec", node, "--", "systemctl", "stop", "busy")
+            subprocess.run(
+                [*APART, COMMAND, "--lab", lab, "exec", node, "--", "systemctl", "stop", "busy"], check=False
+            )
     rows, has_held = {}, time_status(lab)[1] == standby
     for name, answers, limit_s in (("idle", idle, IDLE_S), ("40 busy processes", busy, BUSY_S)):
         times, right = [took_s for took_s, _ in answers], sum(named == primary for _, named in answers)

@@ -26,8 +26,8 @@ from tuchanka.topology.types import Cluster
 
 THOROUGH_S = 10.0
 AGAIN_S = 2.0
-FRESH_S, POLL_S = 1.5, 0.1
-"""An overloaded node gets so long for fresh probes."""
+KEPT_S, POLL_S = 2.0, 0.01
+"""Fresh probes wait at most so long for what the machines have kept."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,14 +66,14 @@ class ClusterWatch:
         self._machines = {cluster.name: service_health.around(deployment, cluster) for cluster in chosen}
         self.reasons: dict[str, tuple[str, ...]] = {}
 
-    async def look(self) -> Seen:
+    async def look(self, *, reads_kept: bool = True) -> Seen:
         """Observe the clusters once, and return their states and problems."""
         thorough = time.monotonic() - self._looked >= THOROUGH_S
         looks = together(*(stack_of(one).observe(self.deployment, one, thorough=thorough) for one in self.chosen))
         if thorough:
-            names, self._kept = [*chain(*self._machines.values())], {}
+            names = [*chain(*self._machines.values())]
             probes = both(looks, service_health.problems(self.deployment, names))
-            _, (states, self._problems) = await both(read_kept(self.deployment, names, self._kept), probes)
+            _, (states, self._problems) = await both(self._read_kept(names if reads_kept else ()), probes)
             states = await together(*map(self._add_losses, self.chosen, states))
             self._services = await service_health.machines(self.deployment, self._problems)
             self._states = {state.name: state for state in states}
@@ -81,6 +81,11 @@ class ClusterWatch:
         else:
             states = [with_findings_of(self._states.get(state.name), state) for state in await looks]
         return self._judge(states)
+
+    async def _read_kept(self, machines: Sequence[str]) -> None:
+        for name in machines:
+            self._kept.pop(name, None)
+        await read_kept(self.deployment, machines, self._kept)
 
     def _judge(self, states: Sequence[ClusterState], age_s: float | None = None) -> Seen:
         stamp = partial(stamp_findings, observer=socket.gethostname(), observed_at=time.time() - (age_s or 0))
@@ -103,28 +108,36 @@ class ClusterWatch:
 
         A probe that is slow on an idle node points to a fault, so no report hides that probe.
         """
-        fresh, untold = asyncio.create_task(self.look_twice()), [*self.chosen]
+        reading = asyncio.create_task(self._read_kept([*chain(*self._machines.values())]))
+        fresh: asyncio.Task[Seen] | None = None
+        late_at, is_told = time.monotonic() + paced(KEPT_S), False
         try:
-            await asyncio.wait([fresh], timeout=paced(FRESH_S))
-            late_at = time.monotonic() + paced(FRESH_S)
-            while untold and not fresh.done():
-                is_complete = self._kept.keys() >= {*chain(*self._machines.values())}
-                is_overloaded = any(kept.observation.is_overloaded for kept in self._kept.values())
-                if is_overloaded and is_complete and (seen := await self._recall()):
+            while not (fresh and fresh.done()):
+                await asyncio.wait([reading], timeout=POLL_S)
+                is_done, is_node = reading.done(), self.deployment.topology.is_node
+                loads = [own.observation.is_overloaded for name, own in self._kept.items() if is_node(name)]
+                if is_done and any(loads) and (seen := await self._recall()):
                     return seen
-                while untold and is_overloaded and (is_complete or time.monotonic() > late_at):
-                    if summary := describe_service(cluster := untold.pop(0), self._kept):
-                        inform(f"{cluster.name}: {summary}; waiting for the details")
-                await asyncio.wait([fresh], timeout=POLL_S)
-            return await fresh
+                is_late = is_done or time.monotonic() > late_at
+                if is_late and any(loads) and not is_told:
+                    is_told = True
+                    for cluster in self.chosen:
+                        if summary := describe_service(cluster, self._kept):
+                            inform(f"{cluster.name}: {summary}; waiting for the details")
+                if is_late or not all(loads):
+                    fresh = fresh or asyncio.create_task(self.look_twice(reads_kept=False))
+                if is_done and fresh:
+                    reading.result()
+                    return await fresh
+            return fresh.result()
         finally:
-            fresh.cancel()
-            await asyncio.wait([fresh])
+            tasks = [task for task in (reading, fresh) if task and task.cancel()]
+            await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _recall(self) -> Seen | None:
         kept, states = self._kept, []
         ages = [own.age_s for own in kept.values() if own.age_s is not None]
-        if len(ages) < len(kept):
+        if len(ages) < len({*chain(*self._machines.values())}):
             return None
         for cluster in self.chosen:
             reports = {node.name: kept[node.name].report for node in cluster.nodes}
@@ -142,14 +155,14 @@ class ClusterWatch:
 
         return await add_loss_findings(self.deployment, cluster, state)
 
-    async def look_twice(self) -> Seen:
+    async def look_twice(self, *, reads_kept: bool = True) -> Seen:
         """Observe the clusters; repeat that once if a problem may only be the late answer of a busy node."""
-        seen = await self.look()
+        seen = await self.look(reads_kept=reads_kept)
         unreached = any(node.why_silent for state in seen.states for node in state.nodes)  # that took its time
         if not unreached and any(state.late and seen.reasons[state.name] for state in seen.states):
             await asyncio.sleep(AGAIN_S)
             self._looked = -math.inf
-            seen = await self.look()
+            seen = await self.look(reads_kept=False)
         return seen
 
 

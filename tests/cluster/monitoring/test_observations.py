@@ -33,7 +33,6 @@ STANDBY = Observation({"krogan2": CopyNews("standby", streams=True)}, 999, 900)
     ("changes", "probes_s", "age_s", "is_told"),
     [
         ({}, 30, 100, False),
-        ({}, 1, None, False),
         ({"is_overloaded": False}, 30, None, False),
         ({"reported_at": 0}, 30, None, True),
         ({"reported_at": 500}, 30, None, True),

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from tuchanka.base.sections import TIMED_OUT
 from tuchanka.cluster.incidents.news import CopyNews
 from tuchanka.cluster.monitoring import sockets
 from tuchanka.cluster.monitoring.observation import LAST_REPORT, Observation, format_observation, is_overloaded
@@ -35,7 +36,9 @@ class Reporter:
             if time.monotonic() - self._ended_at > SHARED_S:
                 began_at = time.time()
                 self._report, self._ended_at = sockets.read_own_report(), time.monotonic()
-                self._began_at = began_at if _publish(LAST_REPORT, self._report) and self._report else 0.0
+                # The probes that the start of an overload has made late must not replace a complete report.
+                if self._report and TIMED_OUT not in self._report and _publish(LAST_REPORT, self._report):
+                    self._began_at = began_at
             return self._report
 
     def is_due(self, tick: int) -> bool:
