@@ -24,12 +24,14 @@ ROUNDS, SETTLE_S, IDLE_S, BUSY_S = 10, 70, 1.0, 5.0
 BUSY = "for n in $(seq 20); do setsid sh -c 'while :; do :; done' & done; wait"
 """Like a backend of PostgreSQL, each process has its own session; the scheduler may share the time by sessions."""
 APART = ("chrt", "--reset-on-fork", "--rr", "1")
+FAVOURED = ("setsid", "--wait", "sh", "-ec", 'echo -10 > /proc/self/autogroup; exec "$@"', "favoured")
+"""For the switchover, whose probes and client would otherwise share the time of one process."""
 
 
-def time_status(lab: Path) -> tuple[float, str]:
+def time_status(lab: Path, *prefix: str) -> tuple[float, str]:
     """Return the seconds, and the primary if the answer also says that the pair is synchronous."""
     began = time.monotonic()
-    done = subprocess.run([*APART, COMMAND, "--lab", lab, "--json", "status"], stdout=subprocess.PIPE, check=False)
+    done = subprocess.run([*prefix, COMMAND, "--lab", lab, "--json", "status"], stdout=subprocess.PIPE, check=False)
     took_s, (state,) = time.monotonic() - began, json.loads(done.stdout)
     (instance,) = state["instances"]
     print(f"{took_s:.2f} s, age {state['age_s']}", *state["problems"], flush=True)
@@ -47,8 +49,8 @@ def measure_lab(lab: Path) -> bool:
             start = ("systemd-run", "--quiet", "--collect", "--unit=busy", "sh", "-c", BUSY)
             subprocess.run([*APART, COMMAND, "--lab", lab, "exec", node, "--", *start], check=True)
         time.sleep(10)
-        busy = [time_status(lab) for _ in range(ROUNDS)]
-        subprocess.run([*APART, COMMAND, "--lab", lab, "switchover", INSTANCE, "--to", standby], check=True)
+        busy = [time_status(lab, *APART) for _ in range(ROUNDS)]
+        subprocess.run([*FAVOURED, COMMAND, "--lab", lab, "switchover", INSTANCE, "--to", standby], check=True)
     finally:
         for node in NODES:
             subprocess.run(

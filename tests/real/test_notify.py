@@ -93,7 +93,7 @@ def test_a_failover_and_an_alarm_are_notified(plain: str, at_first: str, tmp_pat
         run_with(lab, tmp_path, plain, "apply", "--yes", CLUSTER)
         assert ":975" not in lab.execute(first, "ss", "-ltn")
         assert "notify" not in lab.execute(first, "ls", "/etc/tuchanka")
-        assert "tuchanka/events" not in lab.execute(first, "ps", "ax")
+        assert "tuchanka/events" in lab.execute(first, "ps", "ax")
         lab.run("switchover", INSTANCE)
         (timeline,) = json.loads(lab.run("events", "--json").stdout)
         assert [event["node"] for event in timeline["events"] if event["kind"] == "promoted"][-2:] == [second, first]

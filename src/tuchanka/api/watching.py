@@ -26,8 +26,8 @@ from tuchanka.topology.types import Cluster
 
 THOROUGH_S = 10.0
 AGAIN_S = 2.0
-KEPT_S, POLL_S = 2.0, 0.01
-"""Fresh probes wait at most so long for what the machines have kept."""
+KEPT_S, POLL_S = 3.5, 0.01
+"""After this time, the samples that have arrived are shown, and fresh probes start in any case."""
 
 
 @dataclass(frozen=True, slots=True)

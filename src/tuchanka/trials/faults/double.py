@@ -14,6 +14,7 @@ from tuchanka.trials.faults.conditions import needs_standby, serves
 from tuchanka.trials.faults.etcd import QUORUM_LOST
 from tuchanka.trials.faults.fault import Fault, HealRank, Target
 from tuchanka.trials.faults.power import power_on
+from tuchanka.trials.faults.roles import read_known_roles
 
 # Until the others are sure that the standby is fenced.
 LOST_S = 90.0
@@ -22,7 +23,7 @@ LOST_S = 90.0
 async def lose_standby(target: Target, cluster: Cluster) -> tuple[str, str]:
     """Cut the first standby's power, and wait until it is fenced; returns its name and the primary's."""
     instance = target.instance or cluster.instances[0]
-    roles = await stack_of(cluster).read_roles(target.deployment, cluster, instance)
+    roles = await read_known_roles(target.deployment, cluster, instance)
     standby, primary = find_standby_and_primary(cluster, instance, roles)
     await target.deployment.machine(standby).power_off()
 

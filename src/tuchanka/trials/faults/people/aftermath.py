@@ -19,6 +19,7 @@ from tuchanka.trials.faults.fault import Fault, HealRank, Target, waits_for_heal
 from tuchanka.trials.faults.marks import has_mark, mark, unmark
 from tuchanka.trials.faults.people.mistakes import run_script
 from tuchanka.trials.faults.power import power_off, power_on
+from tuchanka.trials.faults.roles import read_known_roles
 
 NEEDS = (Runner, Power)
 SECOND_PRIMARY, PROMOTED = "second-primary", "standby-promoted"
@@ -58,7 +59,7 @@ async def fail_over(target: Target, cluster: Cluster, instance: Instance) -> tup
         DeploymentError: there is no primary.
         DeadlineExceeded: no standby takes over.
     """
-    old = primary_of(await stack_of(cluster).read_roles(target.deployment, cluster, instance))
+    old = primary_of(await read_known_roles(target.deployment, cluster, instance))
     if old is None:
         hint = "run 'tuchanka status' for details"
         raise DeploymentError(f"{instance.name} has no primary", where=cluster.name, hint=hint, code="no-primary")
@@ -90,7 +91,7 @@ async def promote_standby(target: Target) -> float:
     """Promote a standby by hand, beside the primary, and write there; return when it had taken that."""
     (cluster,) = target.clusters
     instance = target.instance or cluster.instances[0]
-    roles = await stack_of(cluster).read_roles(target.deployment, cluster, instance)
+    roles = await read_known_roles(target.deployment, cluster, instance)
     standby, _ = find_standby_and_primary(cluster, instance, roles)
     mark(target.deployment, PROMOTED, standby)
     await run_script(target, standby, instance, PROMOTE)

@@ -13,7 +13,7 @@ from tuchanka.base.connections import format_environment
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.quoting import with_variables
 from tuchanka.base.runner import Runner
-from tuchanka.cluster.contract.stack import find_standby_and_primary, stack_of
+from tuchanka.cluster.contract.stack import find_standby_and_primary
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.machines.base import Power
 from tuchanka.manage.operations.switchover import switch_over
@@ -28,6 +28,7 @@ from tuchanka.trials.faults.fault import Apply, Fault, Heal, HealRank, Target, c
 from tuchanka.trials.faults.inside import text_of
 from tuchanka.trials.faults.marks import has_mark, mark, unmark
 from tuchanka.trials.faults.power import power_off, power_on
+from tuchanka.trials.faults.roles import read_known_roles
 
 STEP_S = 150.0
 FUNCTIONS = Path(__file__).with_name("mistakes.sh").read_text(encoding="utf-8")
@@ -67,7 +68,7 @@ class Mistake:
 
 
 async def _do(target: Target, cluster: Cluster, instance: Instance, mistake: Mistake) -> float:
-    roles = await stack_of(cluster).read_roles(target.deployment, cluster, instance)
+    roles = await read_known_roles(target.deployment, cluster, instance)
     standby, primary = find_standby_and_primary(cluster, instance, roles)
     nodes = {"primary": (primary,), "standby": (standby,), "all": instance.nodes}
     began = monotonic()
