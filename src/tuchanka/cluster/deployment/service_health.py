@@ -12,6 +12,7 @@ from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node, Power, PowerState, make_ready
 from tuchanka.services import registry
 from tuchanka.services.archive.repository import is_repository_host
+from tuchanka.services.observer import ObserverService
 from tuchanka.services.proxy.service import ProxyService, render_check
 from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.services import ServiceMachine
@@ -85,8 +86,10 @@ async def serve(lab: Lab, name: str, clusters: tuple[Cluster, ...], note: Note) 
     """
     machine = lab.machine(name)
     await make_ready(machine)
-    if units := registry.units(lab.topology, name):
+    observing = ObserverService().units(lab.topology, name)
+    if units := [unit for unit in registry.units(lab.topology, name) if unit not in observing]:
         await machine.run(["systemctl", "start", "--no-block", *units])
+    await machine.run(["systemctl", "start", "--no-block", *observing], check=False)  # an older lab has none
     await _wait_for_checks(lab, name, registry.checks(_narrow_proxies(lab.topology, clusters), name), note)
 
 

@@ -23,6 +23,7 @@ from tuchanka.node.replica import files
 from tuchanka.node.replica.server import stop_server
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND
 from tuchanka.postgres.replica_files import make_replica_settings
+from tuchanka.services import observer
 from tuchanka.services.replicas import view_as_node
 
 
@@ -64,6 +65,7 @@ async def _update_replica(deployment: Lab | Servers, name: str, note: Note) -> N
     await machines.prepare(topology, machine)
     reload = f"systemctl daemon-reload; systemctl try-reload-or-restart '{files.SERVER.format('*')}'"
     await machine.run(["sh", "-ec", f"{APPLY_NONLOCAL_BIND}; {reload}; systemctl start {files.TARGET}"])
+    await machine.run(["sh", "-ec", observer.ACTIVATION])
     for instance in cluster.instances:
         if was and await is_standby(machine, instance.paths):
             await keepers.restart_keeper(machine, instance)
