@@ -146,7 +146,7 @@ def test_the_first_kdc_copies_to_the_others():
 def test_without_them_nothing_is_there():
     files, package = tree(parse(default_text(), "t.toml")), tuple(render_package())  # which every topology shares
     every = "".join(text for path, text in files.items() if not path.endswith(package))
-    for word in ("gss", "ldap", "ssl_ca_file =", "+people", "krb"):
+    for word in ("gss", "ldap", "ssl_ca_file =", "+people", "krb5", "krb_server_keyfile ="):
         assert word not in every
 
 

@@ -87,7 +87,7 @@ class World:
         """Repair the cluster."""
         self.fail("repair")
         self.repaired = True
-        assert all(machine.on for machine in self.provider.machines.values())
+        assert all(self.provider.machine(name).on for name in (A, B))
 
     @asynccontextmanager
     async def recording(

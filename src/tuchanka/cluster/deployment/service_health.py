@@ -86,10 +86,12 @@ async def serve(lab: Lab, name: str, clusters: tuple[Cluster, ...], note: Note) 
     """
     machine = lab.machine(name)
     await make_ready(machine)
-    observing = ObserverService().units(lab.topology, name)
-    if units := [unit for unit in registry.units(lab.topology, name) if unit not in observing]:
-        await machine.run(["systemctl", "start", "--no-block", *units])
-    await machine.run(["systemctl", "start", "--no-block", *observing], check=False)  # an older lab has none
+    units = registry.units(lab.topology, name)
+    observing = [unit for unit in ObserverService().units(lab.topology, name) if unit in units]
+    if others := [unit for unit in units if unit not in observing]:
+        await machine.run(["systemctl", "start", "--no-block", *others])
+    if observing:
+        await machine.run(["systemctl", "start", "--no-block", *observing], check=False)  # an older lab has none
     await _wait_for_checks(lab, name, registry.checks(_narrow_proxies(lab.topology, clusters), name), note)
 
 
