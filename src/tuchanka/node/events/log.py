@@ -53,7 +53,7 @@ KINDS: Mapping[str, tuple[Role, str]] = {
     "writable": ("note", "PostgreSQL accepts writes."),
     "serving": ("note", "The primary answers, has its VIP and its link, and has the standbys that commits need."),
     "interrupted": ("note", "The primary has ended, or lacks its VIP or its link."),
-    "vip-reached": ("note", "A standby no longer fails to connect to the VIP."),
+    "vip-reached": ("note", "A standby has stopped reporting the VIP as lost."),
     "link-down": ("note", "The network interface with the node's address has lost its link."),
     "start-failed": ("note", "PostgreSQL has given up its start or its recovery; the text quotes the reason."),
     "write-failed": ("note", "A statement could not extend a table or an index."),
