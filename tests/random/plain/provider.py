@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from unittest.mock import patch
 
 from tests.random.plain.clock import hasten_clock
 from tests.random.plain.server import INHERITED, OF_COMMANDS, ServerOff, make_command
@@ -55,6 +56,12 @@ def answer_probes(
         if found := SIMPLE_PROBE.fullmatch(script):
             probes[name] = shlex.join(["printf", "%s", send_request(folder, node, *shlex.split(found[1]))])
     return probes
+
+
+def render_look(folder: Path, render: Callable[..., str], *arguments: object, **options: object) -> str:
+    """Answer only the probes of a command's look; the monitor's script has the same probes, for later."""
+    with patch.object(nodes, "report_sections", partial(answer_probes, folder, nodes.report_sections)):
+        return render(*arguments, **options)
 
 
 class PlainMachine(Executor):
@@ -139,7 +146,7 @@ def use_plain_servers(folder: Path) -> None:
         state_folder: {"RUN": folder},
         labs: {"require_host": lambda *_, **__: None, "heal_injected": skip},
         archive_places: {"_check_directory": lambda *_: ()},  # these machines do share a file system
-        nodes: {"report_sections": partial(answer_probes, folder, nodes.report_sections)},
+        nodes: {"report_script": partial(render_look, folder, nodes.report_script)},
         asyncio: {"create_subprocess_exec": partial(asyncio.create_subprocess_exec, start_new_session=True)},
         up: {"record_shared": skip},
         setup: dict.fromkeys(("install_qnetd", "enroll_nodes", "write_configuration"), skip),

@@ -14,6 +14,7 @@ where i.key_ like 'tuchanka.alarm[%' and h.value = 0
 """
 HOSTS = "select host from hosts where flags = 0 and status = 0 order by 1"
 PROBLEMS = "select name from problem where r_eventid is null and source = 0"
+HISTORY = "select to_timestamp(clock), value, name from events where source = 0 order by eventid"
 KEY = "/etc/tuchanka/zabbix/agent.psk"
 
 
@@ -32,7 +33,10 @@ def test_it_knows_every_machine_and_no_alarm_is_on(pair: LabWithServices) -> Non
     wait_for(lambda: int(ask(pair, ALARMS) or 0) >= 10, "the alarms in Zabbix", every=1)
     assert ask(pair, HOSTS).split() == ["depot", "services", "tuchanka2a", "tuchanka2b", "vault", "witness"]
     # One of the tests before may just have ended.
-    wait_for(lambda: ask(pair, PROBLEMS) == "", "the end of every problem", every=1)
+    try:
+        wait_for(lambda: ask(pair, PROBLEMS) == "", "the end of every problem", every=1)
+    finally:
+        print(ask(pair, HISTORY), pair.run("alarms", status=None).stdout, sep="\n")  # noqa: T201 - shown after a failure
 
 
 def test_an_agent_answers_the_server_alone_and_only_with_the_key(pair: LabWithServices) -> None:
