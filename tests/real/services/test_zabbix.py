@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.real.lab import wait_for
+from tests.real.lab import NODES, wait_for
 from tests.real.services.lab import LabWithServices
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]
@@ -44,3 +44,15 @@ def test_an_agent_answers_the_server_alone_and_only_with_the_key(pair: LabWithSe
     assert get(pair, SERVER, *with_key) == "1"
     assert "1" not in get(pair, SERVER).split()
     assert "1" not in get(pair, ANOTHER, *with_key).split()
+
+
+@pytest.mark.long
+def test_a_problem_ends_when_its_series_has_vanished(pair: LabWithServices) -> None:
+    """``NotReady`` has no series for a node that is off."""
+    standby = next(node for node in NODES if pair.sql(node, "select pg_is_in_recovery()") == "t")
+    problem = f"{standby} is not ready"
+    pair.sql(standby, "select pg_wal_replay_pause()")
+    wait_for(lambda: problem in ask(pair, PROBLEMS), "the problem", every=2)
+    pair.run("power-off", standby)
+    wait_for(lambda: problem not in ask(pair, PROBLEMS), "the end of the problem", every=2)
+    pair.run("restore", standby)

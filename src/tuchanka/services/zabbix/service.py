@@ -31,6 +31,9 @@ from tuchanka.topology.types import Topology
 TEMPLATE, GROUP = "tuchanka", "Templates/Databases"
 MASTER = "tuchanka.metrics"
 NAMESPACE = uuid.UUID("6f1c2f5e-3d0b-4a8e-9d55-0f8f3e1b7c21")
+POLL_S = 15
+ABSENT_IS_OFF = {"error_handler": "CUSTOM_VALUE", "error_handler_params": "0"}
+"""An item without its series would become unsupported, and its problem would never end."""
 PRIORITIES = {"critical": "HIGH", "warning": "WARNING"}
 LABELS = ("cluster", "about", "alarm", "severity", "after", "says")
 PATTERN = 'tuchanka_alarm{cluster="{#CLUSTER}",about="{#ABOUT}",alarm="{#ALARM}"}'
@@ -55,7 +58,7 @@ def template() -> dict[str, Any]:
                             "name": "State of the clusters",
                             "type": "HTTP_AGENT",
                             "key": MASTER,
-                            "delay": "15s",
+                            "delay": f"{POLL_S}s",
                             "history": "0",
                             "value_type": "TEXT",
                             "trends": "0",
@@ -80,6 +83,8 @@ def template() -> dict[str, Any]:
 def _alarms(severity: str) -> dict[str, Any]:
     """Return what finds the alarms of a severity: Zabbix wants one for each."""
     key = f"tuchanka.alarm[{{#CLUSTER}},{{#ABOUT}},{{#ALARM}},{severity}]"
+    # min() of an item that has just been discovered would raise the alarm with its first value.
+    has_history = f"count(/{TEMPLATE}/{key},2h)*{POLL_S}>={{#AFTER}}"
     item = f"{{#CLUSTER}}: {{#ABOUT}}, {{#ALARM}} ({severity})"
     return {
         "uuid": _id(f"alarms {severity}"),
@@ -93,12 +98,14 @@ def _alarms(severity: str) -> dict[str, Any]:
                 "type": "DEPENDENT",
                 "key": key,
                 "trends": "0",
-                "preprocessing": [{"type": "PROMETHEUS_PATTERN", "parameters": [PATTERN, "value", ""]}],
+                "preprocessing": [
+                    {"type": "PROMETHEUS_PATTERN", "parameters": [PATTERN, "value", ""], **ABSENT_IS_OFF}
+                ],
                 "master_item": {"key": MASTER},
                 "trigger_prototypes": [
                     {
                         "uuid": _id(f"trigger {severity}"),
-                        "expression": f"min(/{TEMPLATE}/{key},{{#AFTER}})=1",
+                        "expression": f"min(/{TEMPLATE}/{key},{{#AFTER}})=1 and {has_history}",
                         "name": "{#CLUSTER}: {#ABOUT} {#SAYS}",
                         "priority": PRIORITIES[severity],
                     }
