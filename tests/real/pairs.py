@@ -11,13 +11,14 @@ from typing import Any
 
 from tests.conftest import ROOT
 from tests.long.lane import SNAPSHOTS
-from tests.real.lab import CLUSTER, NODES, UP_S, RealLab, new_lab
+from tests.real.lab import CLUSTER, NODES, UP_S, RealLab, new_lab, wait_for
 from tuchanka.trials.faults.catalogue import CATALOGUE
 
 HEALING = 'rejoin = "automatic"\n'
 COMMIT_FENCE = "fencing = { commit_fence = true }\n"
 MAX_WAIT = ', max_wait = "10m"'
-SYNCHRONOUS = f"synchronous = {{ fallback = true{MAX_WAIT} }}\n"
+CRASH_FAILOVER = ", crash_failover = true"
+SYNCHRONOUS = f"synchronous = {{ fallback = true{MAX_WAIT}{CRASH_FAILOVER} }}\n"
 ARCHIVE = 'archive.host = "witness"\n'
 NOTIFY = """notify.command = 'logger -t notified "$TUCHANKA_EVENT $TUCHANKA_ALARM $TUCHANKA_TEXT"'\n"""
 
@@ -123,3 +124,12 @@ def lose_standby(lab: RealLab) -> tuple[str, str]:
     lab.run("power-off", standby)
     lab.sql(primary, "drop table if exists alone; create table alone as select 1")
     return primary, standby
+
+
+def wait_for_permits(lab: RealLab) -> None:
+    """Wait until the last action of Pacemaker on both nodes is a successful monitor."""
+    wait_for(
+        lambda: all(".permit" in lab.execute(node, "ls", "/run/tuchanka", status=None) for node in NODES),
+        "the monitors",
+        every=1,
+    )

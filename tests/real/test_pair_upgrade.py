@@ -12,7 +12,7 @@ from tests.real import test_deploy_upgrade as servers
 from tests.real.bed.driver import BED, Bed
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
-from tests.real.pairs import EXAMPLE, HEALING, MAX_WAIT, lose_standby, read_pair, remove_keys
+from tests.real.pairs import CRASH_FAILOVER, EXAMPLE, HEALING, MAX_WAIT, lose_standby, read_pair, remove_keys
 from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
 from tests.real.test_old_labs import install
 from tests.real.test_pair_runbooks import power_on
@@ -35,7 +35,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def pair(watched: Watched, released: Path, tmp_path: Path) -> Iterator[RealLab]:
     assert watched
     topology = tmp_path / "pair.toml"
-    topology.write_text(remove_keys(EXAMPLE, HEALING, MAX_WAIT, reason=TOO_NEW))
+    topology.write_text(remove_keys(EXAMPLE, HEALING, MAX_WAIT, CRASH_FAILOVER, reason=TOO_NEW))
     with new_lab() as lab:
         RealLab(lab.folder, released).run("--topology", str(topology), "up", seconds=UP_S)
         client.make_database(lab, lab.primary, "select")
@@ -88,7 +88,7 @@ def test_each_node_of_a_half_updated_lab_survives_the_power_loss_of_the_other(pa
 @pytest.fixture
 def bed(released: Path, tmp_path: Path) -> Iterator[Bed]:
     with new_pair_bed("old-pair", tmp_path) as made:
-        made.file.write_text(remove_keys(made.file.read_text(), HEALING, MAX_WAIT, reason=TOO_NEW))
+        made.file.write_text(remove_keys(made.file.read_text(), HEALING, MAX_WAIT, CRASH_FAILOVER, reason=TOO_NEW))
         servers.deploy_release(made, released)
         yield made
 
@@ -121,7 +121,7 @@ def test_servers_start_by_their_old_marks_and_are_updated_by_one_apply(bed: Bed)
 def healing_bed(tmp_path: Path) -> Iterator[Bed]:
     with new_pair_bed("mixed-pair", tmp_path) as made:
         text = made.file.read_text() + '[notify]\ncommand = "true"\n'
-        made.file.write_text(remove_keys(text, MAX_WAIT, reason=TOO_NEW))
+        made.file.write_text(remove_keys(text, MAX_WAIT, CRASH_FAILOVER, reason=TOO_NEW))
         servers.deploy_release(made, install("8425ae85", tmp_path))
         (tmp_path / "recommended.toml").write_text(text)
         yield made

@@ -13,7 +13,7 @@ from tests.manage.apply.test_proxies import HOSTED, THREE_MACHINES
 from tests.patience import HANGS_S
 from tests.real.conftest import Watched
 from tests.real.lab import UP_S, RealLab, new_lab, wait_for
-from tests.real.pairs import HEALING, MAX_WAIT, remove_keys
+from tests.real.pairs import CRASH_FAILOVER, HEALING, MAX_WAIT, remove_keys
 from tests.real.test_old_labs import install
 from tests.real.test_pair_upgrade import RELEASED, TOO_NEW
 from tests.real.test_routed import EXAMPLE, NODES, PATRONI, PROXIES, as_client, ask, find_primary, run_clients
@@ -35,7 +35,9 @@ def lab(
 ) -> Iterator[RealLab]:
     assert watched
     released, file = install(RELEASED, tmp_path_factory.mktemp("released")), tmp_path_factory.mktemp("t") / "t.toml"
-    file.write_text(remove_keys(EXAMPLE.replace(FENCING, request.param), HEALING, MAX_WAIT, reason=TOO_NEW))
+    file.write_text(
+        remove_keys(EXAMPLE.replace(FENCING, request.param), HEALING, MAX_WAIT, CRASH_FAILOVER, reason=TOO_NEW)
+    )
     with new_lab() as made:
         RealLab(made.folder, released).run("--topology", str(file), "up", seconds=UP_S)
         made.run("psql", "shop", "--", "-c", "create user app password 'app'", "-c", "create database app owner app")

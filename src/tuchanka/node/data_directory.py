@@ -10,7 +10,7 @@ from tuchanka.node.session import as_postgres
 CONTROL = struct.Struct("=Q8xi28xI")
 CONTROL_FILE, CONTROL_BYTES = "global/pg_control", CONTROL.size
 PID_FILE, PID_BYTES = "postmaster.pid", 32
-SHUT_DOWN = 1
+SHUT_DOWN, IN_PRODUCTION = 1, 6
 
 
 class Control(NamedTuple):

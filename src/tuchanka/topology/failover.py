@@ -188,3 +188,10 @@ class Synchronous:
             called="max_wait",
         ),
     ] = None
+    crash_failover: Annotated[
+        bool,
+        Key(
+            "with `fallback`, under Pacemaker: after a crash of the primary, the standby takes over if that is "
+            "clearly faster than the crash recovery"
+        ),
+    ] = False

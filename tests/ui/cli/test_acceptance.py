@@ -139,7 +139,7 @@ def test_data_that_arrives_during_the_question_is_refused(world: World, monkeypa
     ("old", "new", "hint"),
     [
         ('rejoin = "automatic"', "", "set rejoin"),
-        ('synchronous = { fallback = true, max_wait = "10m" }', "", "use synchronous"),
+        ('synchronous = { fallback = true, max_wait = "10m", crash_failover = true }', "", "use synchronous"),
         ("port = 5432", 'port = 5432\nfailback = "automatic"', "remove failback"),
         ("port = 5432", 'port = 5432\ndata_from = "pg1"', "remove data_from"),
     ],

@@ -39,6 +39,9 @@ our $RUN = $ENV{TUCHANKA_RUN} // '/run/tuchanka';
 our ( $LOCK_FILE, $PERMIT, $SUCCESSORS, $ALONE_MARK, $SLOTS_STAMP, $UNIT_FAILED, $SWITCHOVER_NOTE, $QUIET_MARK ) =
     map { "$RUN/$RESOURCE.$_" } qw(lock permit successors alone slots unit-failed switchover switchover.quiet);
 our $SCORES_STAMP  = "$RUN/$RESOURCE.scores";
+our $FAILOVER_NOTE = "$RUN/$RESOURCE.crash-failover";
+our $SEAL_MARK     = "$RUN/sealed-$INSTANCE";
+our $SEAL_OFFER    = "$RUN/$INSTANCE.offered";
 our $CIB_FILE      = $ENV{TUCHANKA_CIB} // '/var/lib/pacemaker/cib/cib.xml';
 our $PRIMARY_CONF  = ( $ENV{TUCHANKA_FOLLOWING}     // '/run/tuchanka-' ) . "$INSTANCE.primary.conf";
 our $IDENTITY_FILE = ( $ENV{TUCHANKA_IDENTITIES}    // '/var/lib/tuchanka/identity' ) . "/$INSTANCE";

@@ -32,14 +32,26 @@ sub begin_demotion {
 # timeline and position, if there is such a record.
 sub end_demotion {
     my ( $limits_lag, @nodes ) = @_;
-    my ( $system, $checkpoint, $redo, $timeline ) = @{ read_control() }{qw(system checkpoint redo timeline)};
+    my ( $checkpoint, $redo, $timeline ) = @{ read_control() }{qw(checkpoint redo timeline)};
     return if !defined $before || !defined $checkpoint;
     return if $checkpoint == $before || $checkpoint != $redo;
-    my @others = grep { $_ ne $NODE } @nodes;
-    my @updates = map { start_program( make_attribute_command( $ATTRIBUTE, $_ ), "--update=$system-$timeline-$checkpoint" ) } @others;
-    () = readline $_ for @updates;
-    set_score( $_, 1 ) for grep { $limits_lag && read_score($_) < 0 } @others;
+    announce( $timeline, $checkpoint, @nodes );
+    set_score( $_, 1 ) for grep { $_ ne $NODE && $limits_lag && read_score($_) < 0 } @nodes;
     return ( $timeline, $checkpoint );
+}
+
+sub announce {
+    my ( $timeline, $lsn, @nodes ) = @_;
+    my $record  = join '-', read_control()->{system}, $timeline, $lsn;
+    my @updates = map { start_program( make_attribute_command( $ATTRIBUTE, $_ ), "--update=$record" ) } grep { $_ ne $NODE } @nodes;
+    () = readline $_ for @updates;
+    return ( $timeline, $lsn );
+}
+
+# A crashed primary has no shutdown checkpoint, and names the place of one that would end with its WAL.
+sub announce_end {
+    my ( $timeline, $end, @nodes ) = @_;
+    return announce( $timeline, $end - $LEAST_BYTES, @nodes );
 }
 
 sub has_refused { return -e $REFUSAL_NOTE }

@@ -20,6 +20,7 @@ my %ADDRESSES = split /[:,]/, $SETTINGS{"SLOTS_$INSTANCE"}  // '';    # node => 
 my $VIP       = $SETTINGS{"PRIMARY_ADDRESS_$INSTANCE"};
 my $ACTION    = $ARGV[0] // '';
 my $RECURS    = $ACTION eq 'monitor' && !!read_meta('interval');
+my $OFFER_S   = 30;
 my $MAX_LAG   = $SETTINGS{"MAX_LAG_$INSTANCE"} || $ENV{OCF_RESKEY_maxlag};
 
 my $has_first_aid   = is_enabled('FIRST_AID');
@@ -111,6 +112,8 @@ sub checkpoint_in_background {
 sub demote {
     begin_action();
     prepare_server(qw(postmaster last_record));
+    my @end = -e $FAILOVER_NOTE && load_parts('crash_failover') ? CrashFailover::end_recovery() : ();
+    return demote_crashed(@end) if @end;
     my ( $is_done, $status ) = give_first_aid();
     return $status if $is_done;
     LastRecord::begin_demotion();
@@ -120,6 +123,14 @@ sub demote {
     my @record     = LastRecord::end_demotion( $limits_lag, sort values %COPIES );
     Pair::note_demotion(@record) if $is_pair;
     return $status;
+}
+
+# The standby has all WAL, so its promotion waits neither for an election nor for this copy's replay.
+sub demote_crashed {
+    Pair::note_demotion( LastRecord::announce_end( @_, sort values %COPIES ) );
+    return $OK if continue_in_background( $SETTINGS{PAF_ASIDE_S} // 0.3, 'with the lock' );
+    Postmaster::kill_all( 600, 600 );
+    return Postmaster::start_standby( sub { 1 } );
 }
 
 # PostgreSQL becomes a standby only by a restart. The promotion of another node does not wait for that start, unless this
@@ -204,6 +215,22 @@ sub observe_server {
 }
 
 sub validate { load_parts('validation'); return Validation::validate() }
+
+# A sealed primary that the rejoin has just offered counts as a standby with all WAL, and its promotion resumes it. Anything else
+# kills the server. Returns the action's status, or undef if the action has to run as usual.
+sub handle_seal {
+    return if !-e $SEAL_MARK || $ACTION eq 'validate-all';
+    load_parts(qw(last_record pair));
+    if ( abs( measure_age($SEAL_OFFER) ) < $OFFER_S && !grep { $_ ne $NODE } list_nodes('promote') ) {
+        Pair::offer_standby() if $RECURS;
+        return $OK            if is_among( $ACTION, qw(monitor notify) );
+        if ( $ACTION eq 'promote' && Pair::allow_promotion() && !system "$FOLDER/seal", 'open', $SEAL_MARK ) {
+            log_warning( 'the sealed primary continues with its buffers', 'writable' );
+            return $OK;
+        }
+    }
+    return system( "$FOLDER/seal", 'drop', $SEAL_MARK ) ? report_failure( $ERR_GENERIC, 'the sealed server does not end' ) : undef;
+}
 
 # --- Steps that several actions share
 
@@ -311,7 +338,7 @@ sub run_action {
     ($NODE) = qx{crm_node --name 2>/dev/null || uname -n} =~ /(\S*)/ if !$NODE;    # in a call by hand
 
     # Perl would exit with the last errno, which Pacemaker could take for "not running".
-    my $status = eval { $action->() } // report_failure( $ERR_GENERIC, 'the agent has failed: ' . $@ =~ s/\n.*//sr );
+    my $status = eval { handle_seal() // $action->() } // report_failure( $ERR_GENERIC, 'the agent has failed: ' . $@ =~ s/\n.*//sr );
     alarm 0;    # Perl removes the signal's handler when it exits
     Server::close_session() if $INC{'server.pl'};
     wake_rejoin()           if !is_among( $status, $OK, $NOT_RUNNING, $RUNNING_PRIMARY );

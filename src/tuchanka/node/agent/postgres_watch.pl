@@ -19,6 +19,7 @@ my $STOPPED_S = $ENV{WATCH_STOPPED_S} // 0.8;
 my $PERMITS   = $ENV{WATCH_PERMITS}   // '/run/tuchanka';
 my $PROC      = $ENV{WATCH_PROC}      // '/proc';
 my $AID       = $ENV{WATCH_AID}       // '/usr/lib/ocf/resource.d/tuchanka/first_aid.pl';
+my %FAILS_OVER = map { $_ => 1 } split /,/, $ENV{CRASH_FAILOVER} // '';
 my $POLL_S    = 0.1;
 my $PIDFD_OPEN = 434;   # its number is the same on every architecture but alpha (asm-generic/unistd.h)
 
@@ -31,6 +32,7 @@ while (1) {
     read_permits() if $modified != $listed || abs( time - $modified ) <= 1;    # the time has only whole seconds
     $listed = $modified;
     $servers{$_}{pid} ? check_postmaster( $servers{$_}, $_ ) : find_postmaster( $servers{$_} ) for keys %servers;
+    check_wal_writer( $servers{$_}, $_ ) for grep { $servers{$_}{fails_over} } keys %servers;
     my $exits = '';
     vec( $exits, $_, 1 ) = 1 for map { $_->{pidfd} // () } values %servers;
     select $exits, undef, undef, $POLL_S;
@@ -43,6 +45,7 @@ sub read_permits {
     for my $permit ( grep { $versions{$_} && $versions{$_} ne ( $servers{$_}{version} // '' ) } keys %versions ) {
         my %parameters = read_parameters($permit);
         $servers{$permit}{data} = $parameters{OCF_RESKEY_datadir} // $parameters{OCF_RESKEY_pgdata} // '';
+        $servers{$permit}{fails_over} = $FAILS_OVER{ $parameters{OCF_RESOURCE_INSTANCE} // '' } && ( $parameters{OCF_RESKEY_CRM_meta_role} // '' ) =~ /^(?:Promoted|Master)$/;
         @{ $servers{$permit} }{qw(version was_suspended)} = ( $versions{$permit}, 0 );
     }
     return;
@@ -57,6 +60,25 @@ sub check_postmaster {
     start_first_aid( $permit, $server->{was_suspended} ? 'stopped' : 'ended' );
     return release_postmaster($server);
 }
+
+# After the crash of any process, the postmaster ends its other children, and recovers by itself.
+sub check_wal_writer {
+    my ( $server, $permit ) = @_;
+    if ( $server->{wal_writer} ) {
+        return if read_state( $server->{wal_writer} ) !~ /^[ZX]$/;
+        delete $server->{wal_writer};
+        return start_first_aid( $permit, 'recovering' );
+    }
+    my $postmaster = $server->{pid} // return;
+    for my $pid ( split ' ', read_line("$PROC/$postmaster/task/$postmaster/children") ) {
+        next if read_line("$PROC/$pid/cmdline") !~ /: walwriter\b/;
+        open my $stat, '<', "$PROC/$pid/stat" or return;
+        return $server->{wal_writer} = { stat => $stat };
+    }
+    return;
+}
+
+sub read_line { open my $file, '<', $_[0] or return ''; return readline($file) // '' }
 
 # Begins to watch the postmaster, unless first aid has left it suspended since the last monitor.
 sub find_postmaster {
@@ -77,7 +99,7 @@ sub release_postmaster {
     return delete @{$server}{qw(pid pidfd stat)};
 }
 
-# Returns the letter of the postmaster's state, or Z if it is gone. Its name, in brackets, may contain anything.
+# Returns the letter of a process's state, or Z if it is gone. Its name, in brackets, may contain anything.
 sub read_state {
     sysseek $_[0]{stat}, 0, 0;
     sysread $_[0]{stat}, my $stat, 100 or return 'Z';

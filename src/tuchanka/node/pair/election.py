@@ -77,6 +77,10 @@ class Election:
         self.reserved = False
         """Whether the copy has claimed in advance, and neither a promotion nor a fencing has relied on that yet."""
         self._asked_for = self._question = self._answer = ""
+        self.other_questions: dict[str, Callable[[list[str]], list[str] | None]] = {}
+        """For each question outside the election, the function that returns the details of a yes, or ``None``."""
+        self.details: list[str] = []
+        """Those of the peer's last answer."""
         self.last_peer: Role | None = None
         """The peer's last announcement, however old."""
         self._announced: Role | None = None
@@ -114,11 +118,14 @@ class Election:
                 self._adopt_epoch(self.last_peer.epoch or 0)
             elif kind in {"yes", "no"}:
                 self._adopt_epoch(int(words[0]) if words else 0)
-                self._answer = kind if name == self._question else self._answer
+                if name == self._question:
+                    self._answer, self.details = kind, words[1:]
+            elif kind in self.other_questions:
+                details = self.other_questions[kind](words)
+                self._send_answer(name, *details or (), agrees=details is not None)
             else:
                 crosses = bool(self._asked_for) and "consent" in {kind, self._asked_for}
-                agrees = not crosses and self.answer_question(kind, words)
-                self.corosync.send(f"{'yes' if agrees else 'no'} {name} {self.copy.read_epoch()}")
+                self._send_answer(name, agrees=not crosses and self.answer_question(kind, words))
 
     def wait_for(self, holds: Callable[[], object], seconds: float, *, every_s: float = 0.01) -> bool:
         """Listen until a condition holds, and say whether it did before the deadline."""
@@ -268,6 +275,9 @@ class Election:
             epoch=copy.read_epoch(),
             receiver_port=self.receiver_port,
         )
+
+    def _send_answer(self, question: str, *details: str, agrees: bool) -> None:
+        self.corosync.send(" ".join(("yes" if agrees else "no", question, str(self.copy.read_epoch()), *details)))
 
     def _send_role(self, role: Role) -> None:
         self.corosync.send(f"role {role}")

@@ -25,6 +25,7 @@ from tuchanka.node.pair.local_server import LocalServer
 from tuchanka.node.pair.marks import EPOCH_LEAP, Marks
 from tuchanka.node.pair.own_vote import OwnVote
 from tuchanka.node.pair.settings import PairFiles, Settings, find_settings_file, read_settings
+from tuchanka.node.pair.wal_tail import WalTail
 from tuchanka.node.systemd import notify_systemd
 
 LOG = logging.getLogger(__name__)
@@ -48,6 +49,7 @@ class Keeper:
         self.election = Election(corosync, copy, self.has_received, self.firewall.wait_for_input)
         self.commits = Commits(settings, self.election, server)
         self.own_vote = OwnVote(settings, corosync, copy.files, copy.host)
+        self.wal_tail = WalTail(settings, self.election, server)
         self._unused_timeline = 0
         """The timeline of a standby that became sole for its promotion, until that promotion."""
         self._follows_since = self.host.read_clock()
@@ -149,6 +151,8 @@ class Keeper:
             return False
         election.reserved, self._follows_since = False, self.host.read_clock()
         self._unused_timeline = self._unused_timeline if was_used else self.copy.find_newest_timeline()
+        if self.copy.is_in_production():  # a sealed primary commits without a new timeline
+            self._unused_timeline = 0
         self.commits.commit_alone()
         return True
 
@@ -194,6 +198,10 @@ class Keeper:
         match request.split():
             case ["chance"]:
                 return self.find_chance()
+            case ["standby"]:
+                return self.wal_tail.describe_standby()
+            case ["extend", timeline, start, end] if (timeline + start + end).isdecimal():
+                agrees = self.wal_tail.send(int(timeline), int(start), int(end))
             case ["promote"]:
                 agrees = self.allow_promotion()
             case ["fence"]:

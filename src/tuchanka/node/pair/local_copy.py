@@ -159,6 +159,10 @@ class LocalCopy:
         """Say whether the server runs as a primary, and has not written its shutdown checkpoint."""
         return not self.is_standby() and bool(self.find_postmaster()) and self._read_control().state != SHUT_DOWN
 
+    def is_in_production(self) -> bool:
+        """Say whether pg_control is that of a primary that was not shut down."""
+        return self._read_control().state == data_directory.IN_PRODUCTION
+
     def read_checkpoint_timeline(self) -> int:
         """Return the timeline of the last checkpoint, or 0 without data."""
         return self._read_control().timeline

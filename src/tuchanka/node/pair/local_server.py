@@ -28,6 +28,11 @@ PROBE = "select pg_backend_pid(), pg_logical_emit_message(true, 'tuchanka', '')"
 RECEIVES = f"select 1 where {STREAMS}"
 RECEIVED = "select pg_last_wal_receive_lsn() - '0/0' where pg_is_in_recovery()"
 """Replayed WAL does not count: a copy that was promoted by hand may have its own timeline of the same number."""
+STANDBY = """\
+select concat_ws(' ', coalesce(pg_last_wal_receive_lsn() - '0/0', 0), pg_last_wal_replay_lsn() - '0/0',
+  (select string_agg(slot_name, ' ') from pg_replication_slots slot
+    where slot_type = 'logical' and not temporary and to_json(slot) ->> 'invalidation_reason' is null))
+where pg_is_in_recovery() and not pg_is_wal_replay_paused()"""
 SSL_REQUEST = struct.pack("!II", 8, 80877103)
 
 Waiter = tuple[int, str]
@@ -118,6 +123,10 @@ class LocalServer:
     def read_received(self) -> int:
         """Return the LSN up to which the standby has streamed WAL; 0 for a primary, or without an answer."""
         return int(self._ask_value(RECEIVED) or 0)
+
+    def describe_standby(self) -> str:
+        """Return the received and the replayed LSN, and the usable logical slots; empty unless the server replays."""
+        return self._ask_value(STANDBY)
 
     def close(self) -> None:
         """End the session for questions; the next question connects again."""

@@ -1,12 +1,13 @@
 #!/bin/sh
 # Takes a node of a pair out of service in place of its reset, after Pacemaker has killed sbd for the loss of quorum.
 #
-# The other node relies on that reset. So the watchdog keeps counting, and is disarmed only when nothing is left that
-# Pacemaker has started. After any failure of this script, the node is reset at once.
+# The other node relies on that reset. So the watchdog keeps counting, and is disarmed only when all that Pacemaker has
+# started is gone or sealed (seal.pl). After any failure of this script, the node is reset at once.
 set -eu
 root=${TUCHANKA_ROOT-}
 cib=$root/var/lib/pacemaker/cib/cib.xml
 keeper=$root/run/tuchanka-pair
+seal=$root/usr/lib/ocf/resource.d/tuchanka/seal sealed=
 step_s=$(((${SBD_WATCHDOG_TIMEOUT:-5} + 4) / 5)) # a slow machine has a long watchdog
 
 refuse() {
@@ -26,7 +27,17 @@ list_processes() {
         for directory in $directories; do
             find "$root"/proc/[0-9]*/cwd -maxdepth 0 -lname "$(readlink -m "$directory")" 2>/dev/null || :
         done
-    } | awk -F / '{ print $(NF - 1) }'
+    } | awk -F / '{ print $(NF - 1) }' | grep -vxF "$sealed" || :
+}
+
+# Prints the processes of the sealed servers. Only a server with a permit is amid none of Pacemaker's actions.
+seal_servers() {
+    [ -x "$seal" ] && [ ! -e "$root/run/tuchanka-rejoin/paused" ] || return 0
+    for instance in $instances; do
+        mark=$root/run/tuchanka/sealed-$instance
+        { mv "$root/run/tuchanka/$instance.permit" "$mark" 2>/dev/null && timeout -s KILL "$step_s" "$seal" close "$mark"; } &
+    done
+    wait
 }
 
 # A process that is exiting (PF_EXITING, 4 in its flags) serves no one, but needs seconds to unmap large buffers.
@@ -65,6 +76,8 @@ timeout "$step_s" sh -c 'while systemctl is-active --quiet pacemaker; do sleep 0
 systemctl stop --no-block tuchanka-rejoin.service corosync.service
 directories=$(read_parameter pgsqlms datadir)
 [ -n "$directories" ] || refuse "the CIB names no data directory"
+instances=$(basename -a -s .json "$root"/etc/tuchanka/pair/*.json)
+sealed=$(seal_servers)
 # The unit's timeout ends this loop. Without its permits, postgres-watch starts no server.
 while rm -f "$root"/run/tuchanka/*.permit; processes=$(list_serving); [ -n "$processes" ]; do
     ! systemctl is-active --quiet postgres-watch || systemctl stop postgres-watch
@@ -74,13 +87,13 @@ done
 for address in $(read_parameter IPaddr2 ip); do
     ip address flush to "$address"
 done
-instances=$(basename -a -s .json "$root"/etc/tuchanka/pair/*.json)
 others=$(printf 'action=unprotected\ninstances=%s\n' "$(echo "$instances" | paste -sd ,)" | CIB_file=$cib fence_commits)
 [ -z "$others" ] || refuse "the cluster has other resources: $others"
 
 printf V >"${SBD_WATCHDOG_DEV:?}"
 ! is_still_armed || refuse "its watchdog cannot be disarmed (nowayout)"
 echo "the node has lost its quorum, and has stopped its servers and VIPs in place of a reset [event: withdrawn]"
+[ -z "$sealed" ] || echo "the sealed servers keep their buffers"
 
 # Remove what a reboot would have removed. The keepers end before Corosync.
 systemctl stop corosync.service

@@ -1,11 +1,13 @@
 """Runs pg_rewind on a stopped copy, as a unit that marks the data as half changed until its end."""
 
 from collections.abc import Sequence
+from pathlib import Path
 
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres import data_files, own_files
 from tuchanka.node.postgres.discarded_wal import drop_later_timelines_command
+from tuchanka.node.postgres.wal_reader import READER
 from tuchanka.node.postgres.work_state import Note
 from tuchanka.node.postgres.work_unit import Command, Work, run_work
 
@@ -23,6 +25,7 @@ echo "include '$real'" > "$file"
 "$@"
 rm -f "$file"
 """
+SKIP_RECOVERY = Path(__file__).with_name("skip_recovery.pl").read_text(encoding="utf-8")
 FUNCTIONS = (
     "pg_ls_dir(text, boolean, boolean)",
     "pg_stat_file(text, boolean)",
@@ -47,8 +50,9 @@ async def run_rewind(
         command = ["env", PATIENT, *command, "--restore-target-wal"]
     commands = (
         own_files.as_command(paths, "save"),
-        # Data that crashed is recovered first, by a single-user server, which can't be a standby.
+        # Data that crashed may be recovered first, by a single-user server, which can't be a standby.
         Command(["sh", "-c", f"touch {mark} && sync -f {mark} && rm -f {signal}"]),
+        Command(["perl", "-e", SKIP_RECOVERY, paths.programs, paths.data, READER]),
         data_files.as_command(paths, "part", locations),
         Command(command),
         Command(["sh", "-ec", FLUSH, paths.data]),

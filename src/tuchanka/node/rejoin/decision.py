@@ -17,7 +17,7 @@ GIVEN_UP_S = 4.0
 SILENT_S, BOOTING_S = 8.0, 60.0
 """A sole copy waits this long for facts from a peer whose machine does not answer, and from a peer that is up."""
 FAILOVER_S, COLD_START_S = 30.0, 600.0
-UNKNOWN_S = 120.0
+UNKNOWN_S, SEALED_S = 120.0, 600.0
 LONGEST_START_PAUSE_S = 60.0
 
 Owner = Literal["Pacemaker", "the rejoin", "a command", "an administrator"]
@@ -151,6 +151,8 @@ class NodeFacts:
     copies: Mapping[str, Found] = field(default_factory=dict)
     pairs: frozenset[str] = frozenset()
     superseded: str = ""
+    sealed: frozenset[str] = frozenset()
+    """The instances whose server is sealed. Such a server counts as crashed."""
 
     @property
     def is_sole(self) -> bool:
@@ -179,6 +181,13 @@ def decide(own: NodeFacts, peers: Mapping[str, PeerFacts], record: Record) -> De
     return _prepare_start(own, peers) or _decide_start(own, peers)
 
 
+def keeps_seals(state: State, sealed_s: float) -> bool:
+    """Say whether sealed servers may still continue. Otherwise the node kills them before it acts."""
+    waits = {State.UNKNOWN, State.PAUSING, State.AWAITING_FENCING, State.AWAITING_PEERS, State.AWAITING_PRIMARY}
+    starts = {State.ANNOUNCING, State.STARTING, State.STARTING_ALONE, State.JOINING, State.REPAIRING}
+    return state in waits | starts and sealed_s < SEALED_S
+
+
 def _find_other_owner(own: NodeFacts, record: Record) -> Decision | None:
     is_managed = "pacemaker" in own.units or ("corosync" in own.units and own.has_server and "shown" not in own.units)
     grace_s = GIVEN_UP_S if own.has_failed and not own.has_server else GRACE_S
@@ -202,7 +211,7 @@ def _find_unfinished_work(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Dec
         return Decision(State.COPYING)
     if "pacemaker" in own.units:
         return None
-    if "standby" in own.units or ("shown" in own.units and not _has_server(peers, "shown")):
+    if ("standby" in own.units and not own.sealed) or ("shown" in own.units and not _has_server(peers, "shown")):
         return Decision(State.CLEANING)
     return Decision(State.UNMANAGED) if own.has_server and "shown" not in own.units else None
 

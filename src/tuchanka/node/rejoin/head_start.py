@@ -4,11 +4,13 @@ Commits are on both nodes that much sooner, and a long recovery does not count a
 After a blackout, the promotion waits only for the recovery of the copy that is promoted.
 """
 
+from pathlib import Path
+
 from tuchanka.base.errors import CommandFailed
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.work_state import Note
-from tuchanka.node.rejoin.files import HEAD_START
+from tuchanka.node.rejoin.files import HEAD_START, SEAL, SEALED
 from tuchanka.node.restore.node_state import KeptInstance
 
 IS_PLAIN_STANDBY = 'test -e "$0/standby.signal" && ! grep -qsi "^ *primary_conninfo" "$0/postgresql.auto.conf"'
@@ -16,10 +18,13 @@ IS_PLAIN_STANDBY = 'test -e "$0/standby.signal" && ! grep -qsi "^ *primary_conni
 
 
 async def start_standby(machine: Runner, kept: KeptInstance, say: Note) -> None:
-    """Start a standby, its keeper and Corosync. After a failure, Pacemaker's own start decides."""
+    """Start the keeper, Corosync, and a standby unless a sealed server continues. A failure is left to Pacemaker."""
     if (await machine.run(["sh", "-c", IS_PLAIN_STANDBY, kept.paths.data], user="postgres", check=False)).status:
         return
     await machine.run(["systemctl", "start", "--no-block", f"pair-keeper@{kept.name}.service"])
+    mark = SEALED + kept.name
+    if Path(mark).exists() and not (await machine.run([SEAL, "offer", mark], check=False)).status:
+        return
     unit = HEAD_START.replace("*", kept.name)
     try:  # the standby may stream for hours before it accepts a login
         await pg_ctl.start_to_stay(machine, kept.paths, name=unit, waits=False)

@@ -13,7 +13,7 @@ from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.work_unit import limit_rate
 from tuchanka.node.rejoin import files, older_peers, state
 from tuchanka.node.rejoin.actor import ACTIONS, PREPARATIONS, Actor
-from tuchanka.node.rejoin.decision import Decision, NodeFacts, State, decide
+from tuchanka.node.rejoin.decision import SEALED_S, Decision, NodeFacts, State, decide, keeps_seals
 from tuchanka.node.rejoin.limits import MAX_RATE, Record
 from tuchanka.node.rejoin.observer import Observer
 from tuchanka.node.rejoin.report import RejoinReport
@@ -56,6 +56,9 @@ class Healer:
                 await self._confirm_health(own, primaries)
                 return 0
             self._enter(decision)
+            if own.sealed and not keeps_seals(decision.state, time.monotonic() - self.began):
+                await self.machine.run(["sh", "-c", files.DROP_SEALS], timeout=SEALED_S)
+                continue
             needs_person = decision.state.value.owner == "an administrator"
             if decision.state in ACTIONS:
                 needs_person = not await self._attempt(decision, own)

@@ -55,6 +55,7 @@ class Observer:
             suspension = holds.find_suspension(state.read_text(CIB), own.node, own.homes)
             is_stopped = not Path(files.WANTED).exists()
             own = replace(own, is_paused=state.is_paused(), is_stopped=is_stopped, suspension=suspension)
+            own = replace(own, sealed=frozenset(name for name in own.homes if Path(files.SEALED + name).exists()))
         try:
             own = own if own.is_paused and not seems_healthy else await self._observe_own(own)
             if own.is_working or own.is_paused or own.is_stopped or own.suspension:
@@ -103,7 +104,8 @@ class Observer:
             if server == "primary" and (kept.name, peer) not in self._primaries:
                 self._primaries.add((kept.name, peer))
                 self.progressed_at = time.monotonic()
-        runs = " || ".join(f"{{ {pg_ctl.runs(kept.paths.data)}; }}" for kept in instances)
+        unsealed = [kept.paths.data for kept in instances if kept.name not in own.sealed]
+        runs = " || ".join(f"{{ {pg_ctl.runs(data)}; }}" for data in unsealed) or "false"
         own = replace(
             own,
             damage=damage,
@@ -150,7 +152,8 @@ class Observer:
             name: copy for name, copy in self.copies.items() if copy.data and not (copy.half_rewound or copy.stray)
         }
         pairs = frozenset(name for name, copy in self.copies.items() if copy.marks)
-        return replace(own, copies={name: Found.from_files(copy) for name, copy in usable.items()}, pairs=pairs)
+        copies = {name: Found.from_files(copy, is_sealed=name in own.sealed) for name, copy in usable.items()}
+        return replace(own, copies=copies, pairs=pairs)
 
     async def _exchange_copies(self, own: NodeFacts, peers: Peers) -> tuple[NodeFacts, Peers]:
         may_start_alone = own.is_sole and own.has_waited(State.AWAITING_PEERS, SILENT_S / 2)

@@ -1,7 +1,7 @@
 """Which copy of an instance is promoted at a cold start, why, and which commits that may lose. Pure."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import permutations
 
 from tuchanka.base.errors import RestoreRefused
@@ -29,12 +29,17 @@ class Found:
     marks: Marks = field(default_factory=Marks)
 
     @classmethod
-    def from_files(cls, copy: CopySeen) -> "Found":
-        """Return an inspected copy; of a half rewound copy, only the marks count."""
-        marks = copy.marks or Marks()
+    def from_files(cls, copy: CopySeen, *, is_sealed: bool = False) -> "Found":
+        """Return an inspected copy; of a half rewound copy, only the marks count.
+
+        A sealed primary may have further WAL in its buffers, so it is ahead of a standby that has all its files have.
+        """
+        marks, data = copy.marks or Marks(), copy.data
         if copy.half_rewound:
             return cls(marks=marks)
-        return cls(copy.data, copy.log, written=copy.written, stray=copy.stray, marks=marks)
+        if is_sealed and data and data.crashed and copy.log.end:
+            data = replace(data, position=position_text(lsn(copy.log.end) + 1))
+        return cls(data, copy.log, written=copy.written, stray=copy.stray, marks=marks)
 
     @property
     def reached(self) -> tuple[int, int]:

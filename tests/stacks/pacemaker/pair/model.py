@@ -255,6 +255,16 @@ def step_data(both: tuple[Any, ...], shortcut: str) -> Iterator[tuple[str, Data]
     for state in (Data(*both), Data(both[1], both[0], *both[2:])):
         n, o, *_ = state
         yield "reboots, or is demoted", state._replace(n=Copy(sole=n.sole, wal=n.wal, blank=n.blank, used=n.used))
+        if n.primary:  # a seal ends the sessions, but the server keeps its settings; only a promotion resumes it
+            sealed = Copy(sole=n.sole, waits=n.waits, wal=n.wal, blank=n.blank, used=n.used)
+            yield "is sealed", state._replace(n=sealed)
+            if shortcut == "ended-wait-counts":
+                yield (
+                    "is sealed, and answers its waiting commits",
+                    state._replace(n=sealed, acked=state.acked | n.pending),
+                )
+        elif not o.primary and n.wal == o.wal[: len(n.wal)] and not o.sole:
+            yield "gets the crashed primary's tail", state._replace(n=n._replace(wal=o.wal))
         if not n.sole and not o.sole and not n.blank:
             yield "become_sole", state._replace(n=n._replace(sole=True, used=n.primary))
         yield from (list_primary_steps if n.primary else list_standby_steps)(state, shortcut)
@@ -305,7 +315,7 @@ DATA = Layer(
     (
         *("alone-after-timeout", "promotion-without-sole", "trusts-sync-state", "no-catching-up"),
         *("no-mark-for-restore", "cancelled-wait-counts", "reads-after-restart-count", "gives-up-after-commits"),
-        "position-outlives-data",
+        *("position-outlives-data", "ended-wait-counts"),
     ),
 )
 

@@ -28,7 +28,10 @@ from tuchanka.stacks.pacemaker.timing.predict import fenced_when_paused_s, predi
 from tuchanka.topology.load import parse
 
 TEXT = (Path(__file__).parents[4] / "examples/pair.toml").read_text()
-FALLBACK, FENCE = 'synchronous = { fallback = true, max_wait = "10m" }', "fencing = { commit_fence = true }"
+FALLBACK, FENCE = (
+    'synchronous = { fallback = true, max_wait = "10m", crash_failover = true }',
+    "fencing = { commit_fence = true }",
+)
 TOPOLOGY = parse(TEXT, "pair.toml")
 (CLUSTER,) = TOPOLOGY.clusters
 A, B = "tuchanka2a", "tuchanka2b"

@@ -7,10 +7,12 @@ import pytest
 
 from tests.stacks.pacemaker.pair.simulation.actions import inject
 from tests.stacks.pacemaker.pair.simulation.administrator import start_cold
+from tests.stacks.pacemaker.pair.simulation.judge import Violation
 from tests.stacks.pacemaker.pair.simulation.node import Node
 from tests.stacks.pacemaker.pair.simulation.schedules import Schedule, Step, run_schedule
 from tests.stacks.pacemaker.pair.simulation.world import EXAMPLE, World, load_setup
 from tuchanka.node.pair.firewall import Firewall
+from tuchanka.node.pair.local_copy import LocalCopy
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.load import load
 
@@ -50,6 +52,44 @@ def test_the_pair_starts_without_a_question_after_both_nodes_have_withdrawn(firs
         start_cold(world)
         commits = len(world.judge.commits)
         world.wait_until(lambda: len(world.judge.commits) > commits, 60)
+
+
+def test_sealed_servers_continue_on_their_timeline():
+    with closing(World(profile="steady")) as world:
+        world.start()
+        servers = [node.server for node in world.nodes]
+        inject("reboot switch", world.nodes[0], 20)
+        world.run(21)
+        world.wait_until(world.is_synchronous, 60)
+        assert [node.server for node in world.nodes] == servers
+        assert world.judge.commits[-1].timeline == 1
+
+
+def stop_a_resumed_primary_before_the_keepers_turn() -> None:
+    with closing(World()) as world:
+        world.start()
+        world.is_adversarial, primary = True, world.nodes[0]
+        inject("reboot switch", primary, 1)
+        inject("no replication", primary)
+        world.run(10)
+        inject("promote", primary)
+        assert world.run_to_effect(10, text="is promoted")
+        inject("stall keeper", primary, 2)
+        world.run(1)
+        primary.stop_server(cleanly=False)
+        inject("stop", primary)
+        world.run(5)
+        assert not world.judge.has_every_commit(primary.peer)
+        assert primary.is_sole
+
+
+def test_an_unchanged_timeline_does_not_prove_that_a_sealed_primary_has_committed_nothing(
+    monkeypatch: pytest.MonkeyPatch,
+):
+    stop_a_resumed_primary_before_the_keepers_turn()
+    monkeypatch.setattr(LocalCopy, "is_in_production", lambda _: False)
+    with pytest.raises(Violation, match="lacks an acknowledged commit"):
+        stop_a_resumed_primary_before_the_keepers_turn()
 
 
 def cut_during_the_vote(profile: str) -> list[str]:

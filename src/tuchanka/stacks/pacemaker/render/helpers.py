@@ -65,7 +65,8 @@ class Settings:
     ``failback`` says whether ``apply`` can turn an automatic failback on; ``fence_agents`` are those that have a
     watchdog behind them. ``slots`` maps each instance to the addresses of its nodes, by their names; ``max_lag`` to
     the bytes that a standby may lack and still be promoted. No VIP follows the primaries of those ``without_vip``.
-    ``joining_s`` replaces the time for which a new controller may sleep.
+    ``joining_s`` replaces the time for which a new controller may sleep. ``crash_failover`` names the pairs with
+    that key.
     """
 
     hang_s: int
@@ -84,6 +85,7 @@ class Settings:
     max_lag: Mapping[str, int] = field(default_factory=dict)
     without_vip: Sequence[str] = ()
     joining_s: float = 0.0
+    crash_failover: Sequence[str] = ()
 
 
 def agent(helpers: Helpers) -> str:
@@ -160,6 +162,7 @@ def settings_lines(helpers: Helpers, settings: Settings) -> list[str]:
         ]
     if watched(helpers):
         lines.append(f"WATCH_STOPPED_S={settings.stopped_s:.2f}")
+        lines += [f"CRASH_FAILOVER={','.join(settings.crash_failover)}"] if settings.crash_failover else []
     if helpers.forget_address:
         lines += [f"PRIMARY_ADDRESS_{name}={address}" for name, address in sorted(settings.primary_addresses.items())]
     if helpers.pacemaker_watch:

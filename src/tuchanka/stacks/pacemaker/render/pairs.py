@@ -28,13 +28,14 @@ STEPS_ASIDE = f"""\
 [Service]
 SuccessExitStatus={STEP_ASIDE.name}
 """
+AGENT_PARTS = ("pair.pl", "crash_failover.pl")
 PAIR_PATHS = (
     QDEVICE_DROP_IN,
     f"{PROGRAM}/",
     f"{SETTINGS}/",
     f"{UNITS}/{UNIT}",
     DROP_IN,
-    f"{FOLDER}/pair.pl",
+    *(f"{FOLDER}/{name}" for name in AGENT_PARTS),
     f"{SBIN}/{COMMIT_AGENT}",
 )
 """How the paths of all these files begin."""
@@ -64,7 +65,7 @@ def render_pair_files(cluster: Cluster, node: str, timing: Timing) -> dict[str, 
         f"{UNITS}/{UNIT}": File(read_node_file(f"pair/{UNIT}")),
         DROP_IN: File(f"[Unit]\n{wants}"),
         QDEVICE_DROP_IN: File(STEPS_ASIDE),
-        f"{FOLDER}/pair.pl": File(text("pair.pl")),
+        **{f"{FOLDER}/{name}": File(text(name)) for name in AGENT_PARTS},
         f"{SBIN}/{COMMIT_AGENT}": File(text(f"{COMMIT_AGENT}.pl"), mode=0o755),
     }
 

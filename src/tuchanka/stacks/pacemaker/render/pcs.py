@@ -53,6 +53,11 @@ def helpers_files(cluster: Cluster, timing: Timing) -> dict[str, File]:
             for instance in cluster.instances
         },
         max_lag={one.name: one.max_lag_bytes for one in cluster.instances if one.max_lag_bytes},
+        crash_failover=[
+            pair.name
+            for pair in cluster.instances
+            if pair.is_pair and pair.synchronous and pair.synchronous.crash_failover
+        ],
     )
     return helper_files(timing.helpers, settings)
 

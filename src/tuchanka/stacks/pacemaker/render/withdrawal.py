@@ -41,16 +41,24 @@ ExecStop=
 KillMode=mixed
 Restart=no
 """
-TEXTS = {f"{UNITS}/{UNIT}": SERVICE, f"{UNITS}/sbd.service.d/withdraw.conf": AFTER_SBD}
-WITHDRAWAL_PATHS = (PROGRAM, *TEXTS)
+AFTER_REJOIN = f"""\
+[Service]
+ExecStopPost=/bin/sh -c '{rejoin.DROP_SEALS.replace("$", "$$")}'
+"""
+TEXTS = {
+    f"{UNITS}/{UNIT}": SERVICE,
+    f"{UNITS}/sbd.service.d/withdraw.conf": AFTER_SBD,
+    f"{UNITS}/{rejoin.UNIT}.d/withdraw.conf": AFTER_REJOIN,
+}
+PROGRAMS = {PROGRAM: "pair/withdraw.sh", rejoin.SEAL: "pair/seal.pl"}
+WITHDRAWAL_PATHS = (*PROGRAMS, *TEXTS)
 
 
 def render_withdrawal_files(cluster: Cluster, family: Family, watchdog_s: int) -> dict[str, File]:
     """Return path → file. With the commit fence, no commit depends on the reset; the rejoin brings the node back."""
     if not (cluster.heals_itself and cluster.fencing.commit_fence and cluster.fencing.watchdog):
         return {}
-    program = File(read_node_file("pair/withdraw.sh"), mode=0o755)
     sbd = locate_environment(family, "sbd")
-    return {PROGRAM: program} | {
+    return {path: File(read_node_file(name), mode=0o755) for path, name in PROGRAMS.items()} | {
         path: File(text.format(sbd=sbd, timeout_s=max(watchdog_s + 10, 15))) for path, text in TEXTS.items()
     }

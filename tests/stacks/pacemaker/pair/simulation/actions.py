@@ -51,6 +51,19 @@ def cut_power(node: Node, seconds: float) -> None:
     node.timers.call_later(seconds, give_order, "start", node, 0)
 
 
+def withdraw(node: Node, seconds: float) -> None:
+    """Seal the server in any state, and offer it again whatever the peer has done meanwhile."""
+    if node.corosync and not node.timers.is_paused:
+        node.seal()
+        node.timers.call_later(seconds, restore_node, node)
+        node.timers.call_later(seconds, give_order, "start", node, 0)
+
+
+def reboot_switch(node: Node, seconds: float) -> None:
+    for member in node.world.nodes:
+        withdraw(member, seconds)
+
+
 def shut_down(node: Node, seconds: float) -> None:
     """Stop the server, and a moment later the machine."""
     give_order("stop", node, 0)
@@ -137,7 +150,7 @@ def delete_state(node: Node, _seconds: float) -> None:
 
 def promote_by_hand(node: Node, _seconds: float) -> None:
     """Nothing is promised for a promotion between the keeper's reload and the checkpointer's reading of it."""
-    if node.server and not node.is_primary and node.server.waits:
+    if node.server and not node.is_primary and node.server.waits and not node.server.is_sealed:
         node.server.promote()
 
 
@@ -186,6 +199,8 @@ ACTIONS: dict[str, Action] = {
     },
     "power cut": cut_power,
     "shut down": shut_down,
+    "withdraw": withdraw,
+    "reboot switch": reboot_switch,
     "pause": pause,
     "lose witness": lose_witness,
     "flap": flap,

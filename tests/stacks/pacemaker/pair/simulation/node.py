@@ -66,6 +66,8 @@ class Node:
         self.timers, self.data, self.disk = Timers(world.clock), Data(), Disk({self.files.record: f"{SYSTEM}\n"})
         self.faults: set[str] = set()
         self.server: Server | None = None
+        self.sealed: Server | None = None
+        """The server of a node that has withdrawn, until the cluster starts."""
         self.corosync: Daemon | None = None
         self.pacemaker: Pacemaker | None = None
         self.keeper: Keeper | None = None
@@ -108,6 +110,9 @@ class Node:
 
     def start_cluster(self) -> None:
         if not self.corosync:
+            if self.sealed:
+                self.server, self.sealed = self.sealed, None
+                self.server.offer()
             self.corosync, self.pacemaker = Daemon(self), Pacemaker(self)
             self.restart_keeper(0.01)
             self.world.follow_network()
@@ -119,7 +124,7 @@ class Node:
         if self.pacemaker:
             self.pacemaker.process.kill()
         self.timers, self.disk = Timers(self.world.clock), self.disk.cut_power(self.world.random)
-        self.server = self.corosync = self.pacemaker = None
+        self.server = self.sealed = self.corosync = self.pacemaker = None
         self.has_vip, self.shuts_out_until, self.stays_away_until = False, 0.0, 0.0
         self.faults -= PROCESS_FAULTS
         self.world.follow_network()
@@ -132,12 +137,18 @@ class Node:
         """Act like withdraw.sh: with a word to the witness, and without a loss of the page cache."""
         if self.corosync.quorate:
             self.reset("at once")
-            return
+        else:
+            self.seal()
+
+    def seal(self) -> None:
         self.log("withdraws")
         if self.corosync.qdevice:
             self.corosync.qdevice.close()
-        disk = self.disk
+        disk, server = self.disk, self.server
         self.cut_power()
+        if server and not server.is_sealed:
+            self.sealed, server.is_sealed, server.stream = server, True, None
+            server.waiters.clear()
         self.disk.files = {path: text for path, text in disk.files.items() if path.startswith(KEPT)}
         self.disk.flushed = disk.flushed
 
@@ -156,14 +167,16 @@ class Node:
 
     def start_server(self, *, as_standby: bool = True, options: bytes = b"") -> None:
         if not self.server:
+            self.sealed = None
             self.faults.discard("typo")  # or else the server would not start
             self.data.is_standby |= as_standby
             self.server, self.data.options = Server(self), options
             self.log(f"starts a {'primary' if self.is_primary else 'standby'}")
 
     def stop_server(self, *, cleanly: bool) -> None:
+        self.sealed = None
         if self.server:
-            if cleanly:
+            if cleanly and not self.server.is_sealed:
                 self.server.shut_down()
             self.server.disconnect()
             self.server = None

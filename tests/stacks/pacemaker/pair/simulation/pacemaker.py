@@ -146,6 +146,8 @@ class Pacemaker:
             self._fence()
         if not self._has_quorum():
             return
+        if node.server and node.server.is_sealed and node.peer.has_vip:
+            node.stop_server(cleanly=False)
         node.start_server()
         node.has_vip = node.has_vip and node.is_primary
         if node.is_primary:

@@ -76,7 +76,7 @@ class Server:
         self.stream: Stream | None = None
         self.names, self.names_source = self._read_names()
         self.waits = bool(self.names)
-        self.has_keeper_seen_namesake = False
+        self.has_keeper_seen_namesake = self.is_sealed = False
         self._connect_at, self._reloads, self.received = 0.0, 0, 0
         self.data.started = int(self.world.clock.now)
         self.data.state = "in archive recovery" if self.data.is_standby else "in production"
@@ -92,7 +92,7 @@ class Server:
 
     def take_turn(self) -> None:
         """Let a client commit, and notice what has happened to the replication connection."""
-        if "hung server" in self.faults:
+        if "hung server" in self.faults or self.is_sealed:
             return
         if self.data.is_standby:
             self._connect()
@@ -129,7 +129,14 @@ class Server:
     def promote(self) -> None:
         self.disconnect()
         self.data.is_standby, self.data.state = False, "in production"
-        self.write_record(begins_timeline=True)
+        self.write_record(begins_timeline=not self.is_sealed)
+        self.is_sealed = False
+
+    def offer(self) -> None:
+        """Resume a sealed standby. A sealed primary waits for its promotion, with its old settings."""
+        self.is_sealed, self.data.is_standby, self._reloads = self.is_primary, True, 0
+        if self.upstream:
+            self.node.peer.server.stream = None
 
     def shut_down(self) -> None:
         """Write the shutdown checkpoint, which a connected standby receives."""
@@ -228,7 +235,7 @@ class Sessions:
         if "hung server" in self.node.faults:
             self.process.sleep(ASK_S)
             return False
-        return self.node.server is not None
+        return self.node.server is not None and not self.node.server.is_sealed
 
     def find_names_source(self) -> str:
         return server.names_source if (server := self._log_in()) else ""

@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: MIT
+# Copyright (c) 2026 The tuchanka authors
+#
+# Lets the standby of a synchronous pair take over from a primary whose crash recovery would take long.
+#
+# The recovery goes on until Pacemaker demotes the primary, so a failure here costs nothing. The standby first gets the unsent
+# end of the WAL. The timelines then fork at the crashed copy's last record, and that copy follows without a rewind.
+package CrashFailover;
+use strict;
+use warnings;
+use Common;
+require "$_.pl" for qw(postmaster pair);
+
+my $LONG_BYTES = $ENV{TUCHANKA_LONG_RECOVERY} // 192 << 20;    # with a local SSD, this replay takes twice as long as a switchover
+my ( $BEGIN_S, $STALL_S, $ASK_S, $VALID_S, $SCORE ) = ( 30, 1, 3, 30, 9000 );
+
+# postgres-watch calls this when a primary's WAL writer has ended.
+sub consider {
+    return if Pair::is_sole() || !wait_for_recovery();
+    my ( $control, $timeline ) = ( read_control(), find_newest_timeline() );
+    my $wal = Server::read_wal( $ASK_S, $timeline, 'last', '--quiet' );
+    return if $wal->{verdict} ne 'end' || $wal->{end} - $control->{redo} < $LONG_BYTES;
+    my $standby = ask_standby();
+    my $reason  = find_obstacle( $standby, $timeline, $control->{redo}, $wal->{end} );
+    return log_warning("the primary recovers in place, because $reason") if $reason;
+    my $has_all = send_rest( $standby, $timeline, $wal->{end} );
+    return if !is_recovering() || !-e $PERMIT || !$has_all && !-d find_parent($STORAGE_NOTE);    # only the rejoin would rewind
+    my ($position) = sort { $b <=> $a } $wal->{end}, $standby->{received};
+    replace_file( $FAILOVER_NOTE, join( ' ', $control->{checkpoint}, $has_all ? ( $timeline, $position ) : () ), 0644 ) or return;
+    set_score( $standby->{node}, $SCORE ) if $has_all;
+    my $megabytes = ( $wal->{end} - $control->{redo} ) >> 20;
+    return log_warning( "the primary has $megabytes MB of WAL to replay, so $standby->{node} takes over "
+            . ( $has_all ? 'with all WAL' : 'without the unsent end of the WAL' ) );
+}
+
+# The startup process begins when every process has ended that could write WAL.
+sub is_recovering { return !-e $STANDBY_SIGNAL && grep { read_title($_) =~ /: startup\b/ } list_children( find_postmaster() ) }
+
+sub wait_for_recovery {
+    my $deadline = read_clock() + $BEGIN_S;
+    until ( is_recovering() ) {
+        return 0 if !-e $PERMIT || read_clock() > $deadline;
+        pause(0.02);
+    }
+    return 1;
+}
+
+sub ask_standby {
+    my %standby;
+    ( @standby{qw(node timeline received replayed)}, my @slots ) = split ' ', Pair::ask( $INSTANCE, 'standby', $ASK_S );
+    return $standby{replayed} ? { %standby, slots => \@slots } : undef;
+}
+
+sub find_obstacle {
+    my ( $standby, $timeline, $redo, $end ) = @_;
+    return 'its standby is not ready' if !$standby || $standby->{timeline} != $timeline || read_score( $standby->{node} ) <= 0;
+    return 'its standby is behind'    if $end - $standby->{replayed} > ( $end - $redo ) / 4;
+    my ($lost) = grep { !is_among( $_, @{ $standby->{slots} } ) } list_logical_slots();
+    return $lost && "its standby lacks the logical slot $lost";
+}
+
+# A slot's state has its name and its database after a header (ReplicationSlotOnDisk in slot.c). An unreadable slot counts.
+sub list_logical_slots {
+    my $is_logical = sub { length $_[0] < 84 || unpack 'x80 L', $_[0] };
+    return Server::run_as_owner( sub { map { m{([^/]+)$} } grep { $is_logical->( read_file("$_/state") ) } glob "$DATA/pg_replslot/*" } );
+}
+
+# Returns whether the standby has replayed all WAL. A promotion would wait for that replay, too.
+sub send_rest {
+    my ( $standby, $timeline, $end ) = @_;
+    return 0 if $standby->{received} < $end && Pair::ask( $INSTANCE, "extend $timeline $standby->{received} $end", $ASK_S ) ne 'yes';
+    my ( $replayed, $advanced ) = ( $standby->{replayed}, read_clock() );
+    while ( $replayed < $end ) {
+        return 0 if read_clock() > $advanced + $STALL_S || !is_recovering();
+        pause(0.03);
+        my $now = ask_standby() // return 0;
+        ( $replayed, $advanced ) = ( $now->{replayed}, read_clock() ) if $now->{replayed} > $replayed;
+    }
+    return 1;
+}
+
+# Returns the note's checkpoint, and the timeline and the LSN if the standby has all WAL. The end of the recovery writes a
+# checkpoint before any client can commit, and so voids the note.
+sub read_note {
+    my @note = split ' ', read_file($FAILOVER_NOTE);
+    return @note && abs( measure_age($FAILOVER_NOTE) ) < $VALID_S && $note[0] == ( read_control()->{checkpoint} // 0 ) ? @note : ();
+}
+
+# For a demotion: ends the recovery, and returns the timeline and the LSN at which the standby has all WAL, if it has.
+# A killed process runs no more, even if it still waits for the disk.
+sub end_recovery {
+    my ( undef, @end ) = read_note();
+    return if !@end;
+    kill 'KILL', find_postmaster() || (), list_server_processes();
+    return read_note() && unlink($FAILOVER_NOTE) ? @end : ();
+}
+
+1;

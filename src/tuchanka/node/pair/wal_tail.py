@@ -1,0 +1,99 @@
+"""Carries the *tail* of a crashed primary's WAL, which its standby has not received, through the keepers.
+
+``agent/crash_failover.pl`` decides. The standby's keeper only stores the tail, and ``archive/fetch.pl`` gives it to
+the server, which verifies each record.
+"""
+
+import base64
+import logging
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+from tuchanka.node.pair.election import Election
+from tuchanka.node.pair.local_copy import SEGMENT
+from tuchanka.node.pair.local_server import LocalServer
+from tuchanka.node.pair.settings import Settings
+from tuchanka.node.session import as_postgres
+
+LOG = logging.getLogger(__name__)
+PIECE_BYTES, MOST_BYTES, SEND_S = 128 << 10, 4 << 20, 1.0
+"""Pacemaker's messages wait behind at most one piece."""
+
+
+def read_pieces(wal: Path, timeline: int, start: int, end: int) -> Iterator[bytes]:
+    """Yield the WAL between two LSNs. It is flushed first: a standby must have no WAL that its primary can lose."""
+    segment_bytes = max((file.stat().st_size for file in wal.iterdir() if SEGMENT.fullmatch(file.name)), default=1)
+    while start < end:
+        number, offset = divmod(start & 0xFFFFFFFF, segment_bytes)
+        size = min(end - start, segment_bytes - offset, PIECE_BYTES)
+        with (wal / f"{timeline:08X}{start >> 32:08X}{number:08X}").open("rb") as file:
+            os.fsync(file.fileno())
+            yield os.pread(file.fileno(), size, offset)
+        start += size
+
+
+class WalTail:
+    """Both sides of the transfer."""
+
+    def __init__(self, settings: Settings, election: Election, server: LocalServer) -> None:
+        self.settings, self.election, self.server, self.copy = settings, election, server, election.copy
+        self._range, self._received = "", b""
+        election.other_questions |= {"standby": self._describe_own_copy, "tail": self._take_piece}
+
+    def describe_standby(self) -> str:
+        """Return the peer, its timeline, its received and replayed LSN, and its logical slots; or ``no``."""
+        if self.copy.is_sole() or not self.election.ask_peer("standby"):
+            return "no"
+        return " ".join((self.settings.peer, *self.election.details))
+
+    def send(self, timeline: int, start: int, end: int) -> bool:
+        """Say whether the peer has stored the WAL between two LSNs in time."""
+        clock = self.copy.host.read_clock
+        deadline, offset = clock() + SEND_S, 0
+        if end - start > MOST_BYTES:
+            return False
+        try:
+            with as_postgres():
+                pieces = [*read_pieces(Path(self.copy.data, "pg_wal"), timeline, start, end)]
+        except OSError as error:
+            LOG.warning("cannot read the end of the WAL: %s", error)
+            return False
+        for piece in pieces:
+            text = base64.b64encode(piece).decode()
+            if clock() > deadline or not self.election.ask_peer("tail", timeline, start, end, offset, text):
+                return False
+            offset += len(piece)
+        return offset == end - start
+
+    def _describe_own_copy(self, _words: list[str]) -> list[str] | None:
+        state = self.server.describe_standby() if self.copy.is_complete() else ""
+        return [str(self.copy.find_newest_timeline()), *state.split()] if state else None
+
+    def _take_piece(self, words: list[str]) -> list[str] | None:
+        if len(words) != 5:
+            return None
+        timeline, start, end, offset = map(int, words[:4])
+        if not offset:
+            self._range, self._received = f"{timeline} {start}", b""
+        if (self._range, len(self._received)) != (f"{timeline} {start}", offset):
+            return None
+        self._received += base64.b64decode(words[4])
+        return [] if len(self._received) < end - start or self._store(timeline, start) else None
+
+    def _store(self, timeline: int, start: int) -> bool:
+        """Store only a tail that begins where the standby's own WAL ends."""
+        content, self._received = f"{self._range}\n".encode() + self._received, b""
+        if (self.copy.find_newest_timeline(), self.server.read_received()) != (timeline, start):
+            return False
+        new = Path(self.settings.sockets, f"{self.settings.instance}.wal-tail.new")
+        try:
+            with as_postgres():
+                new.touch(0o600)
+                new.write_bytes(content)
+                new.replace(new.with_suffix(""))
+        except OSError as error:
+            LOG.warning("cannot store the end of the primary's WAL: %s", error)
+            return False
+        self.copy.reload_server()  # which ends the startup process's pause
+        return True

@@ -1,0 +1,98 @@
+"""With ``crash_failover``, the standby takes over from a primary that has much WAL to replay."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.real.conftest import Watched
+from tests.real.lab import INSTANCE, NODES, RealLab, wait_for
+from tests.real.pairs import RECOMMENDED, start_pair, wait_for_permits
+
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+
+MEGABYTES = "select count(pg_logical_emit_message(true, '', repeat('x', 1 << 20))) from generate_series(1, {})"
+# The sender ends with unsent WAL. The suspended startup process stands for a long replay.
+CRASH = """\
+sender=$(pgrep -f 'postgres: .* walsende[r] replicator')
+kill -STOP "$sender"
+runuser -u postgres -- psql -XAtq -c 'set synchronous_commit = local' -c "$0"
+kill -KILL "$sender"
+until pkill -STOP -f 'postgres: .* startu[p]'; do sleep 0.01; done
+"""
+
+
+@pytest.fixture(scope="module")
+def started(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
+    assert watched
+    text = f'{RECOMMENDED}settings = {{ max_wal_size = "1GB" }}\n[machine]\ndata_disk = "8GiB"\n'
+    with start_pair(text, tmp_path_factory.mktemp("pair")) as lab:
+        lab.run("archive", "backup", INSTANCE)
+        yield lab
+
+
+@pytest.fixture
+def pair(started: RealLab) -> RealLab:
+    started.repair()
+    started.sql(started.primary, "drop table if exists kept; create table kept as select 1 as number; checkpoint")
+    return started
+
+
+def write_wal(lab: RealLab, node: str, megabytes: int) -> None:
+    lab.sql(node, f"set synchronous_commit = remote_apply; {MEGABYTES.format(megabytes)}")
+    wait_for_permits(lab)
+
+
+def read_label(lab: RealLab, node: str) -> str:
+    """A rewind leaves a new backup label."""
+    return lab.sql(node, "select pg_read_file('backup_label.old', 0, 999, true)")
+
+
+def wait_for_health(lab: RealLab) -> None:
+    wait_for_permits(lab)
+    wait_for(lab.is_healthy, "a healthy pair", every=2)
+
+
+@pytest.mark.parametrize(("unsent_rows", "is_rewound"), [(2000, False), (200_000, True)])
+def test_the_standby_takes_over(pair: RealLab, unsent_rows: int, is_rewound: bool) -> None:
+    primary, standby = pair.primary, pair.standby
+    label = read_label(pair, primary)
+    write_wal(pair, primary, 200)
+    pair.execute(primary, "sh", "-c", CRASH, f"insert into kept select generate_series(2, {unsent_rows})")
+    wait_for(lambda: pair.sql(standby, "select pg_is_in_recovery()") == "f", "the promotion", every=0.5)
+    wait_for_health(pair)
+    assert (pair.primary, read_label(pair, primary) != label) == (standby, is_rewound)
+    assert {int(pair.sql(node, "select count(*) from kept")) for node in NODES} == {1 if is_rewound else unsent_rows}
+    pair.run("archive", "verify", INSTANCE)
+
+
+@pytest.mark.parametrize(("megabytes", "slots"), [(1, 0), (200, 1)])
+def test_a_short_replay_and_a_logical_slot_keep_the_primary(pair: RealLab, megabytes: int, slots: int) -> None:
+    primary = pair.primary
+    pair.sql(primary, "select pg_create_logical_replication_slot('feed', 'pgoutput')" * slots)
+    write_wal(pair, primary, megabytes)
+    pair.execute(primary, "sh", "-c", CRASH, "insert into kept values (2)")
+    if slots:
+        journal = ("journalctl", "--identifier", f"pgsqlms({INSTANCE})")
+        wait_for(lambda: "lacks the logical slot feed" in pair.execute(primary, *journal), "the decision", every=0.5)
+    pair.execute(primary, "pkill", "-CONT", "-x", "postgres")
+    wait_for(lambda: "accepting" in pair.execute(primary, "pg_isready", status=None), "the recovery", every=0.5)
+    drop = "select count(pg_drop_replication_slot(slot_name)) from pg_replication_slots where slot_name = 'feed'"
+    assert int(pair.sql(primary, drop)) == slots
+    wait_for_health(pair)
+    assert (pair.primary, pair.sql(primary, "select count(*) from kept")) == (primary, "2")
+
+
+def test_a_query_that_crashes_each_primary_leaves_a_pair(pair: RealLab) -> None:
+    primary, standby = pair.primary, pair.standby
+    write_wal(pair, primary, 200)
+    pair.execute(primary, "sh", "-c", CRASH, "select")
+    query = "insert into kept values (2); copy kept to program 'kill -SEGV $PPID'"
+    psql = ("runuser", "-u", "postgres", "--", "psql", "-Xc", query)
+
+    def crash() -> bool:
+        return any("server closed" in pair.execute(node, *psql, status=None) for node in (standby, primary))
+
+    for _ in range(7):  # more than Pacemaker's migration-threshold
+        wait_for(crash, "a primary", every=0.5)
+    wait_for_health(pair)
+    assert pair.sql(pair.primary, "table kept") == "1"

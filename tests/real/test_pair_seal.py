@@ -1,0 +1,111 @@
+"""A node without quorum seals its server: no client gets an answer, and the server continues with its buffers."""
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from tests.patience import HANGS_S
+from tests.real.conftest import Watched
+from tests.real.lab import AS_POSTGRES, CLUSTER, INSTANCE, NODES, RealLab, wait_for
+from tests.real.pairs import RECOMMENDED, start_pair, wait_for_permits
+from tuchanka.node.rejoin.files import CLEAR, SEALED
+
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+
+CUT = """table inet cut {
+chain in { type filter hook input priority -10; iif != lo drop; }
+chain out { type filter hook output priority -10; oif != lo drop; }
+}"""
+STARTED = "select pg_postmaster_start_time()"
+
+
+@pytest.fixture(scope="module")
+def started(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
+    assert watched
+    with start_pair(RECOMMENDED, tmp_path_factory.mktemp("pair")) as lab:
+        yield lab
+
+
+@pytest.fixture
+def pair(started: RealLab) -> RealLab:
+    started.repair()
+    for node in NODES:
+        started.execute(node, "sh", "-c", CLEAR)
+    started.sql(started.primary, "drop table if exists kept; create table kept as select 1 as number")
+    wait_for_permits(started)
+    return started
+
+
+@contextmanager
+def cut_off(lab: RealLab, *nodes: str) -> Iterator[None]:
+    for node in nodes:
+        lab.execute(node, "nft", CUT)
+    try:
+        yield
+    finally:
+        for node in nodes:
+            lab.execute(node, "nft", "table inet cut; delete table inet cut")
+
+
+def wait_for_seal(lab: RealLab, node: str) -> None:
+    is_sealed = f"test -e {SEALED}{INSTANCE} && systemctl is-active pair-withdraw"
+    wait_for(lambda: lab.execute(node, "sh", "-c", is_sealed, status=None) == "inactive", "the seal", every=0.5)
+
+
+def wait_for_health(lab: RealLab) -> None:
+    wait_for_permits(lab)
+    wait_for(lab.is_healthy, "a healthy pair", every=2)
+    assert lab.sql(lab.primary, "insert into kept values (3); select min(number) from kept") == "1"
+    assert not [
+        node for node in NODES if "seal" in lab.execute(node, "sh", "-c", "nft list tables; ls /run/tuchanka")
+    ]
+
+
+def test_both_servers_continue_after_the_reboot_of_a_switch(pair: RealLab) -> None:
+    primary, starts = pair.primary, [pair.sql(node, STARTED) for node in NODES]
+    pair.sql(primary, "create unlogged table unlogged as select 'no crash recovery'")
+    with cut_off(pair, *NODES):
+        insert = pair.argv_on(primary, *AS_POSTGRES, "psql", "-Xc", "insert into kept values (2)")
+        waiting = subprocess.run(insert, capture_output=True, text=True, timeout=HANGS_S, check=False)
+        assert (waiting.returncode, waiting.stdout) == (2, ""), "a waiting commit is not acknowledged"
+        for node in NODES:
+            wait_for_seal(pair, node)
+            assert "refused" in pair.execute(node, "psql", "-h", "127.0.0.1", status=2)
+            assert "No such file" in pair.execute(node, *AS_POSTGRES, "psql", status=2)
+        pair.execute(primary, "nft", f"flush ruleset; {CUT}")
+        assert "no response" in pair.execute(primary, "pg_isready", "-h", "127.0.0.1", status=2)
+        assert not pair.is_healthy()
+    wait_for_health(pair)
+    assert (pair.primary, [pair.sql(node, STARTED) for node in NODES]) == (primary, starts)
+    assert pair.sql(primary, "table unlogged") == "no crash recovery"
+
+
+def test_a_sealed_primary_that_was_replaced_becomes_a_standby(pair: RealLab) -> None:
+    primary, standby = pair.primary, pair.standby
+    with cut_off(pair, primary):
+        pair.sql(primary, "set synchronous_commit = local; insert into kept values (0)")
+        wait_for_seal(pair, primary)
+        wait_for(lambda: pair.sql(standby, "select pg_is_in_recovery()") == "f", "the failover", every=1)
+    wait_for_health(pair)
+    assert pair.sql(primary, "select pg_is_in_recovery(), min(number) from kept") == "t|1"
+
+
+@pytest.mark.parametrize("second_fault", ["pkill -KILL --oldest -x postgres", "systemctl restart tuchanka-rejoin"])
+def test_a_sealed_primary_that_has_ended_recovers_as_after_a_crash(pair: RealLab, second_fault: str) -> None:
+    primary = pair.primary
+    with cut_off(pair, *NODES):
+        wait_for_seal(pair, primary)
+        pair.execute(primary, *second_fault.split())
+    wait_for_health(pair)
+
+
+def test_a_command_finds_crashed_copies(pair: RealLab) -> None:
+    with cut_off(pair, *NODES):
+        for node in NODES:
+            wait_for_seal(pair, node)
+        restore = pair.start("restore", CLUSTER, "--yes")
+        restore.wait_for(lambda: "sealed" not in pair.execute(NODES[0], "ls", "/run/tuchanka"), "the end of the seal")
+    assert restore.end() == 0, restore.output
+    wait_for_health(pair)
