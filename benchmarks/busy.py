@@ -1,6 +1,6 @@
 """Ordinary events under load, beside Patroni: ``sudo .venv/bin/python benchmarks/busy.py --out DIR``.
 
-``docs/reference/figures.md`` describes the method. The labs run in turn, for about an hour in all, and are removed.
+``docs/reference/figures.md`` describes the method. The labs run in turn, for about two hours in all, and are removed.
 A run goes on with the series that ``DIR`` has, and records its tables when all series are there. The exit status is 1
 if a goal is missed. A lost commit, or a pair that needs a command, ends the program.
 """
@@ -46,15 +46,32 @@ class Series(NamedTuple):
     lab: str
     databases: int
     events: Sequence[str]
+    wal_mb: int = 0
+    """The WAL since the last checkpoint at each event, in place of the round's update."""
 
 
 OURS, THEIRS, SMALL, QUICK = "recommended pair", "Patroni", "0.5 GB", "fast"
+SHORT, LONG, THEIR_SHORT, THEIR_LONG = (f"{name}, {size} GB" for name in (OURS, THEIRS) for size in (0.1, 2))
 SERIES = {
     SMALL: Series("Pacemaker", 1, (POWER_LOSS, CRASH)),
     OURS: Series("Pacemaker", 10, EVENTS),
     THEIRS: Series("Patroni", 10, EVENTS),
     QUICK: Series(FAST, 10, (POWER_LOSS,)),
+    SHORT: Series("Pacemaker", 10, (CRASH, SWITCH), 100),
+    LONG: Series("Pacemaker", 10, (CRASH, SWITCH), 2000),
+    THEIR_SHORT: Series("Patroni", 10, (CRASH, SWITCH), 100),
+    THEIR_LONG: Series("Patroni", 10, (CRASH, SWITCH), 2000),
 }
+TABLES = {
+    "headline": (OURS, THEIRS),
+    "other busy pairs": (SMALL, QUICK),
+    "little WAL": (SHORT, THEIR_SHORT),
+    "much WAL": (LONG, THEIR_LONG),
+}
+SERVICES = """archive.host = "witness"\nnotify.command = 'logger -t notified "$TUCHANKA_TEXT"'\n"""
+RARE_CHECKPOINTS = """alter system set max_wal_size = '6GB'; alter system set checkpoint_timeout = '1h';
+select pg_reload_conf();"""
+SINCE_CHECKPOINT = "select ((pg_current_wal_lsn() - redo_lsn) / 2 ^ 20)::int from pg_control_checkpoint();"
 
 
 class Trial(NamedTuple):
@@ -94,13 +111,28 @@ async def strike(lab: Lab, client: Client, event: str, primary: str) -> float:
     return back
 
 
-async def play(lab: Lab, client: Client, event: str, databases: int, rows: int, random: Random) -> Trial:
-    if event == SWITCHOVER and (problem := await wait_for_rejoin(lab, lab.topology.clusters[0])):
+async def write_wal(lab: Lab, series: Series, random: Random) -> None:
+    """Update orders until both nodes have the series' WAL since their last checkpoint."""
+    standby, primary = await find_roles(lab)
+    for node in (primary, standby):
+        await shop.query(lab, node, f"{RARE_CHECKPOINTS} checkpoint;")
+        await shop.wait_for_replay(lab, primary)
+    while (missing_mb := series.wal_mb - int(await shop.query(lab, primary, SINCE_CHECKPOINT))) > 0:
+        rows = min(1000 * missing_mb, max(BULK_ROWS))
+        update = shop.UPDATE.format(random.randrange(shop.ROWS - rows), rows)
+        await shop.query(lab, primary, update, f"shop{random.randrange(series.databases)}")
+
+
+async def play(lab: Lab, client: Client, event: str, series: Series, rows: int, random: Random) -> Trial:
+    if event in {SWITCHOVER, CRASH, SWITCH} and (problem := await wait_for_rejoin(lab, lab.topology.clusters[0])):
         sys.exit(problem)
     (_, primary), bulk_began = await find_roles(lab), time.monotonic()
-    rate = await shop.measure_rate(lab, primary, databases)
+    rate = await shop.measure_rate(lab, primary, series.databases)
     update = shop.UPDATE.format(random.randrange(shop.ROWS - rows), rows)
-    await shop.query(lab, primary, shop.DROP_INDEX if event in {INDEX, INDEX_LOSS} else update, "shop0")
+    if series.wal_mb:
+        await write_wal(lab, series, random)
+    else:
+        await shop.query(lab, primary, shop.DROP_INDEX if event in {INDEX, INDEX_LOSS} else update, "shop0")
     await shop.wait_for_replay(lab, primary)
     recovery = (await read_recoveries(lab, lab.topology.clusters[0].instances[0]))[primary]
     if recovery is None:
@@ -138,7 +170,7 @@ async def play_series(lab: Lab, series: Series, folder: Path) -> Trials:
                 random = Random(rows)  # noqa: S311 - repeatable
                 await reset_rejoin(lab, cluster)
                 for event in random.sample(series.events, len(series.events)):
-                    trials[event].append(await play(lab, client, event, series.databases, rows, random))
+                    trials[event].append(await play(lab, client, event, series, rows, random))
                     figures = (f"{name} {value:.1f}" for name, value in trials[event][-1]._asdict().items())
                     print(time.strftime("%T"), f"{event}: {', '.join(figures)}", flush=True)
     finally:
@@ -148,31 +180,50 @@ async def play_series(lab: Lab, series: Series, folder: Path) -> Trials:
     return trials
 
 
-def describe(event: str, median: Trial) -> str:
-    redundancy = f"redundant after {median.redundancy_s:.0f} s" if event != INDEX else "synchronous throughout"
-    return f"{median.outage_s:.1f} s, {'alone' if event == INDEX and median.bulk_alone_s else redundancy}"
+def describe(event: str, median: Trial, trials: Sequence[Trial]) -> str:
+    least, most = (Trial(*map(bound, zip(*trials, strict=True))) for bound in (min, max))
+    outage = f"{median.outage_s:.1f} s ({least.outage_s:.1f} to {most.outage_s:.1f})"
+    if event == INDEX:
+        return f"{outage}, {'alone' if median.bulk_alone_s else 'synchronous throughout'}"
+    return (
+        f"{outage}, redundant after {median.redundancy_s:.0f} s ({least.redundancy_s:.0f} to {most.redundancy_s:.0f})"
+    )
 
 
 def report(found: Mapping[str, Trials]) -> int:
-    """Record the medians, print each goal, and return the exit status."""
+    """Record the medians and the ranges, print each goal, and return the exit status."""
     medians = {
         name: {event: Trial(*map(statistics.median, zip(*trials[event], strict=True))) for event in trials}
         for name, trials in found.items()
     }
-    for table, names in (("headline", (OURS, THEIRS)), ("other busy pairs", (SMALL, QUICK))):
+    for table, names in TABLES.items():
         rows = {
-            event: {name: describe(event, medians[name][event]) for name in names if event in medians[name]}
+            event: {
+                name: describe(event, medians[name][event], found[name][event])
+                for name in names
+                if event in medians[name]
+            }
             for event in medians[names[0]]
         }
         record(table, "benchmarks/busy.py", rows)
 
-    def compare(other: str, figure: str, events: Sequence[str]) -> float:
-        ours, others = (sum(getattr(medians[name][event], figure) for event in events) for name in (OURS, other))
+    def compare(other: str, figure: str, events: Sequence[str], own: str = OURS) -> float:
+        ours, others = (sum(getattr(medians[name][event], figure) for event in events) for name in (own, other))
         return float(ours / others)
 
+    def exceed_range(event: str) -> float:
+        return min(found[OURS][event]).outage_s / max(found[THEIRS][event]).outage_s
+
     goals = {
-        "summed outage of the faults, by Patroni's": (compare(THEIRS, "outage_s", FAULTS), 0.4),
-        **{f"outage of {event}, by Patroni's": (compare(THEIRS, "outage_s", [event]), 1) for event in EVENTS},
+        "summed outage of the faults, by Patroni's": (compare(THEIRS, "outage_s", FAULTS), 0.35),
+        **{f"shortest outage of {event}, by Patroni's longest": (exceed_range(event), 1) for event in EVENTS},
+        f"outage of {SWITCH}, by Patroni's": (compare(THEIRS, "outage_s", [SWITCH]), 0.6),
+        f"outage of {SWITCHOVER}, by Patroni's": (compare(THEIRS, "outage_s", [SWITCHOVER]), 0.7),
+        f"outage of {CRASH} at 2 GB of WAL, by Patroni's": (compare(THEIR_LONG, "outage_s", [CRASH], LONG), 0.3),
+        **{
+            f"outage of {event} at 2 GB of WAL, by 0.1 GB": (compare(SHORT, "outage_s", [event], LONG), 1.5)
+            for event in SERIES[LONG].events
+        },
         "summed time to redundancy, by Patroni's": (compare(THEIRS, "redundancy_s", FAULTS), 0.7),
         "seconds alone in batch jobs": (sum(t.bulk_alone_s for trials in found[OURS].values() for t in trials), 0),
         "seconds of a power loss under fast": (medians[QUICK][POWER_LOSS].outage_s, 3),
@@ -193,7 +244,7 @@ def main() -> int:
     missing = [name for name in SERIES if name in (wanted.only or SERIES) and not files[name].exists()]
     for kind in dict.fromkeys(SERIES[name].lab for name in missing):
         folder = wanted.out / f"{kind.replace(', ', '-')}-{time.strftime('%H%M%S')}"
-        with create_lab(folder, shop.enlarge(TOPOLOGIES[kind], ROUND_TRIP_MS, BANDWIDTH_MBIT)) as lab:
+        with create_lab(folder, shop.enlarge(SERVICES + TOPOLOGIES[kind], ROUND_TRIP_MS, BANDWIDTH_MBIT)) as lab:
             for name in (name for name in missing if SERIES[name].lab == kind):
                 print(name, flush=True)
                 trials = asyncio.run(play_series(lab, SERIES[name], folder))

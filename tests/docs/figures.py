@@ -6,7 +6,8 @@ from collections.abc import Iterable, Mapping
 from benchmarks.results import Result, read
 
 RESULTS = read()
-TWO_FIGURES = re.compile(r"([\d.]+ s), (?:redundant after (\d+ s)|(synchronous throughout|alone))")
+RANGE = r"(?: \([\d.]+ to [\d.]+\))?"
+TWO_FIGURES = re.compile(rf"([\d.]+ s{RANGE}), (?:redundant after (\d+ s{RANGE})|(synchronous throughout|alone))")
 
 
 def measured(name: str) -> str:

@@ -6,6 +6,8 @@ import subprocess
 import tempfile
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
+from itertools import product
 from pathlib import Path
 from unittest.mock import AsyncMock
 
@@ -75,9 +77,11 @@ class Copies:
         self.old.start()
 
 
-async def run_without_unit(machine: Runner, work: Work, _: Note) -> None:
+async def run_without_unit(machine: Runner, work: Work, _: Note, outputs: list[str] | None = None) -> None:
     for command in work.commands:
-        await machine.run(command.argv, stdin=command.stdin.encode(), user=command.user, timeout=600)
+        done = await machine.run(command.argv, stdin=command.stdin.encode(), user=command.user, timeout=600)
+        if outputs is not None:
+            outputs.append(done.stderr)
 
 
 @pytest.fixture(params=list_versions(), ids=lambda programs: programs.parent.name)
@@ -110,6 +114,39 @@ def test_a_former_primary_is_rewound_to_a_read_only_primary(copies: Copies):
     copies.start_standby()
     until(lambda: copies.old.sql(f"select {STREAMS}")[0][0], "the stream")
     assert not copies.old.sql("select 1 from orders")
+
+
+@pytest.mark.parametrize("last", ["select", "checkpoint", "select pg_switch_wal()"])
+def test_a_crashed_primary_with_torn_pages_is_rewound_without_a_recovery(
+    copies: Copies, last: str, monkeypatch: pytest.MonkeyPatch
+):
+    old, new, tables = copies.old, copies.new, ("shared", "own", "cut")
+    (old.data / "postgresql.conf").write_text(SETTINGS)
+    old.start()
+    for table in tables:
+        old.sql(f"create table {table} as select generate_series(1, 5000) as n", f"create index on {table} (n)")
+    old.sql("checkpoint", "update shared set n = -n", "create table young as select 1 as n")
+    subprocess.run(["cp", "-aT", old.data, new.data], check=True)
+    (new.data / "postmaster.pid").unlink()
+    old.sql("delete from cut", "vacuum cut", "drop table young", "update own set n = 0", last)
+    files = [old.data / old.sql(f"select pg_relation_filepath('{table}')")[0][0] for table in tables[:2]]
+    old.stop()
+    for path in files:
+        with path.open("r+b") as file:
+            file.write(b"torn" * 1024)
+    copies.promote()
+    outputs = []
+    monkeypatch.setattr(pg_rewind, "run_work", partial(run_without_unit, outputs=outputs))
+    (rewind,) = (step for step in make_plan([copies.inspect()], NodeSeen("a"), force=True) if step.action == "rewind")
+    asyncio.run(copies.restorer.do_step(rewind, ignore_note))
+    assert "rewinding from last common checkpoint" in "".join(outputs)
+    assert "crash recovery" not in "".join(outputs)
+    new.sql("checkpoint")
+    copies.start_standby()
+    until(lambda: old.sql(f"select {STREAMS}")[0][0], "the stream")
+    for table, scan in product((*tables, "young"), ("seqscan", "indexscan")):
+        query = f"set enable_{scan} = off", f"select n from {table} order by n"  # noqa: S608 - constants
+        assert old.sql(*query) == new.sql(*query) != []
 
 
 def test_a_copy_is_compared_with_a_primary_that_lacks_its_history(copies: Copies):

@@ -40,6 +40,7 @@ our ( $LOCK_FILE, $PERMIT, $SUCCESSORS, $ALONE_MARK, $SLOTS_STAMP, $UNIT_FAILED,
     map { "$RUN/$RESOURCE.$_" } qw(lock permit successors alone slots unit-failed switchover switchover.quiet);
 our $SCORES_STAMP  = "$RUN/$RESOURCE.scores";
 our $FAILOVER_NOTE = "$RUN/$RESOURCE.crash-failover";
+our $DIVERGED_MARK = "$RUN/$RESOURCE.diverged";
 our $SEAL_MARK     = "$RUN/sealed-$INSTANCE";
 our $SEAL_OFFER    = "$RUN/$INSTANCE.offered";
 our $CIB_FILE      = $ENV{TUCHANKA_CIB} // '/var/lib/pacemaker/cib/cib.xml';

@@ -4,7 +4,8 @@
 # Lets the standby of a synchronous pair take over from a primary whose crash recovery would take long.
 #
 # The recovery goes on until Pacemaker demotes the primary, so a failure here costs nothing. The standby first gets the unsent
-# end of the WAL. The timelines then fork at the crashed copy's last record, and that copy follows without a rewind.
+# end of the WAL. The timelines then fork at the crashed copy's last record, and that copy follows without a rewind. If that
+# end is too large, the standby is promoted without it, and the automatic rejoin rewinds the crashed copy.
 package CrashFailover;
 use strict;
 use warnings;
@@ -12,7 +13,7 @@ use Common;
 require "$_.pl" for qw(postmaster pair);
 
 my $LONG_BYTES = $ENV{TUCHANKA_LONG_RECOVERY} // 192 << 20;    # with a local SSD, this replay takes twice as long as a switchover
-my ( $BEGIN_S, $STALL_S, $ASK_S, $VALID_S, $SCORE ) = ( 30, 1, 3, 30, 9000 );
+my ( $BEGIN_S, $STALL_S, $ASK_S, $VALID_S, $SCORE ) = ( 30, 2, 3, 30, 9000 );
 
 # postgres-watch calls this when a primary's WAL writer has ended.
 sub consider {
@@ -23,11 +24,13 @@ sub consider {
     my $standby = ask_standby();
     my $reason  = find_obstacle( $standby, $timeline, $control->{redo}, $wal->{end} );
     return log_warning("the primary recovers in place, because $reason") if $reason;
-    my $has_all = send_rest( $standby, $timeline, $wal->{end} );
-    return if !is_recovering() || !-e $PERMIT || !$has_all && !-d find_parent($STORAGE_NOTE);    # only the rejoin would rewind
-    my ($position) = sort { $b <=> $a } $wal->{end}, $standby->{received};
-    replace_file( $FAILOVER_NOTE, join( ' ', $control->{checkpoint}, $has_all ? ( $timeline, $position ) : () ), 0644 ) or return;
-    set_score( $standby->{node}, $SCORE ) if $has_all;
+    my $received = $standby->{received};
+    my $has_all  = $received >= $wal->{end} || Pair::ask( $INSTANCE, "extend $timeline $received $wal->{end}", $ASK_S ) eq 'yes';
+    my $fork     = $has_all ? $wal->{end} : -d find_parent($STORAGE_NOTE) && find_last_record_end( $timeline, $received );
+    return log_warning('the primary recovers in place, because its standby lacks WAL') if !( $fork && wait_for_replay( $standby, $fork ) );
+    return if !is_recovering() || !-e $PERMIT;
+    my $note = join ' ', $control->{checkpoint}, $has_all ? 1 : 0, $timeline, $fork > $received ? $fork : $received;
+    return if !replace_file( $FAILOVER_NOTE, $note, 0644 ) || set_score( $standby->{node}, $SCORE );
     my $megabytes = ( $wal->{end} - $control->{redo} ) >> 20;
     return log_warning( "the primary has $megabytes MB of WAL to replay, so $standby->{node} takes over "
             . ( $has_all ? 'with all WAL' : 'without the unsent end of the WAL' ) );
@@ -62,13 +65,19 @@ sub find_obstacle {
 # A slot's state has its name and its database after a header (ReplicationSlotOnDisk in slot.c). An unreadable slot counts.
 sub list_logical_slots {
     my $is_logical = sub { length $_[0] < 84 || unpack 'x80 L', $_[0] };
-    return Server::run_as_owner( sub { map { m{([^/]+)$} } grep { $is_logical->( read_file("$_/state") ) } glob "$DATA/pg_replslot/*" } );
+    return Server::run_as_owner( sub { map { m{([^/]+)$} } grep { -d && $is_logical->( read_file("$_/state") ) } glob "$DATA/pg_replslot/*" } );
 }
 
-# Returns whether the standby has replayed all WAL. A promotion would wait for that replay, too.
-sub send_rest {
-    my ( $standby, $timeline, $end ) = @_;
-    return 0 if $standby->{received} < $end && Pair::ask( $INSTANCE, "extend $timeline $standby->{received} $end", $ASK_S ) ne 'yes';
+# A standby may have received only a part of its last record.
+sub find_last_record_end {
+    my ( $timeline, $received ) = @_;
+    my $wal = Server::read_wal( $ASK_S, $timeline, format_lsn( $received - ( 1 << 20 ) ), '--end=' . format_lsn($received), '--quiet' );
+    return $wal->{verdict} eq 'end' && $wal->{end};
+}
+
+# Returns whether the standby has replayed up to an LSN, which proves that its WAL is intact. A promotion would wait, too.
+sub wait_for_replay {
+    my ( $standby,  $end )      = @_;
     my ( $replayed, $advanced ) = ( $standby->{replayed}, read_clock() );
     while ( $replayed < $end ) {
         return 0 if read_clock() > $advanced + $STALL_S || !is_recovering();
@@ -79,20 +88,21 @@ sub send_rest {
     return 1;
 }
 
-# Returns the note's checkpoint, and the timeline and the LSN if the standby has all WAL. The end of the recovery writes a
+# Returns the last checkpoint, whether the standby has all WAL, and its timeline and LSN. The end of the recovery writes a
 # checkpoint before any client can commit, and so voids the note.
 sub read_note {
     my @note = split ' ', read_file($FAILOVER_NOTE);
     return @note && abs( measure_age($FAILOVER_NOTE) ) < $VALID_S && $note[0] == ( read_control()->{checkpoint} // 0 ) ? @note : ();
 }
 
-# For a demotion: ends the recovery, and returns the timeline and the LSN at which the standby has all WAL, if it has.
+# For a demotion: ends the recovery, and returns the standby's timeline and LSN; nothing if the note is void.
 # A killed process runs no more, even if it still waits for the disk.
 sub end_recovery {
-    my ( undef, @end ) = read_note();
-    return if !@end;
+    my ( undef, $has_all, @end ) = read_note() or return;
     kill 'KILL', find_postmaster() || (), list_server_processes();
-    return read_note() && unlink($FAILOVER_NOTE) ? @end : ();
+    return if !( read_note() && unlink $FAILOVER_NOTE );
+    touch_file($DIVERGED_MARK) if !$has_all;
+    return @end;
 }
 
 1;

@@ -132,7 +132,8 @@ sub check_wal_space {
 
 # --- For postgres-watch
 
-# Restarts a postmaster that has "ended" or is "stopped", if Pacemaker's last action was a successful recurring monitor.
+# Restarts a postmaster that has "ended" or is "stopped", if Pacemaker's last action was a successful recurring monitor. A primary
+# that is "recovering" may give way to its standby.
 sub run_for_watch {
     my ($event) = @_;
     if ( $event eq 'recovering' ) {
@@ -210,7 +211,7 @@ sub has_successor { return -e $SUCCESSORS && !-e $STANDBY_SIGNAL && !-e $SOLE_MA
 sub wait_for_recovery {
     my ( $deadline, $first, $first_at ) = measure_elapsed() + $HANG_S;
     while ( measure_elapsed() < $deadline ) {
-        return 0 if read_failover();
+        return 0 if is_failing_over();
         return 1 if ping_server(1) == $ACCEPTS;
         my ( $replayed, $now ) = ( find_replayed(), measure_elapsed() );
         ( $first, $first_at ) = ( $replayed, $now ) if !$first;
@@ -218,7 +219,7 @@ sub wait_for_recovery {
             my ($near_end) = Server::locate_last_segments( find_newest_timeline() ) or return 0;
             return ( $near_end - $replayed ) * ( $now - $first_at ) < ( $replayed - $first ) * $HANG_S;
         }
-        read_failover() or pause(0.025) for 1 .. 10;
+        pause(0.25);
     }
     return 0;
 }
@@ -231,17 +232,16 @@ sub find_replayed {
 
 # Kills a primary in a long crash recovery if a standby has all its commits, so that Pacemaker promotes a standby.
 sub give_way {
-    my ( $fails_over, $awaits_demotion ) = read_failover();
-    return $BUSY if $awaits_demotion;
-    my $standby = $fails_over ? '' : find_caught_up_standby() // return $OK;
+    return $BUSY if is_failing_over();
+    my $standby = find_caught_up_standby() // return $OK;
     wait_for_lock( measure_remaining() ) or return $OK;
-    return $OK if ping_server(1) != $REJECTS || !has_successor();
+    return $OK if ping_server(1) != $REJECTS;
     return $OK if !kill_server();
-    return refuse( $ERR_PERM, 'the primary has crashed, and its standby has every synchronous commit', 'crash' ) if $fails_over;
     return refuse( $ERR_PERM, "the primary recovers for longer than $HANG_S s, and the standby at $standby has every commit", 'crash' );
 }
 
-sub read_failover { return -e $FAILOVER_NOTE && require('crash_failover.pl') ? CrashFailover::read_note() : () }
+# The demotion that crash_failover.pl has asked for waits for this monitor.
+sub is_failing_over { return -e $FAILOVER_NOTE && require('crash_failover.pl') && CrashFailover::read_note() }
 
 # Returns the address of a standby after whose LSN this server's WAL has no commit. The login is that of primary_conninfo.
 sub find_caught_up_standby {

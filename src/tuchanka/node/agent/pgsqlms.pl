@@ -125,12 +125,12 @@ sub demote {
     return $status;
 }
 
-# The standby has all WAL, so its promotion waits neither for an election nor for this copy's replay.
+# The standby's promotion waits neither for an election nor for this copy's replay.
 sub demote_crashed {
     Pair::note_demotion( LastRecord::announce_end( @_, sort values %COPIES ) );
     return $OK if continue_in_background( $SETTINGS{PAF_ASIDE_S} // 0.3, 'with the lock' );
     Postmaster::kill_all( 600, 600 );
-    return Postmaster::start_standby( sub { 1 } );
+    return -e $DIVERGED_MARK ? Postmaster::make_standby() : Postmaster::start_standby( sub { 1 } );
 }
 
 # PostgreSQL becomes a standby only by a restart. The promotion of another node does not wait for that start, unless this
@@ -181,6 +181,7 @@ sub monitor {
     my $is_repeated = defined $ENV{TUCHANKA_BEGAN};
     begin_action();
     prepare_server();
+    return report_failure( $ERR_PERM, 'it has crashed with unsent WAL, and needs a rewind' ) if -e $DIVERGED_MARK;
     Scores::end_wait(%COPIES) if -e $ALONE_MARK && load_parts('scores');
     Server::keep_session();
     my ( $is_done, $status, $is_left_to_pacemaker ) = give_first_aid();
@@ -237,7 +238,8 @@ sub handle_seal {
 # postgres-watch gives first aid only while the permit file of a recurring monitor exists, so all other actions remove it.
 # Returns whether this action promotes the target of a switchover, which has all WAL.
 sub begin_action {
-    unlink $PERMIT if !$RECURS;
+    unlink $PERMIT        if !$RECURS;
+    unlink $DIVERGED_MARK if is_among( $ACTION, qw(start stop promote) );
     if ( $names_primary && keys %ADDRESSES > 2 ) {
         load_parts(qw(server follow_primary));
         FollowPrimary::follow( $RECURS ? 'recurring monitor' : $ACTION, %ADDRESSES );

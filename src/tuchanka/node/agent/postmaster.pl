@@ -42,13 +42,16 @@ sub log_early_errors {
 }
 
 # The file is flushed first: after a power loss, the data must not look like a primary's.
+sub make_standby {
+    return $OK if -e $STANDBY_SIGNAL;
+    my $signal = Server::open_as_owner( '>', $STANDBY_SIGNAL );
+    return $signal && sync_file( $signal, $DATA ) ? $OK : report_failure( $ERR_GENERIC, "cannot create $STANDBY_SIGNAL: $!" );
+}
+
+# The argument is that of start.
 sub start_standby {
     my $is_impatient = $_[0] // sub { 0 };
-    if ( !-e $STANDBY_SIGNAL ) {
-        my $signal = Server::open_as_owner( '>', $STANDBY_SIGNAL );
-        return report_failure( $ERR_GENERIC, "cannot create $STANDBY_SIGNAL: $!" ) if !( $signal && sync_file( $signal, $DATA ) );
-    }
-    return start($is_impatient) ? $OK : report_failure( $ERR_GENERIC, "the server did not start: see PostgreSQL's log" );
+    return make_standby() || ( start($is_impatient) ? $OK : report_failure( $ERR_GENERIC, "the server did not start: see PostgreSQL's log" ) );
 }
 
 # PostgreSQL does not start while an orphan has the old shared memory, or while any process has the PID of a lock file. Only the

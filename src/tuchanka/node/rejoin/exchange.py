@@ -66,18 +66,23 @@ class Exchange:
         self._keepers = {name: Corosync(f"pair-{name}") for name in pairs}
         self._heard: dict[str, tuple[float, dict[str, Announcement]]] = {}
         self._roles: dict[str, tuple[float, Role]] = {}
+        self._members, self._sent = 0, ""
 
-    def receive(self) -> dict[str, dict[str, Announcement]]:
-        """Return peer → instance → its recent announcement."""
+    def receive(self, within_s: float = FRESH_S) -> dict[str, dict[str, Announcement]]:
+        """Return peer → instance → its recent announcement. A new member gets this node's last announcement."""
         now = time.monotonic()
         for message in map(json.loads, self._group.receive()):
             copies = {name: parse_announcement(values) for name, values in message["copies"].items()}
             self._heard[message["node"]] = now, copies
-        return {node: copies for node, (heard_at, copies) in self._heard.items() if now < heard_at + FRESH_S}
+        if self._sent and self._group.members > self._members:
+            self._group.send(self._sent)
+        self._members = self._group.members
+        return {node: copies for node, (heard_at, copies) in self._heard.items() if now < heard_at + within_s}
 
     def announce(self, copies: Mapping[str, Announcement]) -> None:
         """Send the node's copies. After ``receive``, the message reaches every peer that was heard."""
-        self._group.send(json.dumps({"node": self._node, "copies": {name: asdict(copies[name]) for name in copies}}))
+        self._sent = json.dumps({"node": self._node, "copies": {name: asdict(copies[name]) for name in copies}})
+        self._group.send(self._sent)
 
     def is_peer_taking_over(self) -> bool | None:
         """Say whether a keeper of the other node is sole or has a primary; ``None`` until all have been heard."""

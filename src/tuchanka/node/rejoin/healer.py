@@ -138,7 +138,7 @@ class Healer:
         if self.state in ACTIONS:
             return
         if self.state in QUICK and "pacemaker" not in own.units:
-            await asyncio.sleep(min(FIRST_LOOK_S + (time.monotonic() - self.entered_at) / 20, LOOK_S))
+            await self.observer.wait_for_news(min(FIRST_LOOK_S + (time.monotonic() - self.entered_at) / 20, LOOK_S))
             return
         for _ in range(round((RETRY_S if own.is_paused else SLOW_LOOK_S) / LOOK_S)):
             await asyncio.sleep(LOOK_S)

@@ -1,12 +1,15 @@
 """Reads the facts of a node and of its peers, again in each round. A probe that fails makes the round unknown."""
 
+import asyncio
 import re
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Coroutine, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from fnmatch import filter as filter_names
 from itertools import count
 from pathlib import Path
+from typing import TypeVar
 
 from tuchanka.base.errors import TuchankaError
 from tuchanka.base.runner import Runner
@@ -29,6 +32,8 @@ from tuchanka.node.restore.node_state import KeptInstance, NodeSettings, observe
 from tuchanka.node.restore.ranking import Found, find_common_ends
 
 Peers = dict[str, PeerFacts]
+T = TypeVar("T")
+LISTEN_S, JUST_NOW_S = 0.04, 1.0
 NO_SERVER: Mapping[str, Server] = {
     "Connection refused": "closed",
     "No route|unreachable|timeout expired": "unreachable",
@@ -47,6 +52,7 @@ class Observer:
         self._stamps: dict[str, str] = {}
         self._meter = Meter(machine, servers=[kept.paths.data for kept in settings.instances])
         self._least: dict[str, int] = {}
+        self._heard: dict[str, dict[str, Announcement]] = {}
         self._primaries: set[tuple[str, str]] = set()
 
     async def observe(self, own: NodeFacts, *, seems_healthy: bool) -> tuple[NodeFacts, Peers]:
@@ -65,6 +71,14 @@ class Observer:
         except (TuchankaError, CorosyncUnavailable) as error:
             self.leave_exchange()
             return replace(own, failure=str(error).removeprefix(f"{own.node}: ")), {}
+
+    async def wait_for_news(self, seconds: float) -> None:
+        """Pause, but only until a peer announces something that the last round has not seen."""
+        await asyncio.sleep(LISTEN_S)
+        with suppress(CorosyncUnavailable):  # the next round reports that
+            await _await_unless(
+                asyncio.sleep(seconds), lambda: self.exchange is not None and self.exchange.receive() != self._heard
+            )
 
     def leave_exchange(self) -> None:
         """Stop announcing the copies."""
@@ -126,6 +140,14 @@ class Observer:
         return await (self._match_shown if "shown" in own.units else self._exchange_copies)(own, peers)
 
     async def _probe_server(self, kept: KeptInstance, peer: str) -> Server:
+        """A peer that announces its copies has no server. A connection would notice the network's return later."""
+
+        def is_waiting() -> bool:
+            return self.exchange is not None and peer in self.exchange.receive(JUST_NOW_S)
+
+        return await _await_unless(self._ask_server(kept, peer), is_waiting) or "closed"
+
+    async def _ask_server(self, kept: KeptInstance, peer: str) -> Server:
         done = await run_psql(self.machine, kept, peer, "SHOW transaction_read_only")
         if done.stdout.strip() == "on":
             return "shown" if await older_peers.read_shown(self.machine, kept, peer) else "standby"
@@ -159,9 +181,9 @@ class Observer:
         may_start_alone = own.is_sole and own.has_waited(State.AWAITING_PEERS, SILENT_S / 2)
         superseded = await self._find_superseded(own) if may_start_alone else ""
         exchange = self.exchange = self.exchange or Exchange(own.node, own.pairs)
-        heard, announced = exchange.receive(), {}
+        self._heard, announced = exchange.receive(), {}
         members, running = await self._list_members()
-        heard = {peer: copies for peer, copies in heard.items() if peer in members - running}
+        heard = {peer: copies for peer, copies in self._heard.items() if peer in members - running}
         matched: dict[str, dict[str, Found]] = {}
         for kept in self.settings.instances:
             seen, name = self.copies[kept.name], kept.name
@@ -206,6 +228,18 @@ class Observer:
             if all(shown.values()):
                 matched[kept.name] = await older_peers.match_shown(self.machine, kept, self.copies[kept.name], shown)
         return _add_copies(own, {node: replace(peer, has_announced=True) for node, peer in peers.items()}, matched)
+
+
+async def _await_unless(work: Coroutine[None, None, T], is_needless: Callable[[], bool]) -> T | None:
+    task = asyncio.create_task(work)
+    try:
+        while not is_needless():
+            if (await asyncio.wait([task], timeout=LISTEN_S))[0]:
+                return task.result()
+        return None
+    finally:
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
 
 
 def _add_copies(own: NodeFacts, peers: Peers, matched: Mapping[str, Mapping[str, Found]]) -> tuple[NodeFacts, Peers]:
