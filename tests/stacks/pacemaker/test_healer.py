@@ -15,11 +15,13 @@ from tuchanka.node.rejoin.decision import (
     GIVEN_UP_S,
     GRACE_S,
     LONGEST_START_PAUSE_S,
+    SEALED_S,
     UNKNOWN_S,
     NodeFacts,
     PeerFacts,
     State,
     decide,
+    keeps_seals,
 )
 from tuchanka.node.rejoin.healer import RUN_S
 from tuchanka.node.rejoin.limits import MAX_STARTS, Record
@@ -383,3 +385,22 @@ def test_a_copy_that_pacemaker_has_given_up_is_restored_soon(has_failed: bool, h
         "pg1", "prod", {"shop": "pg1"}, idle_s=GIVEN_UP_S, units=units, has_failed=has_failed, has_server=has_server
     )
     assert decide(own, {"pg2": PeerFacts({"shop": "primary"})}, Record()).state is expected
+
+
+def test_a_sealed_server_is_killed_before_its_data_is_restored(node: FakeNode):
+    def drop() -> str:
+        node.effects.append("drop the seal")
+        mark.unlink()
+        return ""
+
+    mark = Path(f"{files.SEALED}krogan2")
+    mark.parent.mkdir(exist_ok=True)
+    mark.touch()
+    node.answers["seal drop"] = drop
+    assert (node.heal(), node.effects) == (0, ["drop the seal", *JOIN])
+
+
+def test_a_seal_lasts_only_for_a_limited_wait_of_the_rejoin():
+    assert keeps_seals(State.AWAITING_PEERS, SEALED_S - 1)
+    assert not keeps_seals(State.AWAITING_PEERS, SEALED_S)
+    assert {state.value.owner for state in State if keeps_seals(state, 0)} == {"the rejoin", "Pacemaker"}

@@ -12,7 +12,7 @@ use warnings;
 use Common;
 require "$_.pl" for qw(postmaster pair);
 
-my $LONG_BYTES = $ENV{TUCHANKA_LONG_RECOVERY} // 192 << 20;    # with a local SSD, this replay takes twice as long as a switchover
+my $LONG_BYTES = 192 << 20;    # with a local SSD, this replay takes twice as long as a switchover
 my ( $BEGIN_S, $STALL_S, $ASK_S, $VALID_S, $SCORE ) = ( 30, 2, 3, 30, 9000 );
 
 # postgres-watch calls this when a primary's WAL writer has ended.

@@ -129,8 +129,9 @@ sub demote {
 sub demote_crashed {
     Pair::note_demotion( LastRecord::announce_end( @_, sort values %COPIES ) );
     return $OK if continue_in_background( $SETTINGS{PAF_ASIDE_S} // 0.3, 'with the lock' );
+    my $failure = Postmaster::make_standby();
     Postmaster::kill_all( 600, 600 );
-    return -e $DIVERGED_MARK ? Postmaster::make_standby() : Postmaster::start_standby( sub { 1 } );
+    return $failure || -e $DIVERGED_MARK ? $failure : Postmaster::start_standby( sub { 1 } );
 }
 
 # PostgreSQL becomes a standby only by a restart. The promotion of another node does not wait for that start, unless this

@@ -9,6 +9,7 @@ import pytest
 
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.pair.simulation.world import EXAMPLE
+from tuchanka.node.rejoin.files import SEAL
 from tuchanka.stacks.pacemaker.render.withdrawal import PROGRAM, render_withdrawal_files
 from tuchanka.topology.load import load
 
@@ -21,7 +22,7 @@ systemctl() { if [ "$1" = is-active ]; then return "${WATCH-0}"; fi; note system
 alias systemd-notify=:
 sleep() { note sleep; rm -r "$TUCHANKA_ROOT/proc/12"; }
 fence_commits() { cat >/dev/null; echo "${OTHERS-}"; return "${FENCE-0}"; }
-timeout() { if [ "$2" = sh ]; then return "${PACEMAKER-0}"; else echo "${QUORUM-Quorate:   No}"; fi; }
+timeout() { if [ "$1" = -s ]; then printf %s "$SEALED"; elif [ "$2" = sh ]; then return "${PACEMAKER-0}"; else echo "${QUORUM-Quorate:   No}"; fi; }
 """
 CIB = """\
 <primitive id="shop" class="ocf" type="pgsqlms" provider="tuchanka">
@@ -96,6 +97,20 @@ def test_a_server_that_is_freeing_its_memory_delays_only_the_rejoin(tmp_path: Pa
     armed, disarmed = ((tmp_path / name).read_text().splitlines() for name in ("armed", "disarmed"))
     assert [line for line in armed if line.startswith(("kill", "sleep"))] == ["kill 11", "kill 13"]
     assert disarmed[-2:] == ["sleep", "systemctl start --no-block tuchanka-rejoin.service"]
+
+
+@pytest.mark.parametrize(
+    ("sealed", "changes", "is_killed"),
+    [("12", {}, False), ("", {}, True), ("12", {"run/tuchanka-rejoin/paused": ""}, True)],
+    ids=["sealed", "failed seal", "during a command"],
+)
+def test_only_a_sealed_server_is_spared(tmp_path: Path, sealed: str, changes: dict[str, str], is_killed: bool):
+    program = Path(f"{tmp_path}{SEAL}")
+    program.parent.mkdir(parents=True)
+    program.touch(0o755)
+    assert run_script(tmp_path, changes, SEALED=sealed) == 0
+    killed = {line for line in (tmp_path / "armed").read_text().splitlines() if line.startswith("kill")}
+    assert killed == {"kill 11", "kill 13", *["kill 12"] * is_killed}
 
 
 def test_a_node_without_first_aid_withdraws_too(tmp_path: Path):

@@ -4,7 +4,7 @@ use Table;
 
 # The agent's main file runs among outlines of its parts, whose functions return what a row gives.
 my %parts;
-for my $part (qw(pair server postmaster supervision scores election validation first_aid identity last_record switchover own_unit wal_slots follow_primary)) {
+for my $part (qw(pair crash_failover server postmaster supervision scores election validation first_aid identity last_record switchover own_unit wal_slots follow_primary)) {
     my $source    = Table::read_file("$Table::SOURCES/$part.pl");
     my $package   = $source =~ /^package (\w+);/m ? "$1::" : '';
     my @functions = map { "sub $package$_ { Table::call( '$package$_', \@_ ) }\n" } $source =~ /^sub (\w+)/mg;
@@ -146,3 +146,20 @@ table \&agent => { acts => 'Server::find_status flock Postmaster::stop', 'FirstA
     [ 'and so if first aid gives up',          'flock, *find_status, exit 9', @monitor, 'FirstAid::run' => list( 0, 0, 1 ), 'Server::find_status' => 9 ],
     [ 'a monitor with a permit takes no lock', 'exit 4', @monitor, $permit => '' ],
     [ 'without the watch there is no permit',  'flock, *find_status, exit 0', @monitor, settings('POSTGRES_WATCH=no'), 'FirstAid::run' => list() ];
+
+my @offer = ( 'run/sealed-db' => '', 'run/db.offered' => '', 'Pair::allow_promotion' => 1, meta_notify_promote_uname => 'a' );
+table \&agent => { @offer, action('monitor'), 'Server::find_status' => 7, acts => 'system() Pair::allow_promotion Postmaster::promote' },
+    [ 'an offered primary counts as a standby', 'exit 0' ],
+    [ 'its keeper is asked before it resumes',  'Pair::allow_promotion, system(*seal open *), system(logger *writable*), exit 0', action('promote') ],
+    [ 'a dead one is promoted as usual',        '*, system(*open *), system(*drop *), Postmaster::promote, exit 0', action('promote'), system => [ 1, 0 ] ],
+    [ 'a start by hand finds a crashed copy',   'system(*seal drop *), exit 7', 'run/db.offered' => undef ],
+    [ 'an offer expires',                       'system(*seal drop *), exit 7', 'run/db.offered' => [ '', 60 ] ],
+    [ 'the promotion of the peer ends it',      'system(*seal drop *), exit 0', notify(qw(post promote)), meta_notify_promote_uname => 'b' ],
+    [ 'a stop fails if the server stays',       'system(*seal drop *), exit 1, says *does not end', action('stop'), system => 1 ];
+
+my @crashed = ( 'run/db.crash-failover' => '', 'CrashFailover::end_recovery' => list( 1, 900 ), 'Postmaster::make_standby' => 0 );
+table \&agent => { action('demote'), @crashed, fork => 0, acts => 'LastRecord::announce_end() Postmaster::make_standby Postmaster::start_standby' },
+    [ 'a crashed primary is demoted at once', '*announce_end(1 900), exit 0', fork => 77 ],
+    [ 'and then recovers as a standby',       '*, *make_standby, *start_standby, exit 0' ],
+    [ 'unless it has diverged',               '*, *make_standby, exit 0', 'run/db.diverged' => '' ],
+    [ 'which its monitor reports',            'exit 4, says *needs a rewind', 'run/db.diverged' => '', @monitor, fork => 77 ];

@@ -1,0 +1,41 @@
+use strict;
+use warnings;
+use Table;
+
+my ( $END, $NOTE ) = ( 1 << 30, 'run/db.crash-failover' );
+subject 'crash_failover.pl', 'CrashFailover', control(4), 'run/db.permit' => '', is_recovering => 1, find_newest_timeline => 1;
+
+# The keeper's answers. A standby is described by how far its received and its replayed WAL are behind.
+sub keeper { return 'Pair::ask' => [ map { ref $_ ? join ' ', 'b', 1, $END - $_->[0], $END - $_->[1], $_->[2] // () : $_ } @_ ] }
+sub wal    { return 'Server::read_wal' => [ map { { verdict => $_[0], end => $_ } } @_[ 1 .. $#_ ] ] }
+sub slot   { return "data/pg_replslot/$_[0]/state" => pack 'x80 L', $_[1] }
+sub stays  { return "log_warning(*; because its standby $_[0]), =" }
+my $moves = "set_score(b 9000), log_warning(*with all WAL), =, +$NOTE";
+my @heals = ( TUCHANKA_REJOIN => 'rejoin', 'rejoin/wanted' => '' );
+
+table consider => { wal( end => $END ), keeper( [ 0, 0 ] ), read_score => 1000, TUCHANKA_REJOIN => 'none', acts => 'set_score() log_warning()' },
+    [ 'a standby with all WAL takes over',  $moves ],
+    [ 'after it has replayed the tail',     $moves, keeper( [ 64, 64 ], 'yes', [ 64, 64 ], [ 64, 0 ] ) ],
+    [ 'but not if that replay stalls',      stays('lacks WAL'), keeper( [ 64, 64 ], 'yes', [ 64, 64 ] ) ],
+    [ 'a missing tail needs the rejoin',    stays('lacks WAL'), keeper( [ 64, 72 ], 'no' ), wal( end => $END, $END - 72 ) ],
+    [ 'which rewinds',                      "set_score(b 9000), *without the unsent*, =, +$NOTE", keeper( [ 64, 72 ], 'no' ), wal( end => $END, $END - 72 ), @heals ],
+    [ 'a short replay stays',               '=', control( 4, $END - ( 100 << 20 ) ) ],
+    [ 'and so does damaged WAL',            '=', wal( broken => $END ) ],
+    [ 'and the sole copy',                  '=', 'pair_kept/db.sole' => '' ],
+    [ 'and a server that does not recover', '=', is_recovering => 0 ],
+    [ 'or has recovered meanwhile',         '=', is_recovering => [ 1, 0 ] ],
+    [ "Pacemaker's action goes first",      '=', 'run/db.permit' => undef ],
+    [ 'a silent keeper is no standby',      stays('is not ready'), keeper('') ],
+    [ 'nor is one without a score',         stays('is not ready'), read_score => -1 ],
+    [ 'or of another timeline',             stays('is not ready'), find_newest_timeline => 2 ],
+    [ 'a lagging standby is no faster',     stays('is behind'), keeper( [ 0, $END / 2 ] ) ],
+    [ 'no logical slot is given up',        stays('lacks the logical slot feed'), slot( feed => 5 ) ],
+    [ 'a synchronised slot is no obstacle', $moves, slot( feed => 5 ), keeper( [ 0, 0, 'feed' ] ) ],
+    [ 'nor is a physical slot or a file',   $moves, slot( copy => 0 ), 'data/pg_replslot/mark' => '' ];
+
+table end_recovery => { $NOTE => '100 1 1 900', list_server_processes => 9, acts => 'kill()' },
+    [ 'the recovery is killed',            "kill(KILL 9), = 1 900, -$NOTE" ],
+    [ 'unsent WAL is noted',               "kill(KILL 9), = 1 900, +run/db.diverged, -$NOTE", $NOTE => '100 0 1 900' ],
+    [ 'a recovered server stops as usual', '=', control( 6, 900 ) ],
+    [ 'an old note is void',               '=', $NOTE => [ '100 1 1 900', 60 ] ],
+    [ 'a client may just have committed',  'kill(KILL 9), =', read_control => [ { checkpoint => 100 }, { checkpoint => 900 } ] ];
