@@ -22,7 +22,9 @@ systemctl() { if [ "$1" = is-active ]; then return "${WATCH-0}"; fi; note system
 alias systemd-notify=:
 sleep() { note sleep; rm -r "$TUCHANKA_ROOT/proc/12"; }
 fence_commits() { cat >/dev/null; echo "${OTHERS-}"; return "${FENCE-0}"; }
-timeout() { if [ "$1" = -s ]; then printf %s "$SEALED"; elif [ "$2" = sh ]; then return "${PACEMAKER-0}"; else echo "${QUORUM-Quorate:   No}"; fi; }
+timeout() {
+    case $2 in KILL) printf %s "$SEALED" ;; sh) return "${PACEMAKER-0}" ;; *) echo "${QUORUM-Quorate:   No}" ;; esac
+}
 """
 CIB = """\
 <primitive id="shop" class="ocf" type="pgsqlms" provider="tuchanka">

@@ -157,7 +157,7 @@ table \&agent => { @offer, action('monitor'), 'Server::find_status' => 7, acts =
     [ 'the promotion of the peer ends it',      'system(*seal drop *), exit 0', notify(qw(post promote)), meta_notify_promote_uname => 'b' ],
     [ 'a stop fails if the server stays',       'system(*seal drop *), exit 1, says *does not end', action('stop'), system => 1 ];
 
-my @crashed = ( 'run/db.crash-failover' => '', 'CrashFailover::end_recovery' => list( 1, 900 ), 'Postmaster::make_standby' => 0 );
+my @crashed = ( 'run/db.crash-failover' => '', 'CrashFailover::end_recovery' => list( 1, 900 ), 'Postmaster::make_standby' => 0, @pair );
 table \&agent => { action('demote'), @crashed, fork => 0, acts => 'LastRecord::announce_end() Postmaster::make_standby Postmaster::start_standby' },
     [ 'a crashed primary is demoted at once', '*announce_end(1 900), exit 0', fork => 77 ],
     [ 'and then recovers as a standby',       '*, *make_standby, *start_standby, exit 0' ],
