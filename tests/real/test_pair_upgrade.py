@@ -10,6 +10,7 @@ from tests.patience import until
 from tests.real import client
 from tests.real import test_deploy_upgrade as servers
 from tests.real.bed.driver import BED, Bed
+from tests.real.bed.story import add_far_servers
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
 from tests.real.pairs import CRASH_FAILOVER, EXAMPLE, HEALING, MAX_WAIT, lose_standby, read_pair, remove_keys
@@ -154,3 +155,45 @@ def test_nodes_of_two_releases_start_after_a_blackout_and_are_updated(healing_be
         ]
         assert bed.on(node, "systemctl is-active tuchanka-events").strip() == "active"
     assert "node-down" in bed.tuchanka("events", "--json").stdout
+
+
+def reboot_switch(bed: Bed) -> None:
+    def has_withdrawn(node: str) -> bool:
+        return "inactive" in bed.run(*BED, "console", node, "systemctl", "show", "-pActiveState", "pacemaker").stdout
+
+    bed.run(*BED, "unplug", "pg1", "pg2")
+    wait_for(lambda: has_withdrawn("pg1") and has_withdrawn("pg2"), "the withdrawals", every=3)
+    bed.run(*BED, "plug", "pg1", "pg2")
+    wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=3)
+
+
+def test_a_node_of_0_3_0_outlasts_network_faults_beside_a_new_node_and_is_updated(tmp_path: Path) -> None:
+    with new_pair_bed("last-release", tmp_path) as bed:
+        add_far_servers(bed, "pg4")
+        replica = 'replicas.pg4 = { address = "10.77.1.14", site = "dc3" }\n'
+        text = bed.file.read_text().replace("nodes.pg1 =", f"{replica}nodes.pg1 =")
+        text += '[archive]\nhost = "qw"\n[notify]\ncommand = "true"\n'
+        bed.file.write_text(remove_keys(text, CRASH_FAILOVER, reason=TOO_NEW))
+        servers.deploy_release(bed, install("68c5ec60", tmp_path))
+        sql = servers.as_lab(bed).sql
+        with servers.writing(bed):
+            bed.run(*BED, "off", "pg2")
+            assert "except on pg2" in bed.tuchanka(*servers.APPLY, check=False).stdout
+            power_on(bed, "pg2")
+            wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=3)
+            wait_for(lambda: ".permit" in bed.on("pg1", "ls /run/tuchanka"), "the monitor", every=1)
+            since = sql("pg1", RUNS_SINCE)
+            reboot_switch(bed)
+            assert sql("pg1", RUNS_SINCE) == since
+            bed.run(*BED, "unplug", "pg1")
+            wait_for(lambda: sql("pg2", "select pg_is_in_recovery()") == "f", "the failover", every=1)
+            bed.run(*BED, "plug", "pg1")
+            wait_for(lambda: is_synchronous(bed), "a synchronous pair", every=3)
+            reboot_switch(bed)
+            bed.file.write_text(text)
+            bed.tuchanka(*servers.APPLY)
+        assert "nothing differs" in bed.tuchanka("plan").stdout
+        assert [bed.on(name, "systemctl is-active tuchanka-observer").strip() for name in ("qw", "pg4")] == [
+            "active"
+        ] * 2
+        wait_for(lambda: not bed.tuchanka("status", check=False).returncode, "a healthy cluster", every=3)
