@@ -128,6 +128,8 @@ def test_a_crashed_primary_with_torn_pages_is_rewound_without_a_recovery(
     old.sql("checkpoint", "update shared set n = -n", "create table young as select 1 as n")
     subprocess.run(["cp", "-aT", old.data, new.data], check=True)
     (new.data / "postmaster.pid").unlink()
+    old.sql("create unlogged table scratch as select generate_series(1, 5000) as n")
+    scratch = old.sql("select pg_relation_filepath('scratch')")[0][0]
     old.sql("delete from cut", "vacuum cut", "drop table young", "update own set n = 0", last)
     files = [old.data / old.sql(f"select pg_relation_filepath('{table}')")[0][0] for table in tables[:2]]
     old.stop()
@@ -135,12 +137,16 @@ def test_a_crashed_primary_with_torn_pages_is_rewound_without_a_recovery(
         with path.open("r+b") as file:
             file.write(b"torn" * 1024)
     copies.promote()
+    # The primary has used the same file name for a relation that it has only extended.
+    (old.data / scratch).write_bytes(b"rows" * 2048)
+    (new.data / scratch).write_bytes(bytes(8192))
     outputs = []
     monkeypatch.setattr(pg_rewind, "run_work", partial(run_without_unit, outputs=outputs))
     (rewind,) = (step for step in make_plan([copies.inspect()], NodeSeen("a"), force=True) if step.action == "rewind")
     asyncio.run(copies.restorer.do_step(rewind, ignore_note))
     assert "rewinding from last common checkpoint" in "".join(outputs)
     assert "crash recovery" not in "".join(outputs)
+    assert (old.data / scratch).read_bytes() == bytes(8192)
     new.sql("checkpoint")
     copies.start_standby()
     until(lambda: old.sql(f"select {STREAMS}")[0][0], "the stream")

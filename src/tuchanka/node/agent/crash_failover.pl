@@ -28,7 +28,7 @@ sub consider {
     my $has_all  = $received >= $wal->{end} || Pair::ask( $INSTANCE, "extend $timeline $received $wal->{end}", $ASK_S ) eq 'yes';
     my $fork     = $has_all ? $wal->{end} : -d find_parent($STORAGE_NOTE) && find_last_record_end( $timeline, $received );
     return log_warning('the primary recovers in place, because its standby lacks WAL') if !( $fork && wait_for_replay( $standby, $fork ) );
-    return if !is_recovering() || !-e $PERMIT;
+    return if !is_recovering() || !-e $PERMIT || Pair::is_sole();
     my $note = join ' ', $control->{checkpoint}, $has_all ? 1 : 0, $timeline, $fork > $received ? $fork : $received;
     return if !replace_file( $FAILOVER_NOTE, $note, 0644 ) || set_score( $standby->{node}, $SCORE );
     my $megabytes = ( $wal->{end} - $control->{redo} ) >> 20;
@@ -99,9 +99,10 @@ sub read_note {
 # A killed process runs no more, even if it still waits for the disk.
 sub end_recovery {
     my ( undef, $has_all, @end ) = read_note() or return;
+    return if Pair::is_sole();
     kill 'KILL', find_postmaster() || (), list_server_processes();
     return if !( read_note() && unlink $FAILOVER_NOTE );
-    touch_file($DIVERGED_MARK) if !$has_all;
+    replace_file( $DIVERGED_MARK, "@end" ) if !$has_all;
     return @end;
 }
 

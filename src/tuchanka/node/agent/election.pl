@@ -70,6 +70,7 @@ sub wait_for_position {
 # Returns the timeline and the LSN up to which this copy has WAL, or nothing. pg_control has a standby's timeline only after a
 # restartpoint. A standby that has not asked for a stream yet may still be replaying its own files.
 sub find_position {
+    return split ' ', read_file($DIVERGED_MARK) if -s $DIVERGED_MARK;    # crash_failover.pl has given up the later WAL
     my $control = read_control();
     return if !%{$control};
     return ( $control->{timeline}, $control->{checkpoint} + 1 ) if $control->{state} == $SHUT_DOWN;

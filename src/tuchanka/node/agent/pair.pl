@@ -27,6 +27,8 @@ sub ask {
 
 sub is_sole { return -e $SOLE_MARK }
 
+sub is_replaced { return ask( $INSTANCE, 'replaced', $TELL_S ) eq 'yes' }
+
 # A keeper that systemd is restarting is waited for. The argument is called if the keeper refuses.
 sub allow_promotion {
     my ($on_refusal) = @_;

@@ -182,7 +182,7 @@ sub monitor {
     my $is_repeated = defined $ENV{TUCHANKA_BEGAN};
     begin_action();
     prepare_server();
-    return report_failure( $ERR_PERM, 'it has crashed with unsent WAL, and needs a rewind' ) if -e $DIVERGED_MARK;
+    return report_failure( $ERR_PERM, 'it has crashed with unsent WAL, and needs a rewind' ) if unlink($DIVERGED_MARK) && Pair::is_replaced();
     Scores::end_wait(%COPIES) if -e $ALONE_MARK && load_parts('scores');
     Server::keep_session();
     my ( $is_done, $status, $is_left_to_pacemaker ) = give_first_aid();
@@ -218,12 +218,16 @@ sub observe_server {
 
 sub validate { load_parts('validation'); return Validation::validate() }
 
-# A sealed primary that the rejoin has just offered counts as a standby with all WAL, and its promotion resumes it. Anything else
-# kills the server. Returns the action's status, or undef if the action has to run as usual.
+# Of the sealed servers that the rejoin has just offered, a standby resumes at once. A primary counts as a standby with all WAL,
+# and its promotion resumes it. Anything else kills the server. Returns a status, or undef if the action has to run as usual.
 sub handle_seal {
     return if !-e $SEAL_MARK || $ACTION eq 'validate-all';
     load_parts(qw(last_record pair));
-    if ( abs( measure_age($SEAL_OFFER) ) < $OFFER_S && !grep { $_ ne $NODE } list_nodes('promote') ) {
+    my $is_offered = abs( measure_age($SEAL_OFFER) ) < $OFFER_S;
+    if ( $is_offered && is_in_state($ARCHIVE_RECOVERY) ) {
+        return if !system "$FOLDER/seal", 'open', $SEAL_MARK;
+    }
+    elsif ( $is_offered && !grep { $_ ne $NODE } list_nodes('promote') ) {
         Pair::offer_standby() if $RECURS;
         return $OK            if is_among( $ACTION, qw(monitor notify) );
         if ( $ACTION eq 'promote' && Pair::allow_promotion() && !system "$FOLDER/seal", 'open', $SEAL_MARK ) {

@@ -23,7 +23,7 @@ use warnings;
 
 eval { require( __FILE__ =~ s{[^/]*$}{}r . 'pgbackrest-bounded.pl' ) } or exit 1;
 
-use constant { ABSENT_S => 1, ABSENT_MOST => 16, PATIENT_S => 120, TAIL_S => 30, FOUND => 0, ABSENT => 1, UNKNOWN => 2 };
+use constant { ABSENT_S => 1, ABSENT_MOST => 16, PATIENT_S => 120, FOUND => 0, ABSENT => 1, UNKNOWN => 2 };
 use constant { PAGE_BYTES => 8192, PAGE_HEADER_BYTES => 24, SEGMENT_HEADER_BYTES => 40 };
 use constant { CHOICE => 'tuchanka.timelines', TAKEN => 'tuchanka.taken-timeline' };
 use constant PLACEHOLDER => "# This number is reserved for a timeline that the cluster does not follow.\n";
@@ -54,29 +54,9 @@ sub get_segment {
     if ($programs) {
         record_answer('segment');
         drop_placeholders();
-        return 1 if extend_segment();
         return 0 if has_whole_segment();
     }
     return fetch($wanted) == FOUND;
-}
-
-# A crashed primary may have handed over the WAL that it had not sent (pair/wal_tail.py). That tail begins where this copy's
-# WAL ends, and the bytes before it stay this copy's own.
-sub extend_segment {
-    my $path = Bounded::until_boot("$stanza.wal-tail");
-    unlink $path if -e $path && abs( time - ( stat _ )[9] ) > TAIL_S;
-    my ( $timeline, $start, $tail ) = read_file($path) =~ /^(\d+) (\d+)\n(.*)/s or return 0;
-    my ( $wanted_timeline, $high, $low ) = map { hex } $wanted =~ /^(\w{8})(\w{8})(\w{8})$/ or return 0;
-    return 0 if $wanted_timeline != $timeline;
-    my $bytes  = read_control()->{segment_bytes};
-    my $offset = $start - ( $high << 32 ) - $low * $bytes;
-    return 0 if $offset >= $bytes || $offset + length $tail <= 0;
-    ( $tail, $offset ) = ( substr( $tail, -$offset ), 0 ) if $offset < 0;
-    $tail = substr $tail, 0, $bytes - $offset;
-    my $segment = read_file("pg_wal/$wanted") || "\0" x ( $offset ? 0 : $bytes );
-    return 0 if length $segment != $bytes || substr( $segment, $offset, length $tail, $tail ) eq $tail;
-    open my $file, '>:raw', $target or return 0;
-    return print( {$file} $segment ) && close $file;
 }
 
 # The archive replaces a damaged segment. pg_waldump cannot check a record that goes on in the next segment, so the server

@@ -202,6 +202,9 @@ class Keeper:
                 return self.wal_tail.describe_standby()
             case ["extend", timeline, start, end] if (timeline + start + end).isdecimal():
                 agrees = self.wal_tail.send(int(timeline), int(start), int(end))
+            case ["replaced"]:
+                peer = self.election.peer
+                agrees = bool(peer and (peer.primary or peer.sole))
             case ["promote"]:
                 agrees = self.allow_promotion()
             case ["fence"]:

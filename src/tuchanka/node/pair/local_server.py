@@ -29,10 +29,11 @@ RECEIVES = f"select 1 where {STREAMS}"
 RECEIVED = "select pg_last_wal_receive_lsn() - '0/0' where pg_is_in_recovery()"
 """Replayed WAL does not count: a copy that was promoted by hand may have its own timeline of the same number."""
 STANDBY = """\
-select concat_ws(' ', coalesce(pg_last_wal_receive_lsn() - '0/0', 0), pg_last_wal_replay_lsn() - '0/0',
+select concat_ws(' ', greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0',
+  pg_last_wal_replay_lsn() - '0/0',
   (select string_agg(slot_name, ' ') from pg_replication_slots slot
     where slot_type = 'logical' and not temporary and to_json(slot) ->> 'invalidation_reason' is null))
-where pg_is_in_recovery() and not pg_is_wal_replay_paused()"""
+where pg_is_in_recovery() and not pg_is_wal_replay_paused() and pg_last_wal_receive_lsn() is not null"""
 SSL_REQUEST = struct.pack("!II", 8, 80877103)
 
 Waiter = tuple[int, str]
@@ -125,7 +126,10 @@ class LocalServer:
         return int(self._ask_value(RECEIVED) or 0)
 
     def describe_standby(self) -> str:
-        """Return the received and the replayed LSN, and the usable logical slots; empty unless the server replays."""
+        """Return the end of the WAL, the replayed LSN and the usable logical slots; empty unless the server replays.
+
+        A standby that has not asked for a stream since its start has not found the end of its own WAL yet.
+        """
         return self._ask_value(STANDBY)
 
     def close(self) -> None:

@@ -6,8 +6,8 @@
 # client and runs no job, whatever happens to the firewall. Its files are those of a crashed server, so a kill is always safe.
 #
 #   seal close MARK   Seals the server, and prints its process IDs.
-#   seal offer MARK   Before Pacemaker's start: resumes a standby, and lets a primary wait for its promotion.
-#   seal open MARK    Resumes the primary. Only the resource agent does that, with the consent of the pair's keeper.
+#   seal offer MARK   Lets the Pacemaker that is about to start take the server over.
+#   seal open MARK    Resumes the server. Only the resource agent does that, and for a primary with the consent of the pair's keeper.
 #   seal drop MARK    Kills the server.
 #
 # MARK is the permit of the last monitor, renamed to sealed-INSTANCE. It exists until the seal is opened or dropped.
@@ -58,7 +58,7 @@ sub run_nft { return system( 'nft', "$TABLE; delete $TABLE; @_" ) == 0 }
 # The kernel would still accept connections, and leave their clients waiting.
 sub close_server {
     my $postmaster = find_postmaster();
-    return 0 if !( $postmaster && is_serving() && syswrite $mark, "SEALED_POSTMASTER=$postmaster\n" );
+    return 0 if !( $postmaster && is_serving() && is_in_state( $IN_PRODUCTION, $ARCHIVE_RECOVERY ) && syswrite $mark, "SEALED_POSTMASTER=$postmaster\n" );
     my @pids = suspend_server();
     Server::run_as_owner( sub { rename $SOCKET, "$SOCKET.sealed" } ) or return 0;
     end_sessions(@pids);
@@ -70,20 +70,15 @@ sub close_server {
 sub is_other_server { my $postmaster = find_postmaster(); return $postmaster && $postmaster != ( $ENV{SEALED_POSTMASTER} // 0 ) }
 sub is_intact       { return !is_other_server() && read_state( find_postmaster() ) eq 'T' }
 
-sub offer_server { return is_in_state($ARCHIVE_RECOVERY) ? resume_server() : is_in_state($IN_PRODUCTION) && touch_file($SEAL_OFFER) }
-
-sub open_server {
-    return 0 if !is_in_state($IN_PRODUCTION);
-    return Server::run_as_owner( sub { unlink $STANDBY_SIGNAL } ) && resume_server();
-}
-
 sub resume_server {
+    return 0 if is_in_state($IN_PRODUCTION) && !Server::run_as_owner( sub { unlink $STANDBY_SIGNAL } );
     return 0 if !( Server::run_as_owner( sub { rename "$SOCKET.sealed", $SOCKET } ) && run_nft() );
     unlink $SEAL_OFFER, $path;
     return kill 'CONT', list_server_processes();
 }
 
 sub drop_server {
+    kill 'KILL', grep { read_state($_) eq 'T' } list_server_processes() if !is_other_server();    # also an archive_command
     return 0 if !is_other_server() && !Postmaster::kill_all( 2, $FREE_MEMORY_S );
     Server::run_as_owner( sub { unlink "$SOCKET.sealed" } );
     return ( run_nft() || system("nft list $TABLE >/dev/null 2>&1") ) && unlink $SEAL_OFFER, $path;
@@ -91,6 +86,6 @@ sub drop_server {
 
 exit( close_server() ? 0 : 1 ) if $verb eq 'close';
 exit( drop_server()  ? 0 : 1 ) if $verb eq 'drop';
-exit 0 if is_intact() && ( $verb eq 'offer' ? offer_server() : open_server() );
+exit 0 if is_intact() && ( $verb eq 'offer' ? touch_file($SEAL_OFFER) : resume_server() );
 drop_server();
 exit 1;

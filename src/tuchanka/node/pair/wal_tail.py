@@ -1,16 +1,18 @@
 """Carries the *tail* of a crashed primary's WAL, which its standby has not received, through the keepers.
 
-``agent/crash_failover.pl`` decides. The standby's keeper only stores the tail, and ``archive/fetch.pl`` gives it to
-the server, which verifies each record.
+``agent/crash_failover.pl`` decides. The standby's keeper appends the tail to its WAL, as a WAL receiver would, and
+the server verifies each record. A ``restore_command`` would replace the whole segment, with its confirmed commits.
 """
 
 import base64
 import logging
 import os
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
 from tuchanka.node.pair.election import Election
+from tuchanka.node.pair.host import Host
 from tuchanka.node.pair.local_copy import SEGMENT
 from tuchanka.node.pair.local_server import LocalServer
 from tuchanka.node.pair.settings import Settings
@@ -21,16 +23,43 @@ PIECE_BYTES, MOST_BYTES, SEND_S = 128 << 10, 4 << 20, 1.0
 """Pacemaker's messages wait behind at most one piece."""
 
 
-def read_pieces(wal: Path, timeline: int, start: int, end: int) -> Iterator[bytes]:
-    """Yield the WAL between two LSNs. It is flushed first: a standby must have no WAL that its primary can lose."""
-    segment_bytes = max((file.stat().st_size for file in wal.iterdir() if SEGMENT.fullmatch(file.name)), default=1)
+def _list_pieces(wal: Path, timeline: int, start: int, end: int) -> Iterator[tuple[Path, int, int]]:
+    """Yield the file, the offset and the size of each piece of the WAL between two LSNs."""
+    segment_bytes = _measure_segment(wal)
     while start < end:
         number, offset = divmod(start & 0xFFFFFFFF, segment_bytes)
         size = min(end - start, segment_bytes - offset, PIECE_BYTES)
-        with (wal / f"{timeline:08X}{start >> 32:08X}{number:08X}").open("rb") as file:
+        yield wal / f"{timeline:08X}{start >> 32:08X}{number:08X}", offset, size
+        start += size
+
+
+def _measure_segment(wal: Path) -> int:
+    return max((file.stat().st_size for file in wal.iterdir() if SEGMENT.fullmatch(file.name)), default=1)
+
+
+def read_tail(wal: Path, timeline: int, start: int, end: int) -> Iterator[bytes]:
+    """Yield the pieces. They are flushed first: a standby must have no WAL that its primary can lose."""
+    for path, offset, size in _list_pieces(wal, timeline, start, end):
+        with path.open("rb") as file:
             os.fsync(file.fileno())
             yield os.pread(file.fileno(), size, offset)
-        start += size
+
+
+def append_tail(wal: Path, timeline: int, start: int, tail: bytes) -> None:
+    """Write and flush the tail. A missing segment gets its name only when it has its full size."""
+    for path, offset, size in _list_pieces(wal, timeline, start, start + len(tail)):
+        if not offset and not path.exists():
+            with tempfile.NamedTemporaryFile(dir=wal, prefix="xlogtemp.") as new:
+                os.posix_fallocate(new.fileno(), 0, _measure_segment(wal))
+                os.fsync(new.fileno())
+                os.link(new.name, path)
+            Host().flush_directory(str(wal))
+        with path.open("r+b") as file:
+            file.seek(offset)
+            file.write(tail[:size])
+            file.flush()
+            os.fsync(file.fileno())
+        tail = tail[size:]
 
 
 class WalTail:
@@ -42,7 +71,7 @@ class WalTail:
         election.other_questions |= {"standby": self._describe_own_copy, "tail": self._take_piece}
 
     def describe_standby(self) -> str:
-        """Return the peer, its timeline, its received and replayed LSN, and its logical slots; or ``no``."""
+        """Return the peer, its timeline, and what ``LocalServer.describe_standby`` says there; or ``no``."""
         if self.copy.is_sole() or not self.election.ask_peer("standby"):
             return "no"
         return " ".join((self.settings.peer, *self.election.details))
@@ -55,7 +84,7 @@ class WalTail:
             return False
         try:
             with as_postgres():
-                pieces = [*read_pieces(Path(self.copy.data, "pg_wal"), timeline, start, end)]
+                pieces = [*read_tail(Path(self.copy.data, "pg_wal"), timeline, start, end)]
         except OSError as error:
             LOG.warning("cannot read the end of the WAL: %s", error)
             return False
@@ -83,15 +112,12 @@ class WalTail:
 
     def _store(self, timeline: int, start: int) -> bool:
         """Store only a tail that begins where the standby's own WAL ends."""
-        content, self._received = f"{self._range}\n".encode() + self._received, b""
-        if (self.copy.find_newest_timeline(), self.server.read_received()) != (timeline, start):
+        tail, self._received = self._received, b""
+        if (self._describe_own_copy([]) or [])[:2] != [str(timeline), str(start)]:
             return False
-        new = Path(self.settings.sockets, f"{self.settings.instance}.wal-tail.new")
         try:
             with as_postgres():
-                new.touch(0o600)
-                new.write_bytes(content)
-                new.replace(new.with_suffix(""))
+                append_tail(Path(self.copy.data, "pg_wal"), timeline, start, tail)
         except OSError as error:
             LOG.warning("cannot store the end of the primary's WAL: %s", error)
             return False

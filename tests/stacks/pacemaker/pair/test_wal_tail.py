@@ -12,30 +12,35 @@ from tuchanka.node.pair.wal_tail import WalTail
 
 SEGMENT = 1 << 20
 WAL = Random(1).randbytes(2 * SEGMENT)
-START, END, STORED = SEGMENT - 200_000, SEGMENT + 4000, Path("shop.wal-tail")
+START, END, OWN = SEGMENT - 200_000, SEGMENT + 4000, b"s" * SEGMENT
+
+
+def read_standby() -> bytes:
+    return b"".join(file.read_bytes() for file in sorted(Path("data/pg_wal").iterdir()))
 
 
 @pytest.fixture
 def tail(copy: LocalCopy, monkeypatch: pytest.MonkeyPatch) -> WalTail:
-    """A keeper that is its own peer."""
+    """The primary's side. Its peer has the fixture's copy."""
 
     def ask_peer(kind: str, *words: object) -> bool:
-        election.details = election.other_questions[kind]([*map(str, words)])
+        election.details = peer.other_questions[kind]([*map(str, words)])
         return election.details is not None
 
     monkeypatch.setattr(copy.host, "read_clock", lambda: 0)
-    Path("data/pg_wal").mkdir()
-    for number in range(2):
-        Path(f"data/pg_wal/{3:08X}{number:016X}").write_bytes(WAL[number * SEGMENT :][:SEGMENT])
-    election = SimpleNamespace(copy=copy, other_questions={}, ask_peer=ask_peer)
-    server = SimpleNamespace(read_received=lambda: START, describe_standby=lambda: "9 8 feed")
-    return WalTail(SimpleNamespace(peer="b", instance="shop", sockets="."), election, server)
+    copy.record_complete()
+    for data, number, content in (("data", 0, OWN), ("crashed", 0, WAL), ("crashed", 1, WAL[SEGMENT:])):
+        Path(data, "pg_wal").mkdir(parents=True, exist_ok=True)
+        Path(data, f"pg_wal/{3:08X}{number:016X}").write_bytes(content[:SEGMENT])
+    crashed, settings = LocalCopy("crashed", copy.files, copy.host), SimpleNamespace(peer="b")
+    election, peer = (SimpleNamespace(copy=own, other_questions={}, ask_peer=ask_peer) for own in (crashed, copy))
+    WalTail(settings, peer, SimpleNamespace(describe_standby=lambda: f"{START} 8 feed"))
+    return WalTail(settings, election, None)
 
 
-def test_a_tail_crosses_a_segment_and_is_private(tail: WalTail):
+def test_a_tail_leaves_the_standbys_own_wal_and_may_begin_a_segment(tail: WalTail):
     assert tail.send(3, START, END)
-    assert STORED.read_bytes() == b"3 %d\n" % START + WAL[START:END]
-    assert STORED.stat().st_mode & 0o077 == 0
+    assert read_standby() == OWN[:START] + WAL[START:END] + bytes(2 * SEGMENT - END)
 
 
 @pytest.mark.parametrize(
@@ -43,7 +48,7 @@ def test_a_tail_crosses_a_segment_and_is_private(tail: WalTail):
 )
 def test_an_overlap_a_gap_and_missing_wal_are_refused(tail: WalTail, wanted: tuple[int, int, int]):
     assert not tail.send(*wanted)
-    assert not STORED.exists()
+    assert read_standby() == OWN
 
 
 @pytest.mark.parametrize("limit", ["MOST_BYTES", "SEND_S"])
@@ -57,8 +62,9 @@ def test_a_piece_without_its_predecessor_is_refused(tail: WalTail):
 
 
 def test_only_a_complete_standby_of_a_synchronous_primary_is_offered(tail: WalTail):
-    assert tail.describe_standby() == "no"
-    tail.copy.record_complete()
-    assert tail.describe_standby() == "b 3 9 8 feed"
+    assert tail.describe_standby() == f"b 3 {START} 8 feed"
     tail.copy.set_sole(sole=True)
+    assert tail.describe_standby() == "no"
+    tail.copy.set_sole(sole=False)
+    Path("data/backup_label").write_text("rewound")
     assert tail.describe_standby() == "no"

@@ -37,5 +37,6 @@ table end_recovery => { $NOTE => '100 1 1 900', list_server_processes => 9, acts
     [ 'the recovery is killed',            "kill(KILL 9), = 1 900, -$NOTE" ],
     [ 'unsent WAL is noted',               "kill(KILL 9), = 1 900, +run/db.diverged, -$NOTE", $NOTE => '100 0 1 900' ],
     [ 'a recovered server stops as usual', '=', control( 6, 900 ) ],
+    [ 'the sole copy has no successor',    '=', 'pair_kept/db.sole' => '' ],
     [ 'an old note is void',               '=', $NOTE => [ '100 1 1 900', 60 ] ],
     [ 'a client may just have committed',  'kill(KILL 9), =', read_control => [ { checkpoint => 100 }, { checkpoint => 900 } ] ];

@@ -150,7 +150,8 @@ table \&agent => { acts => 'Server::find_status flock Postmaster::stop', 'FirstA
 my @offer = ( 'run/sealed-db' => '', 'run/db.offered' => '', 'Pair::allow_promotion' => 1, meta_notify_promote_uname => 'a' );
 table \&agent => { @offer, action('monitor'), 'Server::find_status' => 7, acts => 'system() Pair::allow_promotion Postmaster::promote' },
     [ 'an offered primary counts as a standby', 'exit 0' ],
-    [ 'its keeper is asked before it resumes',  'Pair::allow_promotion, system(*seal open *), system(logger *writable*), exit 0', action('promote') ],
+    [ 'a standby resumes at once',              'system(*seal open *), exit 0', control(5), 'Server::find_status' => 0 ],
+    [ 'the keeper is asked before a primary',   'Pair::allow_promotion, system(*seal open *), system(logger *writable*), exit 0', action('promote') ],
     [ 'a dead one is promoted as usual',        '*, system(*open *), system(*drop *), Postmaster::promote, exit 0', action('promote'), system => [ 1, 0 ] ],
     [ 'a start by hand finds a crashed copy',   'system(*seal drop *), exit 7', 'run/db.offered' => undef ],
     [ 'an offer expires',                       'system(*seal drop *), exit 7', 'run/db.offered' => [ '', 60 ] ],
@@ -162,4 +163,5 @@ table \&agent => { action('demote'), @crashed, fork => 0, acts => 'LastRecord::a
     [ 'a crashed primary is demoted at once', '*announce_end(1 900), exit 0', fork => 77 ],
     [ 'and then recovers as a standby',       '*, *make_standby, *start_standby, exit 0' ],
     [ 'unless it has diverged',               '*, *make_standby, exit 0', 'run/db.diverged' => '' ],
-    [ 'which its monitor reports',            'exit 4, says *needs a rewind', 'run/db.diverged' => '', @monitor, fork => 77 ];
+    [ 'which its monitor reports',            'exit 4, -run/db.diverged, says *needs a rewind', 'run/db.diverged' => '', @monitor, 'Pair::is_replaced' => 1, fork => 77 ],
+    [ 'if the peer was promoted',             "exit 0, +$permit, -run/db.diverged", 'run/db.diverged' => '', @monitor ];
