@@ -62,7 +62,7 @@ sub close_server {
     my @pids = suspend_server();
     Server::run_as_owner( sub { rename $SOCKET, "$SOCKET.sealed" } ) or return 0;
     end_sessions(@pids);
-    push @pids, suspend_server(), list_children($postmaster);
+    push @pids, map { ( $_, list_children($_) ) } suspend_server();    # a suspended parent leaves its children as zombies
     run_nft("$TABLE { chain in { type filter hook input priority 0; tcp dport $PORT reject with tcp reset; }; }") or return 0;
     return print map { "$_\n" } @pids;
 }
