@@ -25,7 +25,7 @@ from tuchanka.cluster.state import ClusterState
 from tuchanka.topology.types import Cluster
 
 THOROUGH_S = 10.0
-AGAIN_S = 2.0
+AGAIN_S, SLOW_S = 2.0, 5.0
 KEPT_S, POLL_S = 3.5, 0.01
 """After this time, the samples that have arrived are shown, and fresh probes start in any case."""
 
@@ -157,9 +157,13 @@ class ClusterWatch:
 
     async def look_twice(self, *, reads_kept: bool = True) -> Seen:
         """Observe the clusters; repeat that once if a problem may only be the late answer of a busy node."""
+        began, is_node = time.monotonic(), self.deployment.topology.is_node
         seen = await self.look(reads_kept=reads_kept)
+        # A node's request to a service may have timed out, although the service's own machine finds no fault.
+        complainants = {is_node(name) for name, problems in seen.found.items() if problems}
+        is_doubtful = complainants == {True} and time.monotonic() > began + SLOW_S
         unreached = any(node.why_silent for state in seen.states for node in state.nodes)  # that took its time
-        if not unreached and any(state.late and seen.reasons[state.name] for state in seen.states):
+        if not unreached and (is_doubtful or any(state.late and seen.reasons[state.name] for state in seen.states)):
             await asyncio.sleep(AGAIN_S)
             self._looked = -math.inf
             seen = await self.look(reads_kept=False)

@@ -300,6 +300,11 @@ def _of_copy(copy: Copy, instance: InstanceState) -> list[Finding]:
         (copy.writes_outside, "writes-outside", "accepts writes, although the cluster manager considers it stopped"),
         (copy.role == "unknown", "state-unknown", "has an unknown role: the cluster manager gave no answer there"),
         (copy.role == "stopped", "stopped", copy.stopped),
+        (
+            copy.role == "primary" and copy.replaying,
+            "copy-silent",
+            "is in crash recovery, and accepts connections when it has replayed its WAL",
+        ),
         (copy.in_recovery is None, "copy-silent", copy.refused or "does not answer"),
         (
             copy.role == "primary" and copy.in_recovery,

@@ -202,6 +202,21 @@ def test_who_only_answers_late_raises_no_alarm(
     assert (lab.asked, bool(seen.reasons[CLUSTER.name])) == (len(looks), wrong)
 
 
+@pytest.mark.parametrize(("slow_s", "looks"), [(-1, 2), (1e9, 1)])
+def test_a_late_complaint_about_a_service_is_checked_again(
+    monkeypatch: pytest.MonkeyPatch, slow_s: float, looks: int
+):
+    async def complain_once(*_: object) -> dict[str, tuple[str, ...]]:
+        return {A: next(complaints), B: ()}
+
+    complaints, lab = iter([("the archive is late",), ()]), Late(HEALTHY, HEALTHY)
+    monkeypatch.setattr("tuchanka.api.watching.AGAIN_S", 0)
+    monkeypatch.setattr("tuchanka.api.watching.SLOW_S", slow_s)
+    monkeypatch.setattr("tuchanka.cluster.deployment.service_health.problems", complain_once)
+    seen = asyncio.run(ClusterWatch(lab, (CLUSTER,)).look_twice())  # type: ignore[arg-type]
+    assert (lab.asked, len(seen.reasons[CLUSTER.name])) == (looks, 2 - looks)
+
+
 @pytest.mark.parametrize("kind", sorted(ADVISORY))
 def test_an_advisory_finding_is_no_false_alarm_in_a_trial(kind: Kind) -> None:
     state = copies(**{B: {"found": (Reason(kind, "is at risk", "correct that"),)}})

@@ -9,6 +9,7 @@ from tuchanka.cluster.monitoring.copy_watch import Sample
 from tuchanka.node.data_directory import PID_FILE, is_working_in, parse_postmaster_pid, read_data_file
 from tuchanka.node.guard.node import has_address
 from tuchanka.node.pair.settings import PairFiles
+from tuchanka.node.rejoin.files import SEALED
 from tuchanka.node.session import Session
 from tuchanka.topology.types import Instance
 
@@ -26,7 +27,8 @@ SAMPLE = """select extract(epoch from pg_postmaster_start_time()),
 def take_sample(session: Session, instance: Instance) -> tuple[Sample | None, CopyNews]:
     """Return the state of the local server if it answers, and what the other nodes are told."""
     if not (row := session.ask(SAMPLE, prepare=True, seconds=ANSWER_S)):
-        return None, CopyNews("unknown" if _may_be_primary(instance.paths.data) else "down")
+        may_serve = not Path(SEALED + instance.name).exists() and _may_be_primary(instance.paths.data)
+        return None, CopyNews("unknown" if may_serve else "down")
     started, timeline, receiver, senders, confirming, standbys, standby_names, last_commit = row
     if timeline == "0":
         return Sample(started, receiver=int(receiver or 0)), CopyNews("standby", streams=bool(receiver))

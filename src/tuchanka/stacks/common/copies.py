@@ -104,7 +104,7 @@ def sections(cluster: Cluster, node: str) -> dict[str, str]:
             found[f"other {instance.name}"] = other_server_command(instance.paths, instance.port)
             socket = f"{instance.paths.sockets}/.s.PGSQL.{instance.port}"
             found[f"socket {instance.name}"] = (
-                f"[ -e {socket} ] || {{ {runs(instance.paths.data)} && echo {socket}; }}"
+                f"[ -e {socket} ] || [ -e {socket}.sealed ] || {{ {runs(instance.paths.data)} && echo {socket}; }}"
             )
     return found
 

@@ -68,6 +68,13 @@ def test_the_state_is_told_in_words(
     assert words in pair.says
 
 
+def test_a_crash_recovery_is_not_blamed_on_the_standby():
+    primary, standby = instance("primary", None).copies
+    recovering = replace(primary, in_recovery=None, replaying=f"{1:08X}{5:016X}")
+    pair = judge_pair(InstanceState("shop", (recovering, standby)), {A: READY, B: READY})
+    assert (pair.says, pair.todo) == (f"is waiting for the crash recovery on {A}", "")
+
+
 def test_a_keeper_that_does_not_run_leaves_only_its_mark():
     shown = {"pair a": "17", "pair b": '-\n{"complete": true, "ticket": true, "why": ""}', "pair c": ""}
     assert read_keepers(shown) == {"a": KeeperReport(17), "b": READY}

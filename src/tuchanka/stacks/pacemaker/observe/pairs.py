@@ -103,6 +103,8 @@ def _judge_with_primary(
         return PairState(
             "alone", primary, says, f"{name} cannot be promoted before it has caught up", (), own.sole_since, name
         )
+    if any(copy.replaying for copy in instance.copies if copy.node == primary):
+        return PairState("waiting", primary, f"is waiting for the crash recovery on {primary}")
     if standby.state != "streaming":
         todo = advise(f"see {quote_command(JOURNAL)} on {primary}, or run {{}}", "tuchanka", "restore", name)
         return PairState("waiting", name, f"blocks commits: they wait for {name}", *todo)
