@@ -56,6 +56,8 @@ def test_a_campaign_takes_every_possible_fault_by_default(started: RealLab) -> N
 
 @pytest.mark.parametrize("fault", omit_included_faults(POSSIBLE))
 def test_the_pair_recovers(pair: RealLab, tmp_path: Path, fault: str) -> None:
+    if CATALOGUE[fault].family == "network":  # without a command between them, three cuts are a flapping link
+        pair.run("maintenance", "off", CLUSTER)
     wait_until_settled(pair)
     primary = pair.primary
     trial = run_trial(pair, fault, tmp_path, *(("--load", LOAD) if LOAD else ()))
