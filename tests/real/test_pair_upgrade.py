@@ -1,6 +1,7 @@
 """A pair that the release has made is brought up to date by one ``apply``, while a client writes."""
 
 import json
+import secrets
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -172,7 +173,9 @@ def test_a_node_of_0_3_0_outlasts_network_faults_beside_a_new_node_and_is_update
         add_far_servers(bed, "pg4")
         replica = 'replicas.pg4 = { address = "10.77.1.14", site = "dc3" }\n'
         text = bed.file.read_text().replace("nodes.pg1 =", f"{replica}nodes.pg1 =")
-        text += '[archive]\nhost = "qw"\n[notify]\ncommand = "true"\n'
+        text += '[archive]\nhost = "qw"\npassphrase_file = "passphrase"\n[notify]\ncommand = "true"\n'
+        (tmp_path / "passphrase").touch(0o600)
+        (tmp_path / "passphrase").write_text(secrets.token_hex())
         bed.file.write_text(remove_keys(text, CRASH_FAILOVER, reason=TOO_NEW))
         servers.deploy_release(bed, install("68c5ec60", tmp_path))
         sql = servers.as_lab(bed).sql
