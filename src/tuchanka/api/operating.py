@@ -27,6 +27,7 @@ from tuchanka.manage.procedure.record import end_stopping_changes
 from tuchanka.manage.replicas import marks
 from tuchanka.manage.replicas.keepers import restore_replica
 from tuchanka.postgres.prewarm import PREWARM_S
+from tuchanka.topology.links import find_client_address
 from tuchanka.topology.types import Cluster
 
 T = TypeVar("T")
@@ -169,7 +170,8 @@ def _run_standalone(
         with call.frontend.show_progress() as progress:
             run(plan.carry_out(progress))
         call.frontend.inform(
-            f"{node} accepts writes at {cluster.node(node).address}, without a VIP and without failover: "
+            f"{node} accepts writes at {find_client_address(cluster.node(node))}, "
+            "without a VIP and without failover: "
             f"run 'tuchanka up {cluster.name}' when the other machines are back"
         )
     return RestoreResult(plan.steps)

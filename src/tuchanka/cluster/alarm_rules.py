@@ -78,6 +78,17 @@ SPECIFIC = (
         unless=("NoQuorum", "NoPrimary"),
     ),
     Alarm(
+        *("ClientNetworkDown", "critical", "tuchanka_cluster_client_network_down", ">", 0, 30),
+        says="has no node with a working client network: a failover would not help",
+        advice=advise("check the switches of that network; {} shows each link", *STATUS),
+    ),
+    Alarm(
+        *("LinkDown", "warning", "tuchanka_cluster_links_down", ">", 0, 30),
+        says="has a fault on one of its two networks: the next fault may cause an outage",
+        advice=advise("run {} for the node and the link", *STATUS),
+        unless=("ClientNetworkDown",),
+    ),
+    Alarm(
         *("StandbyAhead", "critical", "tuchanka_instance_standbys_ahead", ">", 0, 30),
         says="has a standby with WAL that the primary lacks: commits may be missing on the primary",
         advice=advise(
@@ -274,6 +285,7 @@ SPECIFIC = (
         advice=advise("run {}", "tuchanka", "update", "CLUSTER", "--dry-run"),
     ),
 )
+OF_LINKS = ("ClientNetworkDown", "LinkDown")
 OF_OUTLOOK = ("DiskFilling", "UpdatesPending")
 UNHEALTHY = Alarm(
     *("Unhealthy", "warning", "tuchanka_cluster_other_problems", ">", 0, 900),

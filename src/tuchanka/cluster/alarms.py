@@ -5,11 +5,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from tuchanka.base.advice import Words
-from tuchanka.cluster.alarm_rules import ALARM_OF, ALARMS, OF_OUTLOOK, UNHEALTHY, Alarm
+from tuchanka.cluster.alarm_rules import ALARM_OF, ALARMS, OF_LINKS, OF_OUTLOOK, UNHEALTHY, Alarm
 from tuchanka.cluster.findings import Finding, list_service_findings
 from tuchanka.cluster.health import ADVISORY, NO_HINDRANCE, list_findings
 from tuchanka.cluster.outlook import judge_outlook
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, PairState
+from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.types import Cluster
 
 
@@ -43,6 +44,8 @@ HELP = {
     "tuchanka_cluster_changes_unfinished": "Changes whose command has failed, or has ended before its last step.",
     "tuchanka_cluster_etcd_silent": "etcd members that don't respond.",
     "tuchanka_cluster_etcd_full": "1 if etcd has reached its space quota, or is about to.",
+    "tuchanka_cluster_links_down": "Links with a fault, in a cluster with two networks.",
+    "tuchanka_cluster_client_network_down": "1 if no node reaches another machine on the client network.",
     "tuchanka_cluster_fencing": "1 if fencing is enabled.",
     "tuchanka_node_fencing_device": "1 if the node's fencing device responds.",
     "tuchanka_node_online": "1 if the node is an online member of the cluster.",
@@ -89,7 +92,7 @@ HELP = {
 }
 COUNTED = (*ADVISORY.values(), "SlotAtRisk")
 """The alarms whose metric is the number of an instance's advisory findings."""
-OF_ONE_NODE = ("NeedsAdministrator", "ServiceFailing", "ChangeUnfinished", *COUNTED, *OF_OUTLOOK)
+OF_ONE_NODE = ("NeedsAdministrator", "ServiceFailing", "ChangeUnfinished", *COUNTED, *OF_OUTLOOK, *OF_LINKS)
 """The alarms that one node's answer can prove, whatever the other nodes would say."""
 OWN_ALARM_OR_NONE = frozenset({"service", "node-silent", "state-unknown", "no-coordinator", "closed"})
 """The findings that never raise ``UNHEALTHY``: silence has its own alarms, and ``closed`` needs no person."""
@@ -164,6 +167,8 @@ def _explain(figure: Figure, findings: Iterable[Finding]) -> Figure:
 
 def _measure_cluster(cluster: Cluster, state: ClusterState, machines: Iterable[str]) -> Iterator[Figure]:
     yield from (Figure(f"tuchanka_cluster_{name}", {"cluster": state.name}, value) for name, value in _whole(state))
+    of_links = (name for name, alarm in ALARM_OF.items() if alarm in OF_LINKS and has_two_networks(cluster))
+    yield from (Figure(name, {"cluster": state.name}, 0) for name in of_links)
     for node in state.nodes:
         labels = {"cluster": state.name, "node": node.name}
         yield Figure("tuchanka_node_online", labels, float(node.online))

@@ -7,9 +7,12 @@ from functools import partial
 
 from tuchanka.base.advice import Advice, advise, quote_command
 from tuchanka.cluster.findings import Finding
+from tuchanka.cluster.links import find_link_problems
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState, PairState
+from tuchanka.node.links.settings import is_cut_off
 from tuchanka.node.postgres.identity import advise_on_other_server, describe_other_server
 from tuchanka.postgres.readiness import Kind, Reason
+from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.types import Cluster
 
 # A standby this far behind is still catching up: more than one WAL segment (16 MB by default).
@@ -60,6 +63,8 @@ def list_findings(state: ClusterState, cluster: Cluster) -> tuple[Finding, ...]:
         for copy in instance.copies:
             found += (_describe_reason(instance, copy, reason) for reason in copy.found if reason.kind in ADVISORY)
         found += _find_endangered_slots(instance)
+    if has_two_networks(cluster):
+        found += find_link_problems(state)
     return tuple(_name_cluster(finding, cluster.name) for finding in (*of_changes, *found))
 
 
@@ -337,7 +342,7 @@ def _of_vips(state: ClusterState, cluster: Cluster) -> Iterator[Finding]:
             yield report(f"{vip.name} is on {len(vip.nodes)} nodes" if vip.nodes else f"{vip.name} is not started")
         elif vip.role == "primary" and instance.primary and vip.nodes[0] != instance.primary:
             yield report(f"{vip.name} is on {vip.nodes[0]}, the primary is on {instance.primary}")
-        elif peers := [node for node in vip.unreachable_from if state.node(node).online]:
+        elif peers := [node for node in vip.unreachable_from if _can_judge_vips(state.node(node))]:
             yield report(f"{vip.name} is on {vip.nodes[0]}, but {peers[0]} can't reach {vip.address}")
         elif (
             vip.role == "standby"
@@ -347,10 +352,15 @@ def _of_vips(state: ClusterState, cluster: Cluster) -> Iterator[Finding]:
             yield report(f"{vip.name} is on the primary although a standby could hold it")
 
 
+def _can_judge_vips(node: NodeState) -> bool:
+    return node.online and not is_cut_off(node.links)
+
+
 def _standby_is_free(state: ClusterState, cluster: Cluster, name: str) -> bool:
     """Whether a running standby holds none of the instance's standby addresses."""
     names = {vip.name for vip in cluster.instance(name).standby_vips}
     taken = {node for vip in state.vips if vip.name in names for node in vip.nodes}
+    taken |= {node.name for node in state.nodes if is_cut_off(node.links)}
     return any(copy.role == "standby" and copy.node not in taken for copy in state.instance(name).copies)
 
 
@@ -395,6 +405,7 @@ def _find_plain_reason(state: ClusterState, instance: str, copy: Copy) -> Reason
         (not node.stack_running or not node.online, "does not run the cluster", back),
         (node.standby, "is in standby", advise("{}", "tuchanka", "unstandby", copy.node)),
         (node.maintenance, "is in maintenance", Advice("end it")),
+        (is_cut_off(node.links), "has lost the client network", Advice("repair that link")),
         (copy.role != "standby", f"is {copy.role}", back),
         (instance in node.lasting, f"has failed ({node.lasting.get(instance)})", back),
         (

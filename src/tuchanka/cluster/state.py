@@ -14,6 +14,7 @@ from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.open_changes import OpenChange
 from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.measure.events.journal import Fencing
+from tuchanka.node.links.settings import LinkState
 from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.work_state import WorkState
 from tuchanka.postgres.logical_slots import SlotState
@@ -45,6 +46,7 @@ class NodeState:
     needs_administrator: bool = False
     rejoin_state: str = ""
     rejoin_remedy: Words = ()
+    links: tuple[LinkState, ...] = ()
 
     @property
     def silence(self) -> str:

@@ -10,6 +10,7 @@ from typing import Literal, Protocol, TypeAlias, runtime_checkable
 from tuchanka.base.files import File
 from tuchanka.base.runner import Runner
 from tuchanka.machines.recipe import Recipe
+from tuchanka.node.links.settings import NetworkName
 
 # As an end of a ``Cut``, this name stands for all clients of the lab.
 CLIENT = "client"
@@ -33,6 +34,8 @@ class Cut:
     destination: str
     tcp_port: int | None = None
     loss_percent: int = 100
+    network: NetworkName | None = None
+    """The only network that is cut; by default, all are."""
 
 
 @runtime_checkable
@@ -149,6 +152,17 @@ class Link(Protocol):
 
     async def link(self, *, up: bool) -> float:
         """Set the link, also of a machine that is off. Returns when, in monotonic seconds."""
+
+
+@runtime_checkable
+class TwoLinks(Protocol):
+    """A machine that can have a cable to each of two networks. ``Link`` pulls both, and puts both back."""
+
+    async def unplug(self, network: NetworkName) -> float:
+        """Pull one cable. Returns when, in monotonic seconds."""
+
+    async def rewire(self) -> None:
+        """Give a running machine the second interface that the topology wants, or take that interface away."""
 
 
 @runtime_checkable

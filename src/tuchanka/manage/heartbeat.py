@@ -17,6 +17,7 @@ from tuchanka.measure.events.kinds import Event
 from tuchanka.measure.heartbeat.config import Config, InstanceConfig, Probe, Reader, to_json
 from tuchanka.postgres.proxy_access import find_own_endpoint
 from tuchanka.services.heartbeat import PASSWORD
+from tuchanka.topology.links import find_client_address
 from tuchanka.topology.types import Cluster, Instance
 
 STOP_S = 30.0
@@ -130,7 +131,7 @@ def configure(
                 proxy_port=endpoint.port if endpoint.kind == "proxy" else 0,
                 node_names=cluster.node_names,
                 readers=tuple(Reader(vip.name, str(vip.address)) for vip in instance.standby_vips),
-                probes=tuple(Probe(name, str(cluster.node(name).address)) for name in instance.nodes),
+                probes=tuple(Probe(name, str(find_client_address(cluster.node(name)))) for name in instance.nodes),
                 vip=instance.primary_vip.name if endpoint.kind == "vip" else "",
                 sslmode="prefer" if instance.ssl == "required" else "allow",
             )

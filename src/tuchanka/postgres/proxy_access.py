@@ -10,6 +10,7 @@ from tuchanka.postgres.proxy_rules import PHYSICAL, PLAIN, TLS, Clients, ProxyRu
 from tuchanka.services import registry
 from tuchanka.services.base import expand_networks
 from tuchanka.topology.endpoint import Endpoint, find_endpoint, list_nodes
+from tuchanka.topology.links import find_client_address, find_client_subnet
 from tuchanka.topology.types import Instance, Topology
 
 ACCEPT_KEY = "proxy.accept_networks"
@@ -68,8 +69,8 @@ def render_server_rules(
 def find_heartbeat_source(topology: Topology, instance: Instance, proxy: str) -> IPv4Address:
     """Return the address from which tuchanka's own clients reach a proxy; on servers, SSH forwards them."""
     if not topology.environment.owns_network:
-        return topology.cluster_with_instance(instance.name).nodes[-1].address
-    return topology.network.find_gateway(topology.subnet_of(proxy))
+        return find_client_address(topology.cluster_with_instance(instance.name).nodes[-1])
+    return topology.network.find_gateway(find_client_subnet(topology, proxy))
 
 
 def find_own_endpoint(topology: Topology, instance: Instance) -> Endpoint:

@@ -1,6 +1,7 @@
 """What a topology says about TLS and the addresses of an instance's servers. Pure."""
 
 from tuchanka.services.base import TLS_CERTIFICATE, TLS_KEY
+from tuchanka.topology.links import list_addresses
 from tuchanka.topology.types import Instance, Node
 
 OFF = frozenset({"off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "0"})
@@ -40,5 +41,5 @@ def listen_addresses(instance: Instance, node: Node) -> str:
     """Return the value of ``listen_addresses``: the instance's own addresses, and those that the cluster needs."""
     if listens_everywhere(instance):
         return "*" if "*" in instance.listen_addresses else "0.0.0.0"  # noqa: S104 - the user has asked for it
-    needed = ("127.0.0.1", str(node.address), *(str(vip.address) for vip in instance.vips))
+    needed = ("127.0.0.1", *map(str, list_addresses(node)), *(str(vip.address) for vip in instance.vips))
     return ",".join(dict.fromkeys((*needed, *instance.listen_addresses)))

@@ -24,6 +24,8 @@ class Port:
     instance: str = ""
     protocol: Literal["tcp", "udp"] = "tcp"
     bind: Literal["any", "address", "loopback"] = "any"
+    is_on_client_network: bool = False
+    """Whether the callers use the machine's client address, if it has one."""
 
     @property
     def owner(self) -> str:

@@ -6,10 +6,11 @@ from pathlib import PurePath
 
 from tuchanka.base.files import File
 from tuchanka.node.events import log
-from tuchanka.node.events.rules import EventRule, name_instances
+from tuchanka.node.events.rules import MARKED, EventRule, name_instances
 from tuchanka.services.base import Service
 from tuchanka.services.claims import OwnedPath
 from tuchanka.services.node_package import render_program
+from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.types import Cluster, Topology
 
 RECORDER, RECORDER_UNIT = "/usr/lib/tuchanka/events", "tuchanka-events.service"
@@ -35,6 +36,8 @@ WantedBy=multi-user.target
 
 def render_recorder_files(cluster: Cluster, node: str, rules: Sequence[EventRule]) -> dict[str, File]:
     """Return path → file of the program and its settings."""
+    if has_two_networks(cluster):
+        rules = (*rules, EventRule("", "tuchanka-events", MARKED, "{text}"))
     settings = {"node": node, "rules": name_instances(rules, [instance.name for instance in cluster.instances])}
     return {**render_program("events", RECORDER), log.SETTINGS: File(json.dumps(settings, indent=1) + "\n")}
 

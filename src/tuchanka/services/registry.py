@@ -11,6 +11,7 @@ from tuchanka.services.archive.service import ArchiveService
 from tuchanka.services.base import EXPIRY_S, TLS_CERTIFICATE, Service, Sql
 from tuchanka.services.extensions import Extensions, Jobs
 from tuchanka.services.heartbeat import Heartbeat
+from tuchanka.services.links import RoutesService
 from tuchanka.services.monitor import MonitorService
 from tuchanka.services.observer import ObserverService
 from tuchanka.services.proxy.service import ProxyService
@@ -26,7 +27,7 @@ SERVICES: tuple[Service, ...] = (
     *(StoreService(), RepositoryService(), ArchiveService()),
     *(KdcService(), DirectoryService(), AccountsService()),
     *(ZabbixService(), ZabbixAgents(), RecorderService(), MonitorService(), ObserverService()),
-    *(ProxyService(), Jobs(), ReplicaService()),
+    *(ProxyService(), Jobs(), ReplicaService(), RoutesService()),
 )
 
 EXPIRES = f"""\

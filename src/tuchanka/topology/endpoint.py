@@ -4,8 +4,9 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 from typing import Literal
 
+from tuchanka.topology.links import find_client_address, has_two_networks, list_client_subnets
 from tuchanka.topology.network import PROXY, Witness
-from tuchanka.topology.types import NO_VIP, AnyMachine, Instance, Topology, Vip
+from tuchanka.topology.types import NO_VIP, AnyMachine, Cluster, Instance, Topology, Vip
 
 BESIDE_SERVER_OFFSET, UNPOOLED_OFFSET = 100, 200
 
@@ -22,7 +23,7 @@ class Endpoint:
     @property
     def addresses(self) -> tuple[str, ...]:
         """The hosts' IP addresses."""
-        return tuple(str(host.address) for host in self.hosts)
+        return tuple(str(find_client_address(host)) for host in self.hosts)
 
     @property
     def attributes(self) -> str:
@@ -85,6 +86,10 @@ def find_local_address(machine: AnyMachine) -> IPv4Address:
 
 def list_trusted_subnets(topology: Topology) -> tuple[IPv4Network, ...]:
     """Return the subnets that ``subnet`` stands for. A subnet with only the witness may be shared with strangers."""
+    return (*_list_trusted_sites(topology), *list_client_subnets(topology))
+
+
+def _list_trusted_sites(topology: Topology) -> tuple[IPv4Network, ...]:
     witness = topology.witness
     if witness is None or topology.has_old_defaults:
         return topology.subnets
@@ -95,7 +100,13 @@ def list_trusted_subnets(topology: Topology) -> tuple[IPv4Network, ...]:
     )
 
 
+def can_follow_vip(cluster: Cluster, instance: Instance) -> bool:
+    """Say whether the primary has a VIP on the network that replication uses."""
+    return instance.has_vip and not has_two_networks(cluster)
+
+
 def replicates_through_vip(topology: Topology, instance: Instance) -> bool:
     """Say whether the standbys connect to the primary's VIP. A pair needs no VIP to find its only other node."""
+    cluster = topology.cluster_of(instance.home)
     is_direct = instance.is_pair and not topology.has_old_defaults
-    return instance.has_vip and not is_direct and topology.cluster_of(instance.home).traits.standbys_follow_vip
+    return can_follow_vip(cluster, instance) and not is_direct and cluster.traits.standbys_follow_vip

@@ -11,6 +11,7 @@ ChangeKind: TypeAlias = Literal[
     "machine",  # the witness or a machine for services is replaced, or on servers gets another address
     "repository",  # the archive is copied to another repository host, or to another directory there
     "VIP",  # the primary's is added or removed, under the same conditions as the next kind
+    "network",  # the client network is added or removed, by itself
     "proxy",  # added, removed or reconfigured, together with its packages, secrets and units
     "replicas",  # added, removed or reconfigured; a replica that does not answer is updated later
     "standby VIPs",  # added or removed, unless a certificate or a service names the VIPs

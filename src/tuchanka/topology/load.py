@@ -85,7 +85,7 @@ NOT_ADOPTED: Words = dict.fromkeys(
     ("data_directory", "wal_directory"),
     ("is not valid for an adopted cluster", "remove the key, and set the data directory in found.data"),
 ) | dict.fromkeys(
-    ("data_from", "proxy", "role_check", "requires", "replicas"),
+    ("data_from", "proxy", "role_check", "requires", "replicas", "client_address"),
     ("needs the table [network]", "add it, with the subnet of the nodes and the VIP"),
 )
 LARGEST_LAB_DISK = 2**40
@@ -187,6 +187,9 @@ def _first(source: str, found: tuple[Problem, ...]) -> TopologyError:
 def _contradictions(model: Table) -> Iterator[Problem]:
     """Yield what would leave the topology without a meaning; what merely works badly is for the lint."""
     yield from _of_servers(model) if model.provider == SERVERS else _of_lab(model)
+    if model.network and model.network.subnet.prefixlen > 29 and not model.network.client_subnet:
+        what = f"{shown(str(model.network.subnet))} has the prefix length {model.network.subnet.prefixlen}"
+        yield Problem("network.subnet", what, "use a length from 8 to 29; a direct cable needs a client_subnet, too")
     if model.witness:
         yield from _site(model, model.witness.site, "witness.site")
     if model.helpers.stock:

@@ -12,6 +12,7 @@ PROXY = "proxy"
 TLS_FILE_KEYS = ("certificate_file", "key_file", "ca_file")
 ROLE_CHECK_OFFSET = 2576
 """Role checks, and Patroni's REST API, have the port of the instance and so much more: 8008 for 5432."""
+CLIENT_ADDRESS = Key("a second IPv4 address, in `network.client_subnet`", "Address", change="network")
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,8 +39,8 @@ class Network:
         IPv4Network,
         Key(
             "the IPv4 subnet of the sites without their own, with a prefix length of 8 to 29, such as "
-            "`192.168.89.0/24`",
-            "Subnet",
+            "`192.168.89.0/24`; up to 31 beside a `client_subnet`",
+            "LinkSubnet",
             change="on servers",
         ),
     ]
@@ -62,6 +63,15 @@ class Network:
             most=10_000,
         ),
     ] = 0
+    client_subnet: Annotated[
+        IPv4Network | None,
+        Key(
+            "a second IPv4 subnet, for clients and VIPs; `subnet` is then for replication", "Subnet", change="network"
+        ),
+    ] = None
+    replicate_on_client_subnet: Annotated[
+        bool, Key("whether replication and backups use `client_subnet` while `subnet` fails", change="in place")
+    ] = True
 
     @property
     def has_distance(self) -> bool:
@@ -163,3 +173,4 @@ class Witness:
             change="machine",
         ),
     ] = None
+    client_address: Annotated[IPv4Address | None, CLIENT_ADDRESS] = None

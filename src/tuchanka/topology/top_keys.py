@@ -21,3 +21,4 @@ TIMEZONE = Key(
     default="Etc/UTC",
     change="in place",
 )
+PROFILE = Key("the timing profile: `fast`, `steady` or `cautious`", default="steady", most=40, change="in place")

@@ -19,7 +19,7 @@ from tuchanka.topology.key import Key
 from tuchanka.topology.machines import ACCEPT_SYSTEMS, Libvirt, Limits, Ssh
 from tuchanka.topology.monitoring import METRICS, NOTIFY, Metrics, Notify
 from tuchanka.topology.named import find_named
-from tuchanka.topology.network import ANYWHERE, Network, Proxy, Site, Witness
+from tuchanka.topology.network import ANYWHERE, CLIENT_ADDRESS, Network, Proxy, Site, Witness
 from tuchanka.topology.replicas import REPLICAS, Replica
 from tuchanka.topology.requirements import Requirements
 from tuchanka.topology.services import Accounts, Archive, Heartbeat, Job, ServiceMachine
@@ -66,6 +66,7 @@ class Node:
             change="members",
         ),
     ] = 0
+    client_address: Annotated[IPv4Address | None, CLIENT_ADDRESS] = None
 
 
 AnyMachine: TypeAlias = Node | Witness | ServiceMachine | Replica
@@ -422,9 +423,7 @@ class Topology:
     source: str
     domain: Annotated[str, top_keys.DOMAIN]
     provider: Annotated[str, top_keys.PROVIDER]
-    profile: Annotated[
-        str, Key("the timing profile: `fast`, `steady` or `cautious`", default="steady", most=40, change="in place")
-    ]
+    profile: Annotated[str, top_keys.PROFILE]
     overrides: Annotated[
         Mapping[str, float],
         Key(

@@ -209,7 +209,7 @@ def _address(value: object) -> IPv4Address:
         raise ValueError("isn't an IPv4 address", 'use an address such as "192.168.89.11"') from error
 
 
-def _subnet(value: object) -> IPv4Network:
+def _subnet(value: object, longest: int = 29) -> IPv4Network:
     text = require_text(value)
     try:
         network = IPv4Network(text, strict=False)
@@ -219,7 +219,7 @@ def _subnet(value: object) -> IPv4Network:
         raise ValueError("has no prefix length", f'add one, as in "{network.network_address}/24"')
     if text.split("/")[0] != str(network.network_address):
         raise ValueError("has host bits set", f'use "{network}"')
-    if not 8 <= network.prefixlen <= 29:
+    if not 8 <= network.prefixlen <= longest:
         raise ValueError(f"has the prefix length {network.prefixlen}", "use a length from 8 to 29")
     if network.is_loopback or network.is_multicast or network.is_reserved or network.is_link_local:
         raise ValueError("is not usable as the machines' network", 'use a private network such as "192.168.89.0/24"')
@@ -419,6 +419,8 @@ HostName = Annotated[
 Domain = Annotated[str, BeforeValidator(_domain), _like(_DOMAIN, maxLength=180)]
 Address = Annotated[IPv4Address, BeforeValidator(_address), _like(_IPV4)]
 Subnet = Annotated[IPv4Network, BeforeValidator(_subnet), _like(_SUBNET)]
+_LINK_SUBNET = re.compile(rf"{_IPV4.pattern}/([89]|[12][0-9]|3[01])")
+LinkSubnet = Annotated[IPv4Network, BeforeValidator(lambda value: _subnet(value, 31)), _like(_LINK_SUBNET)]
 _NETWORK = re.compile(rf"subnet|{_IPV4.pattern}(/([0-9]|[12][0-9]|3[0-2]))?")
 
 

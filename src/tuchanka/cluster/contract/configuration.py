@@ -189,7 +189,7 @@ class Configuration(Protocol):
     def find_key_impact(self, cluster: Cluster, key: str) -> ChangeImpact:
         """Return what it takes to change a key of the shared configuration."""
 
-    def server_settings(self, instance: Instance) -> Mapping[str, str | None]:
+    def server_settings(self, cluster: Cluster, instance: Instance) -> Mapping[str, str | None]:
         """Return the parameters that the stack sets for a server; ``None`` marks a parameter that it varies."""
 
     def order_parts(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:

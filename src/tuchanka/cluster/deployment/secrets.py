@@ -28,6 +28,7 @@ from tuchanka.services.base import (
 )
 from tuchanka.services.tls import patroni_cluster_of
 from tuchanka.topology.endpoint import list_proxied, list_proxy_hosts
+from tuchanka.topology.links import list_addresses
 from tuchanka.topology.types import AnyMachine, Cluster, Topology, Vip
 
 OF_ALL = ("replication", "corosync_key")
@@ -254,7 +255,11 @@ def ensure_patroni_authority(folder: StateFolder, cluster: Cluster) -> Path:
 
 
 def _alternative_names(topology: Topology, named: Sequence[AnyMachine | Vip]) -> str:
-    return ",".join(f"DNS:{host.name}.{topology.domain},DNS:{host.name},IP:{host.address}" for host in named)
+    names = []
+    for host in named:
+        names += [f"DNS:{host.name}.{topology.domain}", f"DNS:{host.name}"]
+        names += [f"IP:{address}" for address in list_addresses(host)]
+    return ",".join(names)
 
 
 def _patroni_files(folder: StateFolder, topology: Topology, machine: AnyMachine) -> dict[str, File]:

@@ -4,8 +4,10 @@ from collections.abc import Iterator
 
 from tuchanka.base.files import File
 from tuchanka.machines.providers import registry
+from tuchanka.machines.providers.bridge import SECOND_CARD
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.templating import fill
+from tuchanka.topology.links import find_client_subnet, find_own_subnet, find_second_address, list_client_subnets
 from tuchanka.topology.types import AnyMachine, Topology
 
 ENABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --no-reload --quiet"
@@ -13,6 +15,9 @@ ENABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --no-reload --quiet"
 
 Without the variable it would also maintain the unused init scripts: that takes ten times as long.
 """
+SECOND_LINK = "/etc/systemd/network/11-tuchanka-client.network"
+BEYOND_GATEWAY = "192.0.2.0/24"
+"""A route to this unused network (RFC 5737) makes the lab's own address the client network's gateway."""
 CHRONY = "/etc/chrony/chrony.conf"
 # systemd makes it a link to /etc/locale.conf at each boot (Debian's tmpfiles.d/debian.conf).
 NOT_KEPT = "/etc/default/locale"
@@ -29,10 +34,11 @@ def system_files(topology: Topology, machine: AnyMachine) -> dict[str, File]:
     """
     if not topology.environment.owns_machines:
         return {}
-    kind, subnet = registry.kind(topology.provider), topology.subnet_of(machine.name)
+    kind, subnet = registry.kind(topology.provider), find_own_subnet(topology, machine)
     # Debian's unit wants the right to set the clock. A machine without it only measures (chronyd(8), -x).
     unit = {} if kind.sets_clock else {CHRONY_UNIT: File("[Unit]\nConditionCapability=\n")}
     return unit | {
+        **_render_second_link(topology, machine),
         "/etc/hostname": File(f"{machine.name}\n"),
         "/etc/hosts": File(hosts(topology)),
         "/etc/systemd/network/10-tuchanka.network": File(
@@ -42,7 +48,7 @@ def system_files(topology: Topology, machine: AnyMachine) -> dict[str, File]:
                 card=kind.card(machine),
                 address=f"{machine.address}/{subnet.prefixlen}",
                 gateway=topology.network.find_gateway(subnet),
-                routed=[other for other in topology.subnets if other != subnet],
+                routed=[other for other in topology.subnets if other != topology.subnet_of(machine.name)],
                 domain=topology.domain,
             )
         ),
@@ -53,6 +59,22 @@ def system_files(topology: Topology, machine: AnyMachine) -> dict[str, File]:
         "/etc/timezone": File(f"{topology.timezone}\n"),
         "/etc/ssh/sshd_config.d/tuchanka.conf": File(fill("tuchanka.cluster.deployment", "sshd.j2")),
     }
+
+
+def _render_second_link(topology: Topology, machine: AnyMachine) -> dict[str, File]:
+    if not (address := find_second_address(machine)):
+        return {}
+    subnet = find_client_subnet(topology, machine.name)
+    text = fill(
+        "tuchanka.cluster.deployment",
+        "network.j2",
+        card=f"Name={SECOND_CARD}",
+        address=f"{address}/{subnet.prefixlen}",
+        gateway=topology.network.find_gateway(subnet),
+        routed=[BEYOND_GATEWAY],
+        domain=topology.domain,
+    )
+    return {SECOND_LINK: File(f"{text}\n[Link]\nRequiredForOnline=no\n")}
 
 
 def list_system_ports(topology: Topology) -> Iterator[Port]:
@@ -105,5 +127,5 @@ def chrony(topology: Topology, machine: AnyMachine) -> str:
         is_witness=is_witness,
         witness=witness,
         others=others,
-        subnets=topology.subnets,
+        subnets=(*topology.subnets, *list_client_subnets(topology)),
     )

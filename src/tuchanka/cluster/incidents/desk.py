@@ -10,7 +10,7 @@ from dataclasses import asdict, replace
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
-from tuchanka.cluster.alarm_rules import OF_OUTLOOK
+from tuchanka.cluster.alarm_rules import OF_LINKS, OF_OUTLOOK
 from tuchanka.cluster.alarms import Judged
 from tuchanka.cluster.health import ADVISORY
 from tuchanka.cluster.incidents.news import Incident, News, build
@@ -37,7 +37,7 @@ STOPS, RETURNS = frozenset({"stopped", "cluster-stopped", "cluster-started"}), f
 EXPIRY_S, SKEW_S = 7 * DAY_S, 5
 INDEPENDENT = frozenset(
     {*ADVISORY.values(), *OF_OUTLOOK, "CommitsLost", "StandbyAhead", "SlotFailing", "EtcdFull", "QuorumDeviceSilent"}
-    | {"FencingOff", "WatchdogOff", "OtherServer", "ChangeUnfinished"}
+    | {"FencingOff", "WatchdogOff", "OtherServer", "ChangeUnfinished", *OF_LINKS}
 )
 """The alarms that neither a failover nor planned work explains."""
 

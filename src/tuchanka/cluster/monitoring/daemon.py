@@ -32,11 +32,13 @@ from tuchanka.cluster.monitoring.sampling import can_reach_vip, take_sample
 from tuchanka.cluster.monitoring.settings import MonitorSettings, read_settings
 from tuchanka.cluster.monitoring.view import UNDELIVERABLE, Join
 from tuchanka.node.events import log
+from tuchanka.node.links import settings as link_settings
 from tuchanka.node.rejoin.files import REPORT
 from tuchanka.node.rejoin.state import measure_age, read_text
 from tuchanka.node.session import Session
 from tuchanka.node.timers import MISUSED, report_exit
 from tuchanka.services.monitor import ALERT_S, PEER_PORT, RECEIVERS, SETTINGS, STATE, UNDELIVERED
+from tuchanka.topology.links import find_client_address
 from tuchanka.topology.monitoring import Receiver
 from tuchanka.topology.types import DAY_S, Instance, Node
 
@@ -53,20 +55,24 @@ LONGEST_PAUSE_S, FAILURES_REPORTED = 60, 5
 def _watch_copy(monitor: Monitor, instance: Instance) -> None:
     session = Session(instance.paths.sockets, instance.port, "tuchanka-monitor")
     last: Sample | None = None
-    watch, interface = monitor.watches[instance.name], Interface(monitor.address)
+    node, last_links = monitor.settings.cluster.node(monitor.settings.node), ""
+    watch, interface = monitor.watches[instance.name], Interface(str(find_client_address(node)))
     for number in itertools.count():
         asked_at = time.time()
         sample, news = take_sample(session, instance)
         seen_at = time.time() if sample else asked_at
-        monitor.note_sample(instance.name, sample, news, seen_at, has_link=interface.has_link)
+        links = read_text(link_settings.REPORT) if node.client_address else ""
+        has_clients = not link_settings.is_cut_off(link_settings.parse_links(links))
+        monitor.note_sample(instance.name, sample, news, seen_at, has_link=interface.has_link and has_clients)
         if instance.has_vip and (watch.vip_failures or number % VIP_SAMPLES == 0):
-            has_failed = news.streams and monitor.expects_vip(instance.name) and not can_reach_vip(instance)
+            can_judge = has_clients and news.streams and monitor.expects_vip(instance.name)
+            has_failed = can_judge and not can_reach_vip(instance)
             probed_at = seen_at if has_failed else time.time()
             monitor.log_events(watch.note_vip(str(instance.primary_vip.address), probed_at, has_failed=has_failed))
         monitor.copies[instance.name] = replace(news, reaches_vip=watch.vip_failures < VIP_FAILURES)
         monitor.reporter.sampled_at[instance.name] = time.time()
-        if sample != last:
-            last, monitor.changed_at = sample, time.monotonic()
+        if (sample, links) != (last, last_links):
+            last, last_links, monitor.changed_at = sample, links, time.monotonic()
             monitor.stirred.set()
         slept_at, pause_s = time.time(), SAMPLE_S / 4 if watch.expects_service else SAMPLE_S
         if interface.wait(pause_s) and time.time() < slept_at + pause_s:  # unless the machine was paused

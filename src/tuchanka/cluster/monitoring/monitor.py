@@ -35,6 +35,7 @@ from tuchanka.node.events import log
 from tuchanka.node.rejoin.report import parse_report
 from tuchanka.services import observer
 from tuchanka.services.monitor import ALERT_S, PEER_PORT, QUIET_S, WATCHED_S
+from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.monitoring import Receiver
 
 LOG = logging.getLogger(__name__)
@@ -222,8 +223,10 @@ class Monitor:
     def _ask_machine(self, name: str, address: str) -> tuple[str, str]:
         """Return the machine's report, and the reason that applies if the report is empty."""
         is_own, program = name == self.settings.node, "observer" if name in self.settings.observers else "monitor"
+        # With two networks, the route to an observer decides which address it can answer.
+        source = "" if program == "observer" and has_two_networks(self.settings.cluster) else self.address
         try:
-            report = self.reporter.read_report() if is_own else sockets.read_peer_report(self.address, address)
+            report = self.reporter.read_report() if is_own else sockets.read_peer_report(source, address)
         except OSError as error:
             return "", f"its {program} does not answer on port {PEER_PORT} ({error})"
         todo = "check the node's /tmp" if program == "monitor" else f"check {observer.UNIT}"

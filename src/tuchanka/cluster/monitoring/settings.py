@@ -68,7 +68,10 @@ def _encode(value: Any) -> dict[str, Any]:
     kind = f"{type(value).__module__}:{type(value).__name__}"
     if isinstance(value, IPv4Address):
         return {"@": kind, "address": str(value)}
-    return {"@": kind, **{member.name: getattr(value, member.name) for member in fields(value)}}
+    members = {member.name: getattr(value, member.name) for member in fields(value)}
+    if members.get("client_address") is None:  # an earlier monitor does not know the key
+        members.pop("client_address", None)
+    return {"@": kind, **members}
 
 
 def _decode(members: dict[str, Any]) -> Any:

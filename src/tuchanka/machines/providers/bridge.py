@@ -11,9 +11,13 @@ from types import MappingProxyType
 
 from tuchanka.machines import programs
 from tuchanka.machines.base import BMC, CLIENT, Cut
+from tuchanka.node.links.settings import NETWORKS, NetworkName
+from tuchanka.topology.links import list_links
 from tuchanka.topology.types import Topology
 
-BRIDGE = "br0"
+BRIDGE, CLIENT_BRIDGE = "br0", "br-client"
+SECOND_PORT, SECOND_CARD = "vc-", "host1"
+"""How the port of a machine's second cable begins, and what the machine calls its end."""
 NAMESPACES = Path("/run/netns")
 PORT, BMC_PORT = "vb-", "bm-"
 PORT_LONGEST = 15
@@ -64,6 +68,13 @@ async def make_bridge(name: str, bridge: str) -> None:
     await _ip("-n", name, "link", "set", bridge, "up")
 
 
+async def make_client_network(name: str, subnet: IPv4Network, host: IPv4Address) -> None:
+    """Make the client network's bridge in the namespace; safe to repeat. Its MAC address is no port's."""
+    await make_bridge(name, CLIENT_BRIDGE)
+    await _ip("-n", name, "link", "set", CLIENT_BRIDGE, "address", f"02:00:{host.packed.hex(':')}")
+    await _ip("-n", name, "addr", "replace", f"{host}/{subnet.prefixlen}", "dev", CLIENT_BRIDGE)
+
+
 async def remove_network(name: str) -> None:
     """Remove the namespace, and with it every device in it; safe to repeat."""
     file = namespace_file(name)
@@ -88,6 +99,21 @@ Addresses = Mapping[str, str]
 ON_ONE_LINK: Addresses = MappingProxyType({})
 
 
+Ports = Mapping[str, Mapping[NetworkName, str]]
+"""Each machine on the client network → its port on each of its networks."""
+ONE_NETWORK: Ports = MappingProxyType({})
+
+
+def list_ports(topology: Topology) -> Ports:
+    """Return the ports of the machines that are on the client network. Pure."""
+    links = {machine.name: list_links(topology, machine) for machine in topology.machines}
+    return {
+        name: dict(zip(networks, (interface(name), port_name(SECOND_PORT, name)), strict=False))
+        for name, networks in links.items()
+        if "client" in networks
+    }
+
+
 def find_routed_addresses(topology: Topology) -> Addresses:
     """Return the addresses by which packets are recognised that pass the lab's router; none without a router."""
     if len(topology.subnets) == 1:
@@ -96,13 +122,13 @@ def find_routed_addresses(topology: Topology) -> Addresses:
     return {machine.name: str(machine.address) for machine in topology.machines} | {CLIENT: f"{{ {gateways} }}"}
 
 
-def render_cuts(name: str, cuts: Sequence[Cut], routed: Addresses = ON_ONE_LINK) -> str:
+def render_cuts(name: str, cuts: Sequence[Cut], routed: Addresses = ON_ONE_LINK, wiring: Ports = ONE_NETWORK) -> str:
     """Return the input for nft that puts the cuts in force under a name, in place of what was there. Pure."""
     chains: dict[str, list[str]] = {"forward": [], "input": [], "output": []}
     for cut in cuts:
         share = "" if cut.loss_percent == 100 else f"numgen random mod 100 < {cut.loss_percent} "
         ports = [""] if cut.tcp_port is None else [f"tcp dport {cut.tcp_port} ", f"tcp sport {cut.tcp_port} "]
-        for hook, where in _match(cut, routed):
+        for hook, where in _match_networks(cut, routed, wiring):
             chains[hook] += [f"{where} {port}{share}drop" for port in ports]
     table = f"table bridge {TABLE_PREFIX}{name}"
     lines = [table, f"delete {table}", f"{table} {{"]
@@ -113,13 +139,21 @@ def render_cuts(name: str, cuts: Sequence[Cut], routed: Addresses = ON_ONE_LINK)
     return "\n".join([*lines, "}", ""])
 
 
-def _match(cut: Cut, routed: Addresses) -> Iterator[tuple[str, str]]:
+def _match_networks(cut: Cut, routed: Addresses, wiring: Ports) -> Iterator[tuple[str, str]]:
+    """Yield the hooks and matches on each network that both ends are on. The clients are on every network."""
+    ends = {CLIENT: dict.fromkeys(NETWORKS, ""), **wiring}
+    source, destination = (ends.get(end, {NETWORKS[0]: interface(end)}) for end in (cut.source, cut.destination))
+    for network in NETWORKS:
+        if cut.network in {None, network} and network in source and network in destination:
+            yield from _match(cut, routed, f'iifname "{source[network]}"', f'oifname "{destination[network]}"')
+
+
+def _match(cut: Cut, routed: Addresses, source: str, destination: str) -> Iterator[tuple[str, str]]:
     """Yield each hook of the bridge that such a frame passes, and the match.
 
     The clients and the router are on the bridge itself. A routed packet shows only one port at a time, so its other
     end is known by its address; the second rule is for a packet to a VIP, and must not lose a share once more.
     """
-    source, destination = f'iifname "{interface(cut.source)}"', f'oifname "{interface(cut.destination)}"'
     if cut.destination == CLIENT:
         yield "input", source + (f" ip daddr {routed[CLIENT]}" if routed else "")
     elif cut.source == CLIENT:
@@ -135,15 +169,15 @@ def _match(cut: Cut, routed: Addresses) -> Iterator[tuple[str, str]]:
 class BridgeTraffic:
     """The capability ``Traffic`` of a lab."""
 
-    def __init__(self, namespace: Path, routed: Addresses = ON_ONE_LINK) -> None:
+    def __init__(self, namespace: Path, routed: Addresses = ON_ONE_LINK, wiring: Ports = ONE_NETWORK) -> None:
         """``namespace`` is the file of the lab's network namespace."""
-        self.namespace, self.routed = namespace, routed
+        self.namespace, self.routed, self.wiring = namespace, routed, wiring
 
     async def block(self, name: str, cuts: Sequence[Cut]) -> float:
         """Put the cuts in force, all at the same moment."""
         if not TABLE_NAME.fullmatch(name):
             raise ValueError(f"{name!r} is not a valid name for an nftables table")
-        await self._do("nft", "--file", "-", stdin=render_cuts(name, cuts, self.routed))
+        await self._do("nft", "--file", "-", stdin=render_cuts(name, cuts, self.routed, self.wiring))
         return time.monotonic()
 
     async def unblock(self, name: str | None = None) -> None:

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from tuchanka.base.files import write_atomically
 from tuchanka.machines import programs
-from tuchanka.machines.providers.bridge import BridgeTraffic, find_routed_addresses, interface, port_name
+from tuchanka.machines.providers.bridge import BridgeTraffic, find_routed_addresses, interface, list_ports, port_name
 from tuchanka.machines.providers.host import has_netem
 from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.topology.types import Topology
@@ -107,7 +107,7 @@ class ShapedTraffic(BridgeTraffic):
 
     def __init__(self, paths: LabPaths, topology: Topology, enter: Callable[[], Sequence[str]]) -> None:
         """``enter`` returns the beginning of a command that runs in the lab's network and control group."""
-        super().__init__(paths.namespace_file, find_routed_addresses(topology))
+        super().__init__(paths.namespace_file, find_routed_addresses(topology), list_ports(topology))
         self.folder, self.topology, self.enter = paths.ports, topology, enter
 
     async def set_sites_apart(self) -> None:

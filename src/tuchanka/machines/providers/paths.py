@@ -62,6 +62,10 @@ class MachinePaths:
         """The file that is there while the machine's link is set down."""
         return self.run / "unlinked"
 
+    def locate_unplugged(self, port: str) -> Path:
+        """Return the file that is there while only the cable at this port is pulled."""
+        return Path(f"{self.unlinked}.{port}")
+
     @property
     def watchdog_fails(self) -> Path:
         """The file that is there while the machine's watchdog never fires."""

@@ -67,6 +67,8 @@ class LabProvider:
         """Make the lab's network namespace, and what has to run in it."""
         self.paths.run.mkdir(parents=True, exist_ok=True, mode=0o700)
         await bridge.make_network(self.paths.namespace, self.topology.network.subnet, self.topology.network.host)
+        if subnet := self.topology.network.client_subnet:
+            await bridge.make_client_network(self.paths.namespace, subnet, self.topology.network.find_gateway(subnet))
         if len(self.topology.subnets) > 1:
             await start_router(self.topology, self._enter("router"))
         if self.topology.network.has_distance:

@@ -1,16 +1,22 @@
 # shellcheck shell=bash
 # Opens ports in a running firewalld, now and permanently. There is no reload, which would drop other programs' rules.
 # Arguments: "add", or "only", which also removes this script's earlier rules; the deployment's name; the machine's
-# address; and NETWORK,PROTOCOL,PORT for each opening. A rule that the owner has made is never removed.
+# addresses; and NETWORK,PROTOCOL,PORT for each opening. A rule that the owner has made is never removed.
 systemctl is-active --quiet firewalld || exit 0
 verb=$1 record=/var/lib/tuchanka/firewall-$2
-card=$(ip -4 -oneline address show to "$3" | awk '{ print $2; exit }')
+addresses=$3
 shift 3
 mkdir -p "${record%/*}"
 touch "$record"
 
 # A line is a zone and a rule. The zone of a source takes precedence over the zone of the interface.
-usual=$(firewall-cmd --get-zone-of-interface="$card" 2> /dev/null) || usual=$(firewall-cmd --get-default-zone)
+# With two networks, each source may arrive at either interface.
+usual=
+for address in $addresses; do
+    card=$(ip -4 -oneline address show to "$address" | awk '{ print $2; exit }')
+    zone=$(firewall-cmd --get-zone-of-interface="$card" 2> /dev/null) || zone=$(firewall-cmd --get-default-zone)
+    [ "$usual" = " $zone" ] || usual+=" $zone"
+done
 declare -A zones
 wanted=
 for opening; do
@@ -18,8 +24,10 @@ for opening; do
     [ -n "${zones[$network]}" ] || zones[$network]=$(firewall-cmd --get-zone-of-source="$network" 2> /dev/null) ||
         zones[$network]=$usual
     if [[ $network == *:* ]]; then family=ipv6; else family=ipv4; fi
-    wanted+="${zones[$network]} rule family=\"$family\" source address=\"$network\" "
-    wanted+="port port=\"$port\" protocol=\"$protocol\" accept"$'\n'
+    for zone in ${zones[$network]}; do
+        wanted+="$zone rule family=\"$family\" source address=\"$network\" "
+        wanted+="port port=\"$port\" protocol=\"$protocol\" accept"$'\n'
+    done
 done
 
 change() {  # arguments: add or remove, and lines

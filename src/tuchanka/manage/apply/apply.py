@@ -41,6 +41,7 @@ from tuchanka.manage.replicas.install import update_replicas
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.topology.differ import differences
 from tuchanka.topology.endpoint import list_proxy_hosts
+from tuchanka.topology.links import list_rewired
 from tuchanka.topology.types import AnyMachine, Topology, Vip
 
 
@@ -160,6 +161,7 @@ def describe_apply(
     renewed = [step.subjects[0] for step in work.steps if step.action == "renew"]
 
     async def prepare() -> None:
+        await machines.rewire_lab(deployment, transition.topologies, is_adding=True)
         if await _open_firewalls(deployment, plan, "add", progress):
             await try_network(transition, plan, work, progress, are_opened=True)
         for step in (step for step in work.steps if step.action == "make"):  # that takes long, and disturbs no client
@@ -174,6 +176,7 @@ def describe_apply(
         report(await watch_outages(lasting, instances, act, progress))
 
     async def record() -> None:
+        await machines.rewire_lab(deployment, transition.topologies, is_adding=False)
         await _open_firewalls(deployment, plan, "only", progress)
         if plan.keys or deployment.topology.environment.shares_state:
             keep_topology(deployment.folder, change.topology, deployment.at(transition.topologies[0]).snapshots())
@@ -311,7 +314,8 @@ async def _certify_new_names(transition: Transition, work: Work, progress: Progr
     deployment = transition.deployment
     running = work.clusters if any(step.action == "exchange voters" for step in work.steps) else work.serving
     had = set.intersection(*map(_collect_vips, transition.topologies))
-    if running and _collect_vips(deployment.topology) - had:  # clients may verify a VIP's name
+    is_rewired = bool(list_rewired(deployment.topology, transition.topologies))
+    if running and (is_rewired or _collect_vips(deployment.topology) - had):  # clients may verify a VIP's name
         renewal.renew(deployment, renewal.Renewable.CERTIFICATES)
         for cluster in map(deployment.topology.cluster, running):
             await renewal.complete(deployment, cluster, progress)

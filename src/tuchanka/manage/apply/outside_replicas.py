@@ -37,7 +37,8 @@ union all select 'the replica of the slot ' || slot_name from pg_replication_slo
 def derive_settings(topology: Topology, instance: Instance, node: str) -> dict[str, str]:
     """Return the parameters that the files and the stack give the instance on a node. Pure."""
     rendered = parse_settings(machine_files(topology, node), instance)
-    added = configuration_of(topology.cluster_of(node)).server_settings(replace(instance, settings=rendered))
+    cluster = topology.cluster_of(node)
+    added = configuration_of(cluster).server_settings(cluster, replace(instance, settings=rendered))
     return rendered | {name: value for name, value in added.items() if value is not None}
 
 

@@ -31,6 +31,7 @@ from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.tls import offers_tls, wanted_settings
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE
 from tuchanka.stacks.common.own_objects import list_own_roles
+from tuchanka.topology.links import list_addresses
 from tuchanka.topology.types import Cluster, Instance
 
 SUBJECT, HOLDS = "rotation of the keys", ("the trust in the old CA",)
@@ -143,7 +144,9 @@ async def _end_strangers(deployment: Deployment, cluster: Cluster, replicas: Col
     """End the sessions that another computer has opened with an old password."""
     topology = deployment.topology
     hosts = (*topology.machines, *(vip for instance in cluster.instances for vip in instance.vips))
-    members = ", ".join(map(literal, ("127.0.0.1", "::1", *(str(host.address) for host in hosts))))
+    members = ", ".join(
+        map(literal, ("127.0.0.1", "::1", *(str(address) for host in hosts for address in list_addresses(host))))
+    )
     for instance in cluster.instances:
         roles = (
             role

@@ -22,6 +22,8 @@ class Attachment:
     address: IPv4Address
     subnet: IPv4Network
     local: Address
+    client: "Attachment | None" = None
+    """The server's attachment to a second network, for clients."""
 
 
 def choose_addresses(servers: Sequence[ServerFacts], given: Mapping[str, str], ask: Ask) -> list[Attachment]:

@@ -9,7 +9,8 @@ from ipaddress import IPv4Address, IPv4Network
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.machines.systems import SYSTEMS
-from tuchanka.manage.init.addresses import Attachment, choose_addresses, parse_interface
+from tuchanka.manage.init.addresses import Attachment, parse_interface
+from tuchanka.manage.init.networks import choose_attachments
 from tuchanka.manage.init.question import Ask, Question
 from tuchanka.manage.init.survey import ServerFacts
 from tuchanka.services.templating import fill
@@ -31,6 +32,7 @@ class Choices:
     port: str | None = None
     addresses: Mapping[str, str] = field(default_factory=dict)
     ssh_config: str | None = None
+    client_subnet: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +62,7 @@ def draft_topology(servers: Sequence[ServerFacts], choices: Choices, ask: Ask) -
         raise DeploymentError(
             "is already a node of a deployment", where=node.host, hint=hint, code="other-deployment"
         )
-    attachments = choose_addresses(servers, choices.addresses, ask)
+    attachments = choose_attachments(servers, choices.addresses, choices.client_subnet, ask)
     port = _choose_port(nodes, choices.port, ask)
     vip = _choose_vip(servers, attachments, choices.vip, ask)
     names = name_machines(servers, choices.name)
@@ -114,6 +116,8 @@ def _choose_port(nodes: Sequence[ServerFacts], option: str | None, ask: Ask) -> 
 
 def _find_vip_subnet(first: Attachment, second: Attachment) -> IPv4Network | None:
     """Return the subnet in which an address can move between two nodes."""
+    if first.client:
+        return first.client.subnet
     return first.subnet if second.address in first.local.interface.network else None
 
 
@@ -172,8 +176,9 @@ def _list_warnings(members: Sequence[Member]) -> Iterator[str]:
         yield "no VIP can cross the router between the nodes, so clients list both; see docs/how-to/endpoints.md"
     for member in members:
         local = member.attachment.local
-        if "dynamic" in local.flags:
-            yield f"{member.name}: {local.interface.ip} comes from DHCP; make sure that it never changes"
+        for link in filter(None, (member.attachment, member.attachment.client)):
+            if "dynamic" in link.local.flags:
+                yield f"{member.name}: {link.local.interface.ip} comes from DHCP; make sure that it never changes"
         if local.interface.ip != member.attachment.address:
             yield f"{member.name}: NAT must translate {member.attachment.address} to {local.interface.ip}"
     for node in members[:2]:

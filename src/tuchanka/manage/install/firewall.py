@@ -7,6 +7,7 @@ from tuchanka.machines.base import Node
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.install.inventory import list_ports
 from tuchanka.topology.endpoint import find_local_address, list_trusted_subnets
+from tuchanka.topology.links import find_second_address
 from tuchanka.topology.types import Topology
 
 OPEN_S = 120.0
@@ -43,5 +44,6 @@ async def open_ports(
     """Open these ports; with ``only``, also close the other ports that this deployment has opened."""
     if script := system_of(topology).commands.open_ports:
         words = (",".join(map(str, opening)) for opening in openings)
-        address = str(find_local_address(topology.machine(machine.name)))
+        host = topology.machine(machine.name)
+        address = " ".join(map(str, filter(None, (find_local_address(host), find_second_address(host)))))
         await machine.run(["bash", "-ec", script, "firewall", verb, topology.name, address, *words], timeout=OPEN_S)

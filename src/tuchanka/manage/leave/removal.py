@@ -29,6 +29,7 @@ from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.long_work import run_long, wait_for_servers
 from tuchanka.node.postgres.work_unit import stop_work
 from tuchanka.services import registry
+from tuchanka.services.links import ACTIVATE_ROUTES, is_routes_file
 from tuchanka.services.node_package import HOME as PROGRAMS
 from tuchanka.topology.types import Instance, Topology
 
@@ -132,6 +133,8 @@ async def remove_installation(topology: Topology, machine: Node) -> None:
     )
     await run_long(machine, ["sh", "-e"], stdin=script.encode(), what="the removal of tuchanka's files")
     await stop_units(topology, machine)  # without its file, no unit refuses the stop
+    if any(map(is_routes_file, found.files)):
+        await machine.run(["sh", "-ec", ACTIVATE_ROUTES, "routes"])
 
 
 async def remove_state(machine: Node) -> None:

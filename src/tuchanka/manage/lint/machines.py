@@ -6,6 +6,7 @@ from difflib import get_close_matches
 from ipaddress import IPv4Address, IPv4Network
 
 from tuchanka.postgres.known import locales, old_time_zones, time_zones
+from tuchanka.topology.links import collect_second_addresses, find_client_subnet, find_own_subnet, list_client_subnets
 from tuchanka.topology.remarks import Remark, instance_key
 from tuchanka.topology.types import Topology
 
@@ -64,12 +65,15 @@ def _addresses(topology: Topology) -> Iterator[tuple[str, str, IPv4Address, IPv4
     """Yield the key, the owner's name, the address and the subnet of everything that has an address."""
     network = topology.network
     yield "network.host", "the host's side of the network", network.host, network.subnet
-    for subnet in topology.subnets[1:] if topology.environment.owns_network else ():
+    for subnet in (
+        (*topology.subnets[1:], *list_client_subnets(topology)) if topology.environment.owns_network else ()
+    ):
         yield "the lab's router", "the lab's router", network.find_gateway(subnet), subnet
     if witness := topology.witness:
-        yield "witness.address", witness.name, witness.address, topology.subnet_of(witness.name)
+        yield "witness.address", witness.name, witness.address, find_own_subnet(topology, witness)
+    yield from _list_second_addresses(topology)
     for machine in topology.services:
-        yield f"services.{machine.name}.address", machine.name, machine.address, topology.subnet_of(machine.name)
+        yield f"services.{machine.name}.address", machine.name, machine.address, find_own_subnet(topology, machine)
     for cluster in topology.clusters:
         for node in cluster.nodes:
             key, subnet = f"clusters.{cluster.name}.nodes.{node.name}", topology.subnet_of(node.name)
@@ -78,13 +82,19 @@ def _addresses(topology: Topology) -> Iterator[tuple[str, str, IPv4Address, IPv4
                 yield f"{key}.bmc", f"the BMC of {node.name}", node.bmc, subnet
         for replica in cluster.replicas:
             key = f"clusters.{cluster.name}.replicas.{replica.name}.address"
-            yield key, replica.name, replica.address, topology.subnet_of(replica.name)
+            yield key, replica.name, replica.address, find_own_subnet(topology, replica)
         for instance in cluster.instances:
-            key, subnet = instance_key(cluster, instance), topology.subnet_of(instance.home)
+            key, subnet = instance_key(cluster, instance), find_client_subnet(topology, instance.home)
             if instance.has_vip:
                 yield f"{key}.primary_vip.address", instance.primary_vip.name, instance.primary_vip.address, subnet
             for index, vip in enumerate(instance.standby_vips):
                 yield f"{key}.standby_vips[{index}].address", vip.name, vip.address, subnet
+
+
+def _list_second_addresses(topology: Topology) -> Iterator[tuple[str, str, IPv4Address, IPv4Network]]:
+    for name, address in collect_second_addresses(topology).items():
+        table = f"clusters.{topology.cluster_of(name).name}.nodes.{name}" if topology.is_node(name) else "witness"
+        yield from ((f"{table}.client_address", name, address, subnet) for subnet in list_client_subnets(topology))
 
 
 def addresses_are_unique(topology: Topology) -> Iterator[Remark]:
@@ -105,8 +115,11 @@ def addresses_are_inside(topology: Topology) -> Iterator[Remark]:
             continue  # a third site is often routed
         if address not in subnet:
             what = f"the address {address} of {name} is outside the network {subnet}"
-            routed = ", or set the subnet of its site" if topology.has_machine(name) else ""
+            is_of_site = topology.has_machine(name) and not topology.network.client_subnet
+            routed = ", or set the subnet of its site" if is_of_site else ""
             yield Remark("error", key, what, _free(topology, subnet) + routed)
+        elif subnet.num_addresses == 2:
+            continue  # a direct cable uses both addresses (RFC 3021)
         elif address == subnet.network_address:
             yield Remark("error", key, f"{address} is the address of the network itself", _free(topology, subnet))
         elif address == subnet.broadcast_address:

@@ -24,6 +24,7 @@ from tuchanka.manage.lint.instances import (
     settings_of_services_are_theirs,
 )
 from tuchanka.manage.lint.jobs import schedules_are_known
+from tuchanka.manage.lint.links import check_networks
 from tuchanka.manage.lint.machines import (
     addresses_are_inside,
     addresses_are_unique,
@@ -41,6 +42,7 @@ CHECKS: tuple[Callable[[Topology], Iterator[Remark]], ...] = (
     time_zone_is_there,
     locale_is_there,
     names_are_unique,
+    check_networks,
     addresses_are_unique,
     addresses_are_inside,
     subnets_fit,

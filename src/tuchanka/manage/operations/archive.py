@@ -24,6 +24,7 @@ from tuchanka.node.archive.status import ArchiveStatus, archive_status, measure_
 from tuchanka.node.archive.target import RecoveryPoint, Target
 from tuchanka.node.archive.verify import verify_files
 from tuchanka.services.archive.service import archive_of
+from tuchanka.topology.links import find_client_subnet
 from tuchanka.topology.types import Cluster, Instance
 
 
@@ -179,7 +180,7 @@ async def restore_aside(
     point = await plan_aside(deployment, instance, target, aside, progress, dry_run=False, path=path)
     assert point is not None  # noqa: S101 - only a dry run leaves a target unresolved
     with progress.step("aside", aside.node) as note:
-        subnet = str(deployment.topology.subnet_of(aside.node))
+        subnet = str(find_client_subnet(deployment.topology, aside.node))
         return await temporary.make_aside(deployment.machine(aside.node), aside, point, subnet, note)
 
 

@@ -20,6 +20,7 @@ from tuchanka.manage.upgrade.new_version import put_files, with_instance
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.streaming import STREAMS
 from tuchanka.postgres.tls import listens_everywhere
+from tuchanka.topology.links import find_client_subnet
 from tuchanka.topology.types import Cluster, Instance, Topology, Vip
 
 STREAM_S = 30.0
@@ -48,7 +49,7 @@ def check_endpoints(topology: Topology, source: Instance, target: Instance) -> N
         if not listens_everywhere(instance):
             hint = 'apply listen_addresses = ["*"] first, or cut over without --take-vip'
             raise InputError("does not listen on the VIPs of the other instance", where=instance.name, hint=hint)
-    here, there = topology.subnet_of(source.home), topology.subnet_of(target.home)
+    here, there = find_client_subnet(topology, source.home), find_client_subnet(topology, target.home)
     if here != there:
         what = f"a VIP can't move between the subnets {here} and {there}"
         raise InputError(what, where=source.name, hint=otherwise)
@@ -198,4 +199,4 @@ class VipExchange:
 
 async def _set_vip(deployment: Deployment, node: Node, action: Literal["start", "stop"], address: str) -> None:
     stack = reconfigurer_of(deployment, deployment.topology.cluster_of(node.name))
-    await stack.set_vip(node, action, address, deployment.topology.subnet_of(node.name).prefixlen)
+    await stack.set_vip(node, action, address, find_client_subnet(deployment.topology, node.name).prefixlen)

@@ -23,6 +23,7 @@ from tuchanka.node.events.log import (
     read_recent,
 )
 from tuchanka.node.events.rules import EventFinder, EventRule, make_journal_command
+from tuchanka.node.links import settings as link_settings
 from tuchanka.node.rejoin.state import is_paused, read_text, replace_text
 
 ALIVE_S = 4.0
@@ -138,6 +139,10 @@ def follow_journal(recorder: Recorder, rules: list[EventRule], descriptor: int, 
 
 def main() -> int:
     """Run as root until systemd stops the unit, which also ends journalctl."""
+    if Path(link_settings.SETTINGS).exists():
+        from tuchanka.node.links.watch import start_link_watch  # noqa: PLC0415 - other nodes save its memory
+
+        start_link_watch()
     settings, now = json.loads(Path(SETTINGS).read_bytes()), time.time()
     rules = [EventRule(*rule) for rule in settings["rules"]]
     recorder = Recorder(settings["node"], LOG, read_text("/proc/sys/kernel/random/boot_id").strip())

@@ -1,5 +1,6 @@
 """The names of the roles, secrets and Kerberos principals. Pure."""
 
+from tuchanka.topology.links import list_addresses
 from tuchanka.topology.services import ServiceMachine
 from tuchanka.topology.types import Topology
 
@@ -35,5 +36,7 @@ def server_principals(topology: Topology) -> tuple[str, ...]:
     """
     vips = [vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips]
     nodes = [node for cluster in topology.clusters for node in cluster.nodes]
-    places = [(str(vip.address), vip.name) for vip in vips] + [(str(node.address), node.name) for node in nodes]
-    return tuple(f"postgres/{place}" for address, name in places for place in (address, f"{name}.{topology.domain}"))
+    places = [(str(vip.address), vip.name) for vip in vips]
+    places += [(str(address), node.name) for node in nodes for address in list_addresses(node)]
+    hosts = dict.fromkeys(place for address, name in places for place in (address, f"{name}.{topology.domain}"))
+    return tuple(f"postgres/{host}" for host in hosts)

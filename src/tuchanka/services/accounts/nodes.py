@@ -38,6 +38,7 @@ from tuchanka.services.claims import OwnedPath
 from tuchanka.services.node_package import render_program
 from tuchanka.services.templating import fill
 from tuchanka.topology.endpoint import replicates_through_vip
+from tuchanka.topology.links import list_client_subnets
 from tuchanka.topology.services import Directory
 from tuchanka.topology.types import DIRECTORY, KDC, Cluster, Instance, Topology
 
@@ -161,7 +162,7 @@ class AccountsService(Service):
         """Return how standbys and people log in. Source: PostgreSQL, "The pg_hba.conf File"."""
         networks, people, certified = client_networks(topology, instance), f"+{PEOPLE}", f"+{CERTIFIED}"
         # The other nodes are let in by password even where they are in none of the networks.
-        refused = dict.fromkeys((*networks, *map(str, topology.subnets)))
+        refused = dict.fromkeys((*networks, *map(str, (*topology.subnets, *list_client_subnets(topology)))))
         lines = [f"hostssl all {certified} {network} cert" for network in networks]
         lines += [f"host all {certified} {network} reject" for network in refused]
         if realm := topology.accounts.realm:

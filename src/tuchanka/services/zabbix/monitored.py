@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from pydantic import TypeAdapter
 
 from tuchanka.topology.inheritance import with_inheritance
+from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.types import Cluster, Topology
 
 MONITORED = "/etc/tuchanka/monitored.json"
@@ -39,7 +40,9 @@ def _without_keys(cluster: Cluster) -> Cluster:
 
 def write_monitored(found: Monitored) -> str:
     """Return the file's text."""
-    return TypeAdapter(Monitored).dump_json(found, indent=2).decode() + "\n"
+    unused = {"nodes": {"__all__": {"client_address"}}}
+    omitted = {number: unused for number, cluster in enumerate(found.clusters) if not has_two_networks(cluster)}
+    return TypeAdapter(Monitored).dump_json(found, indent=2, exclude={"clusters": omitted}).decode() + "\n"
 
 
 def read_monitored(text: str) -> Monitored:

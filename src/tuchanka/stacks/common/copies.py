@@ -11,6 +11,7 @@ from tuchanka.base.queries import TIMELINE
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.base.sizes import size
 from tuchanka.cluster import open_changes
+from tuchanka.node.links.settings import REPORT
 from tuchanka.node.postgres import work_state
 from tuchanka.node.postgres.controldata import lsn, parse_history
 from tuchanka.node.postgres.discarded_wal import HISTORY
@@ -22,6 +23,7 @@ from tuchanka.node.postgres.identity import (
 from tuchanka.node.postgres.pg_ctl import runs
 from tuchanka.node.postgres.psql import as_owner, command, skip_to_json
 from tuchanka.node.postgres.work_state import WorkState
+from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.types import Cluster, Instance
 
 # pg_current_wal_lsn() is an error on a standby, so each use of it stands behind pg_is_in_recovery(). The control file
@@ -90,6 +92,8 @@ def replays(instance: Instance) -> str:
 def sections(cluster: Cluster, node: str) -> dict[str, str]:
     """Return section → the shell command that asks a copy of the node, or shows long work or open changes."""
     found = {} if cluster.found else {"work": work_state.SHOW, "changes": open_changes.SHOW}
+    if has_two_networks(cluster):
+        found["links"] = f"cat {REPORT}"
     for instance in cluster.instances:
         if node in instance.nodes:
             psql = shlex.join(

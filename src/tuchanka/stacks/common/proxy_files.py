@@ -23,6 +23,7 @@ from tuchanka.services.base import LAB_CA, PATRONI_CA_OF, TLS_CERTIFICATE, TLS_K
 from tuchanka.services.proxy.service import PACKAGE, UNITS, locate_tls_file
 from tuchanka.services.templating import fill
 from tuchanka.topology.endpoint import list_proxied, list_proxy_ports
+from tuchanka.topology.links import find_client_address
 from tuchanka.topology.network import ROLE_CHECK_OFFSET, Proxy
 from tuchanka.topology.traits import StackName
 from tuchanka.topology.types import Instance, Topology
@@ -50,7 +51,7 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
     cluster, names = topology.cluster_with_instance(instance.name), ProxyNames(instance.name)
     of_pgbouncer = derive_settings(instance, proxy)
     settings = Settings(
-        str(topology.machine(machine).address),
+        str(find_client_address(topology.machine(machine))),
         *list_proxy_ports(topology, instance),
         nodes={name: str(cluster.node(name).address) for name in instance.nodes},
         server_port=instance.port,
@@ -62,6 +63,7 @@ def _render_instance(topology: Topology, machine: str, instance: Instance, proxy
     tls = {"certificate_file": TLS_CERTIFICATE, "key_file": TLS_KEY, "ca_file": LAB_CA}
     values = asdict(settings) | {
         "instance": instance,
+        "source": topology.machine(machine).address,
         "proxy": proxy,
         "names": names,
         "system": FAMILY_PATHS[topology.family],

@@ -41,6 +41,7 @@ from tuchanka.stacks.pacemaker.render import helpers, pcs_scripts
 from tuchanka.stacks.pacemaker.render.fencing import name_commit_fence
 from tuchanka.stacks.pacemaker.render.files import (
     COROSYNC_KEY,
+    LINK_MODE,
     QDEVICE_PRIORITY,
     QNETD_PRIORITY,
     QNETD_RESTART,
@@ -85,6 +86,7 @@ USAGES = {
     **dict.fromkeys((*list_environments("corosync-qnetd"), QNETD_PRIORITY), RESTART_QNETD),
     **dict.fromkeys((*list_environments("corosync-qdevice"), QDEVICE_PRIORITY), RESTART_QDEVICE),
     QNETD_RESTART: ChangeImpact("nothing", activation="systemctl daemon-reload"),
+    LINK_MODE: ChangeImpact("stack", activation="", while_away=True),
     "/etc/corosync/": ChangeImpact("stack"),
     # sbd can't be restarted without corosync.
     **dict.fromkeys(list_environments("sbd"), ChangeImpact("stack", activation="", while_away=True, fences=True)),
@@ -190,9 +192,9 @@ class PacemakerConfiguration:
         is_vip = match and match[1].endswith("-vip")
         return ChangeImpact("vip" if is_vip else "nothing", fences=key == "property stonith-watchdog-timeout")
 
-    def server_settings(self, instance: Instance) -> Mapping[str, str | None]:
+    def server_settings(self, cluster: Cluster, instance: Instance) -> Mapping[str, str | None]:
         """Return what a pair's keeper or the agent varies; otherwise a server starts with its files."""
-        if helpers.is_told_primary(instance):
+        if helpers.is_told_primary(cluster, instance):
             return {"primary_conninfo": None}
         return {"synchronous_standby_names": None} if instance.is_pair else {}
 

@@ -213,8 +213,9 @@ class PatroniConfiguration:
         instance, _, path = key.partition(" ")
         return ChangeImpact("reload", instance) if path.startswith(PARAMETER) else ChangeImpact("nothing")
 
-    def server_settings(self, instance: Instance) -> Mapping[str, str | None]:
+    def server_settings(self, cluster: Cluster, instance: Instance) -> Mapping[str, str | None]:
         """Return what comes from the DCS and patroni.yml, and what follows from a server's role."""
+        del cluster
         listen = {"listen_addresses": instance.settings.get("listen_addresses", "*")}
         return {**DEFAULTS, **listen, **render.dcs_parameters(instance), **dict.fromkeys(AT_WILL)}
 

@@ -50,6 +50,7 @@ from tuchanka.stacks.patroni.reports import (
     read_report,
     report_script,
 )
+from tuchanka.topology.links import find_client_address
 from tuchanka.topology.types import Cluster, Instance
 
 REPORT_S = 8.0
@@ -108,7 +109,7 @@ async def name_card(deployment: Deployment, node: Node) -> None:
     """Tell vip-manager on a node which network card has the node's address."""
     cluster = deployment.topology.cluster_of(node.name)
     files = [InstanceNames(instance).vip_config for instance in instances_on(cluster, node.name) if instance.has_vip]
-    await node.run(["sh", "-ec", CARD, "card", str(cluster.node(node.name).address), *files])
+    await node.run(["sh", "-ec", CARD, "card", str(find_client_address(cluster.node(node.name))), *files])
 
 
 async def setup(deployment: Lab | Bare, cluster: Cluster) -> None:

@@ -16,6 +16,7 @@ from tuchanka.postgres.config import instance_files
 from tuchanka.postgres.tls import listen_addresses, offers_tls
 from tuchanka.services.archive.service import PUSH_S, archived_here, programs_conf
 from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
+from tuchanka.services.links import derive_link_settings, render_link_files
 from tuchanka.services.node_package import CHOOSE_PYTHON, read_node_file, render_program
 from tuchanka.services.replicas import render_watch
 from tuchanka.services.templating import fill
@@ -38,6 +39,7 @@ from tuchanka.stacks.patroni.names import (
 )
 from tuchanka.stacks.patroni.settings import find_max_lag, sender_timeout_s, settings_of
 from tuchanka.topology.endpoint import find_local_address
+from tuchanka.topology.links import find_client_address, find_client_subnet
 from tuchanka.topology.traits import PATRONI
 from tuchanka.topology.types import Cluster, Instance, Node, Topology
 
@@ -119,12 +121,25 @@ def node_files(topology: Topology, cluster: Cluster, name: str) -> dict[str, Fil
         files |= _instance(topology, cluster, instance, here)
         files |= render_guard_files(topology, cluster, instance, name)
         files |= storage_files(topology, instance, [InstanceNames(instance).patroni])
+    if here.client_address:
+        files |= _render_link_watch(topology, cluster, name)
     files |= render_watch(topology, name, {"patroni@.service": "patroni@*.service"})
     return files | guard_files(
         *(cluster, name, "patroni@.service", lambda member: member.replace("-", "_")),
         1000 * sender_timeout_s(settings_of(cluster)),
         stack_has_slots=True,
     )
+
+
+def _render_link_watch(topology: Topology, cluster: Cluster, node: str) -> dict[str, File]:
+    instances = [InstanceNames(instance) for instance in instances_on(cluster, node)]
+    settings = replace(
+        derive_link_settings(topology, node, settings_of(cluster).retry_timeout),
+        patroni_ports=[names.api_port for names in instances],
+        authority=PATRONI_CA,
+        secrets=SECRETS,
+    )
+    return render_link_files(settings, ["etcd.service", *(names.patroni for names in instances)])
 
 
 def dcs_parameters(instance: Instance) -> dict[str, str]:
@@ -176,7 +191,7 @@ def vip_config(topology: Topology, cluster: Cluster, instance: Instance, here: N
         PACKAGE,
         "vip.j2",
         **_facts(topology, cluster, instance, here),
-        prefix=topology.subnet_of(here.name).prefixlen,
+        prefix=find_client_subnet(topology, here.name).prefixlen,
         watched=settings_of(cluster).watchdog == "required",
         tls=tls,
         plain_api=cluster.patroni.plain_api or not tls,
@@ -197,7 +212,7 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
         HTTP_UNIT: File(fill(PACKAGE, "http_service.j2", program=HTTP_RELAY, ca=PATRONI_CA)),
         f"{DROP_INS}/http.conf": File("[Unit]\nWants=patroni-http@%i.service\n"),
         f"{DROP_INS}/{LATE_ADDRESS}": wait_for_address(here.address),
-        f"{UNITS}/vip-manager@.service.d/{LATE_ADDRESS}": wait_for_address(here.address),
+        f"{UNITS}/vip-manager@.service.d/{LATE_ADDRESS}": wait_for_address(find_client_address(here)),
         f"{DROP_INS}/around-postgres.conf": File(fill(PACKAGE, "around_postgres.j2")),
         f"{DROP_INS}/data-disk.conf": File(fill(PACKAGE, "data_disk.j2", home=PATHS.home)),
         f"{UNITS}/{names.patroni}.d/whole-data.conf": File(

@@ -21,6 +21,7 @@ from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.open_changes import join_changes
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState, VipState
 from tuchanka.machines.base import PowerState
+from tuchanka.node.links.settings import LinkState, parse_links
 from tuchanka.node.postgres.psql import as_owner
 from tuchanka.node.postgres.work_state import WorkState, read_running
 from tuchanka.postgres.readiness import Reason
@@ -203,6 +204,7 @@ class NodeReport:
     why_silent: str = ""
     work: tuple[WorkState, ...] = ()
     changes: str = ""
+    links: tuple[LinkState, ...] = ()
     leaderless: bool = False
     is_api_late: bool = False
 
@@ -264,6 +266,7 @@ def read_report(text: str, power: PowerState = "on") -> NodeReport:
         quota=int(quota) if (quota := shown.get("quota", "")).isdecimal() else QUOTA,
         addresses=tuple(re.findall(r"\binet ([0-9.]+)", shown.get("addresses", ""))),
         answers=read_answers(shown),
+        links=parse_links(shown.get("links", "")),
         changes=shown.get("changes", ""),
         work=read_running(shown.get("work", "")),
         inspected=readiness.read_inspected(shown),
@@ -430,6 +433,7 @@ def _node(
         silent=report.silent and report.power == "on",
         why_silent=report.why_silent,
         work=report.work,
+        links=report.links,
     )
 
 

@@ -14,6 +14,7 @@ from tuchanka.measure.transactions.work import Wanted
 from tuchanka.postgres.proxy_access import find_own_endpoint
 from tuchanka.services.heartbeat import PASSWORD
 from tuchanka.topology.endpoint import list_nodes
+from tuchanka.topology.links import find_client_address
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.campaign.history import History
 
@@ -52,7 +53,7 @@ async def transacting(
 
     reads = tuple(conninfo(vip.address) for vip in instance.standby_vips)
     if not reads:  # as clients find a standby that has no address of its own
-        nodes = [str(cluster.node(name).address) for name in instance.nodes]
+        nodes = [str(find_client_address(cluster.node(name))) for name in instance.nodes]
         reads = tuple(conninfo(",".join(order), target_session_attrs="standby") for order in (nodes, nodes[::-1]))
     path = history.folder / f"transactions-{trial}.jsonl"
     last = files(wanted, path)[-1]

@@ -8,6 +8,7 @@ from tuchanka.topology.traits import StackName
 from tuchanka.trials.faults import (
     double,
     fencing,
+    links,
     machine,
     moves,
     network,
@@ -26,6 +27,7 @@ CATALOGUE: dict[str, Fault] = {
     for fault in chain(
         power.FAULTS,
         network.FAULTS,
+        links.FAULTS,
         processes.FAULTS,
         resources.FAULTS,
         storage.FAULTS,

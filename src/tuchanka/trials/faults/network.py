@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
 from tuchanka.machines.base import CLIENT, Cut, Latency, Link, Power, Traffic, bmc_of
+from tuchanka.topology.links import find_client_subnet
 from tuchanka.topology.prediction import Reaction
 from tuchanka.topology.types import Cluster, Topology
 from tuchanka.trials.faults import conditions
@@ -297,7 +298,14 @@ async def take_addresses(target: Target) -> float:
     """Give the witness the addresses, and have it announce them; returns when it has them."""
     (witness,) = target.machines
     await witness.run(
-        ["sh", "-ec", TAKE, "take", str(target.deployment.topology.subnet_of(witness.name)), *addresses(target)]
+        [
+            "sh",
+            "-ec",
+            TAKE,
+            "take",
+            str(find_client_subnet(target.deployment.topology, witness.name)),
+            *addresses(target),
+        ]
     )
     took = time.monotonic()
     await run_inside(witness, "announce", *addresses(target))

@@ -7,6 +7,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from tuchanka.base.errors import InputError
 from tuchanka.measure.client.target import Target
+from tuchanka.topology.links import find_client_address
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 
@@ -57,7 +58,7 @@ def with_topology(context: typer.Context, conninfo: str, nodes: list[str] | None
     instance, rest = choose_instance(topology, conninfo)
     if instance is None:
         return rest, nodes
-    addresses = {node: str(topology.machine(node).address) for node in instance.nodes}
+    addresses = {node: str(find_client_address(topology.machine(node))) for node in instance.nodes}
     each = [f"{node}={make_conninfo(rest, host=address, port=instance.port)}" for node, address in addresses.items()]
     endpoint = find_endpoint(topology, instance)
     way = {"host": ",".join(endpoint.addresses)}

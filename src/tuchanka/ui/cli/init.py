@@ -12,6 +12,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from tuchanka.api.running import run
 from tuchanka.base.errors import InputError, TopologyError
+from tuchanka.manage.init.addresses import Attachment
 from tuchanka.manage.init.draft import Choices, Draft, draft_topology
 from tuchanka.manage.init.files import check_destination, create_files, locate_passphrase
 from tuchanka.manage.init.question import Question, T
@@ -52,6 +53,14 @@ def init(
             show_default="ask if there are several",
         ),
     ] = None,
+    client_subnet: Annotated[
+        str | None,
+        typer.Option(
+            metavar="SUBNET",
+            help="The clients' subnet, if replication is to have a network of its own; or none.",
+            show_default="ask if the nodes share two subnets",
+        ),
+    ] = None,
     port: Annotated[
         str | None, typer.Option(metavar="NUMBER", help="PostgreSQL's port.", show_default="5432; ask if it is taken")
     ] = None,
@@ -84,6 +93,7 @@ def init(
         vip=vip,
         sites=sites,
         port=port,
+        client_subnet=client_subnet,
         addresses=_parse_addresses(address or (), hosts),
         ssh_config=str(ssh_config.absolute()) if ssh_config else None,
     )
@@ -163,10 +173,15 @@ def _tell(text: str) -> None:
     typer.echo(lines, err=True)
 
 
+def _describe_attachment(attachment: Attachment) -> str:
+    text = f"{attachment.address} on {attachment.local.device}"
+    return f"{text}, clients at {_describe_attachment(attachment.client)}" if attachment.client else text
+
+
 def _describe_members(draft: Draft) -> str:
     width = max(len(member.name) for member in draft.members)
     return "".join(
-        f"{member.name:{width}}  {role}  {member.attachment.address} on {member.attachment.local.device}, "
+        f"{member.name:{width}}  {role}  {_describe_attachment(member.attachment)}, "
         f"site {member.site}, {member.facts.release.name}\n"
         for member, role in zip(draft.members, ("primary", "standby", "witness"), strict=True)
     )

@@ -11,6 +11,7 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.archive.ownership import locate_own_archive
 from tuchanka.manage.leave.departure import depart, plan_departure
 from tuchanka.manage.leave.plain_server import describe_plain_server
+from tuchanka.topology.links import find_client_address
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import Agreed, confirm, show, show_json
@@ -56,7 +57,7 @@ def leave(
             with TerminalProgress() as progress:
                 run(depart(servers, planned, progress))
     plain = [
-        {"instance": instance.name, "node": node, "address": str(topology.machine(node).address)}
+        {"instance": instance.name, "node": node, "address": str(find_client_address(topology.machine(node)))}
         | asdict(describe_plain_server(topology, instance))
         for instance, node in planned.list_primaries()
     ]

@@ -75,6 +75,7 @@ def description(picture: Picture) -> str:
             ]
             note = f" ({machine.note})" if machine.note else ""
             words.append(f"{machine.name}{note} in {site.name}: {'; '.join(copies) or 'nothing'}{_fenced(machine)}.")
+            words += [f"{machine.name}, {network.text}." for network in machine.networks]
         words += [f"{machine.name} in {site.name} {machine.note}." for machine in site.without_data]
     words += [f"{link.instance}: {link.source} to {link.target}, {link.label}." for link in picture.links]
     return " ".join(words)
@@ -102,6 +103,7 @@ def _lines(picture: Picture) -> list[tuple[str, float]]:
     found = [(f"{site.name} {site.description}", 15.0) for site in picture.sites]
     for machine in (one for site in picture.sites for one in (*site.machines, *site.without_data)):
         found += [(f"{machine.name} {machine.address}", 15.0), (machine.note, 12.0)]
+        found += [(network.text, 12.0) for network in machine.networks]
         if machine.device:
             found += [(f"fenced by {machine.device.name}", 12.0), (machine.device.note, 12.0)]
         for copy in filter(None, machine.copies):
@@ -136,10 +138,9 @@ def _machine(picture: Picture, machine: MachineBox, x: float, top: float, w: flo
         _text(machine.address, x + w - PADDING, top + 22, "soft small", text_anchor="end"),
     ]
     y = top + 30
-    if machine.note:
-        parts.append(
-            _text(machine.note, x + PADDING, y + 9, f"small {'bad-text' if machine.tone == 'bad' else 'soft'}")
-        )
+    remarks = [(machine.note, machine.tone), *((network.text, network.tone) for network in machine.networks)]
+    for note, tone in ((note, tone) for note, tone in remarks if note):
+        parts.append(_text(note, x + PADDING, y + 9, f"small {'bad-text' if tone == 'bad' else 'soft'}"))
         y += LINE
     for number, copy in enumerate(machine.copies):
         if copy:

@@ -18,7 +18,7 @@ from tuchanka.ui.diagram.model import (
     Tone,
     VipTag,
 )
-from tuchanka.ui.diagram.plan import device, fenced_by, sites
+from tuchanka.ui.diagram.plan import device, fenced_by, sites, tag_networks
 
 ROLES: dict[str, Role] = {"primary": "primary", "standby": "standby", "unknown": "unknown"}
 
@@ -63,7 +63,15 @@ def _machine(cluster: Cluster, node: Node, state: ClusterState) -> MachineBox:
             if copy is not None
             else None
         )
-    return MachineBox(node.name, str(node.address), tuple(copies), note, tone, _device(cluster, node, state))
+    return MachineBox(
+        node.name,
+        str(node.address),
+        tuple(copies),
+        note,
+        tone,
+        _device(cluster, node, state),
+        tag_networks(node, seen_node.links),
+    )
 
 
 def _device(cluster: Cluster, node: Node, state: ClusterState) -> DeviceTag | None:

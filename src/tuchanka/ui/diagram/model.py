@@ -48,6 +48,14 @@ class DeviceTag:
 
 
 @dataclass(frozen=True, slots=True)
+class NetworkTag:
+    """A machine's link to one of two networks."""
+
+    text: str
+    tone: Tone = "plain"
+
+
+@dataclass(frozen=True, slots=True)
 class MachineBox:
     """A machine. ``copies`` has a place for every instance of the cluster, ``None`` where it isn't kept here."""
 
@@ -57,6 +65,7 @@ class MachineBox:
     note: str = ""
     tone: Tone = "plain"
     device: DeviceTag | None = None
+    networks: tuple[NetworkTag, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,21 @@
 """The picture of a cluster as planned: every primary at home, every VIP where it prefers to be. Pure."""
 
-from tuchanka.topology.types import NO_VIP, Cluster, Instance, Node, Topology
-from tuchanka.ui.diagram.model import CopyBox, DeviceTag, Kind, MachineBox, Picture, ReplicationLink, SiteBox, VipTag
+from collections.abc import Sequence
+
+from tuchanka.node.links.settings import NETWORKS, LinkState
+from tuchanka.topology.links import find_second_address, list_addresses
+from tuchanka.topology.types import NO_VIP, AnyMachine, Cluster, Instance, Node, Topology
+from tuchanka.ui.diagram.model import (
+    CopyBox,
+    DeviceTag,
+    Kind,
+    MachineBox,
+    NetworkTag,
+    Picture,
+    ReplicationLink,
+    SiteBox,
+    VipTag,
+)
 
 CAPTION = "as planned"
 # What fence agents call the address of their device, today and formerly (fence-agents, fencing.py).
@@ -45,6 +59,19 @@ def device(cluster: Cluster, node: Node) -> DeviceTag | None:
     return DeviceTag(f"{its.agent} {address}".rstrip())
 
 
+def tag_networks(machine: AnyMachine, seen: Sequence[LinkState] = ()) -> tuple[NetworkTag, ...]:
+    """Return the links of a machine with two networks, each with its state if that was seen."""
+    if not find_second_address(machine):
+        return ()
+    problems, tags = {link.network: link.problem for link in seen}, []
+    for network, address in zip(NETWORKS, list_addresses(machine), strict=False):
+        if problems.get(network):
+            tags.append(NetworkTag(f"{network} link {address}: faulty", "bad"))
+        else:
+            tags.append(NetworkTag(f"{network} link {address}{': up' if seen else ''}"))
+    return tuple(tags)
+
+
 def sites(
     topology: Topology, cluster: Cluster, machines: dict[str, MachineBox], witness_note: str = ""
 ) -> tuple[SiteBox, ...]:
@@ -55,7 +82,12 @@ def sites(
         inside = tuple(machines[node.name] for node in cluster.nodes if node.site == site.name)
         voter = None
         if witness is not None and witness.site == site.name:
-            voter = MachineBox(witness.name, str(witness.address), note=witness_note or "gives the deciding vote")
+            voter = MachineBox(
+                witness.name,
+                str(witness.address),
+                note=witness_note or "gives the deciding vote",
+                networks=tag_networks(witness),
+            )
         services = tuple(
             MachineBox(one.name, str(one.address), note=f"runs {', '.join(one.runs) or 'nothing'}")
             for one in topology.services
@@ -98,7 +130,7 @@ def _machine(cluster: Cluster, node: Node) -> MachineBox:
         else None
         for instance in cluster.instances
     )
-    return MachineBox(node.name, str(node.address), copies, device=device(cluster, node))
+    return MachineBox(node.name, str(node.address), copies, device=device(cluster, node), networks=tag_networks(node))
 
 
 def _vips(instance: Instance, node: str) -> tuple[VipTag, ...]:

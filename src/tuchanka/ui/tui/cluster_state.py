@@ -58,6 +58,7 @@ def state_view(
         *(Text(f"  - {node.name}: {work}", "yellow") for node in state.nodes for work in node.work),
         Text(f"  {summary}", "dim"),
         _nodes(state),
+        *([_list_links(state)] if any(node.links for node in state.nodes) else []),
         _instances(state),
         *([_vips(state)] if state.vips else []),
         *_fencing(state),
@@ -105,6 +106,16 @@ def _nodes(state: ClusterState) -> Table:
             Text(node.watchdog, "" if node.watchdog == "armed" else "yellow"),
             Text(failures or "-", "red" if node.lasting else ""),
         )
+    return table
+
+
+def _list_links(state: ClusterState) -> Table:
+    table = _table("network", "node", "address", "interface", "link")
+    for name, link in ((node.name, link) for node in state.nodes for link in node.links):
+        condition = Text(link.problem, "red") if link.problem else Text("up", "green")
+        if link.detours:
+            condition.append(f"; detour to {', '.join(link.detours)}", "yellow")
+        table.add_row(link.network, name, link.address, link.device or "-", condition)
     return table
 
 

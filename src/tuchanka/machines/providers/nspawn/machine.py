@@ -19,11 +19,12 @@ from tuchanka.machines import logbook
 from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.machines.programs import start_with_pipes
 from tuchanka.machines.providers import cgroups, layers
-from tuchanka.machines.providers.bridge import BRIDGE
+from tuchanka.machines.providers.bridge import BRIDGE, CLIENT_BRIDGE, interface
 from tuchanka.machines.providers.machine import SHUTDOWN_S, Executor, LabMachine, not_ended, plain
 from tuchanka.machines.providers.nspawn import disks, supervisor
 from tuchanka.machines.providers.nspawn.supervisor import SupervisorSpec
 from tuchanka.machines.providers.paths import LabPaths, MachinePaths
+from tuchanka.node.links.settings import NetworkName
 from tuchanka.topology.machines import Limits
 
 ANSWER_S = 10.0
@@ -68,7 +69,9 @@ async def end_processes(group: str, disk: Path) -> None:
         await cgroups.kill(group)
 
 
-async def start_supervisor(lab: LabPaths, name: str, base: Path, limits: Limits, watchdog_s: float | None) -> None:
+async def start_supervisor(
+    lab: LabPaths, name: str, base: Path, limits: Limits, watchdog_s: float | None, networks: Sequence[NetworkName]
+) -> None:
     """Start the supervisor of a machine that is off, and wait until the machine has its first process.
 
     A machine with a boot delay has none yet when this returns.
@@ -99,7 +102,8 @@ async def start_supervisor(lab: LabPaths, name: str, base: Path, limits: Limits,
         disks=disks.chains(machine_disks, layers.layers(paths.disk)),
         mounts=str(paths.mounts),
         namespace=str(lab.namespace_file),
-        bridge=BRIDGE,
+        bridge=CLIENT_BRIDGE if networks[0] == "client" else BRIDGE,
+        has_second_link=len(networks) > 1,
         watchdog=str(paths.watchdog),
         watchdog_s=watchdog_s,
         watchdog_factor=limits.watchdog_factor,
@@ -156,8 +160,10 @@ class NspawnMachine(LabMachine, Executor):
         limits: Limits,
         watchdog_s: float | None,
         has_bmc: bool = False,
+        ports: Mapping[NetworkName, str] | None = None,
     ) -> None:
         super().__init__(lab, name, has_bmc=has_bmc)
+        self.ports: Mapping[NetworkName, str] = ports or {"replication": interface(name)}
         self.base = base
         self.limits = limits
         self.watchdog_s = watchdog_s
@@ -239,7 +245,7 @@ class NspawnMachine(LabMachine, Executor):
         """Boot the machine, unless it is on, and end a pause."""
         async with self.starting():
             if await self.power_state() == "off":
-                await start_supervisor(self.lab, self.name, self.base, self.limits, self.watchdog_s)
+                await start_supervisor(self.lab, self.name, self.base, self.limits, self.watchdog_s, [*self.ports])
             await self.resume()
 
     async def wait_ready(self) -> None:
@@ -249,7 +255,8 @@ class NspawnMachine(LabMachine, Executor):
 
         async def booted() -> bool:
             # Without a link systemd waits for one, for two minutes.
-            return await self.reached("basic.target" if self.paths.unlinked.exists() else "multi-user.target")
+            marks = (self.paths.unlinked, *map(self.paths.locate_unplugged, self.ports.values()))
+            return await self.reached("basic.target" if any(map(Path.exists, marks)) else "multi-user.target")
 
         hint = f"see {self.paths.console}"
         deadline_s = BOOT_S + (self.limits.boot_delay_s or 0)
@@ -291,6 +298,24 @@ class NspawnMachine(LabMachine, Executor):
     async def link(self, *, up: bool) -> float:
         """Set the host's end of the machine's veth, and every one that the machine will have."""
         self.keep(self.paths.unlinked, there=not up)
+        for port in self.ports.values():
+            self.keep(self.paths.locate_unplugged(port), there=False)
+        return await self._set_links()
+
+    async def unplug(self, network: NetworkName) -> float:
+        """Set the host's end of one veth down, until ``link`` is called."""
+        if network in self.ports:
+            self.keep(self.paths.locate_unplugged(self.ports[network]), there=True)
+        return await self._set_links()
+
+    async def rewire(self) -> None:
+        """Have the supervisor add or remove the second veth; a machine that is off gets it at its start."""
+        answer = await ask_supervisor(self.paths, "rewire", has_second_link=len(self.ports) > 1)
+        if answer and "error" in answer:
+            what = "was started by an earlier version, which can't add an interface"
+            raise MachineError(what, where=self.name, hint="run 'tuchanka down' and 'tuchanka up', then apply again")
+
+    async def _set_links(self) -> float:
         answer = await ask_supervisor(self.paths, "link")
         return float(answer["t"]) if answer else time.monotonic()
 

@@ -95,6 +95,7 @@ class NspawnProvider(LabProvider):
             limits=self.topology.limits,
             watchdog_s=None if set_by_stack else self.watchdog_s,
             has_bmc=self.has_bmc(name),
+            ports=self.bridge.wiring.get(name),
         )
 
 

@@ -16,6 +16,7 @@ import signal
 import sys
 import threading
 import time
+import zlib
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -24,7 +25,7 @@ from typing import Any
 from tuchanka.base.errors import DeadlineExceeded, HostError
 from tuchanka.base.waiting import truth, wait_until
 from tuchanka.machines.providers import linux, powerlog
-from tuchanka.machines.providers.bridge import PORT, interface
+from tuchanka.machines.providers.bridge import CLIENT_BRIDGE, PORT, SECOND_CARD, SECOND_PORT, interface, port_name
 from tuchanka.machines.providers.nspawn import disks
 from tuchanka.machines.providers.nspawn.watchdog import SBD_SETTINGS, Watchdog, WatchdogDevice, WatchdogFifo
 from tuchanka.machines.providers.paths import DATA
@@ -147,6 +148,7 @@ class SupervisorSpec:
     freezable: list[str]
     watchdog_factor: float = 1.0
     boot_delay_s: float = 0.0
+    has_second_link: bool = False
 
     def to_json(self) -> str:
         """Return the JSON form."""
@@ -158,7 +160,8 @@ class Supervisor:
 
     def __init__(self, spec: SupervisorSpec) -> None:
         self.spec = spec
-        self.interface = interface(spec.name)
+        self.interface, self.second_port = interface(spec.name), port_name(SECOND_PORT, spec.name)
+        self.has_second_link = spec.has_second_link
         self.nspawn: asyncio.subprocess.Process | None = None
         self.leader: int | None = None
         self.keep_on = True
@@ -187,6 +190,26 @@ class Supervisor:
         """Whether the link is set up; kept in a file, so that it stays as it was set when the machine is off."""
         return not Path(self.spec.unlinked).exists()
 
+    @property
+    def ports(self) -> list[str]:
+        """The host's ends of the machine's cables."""
+        return [self.interface, self.second_port] if self.has_second_link else [self.interface]
+
+    def is_plugged(self, port: str) -> bool:
+        """Say whether neither this cable nor all cables are pulled."""
+        return self.link_up and not Path(f"{self.spec.unlinked}.{port}").exists()
+
+    async def add_second_link(self) -> None:
+        """Connect the running machine to the client network. Its MAC address is the same after each boot."""
+        if not (self.has_second_link and self.leader):
+            return
+        mac = f"02:01:{zlib.crc32(self.spec.name.encode()).to_bytes(4).hex(':')}"
+        card = ("peer", "name", SECOND_CARD, "address", mac, "netns", str(self.leader))
+        if status := await self.ip("link", "add", self.second_port, "master", CLIENT_BRIDGE, "type", "veth", *card):
+            self.record("no second link", status=status)
+        elif self.is_plugged(self.second_port) and not self.cut.is_set():
+            await self.ip("link", "set", self.second_port, "up")
+
     def record(self, what: str, **details: object) -> None:
         """Append a line to the supervisor's log."""
         powerlog.record(Path(self.spec.log), what, **details)
@@ -208,7 +231,8 @@ class Supervisor:
         """Clear what the last boot has left, and wait until the boot delay ends or the machine is switched off."""
         boot_at = time.monotonic() + self.spec.boot_delay_s
         self.watchdog.drain()
-        await self.ip("link", "del", self.interface)  # the kernel takes a dead machine's away only a moment later
+        for port in self.ports:
+            await self.ip("link", "del", port)  # the kernel takes a dead machine's away only a moment later
         self.freezer.thaw()
         self.release_disk()
         if self.boots:
@@ -241,8 +265,9 @@ class Supervisor:
         if self.leader:
             arguments = (self.leader, asyncio.get_running_loop())
             threading.Thread(target=self.intercept_self_reset, args=arguments, daemon=True).start()
-        if not self.link_up:
+        if not self.is_plugged(self.interface):
             await self.ip("link", "set", self.interface, "down")
+        await self.add_second_link()
         status = await waiting
         await asyncio.wait({listening}, timeout=LAST_WORDS_S)
         listening.cancel()
@@ -288,7 +313,7 @@ class Supervisor:
 
     async def cut_power(self, reason: str) -> float:
         """Take the link down, kill the machine, and discard its unsynced writes; return when the link went."""
-        await self.ip("link", "set", self.interface, "down")
+        await asyncio.gather(*(self.ip("link", "set", port, "down") for port in self.ports))
         moment = time.monotonic()
         self.watchdog.disarm()
         self.record("power cut", reason=reason)
@@ -338,6 +363,7 @@ class Supervisor:
             "reset": self.do_reset,
             "shut-down": self.do_shut_down,
             "link": self.do_link,
+            "rewire": self.do_rewire,
             "freeze": self.do_freeze,
             "thaw": self.do_thaw,
             "watchdog": self.do_watchdog,
@@ -387,9 +413,18 @@ class Supervisor:
         await self.set_link()
         return {"t": time.monotonic()}
 
+    async def do_rewire(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Add or remove the second link, for this boot and for those to come."""
+        if request["has_second_link"] != self.has_second_link:
+            self.has_second_link = request["has_second_link"]
+            await self.ip("link", "del", self.second_port)
+            await self.add_second_link()
+        return {}
+
     async def set_link(self) -> None:
-        """Set the host's end of the veth."""
-        await self.ip("link", "set", self.interface, "up" if self.link_up else "down")
+        """Set the host's end of each veth."""
+        states = {port: "up" if self.is_plugged(port) else "down" for port in self.ports}
+        await asyncio.gather(*(self.ip("link", "set", *state) for state in states.items()))
         if self.freezer.frozen():  # a link that comes up forwards
             await self.forward(on=False)
 
@@ -400,7 +435,8 @@ class Supervisor:
         machine does: without it the machine would be away for a second longer, until addresses are asked for again.
         Source: bridge(8), ``state``.
         """
-        await self.command("bridge", "link", "set", "dev", self.interface, "state", "3" if on else "0")
+        for port in self.ports:
+            await self.command("bridge", "link", "set", "dev", port, "state", "3" if on else "0")
 
     async def do_freeze(self, request: dict[str, Any]) -> dict[str, Any]:
         """Freeze the machine, and its watchdog with it unless that one is to run on."""

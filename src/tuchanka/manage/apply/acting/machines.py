@@ -14,8 +14,8 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.record import RECORD, REPLACED
 from tuchanka.cluster.deployment.secrets import certificate_files, forget_certificates
 from tuchanka.cluster.deployment.servers import Bare, Servers
-from tuchanka.cluster.deployment.system import system_files
-from tuchanka.machines.base import Node, Power, make_ready
+from tuchanka.cluster.deployment.system import SECOND_LINK, system_files
+from tuchanka.machines.base import Node, Power, TwoLinks, make_ready
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import copies
 from tuchanka.manage.apply.acting.files import write_files
@@ -29,16 +29,18 @@ from tuchanka.manage.install.supplies import carry_hosting_packages
 from tuchanka.manage.operations import up
 from tuchanka.node.archive.paths import PROBE
 from tuchanka.node.postgres.long_work import run_long
-from tuchanka.services import observer, registry
+from tuchanka.services import links, observer, registry
 from tuchanka.services.archive import repository
 from tuchanka.services.archive.service import SERVER
 from tuchanka.services.node_package import HOME as PROGRAMS_HOME
 from tuchanka.services.node_package import LINK, render_package
 from tuchanka.services.proxy.service import PROXY_PATHS, RELOAD
 from tuchanka.topology.endpoint import list_proxied, list_proxy_hosts
+from tuchanka.topology.links import find_second_address, list_rewired
 from tuchanka.topology.network import PROXY
 from tuchanka.topology.types import Cluster, Instance, Topology
 
+CONFIGURE_LINK = 'networkctl reload; until ip -4 address show to "$1" | grep -q .; do sleep 0.1; done'
 REMOVE_PACKAGE = f"rm -rf {PROGRAMS_HOME}/node {PROGRAMS_HOME}/versions\n"
 
 
@@ -74,6 +76,19 @@ async def _install_in_place(deployment: Deployment, name: str, progress: Progres
         await sync_disks(machine)
     if "install" not in deployment.stages(name):
         deployment.keep_stages(name, (*deployment.stages(name), "install"))
+
+
+async def rewire_lab(deployment: Deployment, earlier: Sequence[Topology], *, is_adding: bool) -> None:
+    """Add or remove the second interfaces of a lab's machines, as the owner of servers does."""
+    for name in list_rewired(deployment.topology, earlier):
+        machine, address = deployment.machine(name), find_second_address(deployment.topology.machine(name))
+        if not (isinstance(deployment, Lab) and isinstance(machine, TwoLinks)) or is_adding != bool(address):
+            continue
+        await deployment.provider.prepare()
+        await machine.rewire()
+        if address and deployment.made(name):
+            await write_files(machine, deployment.topology, [SECOND_LINK])
+            await machine.run(["sh", "-ec", CONFIGURE_LINK, "networkctl", str(address)])
 
 
 async def sync_disks(machine: Node, instances: Sequence[Instance] = ()) -> None:
@@ -216,8 +231,12 @@ async def retire_witness(deployment: Deployment, name: str) -> None:
         await stop_services(deployment, name)
         paths = [*repository.RepositoryService().files(topology, name), *machines.all_secrets(deployment, name)]
         await machine.run(["sh", "-ec", 'rm -f "$@"; systemctl daemon-reload', "retire", *paths])
-    if paths := [*filter(observer.is_observer_file, machine_files(topology, name))]:
-        await machine.run(["sh", "-ec", f'rm -f "$@"\n{observer.ACTIVATION}', "retire", *paths])
+    for belongs, activation in (
+        (observer.is_observer_file, observer.ACTIVATION),
+        (links.is_routes_file, links.ACTIVATE_ROUTES),
+    ):
+        if paths := [*filter(belongs, machine_files(topology, name))]:
+            await machine.run(["sh", "-ec", f'rm -f "$@"\n{activation}', "retire", *paths])
     if list_proxied(topology, name):
         paths = [path for path in machine_files(topology, name) if path.startswith(PROXY_PATHS)]
         await machine.run(["sh", "-ec", f'rm -f "$@"\n{RELOAD}', "retire", *paths])
@@ -237,6 +256,8 @@ async def remove_installation(deployment: Deployment, name: str) -> None:
     removals = "".join(f"{line_for(path, 'rm', '-f', path)}\n" for path in sorted(own))
     if own & render_package().keys():
         removals += REMOVE_PACKAGE
+    if any(map(links.is_routes_file, own)):
+        removals += f"{links.ACTIVATE_ROUTES}\n"
     if topology.machine(name) in list_proxy_hosts(topology):
         removals += RELOAD
     await machine.run(["sh", "-e"], stdin=f"{removals}systemctl daemon-reload\n".encode())

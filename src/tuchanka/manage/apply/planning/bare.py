@@ -8,6 +8,7 @@ import asyncio
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from ipaddress import IPv4Address
 from pathlib import Path
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
@@ -21,6 +22,7 @@ from tuchanka.cluster.deployment.watchdogs import LOAD_DRIVER
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.apply.planning.archive_place import FORMER_OWNER, judge_repository_host
+from tuchanka.manage.apply.planning.link_trial import SHOW_INTERFACES, check_client_interface
 from tuchanka.manage.apply.planning.model import Obstacle
 from tuchanka.manage.install.inventory import SETTINGS, list_installed_files, list_ports
 from tuchanka.manage.install.needs import instances_on, needs_of
@@ -30,6 +32,14 @@ from tuchanka.services.claims import Port
 from tuchanka.stacks.common.port_claims import PortClaim, claims_command, read_claims
 from tuchanka.topology.endpoint import find_local_address
 from tuchanka.topology.inheritance import locate_own_configs
+from tuchanka.topology.links import (
+    find_client_address,
+    find_client_subnet,
+    find_second_address,
+    is_client_only,
+    list_addresses,
+    list_rewired,
+)
 from tuchanka.topology.types import Topology, Vip
 
 LOOK_S, KNOCK_S = 60, 10
@@ -40,13 +50,21 @@ findmnt --noheadings --output OPTIONS /proc | grep -q hidepid= &&
     ! setpriv --reuid=hacluster --regid=haclient --init-groups test -r /proc/1/status && echo hidden"""
 LISTEN = Path(__file__).with_name("listen.pl").read_text(encoding="utf-8")
 # A host that drops pings still answers ARP. A cloud may answer ARP for every address, as it does for the peer.
+# A machine that also answers for several spare addresses uses proxy ARP.
 VIP_IN_USE = """\
 ip neigh flush to "$vip"
 answers() { timeout 3 ping -c 1 -W 1 "$1" > /dev/null; }
 mac() { ip neigh show to "$1" | grep -o 'lladdr [^ ]*'; }
-if answers "$vip" || { [ -n "$(mac "$vip")" ] && [ "$(mac "$vip")" != "$(answers "$peer"; mac "$peer")" ]; }; then
-    echo answers
-fi"""
+if answers "$vip"; then echo answers; exit; fi
+owner=$(mac "$vip")
+[ -n "$owner" ] && [ "$owner" != "$(answers "$peer"; mac "$peer")" ] || exit 0
+routers=$(ip -4 route show | sed -n 's/.* via \\([0-9.]*\\).*/\\1/p' | sort -u)
+for address in $spare $routers; do answers "$address" & done; wait
+shared=$(for address in $spare; do mac "$address"; done | grep -cxF "$owner")
+[ "$shared" -ge 2 ] || { echo answers; exit; }
+echo proxy "${owner#* }"
+for address in $routers; do [ "$(mac "$address")" != "$owner" ] || echo "$address"; done"""
+SPARE_ADDRESSES = 6
 KNOCK = Path(__file__).with_name("knock.pl").read_text(encoding="utf-8")
 
 
@@ -61,6 +79,7 @@ def list_checks(topology: Topology, machine: str, vips: Collection[Vip]) -> dict
     return {
         "system": "ls -d /run/systemd/system",
         "addresses": "ip -4 -oneline address show | awk '{ print $4 }' | cut -d / -f 1",
+        "interfaces": SHOW_INTERFACES,
         "watchdog": "ls /dev/watchdog",
         "hidepid": HIDES_PROCESSES,
         "locales": "locale -a",
@@ -78,13 +97,32 @@ def _list_password_files(topology: Topology, machine: str) -> list[str]:
 def _list_vip_checks(topology: Topology, machine: str, vips: Iterable[Vip]) -> dict[str, str]:
     """Return a check for each VIP's address."""
     peers = (node for instance in instances_on(topology, machine) for node in instance.nodes if node != machine)
-    peer = str(topology.machine(next(peers, machine)).address)
-    return {f"vip {vip.name}": with_variables(VIP_IN_USE, vip=str(vip.address), peer=peer) for vip in vips}
+    peer = str(find_client_address(topology.machine(next(peers, machine))))
+    spare = " ".join(_list_spare_addresses(topology, machine))
+    return {
+        f"vip {vip.name}": with_variables(VIP_IN_USE, vip=str(vip.address), peer=peer, spare=spare) for vip in vips
+    }
+
+
+def _list_spare_addresses(topology: Topology, machine: str) -> list[str]:
+    """Return addresses from all over the VIPs' subnet that the topology does not use."""
+    subnet = find_client_subnet(topology, machine)
+    vips = [vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips]
+    used = {*map(find_client_address, topology.machines), *(vip.address for vip in vips)}
+    spread = {subnet[subnet.num_addresses * (step + 1) // (SPARE_ADDRESSES + 1)] for step in range(SPARE_ADDRESSES)}
+    return [*map(str, sorted(spread - used))]
 
 
 def _report_used_vips(machine: str, shown: Mapping[str, str]) -> Iterator[Obstacle]:
-    for name in (name.partition(" ")[2] for name, answer in shown.items() if name.startswith("vip ") and answer):
-        yield Obstacle(machine, f"the address of the VIP {name} is already in use", "choose a free address")
+    for heading in (heading for heading in shown if heading.startswith("vip ") and shown[heading]):
+        name, (verdict, *owner) = heading.partition(" ")[2], shown[heading].split()
+        if verdict != "proxy":
+            yield Obstacle(machine, f"the address of the VIP {name} is already in use", "choose a free address")
+            continue
+        who = f"the router {owner[1]} ({owner[0]})" if owner[1:] else f"the machine with the MAC address {owner[0]}"
+        what = f"{who} answers ARP for unused addresses, and would take the clients of the VIP {name}"
+        hint = "turn proxy ARP off there, or use a proxy or a list of hosts instead (docs/how-to/endpoints.md)"
+        yield Obstacle(machine, what, hint)
 
 
 def _report_used_ports(machine: str, ports: Iterable[int], listening: str) -> Iterator[Obstacle]:
@@ -108,6 +146,7 @@ def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *
     if address not in shown["addresses"].split():
         nat = "; behind NAT, set witness.private_address" if topology.machine(machine) == topology.witness else ""
         yield Obstacle(machine, f"no interface has the address {address}", f"correct address in the topology{nat}")
+    yield from check_client_interface(topology, machine, shown.get("interfaces", ""))
     if needs.watchdog and not shown["watchdog"]:
         yield Obstacle(machine, "has no /dev/watchdog", LOAD_DRIVER)
     if topology.is_node(machine) and topology.cluster_of(machine).fencing.watchdog and shown.get("hidepid"):
@@ -178,9 +217,12 @@ async def inspect_deployed_server(
     homed = (instance for instance in instances_on(topology, machine) if instance.home == machine)
     vips = [vip for instance in homed for vip in instance.vips if vip.address not in addresses]
     asked = {"listening": LISTENING, "claims": claims_command(ports)} | _list_vip_checks(topology, machine, vips)
+    if machine in list_rewired(topology, earlier):
+        asked["interfaces"] = SHOW_INTERFACES
     shown = read_sections((await ask(deployment.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
     claims, new = read_claims(shown.get("claims", "")), [port for port in ports if port not in had]
     obstacles = [
+        *(check_client_interface(topology, machine, shown["interfaces"]) if "interfaces" in shown else ()),
         *_report_used_vips(machine, shown),
         *_report_used_ports(machine, new, shown.get("listening", "")),
         *_report_claims(machine, (claim for claim in claims if claim.port in new)),
@@ -209,38 +251,64 @@ async def inspect_bare_server(
     return list(find_obstacles(deployment.topology, machine, shown | {"files": files}, ours=ours))
 
 
-def list_ports_to_try(topology: Topology, machines: Collection[str], bare: Collection[str]) -> dict[str, list[Port]]:
-    """Return machine → the ports to test, with their callers; a running Corosync answers no test. Pure."""
+def list_ports_to_try(
+    topology: Topology, machines: Collection[str], bare: Collection[str], unlinked: Collection[str] = ()
+) -> dict[str, list[Port]]:
+    """Return machine → the ports to test, with their callers; a running Corosync answers no test. Pure.
+
+    The ``unlinked`` machines do not use the client network yet.
+    """
     return {
         machine: [
             replace(port, callers=tuple(name for name in port.callers if name != machine and name in machines))
             for port in list_ports(topology, machine)
-            if port.protocol == "tcp" or machine in bare
+            if port.protocol == "tcp" or machine in bare or (port.is_on_client_network and machine in unlinked)
         ]
         for machine in machines
     }
 
 
+def _list_called_addresses(topology: Topology, caller: str, machine: str, port: Port) -> Sequence[IPv4Address]:
+    """Return the addresses at which to test a port. A detour takes TCP through the client network's firewall."""
+    source, target = topology.machine(caller), topology.machine(machine)
+    if port.is_on_client_network or is_client_only(topology, source):
+        return [find_client_address(target)]
+    if port.protocol == "tcp" and find_second_address(source) and topology.network.replicate_on_client_subnet:
+        return list_addresses(target)
+    return [target.address]
+
+
+def _describe_way(topology: Topology, machine: str, port: Port, address: str) -> str:
+    place = f" at {address}" if find_second_address(topology.machine(machine)) else ""
+    return f"{port.protocol.upper()} port {port.number} of {machine}{place}"
+
+
 async def try_ports(
-    deployment: Deployment, machines: Collection[str], bare: Collection[str], unopened: Collection[str] = ()
+    deployment: Deployment,
+    machines: Collection[str],
+    bare: Collection[str],
+    unopened: Collection[str] = (),
+    unlinked: Collection[str] = (),
 ) -> None:
     """Raise ``DeploymentError`` if a firewall blocks a port between the machines, unless apply has yet to open it."""
-    ports = list_ports_to_try(deployment.topology, machines, bare) | {name: [] for name in unopened}
-    address = {name: str(deployment.topology.machine(name).address) for name in machines}
-    ways = {f"{port.protocol}:{address[to]}:{port.number}": (to, port) for to in ports for port in ports[to]}
+    topology = deployment.topology
+    ports = list_ports_to_try(topology, machines, bare, unlinked) | {name: [] for name in unopened}
+    ways: dict[str, tuple[str, Port]] = {}
 
     async def listen(name: str) -> None:
-        wanted = dict.fromkeys(f"{port.protocol}:{port.number}" for port in ports[name])
-        local = str(find_local_address(deployment.topology.machine(name)))
+        wanted, host = dict.fromkeys(f"{port.protocol}:{port.number}" for port in ports[name]), topology.machine(name)
+        local = ",".join(map(str, filter(None, (find_local_address(host), find_second_address(host)))))
         await deployment.machine(name).run(["perl", "-e", LISTEN, local, *wanted], timeout=LOOK_S + KNOCK_S)
 
     async def knock(name: str) -> list[str]:
-        own = [
-            f"{port.protocol}:{address[to]}:{port.number}"
+        own = {
+            f"{port.protocol}:{address}:{port.number}": (to, port)
             for to in ports
             for port in ports[to]
             if name in port.callers
-        ]
+            for address in _list_called_addresses(topology, name, to, port)
+        }
+        ways.update(own)
         done = await deployment.machine(name).run(
             ["perl", "-e", KNOCK, f"{paced(KNOCK_S):.0f}", *own], timeout=LOOK_S
         )
@@ -255,8 +323,6 @@ async def try_ports(
         await asyncio.gather(*listeners, return_exceptions=True)
     for name, own in zip(machines, closed, strict=True):
         if own:
-            what = ", ".join(
-                f"{port.protocol.upper()} port {port.number} of {to}" for to, port in map(ways.__getitem__, own)
-            )
+            what = ", ".join(_describe_way(topology, *ways[way], way.split(":")[1]) for way in own)
             hint = "open the firewall; docs/how-to/deploy.md lists the ports"
             raise DeploymentError(f"can't reach {what}", where=name, hint=hint, code="port-blocked")

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.configuration import Part, configuration_of
 from tuchanka.topology.failover import Fencing
+from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.network import Proxy
 from tuchanka.topology.types import NO_VIP, Cluster, Instance, Topology
 
@@ -182,6 +183,8 @@ def _narrow_cluster(cluster: Cluster, others: Sequence[Cluster], but: Collection
     nodes = {node.name for node in cluster.nodes}.intersection(*([n.name for n in one.nodes] for one in others))
     kept = {one.name for one in cluster.instances}.intersection(*([i.name for i in one.instances] for one in others))
     devices = tuple(one for one in cluster.fencing.devices if all(one in other.fencing.devices for other in others))
+    if not all(map(has_two_networks, others)):
+        cluster = replace(cluster, nodes=tuple(replace(node, client_address=None) for node in cluster.nodes))
     return replace(
         cluster,
         nodes=tuple(node for node in cluster.nodes if node.name in {*but, *nodes}),

@@ -282,7 +282,8 @@ def derive_wanted_settings(
     topology: Topology, wanted: Wanted, observed: Observed, instance: Instance
 ) -> WantedSettings:
     """Return the parameters that a server must run with: those rendered, and those that its stack adds. Pure."""
-    of_stack = configuration_of(topology.cluster_of(wanted.machine)).server_settings
+    cluster = topology.cluster_of(wanted.machine)
+    of_stack = partial(configuration_of(cluster).server_settings, cluster)
 
     def values(files: Mapping[str, File]) -> dict[str, str]:
         rendered = parse_settings(files, instance)

@@ -13,6 +13,7 @@ from tuchanka.manage.apply.acting import copies
 from tuchanka.manage.apply.changes import is_set_up
 from tuchanka.manage.apply.planning import bare
 from tuchanka.manage.apply.planning.archive_place import refuse_other_versions
+from tuchanka.manage.apply.planning.link_trial import try_links
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.repositories import refuse_losing_backups, refuse_other_passphrase
 from tuchanka.manage.apply.planning.step import Step
@@ -30,6 +31,7 @@ from tuchanka.manage.install.supplies import check_joining_node, list_required
 from tuchanka.node.archive.paths import REPOSITORIES, SECRETS
 from tuchanka.postgres.dependencies import check_named_extensions
 from tuchanka.stacks.common.replication_tls import check_certificates
+from tuchanka.topology.links import collect_second_addresses, has_two_networks, list_rewired
 
 
 async def rehearse_work(transition: Transition, plan: Plan, work: Work, progress: Progress) -> list[str]:
@@ -166,17 +168,22 @@ async def try_network(
     """Check that the servers reach new ports and VIPs; until the firewalls ``are_opened``, not those behind them."""
     deployment, topology = transition.deployment, transition.deployment.topology
     growing = {step.where for step in work.steps if step.action in {"create", "copy", "regroup", "equip"}}
-    growing.update(plan.bare)
+    linked = collect_second_addresses(topology).keys() & list_rewired(topology, transition.topologies)
+    unlinked = linked.difference(*map(collect_second_addresses, transition.topologies))
+    growing.update(plan.bare, linked)
     for cluster in topology.clusters:
         machines = [name for name in needed_by(topology, [cluster]) if name not in plan.silent]
         vips = list_new_vips(cluster, () if cluster.name in plan.new else transition.topologies)
         if not (vips or growing & {cluster.name, *machines}):
             continue
+        if has_two_networks(cluster) and {*plan.bare, *linked}.intersection(machines):
+            with progress.step("links", cluster.name):
+                await try_links(deployment, cluster, machines)
         with progress.step("ports", cluster.name):
             closed = [
                 own for own in machines if not are_opened and await has_firewall(topology, deployment.machine(own))
             ]
-            await bare.try_ports(deployment, machines, plan.bare, closed)
+            await bare.try_ports(deployment, machines, plan.bare, closed, unlinked)
         if vips := [(instance, vip) for instance, vip in vips if {*closed, *plan.silent}.isdisjoint(instance.nodes)]:
             with progress.step("VIPs", cluster.name):
                 await try_vips(deployment, vips, plan.bare)

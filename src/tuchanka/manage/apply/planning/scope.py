@@ -6,7 +6,9 @@ from tuchanka.machines.systems.debian_image import added_packages
 from tuchanka.manage.apply.planning.archive_removal import is_first_exchanged
 from tuchanka.services import registry
 from tuchanka.topology.differ import KeyChange, find_key_changes
+from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.fixed_keys import IN_A_LAB, find_reason
+from tuchanka.topology.links import collect_second_addresses, list_client_subnets, list_rewired
 from tuchanka.topology.services import NEW_ARCHIVE
 from tuchanka.topology.types import OWN_VERSION, Instance, Topology, Vip
 
@@ -41,8 +43,8 @@ def _find_alternative(change: KeyChange, was: Topology, now: Topology) -> str:
             )
         case "VIP":
             alternative = _judge_primary_vip(change.key.split(".")[3], was, now)
-        case "standby VIPs":
-            alternative = _judge_vips(was, now)
+        case "standby VIPs" | "network":
+            alternative = _judge_network(was, now) if change.kind == "network" else _judge_vips(was, now)
         case "fence agent":
             has_devices = any(cluster.fencing.device for cluster in now.clusters)
             alternative = (
@@ -71,6 +73,24 @@ def _judge_on_servers(key: str, was: Topology, now: Topology) -> str:
         return "a running VIP has this subnet's mask, so remove the VIPs with a separate apply first"
     if key == "domain" and now.accounts.realm:
         return f"the servers' Kerberos principals have this domain, so {ANEW}"
+    return ""
+
+
+def _judge_network(was: Topology, now: Topology) -> str:
+    old, new = collect_second_addresses(was), collect_second_addresses(now)
+    has_other_subnet = len({*list_client_subnets(was), *list_client_subnets(now)}) > 1
+    if has_other_subnet or any(old[name] != new[name] for name in old.keys() & new.keys()):
+        return "remove the client network with one apply, then add it with a second"
+    rewired = list_rewired(now, [was])
+    if not any(map(now.is_node, rewired)):
+        return ""
+    if _used(now) & {*KNOW_THE_NODES, "accounts"}:
+        return f"certificates and services refer to the nodes' addresses, so {ANEW}"
+    if any(list_proxied(was, name) for name in rewired):
+        return "a running proxy can't change its address, so remove the proxies with a separate apply first"
+    has_other_members = any(change.kind in {"members", "machine"} for change in find_key_changes(was, now))
+    if has_other_members or (was.profile, was.overrides, was.helpers) != (now.profile, now.overrides, now.helpers):
+        return "change the client network with a separate apply"
     return ""
 
 

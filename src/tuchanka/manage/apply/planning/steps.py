@@ -28,6 +28,7 @@ from tuchanka.services import registry
 from tuchanka.services.base import Sql
 from tuchanka.services.proxy.service import render_removal
 from tuchanka.topology.differ import find_key_changes
+from tuchanka.topology.links import list_rewired
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 UPDATE_FIRST = "run 'tuchanka apply --take-over' with the unchanged topology first"
@@ -211,7 +212,9 @@ def _order_parts(cluster: Cluster, earlier: Sequence[Topology], now: Topology, *
     was, *begun = earlier
     order = configuration_of(cluster).order_parts(cluster.name, was, begun, now) if is_running else PARTS
     if moved := _list_vip_changes(cluster, earlier):  # the standbys follow a VIP only while it exists
-        return ("shared", "nodes", "quorum") if moved[0].has_vip else PARTS
+        order = ("shared", "nodes", "quorum") if moved[0].has_vip else PARTS
+    if cluster.nodes[0].name in list_rewired(now, earlier):  # the nodes restart with the links that all have loaded
+        return sorted(order, key=lambda part: part != "quorum")
     return order
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.waiting import apart, paced, together
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.topology.links import find_client_address
 from tuchanka.topology.types import Cluster, Instance, Topology, Vip
 
 HOLD, REACH = (Path(__file__).with_name(f"{verb}_vip.pl").read_text(encoding="utf-8") for verb in ("hold", "reach"))
@@ -48,7 +49,14 @@ async def try_vips(deployment: Deployment, vips: Iterable[tuple[Instance, Vip]],
 
 async def _try_vip(deployment: Deployment, vip: Vip, port: int, node: str, peer: str) -> None:
     holder, target = deployment.machine(node), (str(vip.address), str(port))
-    hold = ["perl", "-e", HOLD, str(deployment.topology.machine(node).address), *target, f"{paced(HOLD_S):.0f}"]
+    hold = [
+        "perl",
+        "-e",
+        HOLD,
+        str(find_client_address(deployment.topology.machine(node))),
+        *target,
+        f"{paced(HOLD_S):.0f}",
+    ]
     holding = asyncio.create_task(holder.run(hold, timeout=2 * HOLD_S))
     try:
         reach = ["perl", "-e", REACH, *target, f"{paced(REACH_S):.0f}"]

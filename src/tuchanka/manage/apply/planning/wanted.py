@@ -8,12 +8,12 @@ from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PGPASS, SPARE_PGPASS
 from tuchanka.cluster.contract.configuration import ChangeImpact, configuration_of
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.cluster.deployment.system import CHRONY, NOT_KEPT
+from tuchanka.cluster.deployment.system import CHRONY, NOT_KEPT, SECOND_LINK
 from tuchanka.machines.systems.server_files import NOTE_DRIVER, is_server_file
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.node.archive.paths import KEPT as ARCHIVE_SCHEDULE
 from tuchanka.node.archive.paths import SETTINGS as ARCHIVE_SETTINGS
-from tuchanka.services import monitor, observer, replicas
+from tuchanka.services import links, monitor, observer, replicas
 from tuchanka.services.node_package import LINK
 from tuchanka.services.proxy import service as proxy
 from tuchanka.services.zabbix.monitored import MONITORED
@@ -76,7 +76,8 @@ def _files(topology: Topology, machine: str) -> dict[str, File]:
 
 def find_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:
     """Return what it takes to change a file on a machine."""
-    if topology.is_replica(machine) and not observer.is_observer_file(path):  # no stack renames or guards its files
+    has_activation = observer.is_observer_file(path) or links.is_routes_file(path)
+    if topology.is_replica(machine) and not has_activation:  # no stack renames or guards its files
         return ChangeImpact("reload", activation="")
     if is_server_file(topology, path):
         return ChangeImpact("nothing", activation=f"systemctl daemon-reload; {NOTE_DRIVER}")
@@ -84,6 +85,9 @@ def find_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:
         (is_storage_file, "systemctl daemon-reload"),
         (daemons.is_daemons_file, daemons.ACTIVATION),
         (observer.is_observer_file, observer.ACTIVATION),
+        (links.is_watch_file, links.RESTART_WATCH),
+        (links.is_routes_file, links.ACTIVATE_ROUTES),
+        (SECOND_LINK.__eq__, ""),  # apply wires a lab before and after its steps
         (slot_guard.is_guard_file, slot_guard.ACTIVATION),
         (replicas.is_watch_file, replicas.ACTIVATION),
     ):

@@ -56,7 +56,7 @@ async def read_source(
     server = await read_single_server(
         system_of(topology), server_of(topology, str(instance.data_from)), instance.port
     )
-    of_stack = configuration_of(cluster).server_settings(replace(instance, settings={}))
+    of_stack = configuration_of(cluster).server_settings(cluster, replace(instance, settings={}))
     record = derive_inheritance(server, instance, needs_hints=of_stack.get(FOR_REWIND) == "on")
     slots = tuple(slot for slot in record.slots if all(slot != replica.slot for replica in replicas.values()))
     return server, replace(record, slots=slots, replicas=replicas, prefixed_cluster=prefixed_cluster)

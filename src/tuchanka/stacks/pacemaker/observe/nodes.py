@@ -14,6 +14,7 @@ from tuchanka.stacks.pacemaker.observe import pairs, readiness
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, find_incomplete, join_reports, read_report
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.render.fencing import agent_names
+from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.types import Cluster
 
 SINCE = "-24h"
@@ -40,6 +41,7 @@ def report_sections(cluster: Cluster, node: str) -> dict[str, str]:
         "fencing": _fencings(cluster),
         "written": _last_write(cluster, node),
         **({"rejoin": f"cat {REPORT}"} if cluster.heals_itself else {}),
+        **({"rings": limited(3, "corosync-cfgtool -s")} if has_two_networks(cluster) else {}),
         **copies.sections(cluster, node),
         **pairs.list_sections(cluster, node),
     }

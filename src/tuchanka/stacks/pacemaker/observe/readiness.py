@@ -25,6 +25,7 @@ from tuchanka.stacks.common import readiness
 from tuchanka.stacks.common.readiness import places, read_places
 from tuchanka.stacks.pacemaker.observe.state import Constraint, PacemakerCopy
 from tuchanka.topology.found import FoundInstance
+from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.types import Cluster, Instance
 
 COROSYNC = "/etc/corosync/corosync.conf"
@@ -124,7 +125,9 @@ def _of_instance(cluster: Cluster, one: Instance, node: str) -> dict[str, str]:
         return f'prefix=$({FIND_PREFIX}); echo "prefix=$prefix"; {attempt}'
 
     return {
-        **readiness.sections(one, [COROSYNC_PORT]),
+        **readiness.sections(
+            one, [COROSYNC_PORT, COROSYNC_PORT + 1] if has_two_networks(cluster) else [COROSYNC_PORT]
+        ),
         **{f"login {one.name} {name}": way_to(str(cluster.node(name).address)) for name in one.nodes if name != node},
         f"unit {one.name}": find_starting_units(one.paths),
         # IPaddr2 looks for the interface through which the address is reached without a router.

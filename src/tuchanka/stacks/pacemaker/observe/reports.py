@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from itertools import chain, repeat
 
 from tuchanka.base.quorum import QuorumState
 from tuchanka.base.sections import read_sections
@@ -15,6 +16,7 @@ from tuchanka.cluster.state import (
 )
 from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.node.crm import CrmView, device_resource, parse, read_quorum
+from tuchanka.node.links.settings import LinkState, parse_links
 from tuchanka.node.postgres.work_state import WorkState, read_running
 from tuchanka.node.rejoin.report import parse_report
 from tuchanka.postgres.tls import listen_addresses
@@ -66,6 +68,8 @@ class NodeReport:
     unprotected: tuple[str, ...] = ()
     rejoin: str = ""
     changes: str = ""
+    links: tuple[LinkState, ...] = ()
+    rings: str = ""
 
 
 def read_report(
@@ -88,6 +92,8 @@ def read_report(
         sql=read_answers(sections),
         work=read_running(sections.get("work", "")),
         rejoin=sections.get("rejoin", ""),
+        links=parse_links(sections.get("links", "")),
+        rings=sections.get("rings", ""),
         changes=sections.get("changes", ""),
         inspected=read_inspected(sections),
         keepers=read_keepers(sections),
@@ -179,6 +185,16 @@ def _device(device: FencingDevice, view: CrmView) -> DeviceState:
     return DeviceState(node, name, running, failed, askable)
 
 
+def add_rings(cluster: Cluster, links: tuple[LinkState, ...], rings: str) -> tuple[LinkState, ...]:
+    """Note in each link the nodes that ``corosync-cfgtool -s`` shows as connected only by the other link."""
+    connected = [{*map(int, re.findall(r"(\d+):\s+connected", ring))} for ring in rings.split("LINK ID")[1:]]
+    members = [node for node in cluster.nodes if any(node.number in ring for ring in connected)]
+    return tuple(
+        replace(link, unjoined=tuple(node.name for node in members if node.number not in ring))
+        for link, ring in zip(links, chain(connected, repeat(set[int]())), strict=False)
+    )
+
+
 def _node(cluster: Cluster, name: str, look: NodeReport, view: CrmView) -> PacemakerNode:
     seen, rejoin = view.nodes.get(name), parse_report(look.rejoin)
     ours = {instance.resource: instance.name for instance in cluster.instances}
@@ -189,6 +205,7 @@ def _node(cluster: Cluster, name: str, look: NodeReport, view: CrmView) -> Pacem
         silent=look.silent,
         why_silent=look.why_silent,
         work=look.work,
+        links=add_rings(cluster, look.links, look.rings),
         rejoin=rejoin.text,
         needs_administrator=rejoin.needs_administrator,
         rejoin_state=rejoin.state,

@@ -5,6 +5,7 @@ Sources: corosync.conf(5) on what a reload takes; Pacemaker Administration, "Clu
 
 from collections.abc import Iterator, Sequence
 from pathlib import PurePosixPath
+from typing import Literal
 
 from tuchanka.base.system_paths import list_environments
 from tuchanka.base.waiting import together, wait_until
@@ -37,6 +38,7 @@ from tuchanka.stacks.pacemaker.render.files import COROSYNC_KEY
 from tuchanka.stacks.pacemaker.render.helpers import FOLDER
 from tuchanka.stacks.pacemaker.render.role_checks import list_checked
 from tuchanka.topology.endpoint import list_callers
+from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.network import ROLE_CHECK_OFFSET
 from tuchanka.topology.remarks import instance_key
 from tuchanka.topology.types import Cluster, Instance, Topology
@@ -73,9 +75,13 @@ def list_ports(topology: Topology, cluster: Cluster, machine: str) -> Iterator[P
         yield Port(QNETD_PORT, QNETD, nodes)
         return
     yield Port(COROSYNC_PORT, "Corosync", nodes, protocol="udp")
+    bind: Literal["any", "address"] = "address"
+    if has_two_networks(cluster):
+        bind = "any"
+        yield Port(COROSYNC_PORT + 1, "Corosync's second link", nodes, protocol="udp", is_on_client_network=True)
     for instance in list_checked(cluster, machine):
         number, key = instance.port + ROLE_CHECK_OFFSET, f"{instance_key(cluster, instance)}.port"
-        yield Port(number, "the role check", list_callers(instance), (), key, instance.name, bind="address")
+        yield Port(number, "the role check", list_callers(instance), (), key, instance.name, bind=bind)
 
 
 def list_paths(topology: Topology, cluster: Cluster, machine: str) -> Iterator[OwnedPath]:

@@ -21,6 +21,7 @@ from tuchanka.postgres.config import instance_files
 from tuchanka.postgres.jobs import QUERY
 from tuchanka.services.archive import service
 from tuchanka.services.extensions import CRON
+from tuchanka.services.links import derive_link_settings, render_link_files
 from tuchanka.services.monitor import has_monitor
 from tuchanka.services.node_package import render_program
 from tuchanka.services.recorder import render_recorder_files
@@ -46,6 +47,7 @@ from tuchanka.stacks.pacemaker.timing import qdevice
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.failover import STOCK
+from tuchanka.topology.links import has_two_networks, list_addresses
 from tuchanka.topology.types import Cluster, Topology
 
 COROSYNC_KEY = "/etc/corosync/authkey"
@@ -62,6 +64,8 @@ StartLimitIntervalSec=0
 Restart=always
 RestartSec=0.5
 """
+LINK_MODE = "/etc/corosync/link-mode"
+ACTIVE_SINCE_START = "# Corosync has started with link_mode: active. A reload does not change that mode.\n"
 WATCHDOG = "/dev/watchdog"
 AROUND_POSTGRESQL = """\
 # PAF's own agent leaves PostgreSQL inside this unit. A backend that the kernel kills for lack of memory must not stop
@@ -166,6 +170,7 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
     connect_ms = qdevice.connect_timeout_ms(timing)
     facts = {"cluster": cluster, "witness": witness, "timing": timing, "connect_ms": connect_ms}
     facts["is_delayed"] = topology.network.has_distance
+    facts["links"] = len(list_addresses(cluster.nodes[0]))
     preferred = PairFiles("*").preferred if any(instance.is_pair for instance in cluster.instances) else ""
     corosync = fill(
         "tuchanka.stacks.pacemaker.render", "corosync.j2", state=COROSYNC_STATE, preferred=preferred, **facts
@@ -179,6 +184,9 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
     files["/etc/systemd/system/corosync.service.d/died.conf"] = File(died)
     if node:
         files[f"/etc/systemd/system/corosync.service.d/{LATE_ADDRESS}"] = wait_for_address(cluster.node(node).address)
+    if node and has_two_networks(cluster):
+        files[LINK_MODE] = File(ACTIVE_SINCE_START)
+        files |= render_link_files(derive_link_settings(topology, node, timing.token_ms / 1000), ["corosync.service"])
     if not topology.helpers.has_own_agent:
         files[f"{UNITS}/pacemaker.service.d/around-postgres.conf"] = File(AROUND_POSTGRESQL)
     if witness:
@@ -278,7 +286,7 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
     for instance in cluster.instances:
         if machine in instance.nodes:
             overrides = PairFiles(instance.name).names if instance.is_pair else ""
-            following = FOLLOWING.format(instance.name) if is_told_primary(instance) else ""
+            following = FOLLOWING.format(instance.name) if is_told_primary(cluster, instance) else ""
             files |= instance_files(
                 *(topology, cluster, instance, machine, timing),
                 overrides=overrides,

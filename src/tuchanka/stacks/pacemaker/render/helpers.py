@@ -10,8 +10,9 @@ from importlib import resources
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import RUN_SERVER
+from tuchanka.topology.endpoint import can_follow_vip
 from tuchanka.topology.failover import Helpers
-from tuchanka.topology.types import Instance
+from tuchanka.topology.types import Cluster, Instance
 
 OCF_ROOT = "/usr/lib/ocf"
 FOLDER = f"{OCF_ROOT}/resource.d/tuchanka"
@@ -101,9 +102,9 @@ def slot_name(node: str) -> str:
     return f"copy_on_{node.replace('-', '_')}"[:63]
 
 
-def is_told_primary(instance: Instance) -> bool:
+def is_told_primary(cluster: Cluster, instance: Instance) -> bool:
     """Say whether follow_primary.pl tells the instance's standbys where the primary is."""
-    return not instance.has_vip and len(instance.nodes) > 2
+    return not can_follow_vip(cluster, instance) and len(instance.nodes) > 2
 
 
 def watched(helpers: Helpers) -> bool:

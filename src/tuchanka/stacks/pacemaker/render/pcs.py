@@ -11,12 +11,15 @@ its node.
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
+from tuchanka.node.links.settings import CUT_OFF_ATTRIBUTE
 from tuchanka.services.templating import fill
 from tuchanka.stacks.pacemaker.render import fencing
 from tuchanka.stacks.pacemaker.render.fencing import wrapped_agents
 from tuchanka.stacks.pacemaker.render.helpers import Settings, agent, helper_files
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
+from tuchanka.topology.endpoint import can_follow_vip
+from tuchanka.topology.links import find_client_subnet, has_two_networks
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 # A walreceiver that works ends by itself after wal_receiver_timeout without a word from the primary.
@@ -24,6 +27,8 @@ SILENT_SLACK_S = 3
 PREFERENCE = 500
 """More than the difference of the scores (1001 of a primary, 690 or more of a standby that streams) and the
 stickiness of the primary and its VIP; so little that a score below 0 stays below 0."""
+CUT_OFF_PENALTY = 600
+"""More than the ``PREFERENCE`` and the stickiness, and less than the score of any standby that streams."""
 MET_JOINING_S = 0.3
 """Nodes that start by themselves are members already, so a new controller waits only for the other daemons."""
 
@@ -40,7 +45,7 @@ def helpers_files(cluster: Cluster, timing: Timing) -> dict[str, File]:
         patience_s=timing.watch_patience_s,
         joining_s=MET_JOINING_S if cluster.heals_itself and cluster.fencing.commit_fence else 0.0,
         primary_addresses={one.name: str(one.primary_vip.address) for one in cluster.instances if one.has_vip},
-        without_vip=[instance.name for instance in cluster.instances if not instance.has_vip],
+        without_vip=[instance.name for instance in cluster.instances if not can_follow_vip(cluster, instance)],
         copies={
             instance.name: {node.number: node.name for node in cluster.nodes if node.name in instance.nodes}
             for instance in cluster.instances
@@ -88,7 +93,9 @@ def instance_scripts(topology: Topology, cluster: Cluster, timing: Timing) -> di
             absent=[node.name for node in cluster.nodes if node.name not in instance.nodes],
             paths=instance.paths,
             sockets=PG_SOCKETS,
-            prefix=topology.subnet_of(instance.home).prefixlen,
+            prefix=find_client_subnet(topology, instance.home).prefixlen,
+            cut_off=CUT_OFF_ATTRIBUTE if has_two_networks(cluster) else "",
+            penalty=CUT_OFF_PENALTY,
             agent=agent(timing.helpers),
             timing=timing,
         )

@@ -6,6 +6,7 @@ from tuchanka.base.files import File
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
 from tuchanka.services.node_package import read_node_file, render_program, render_restart
 from tuchanka.stacks.pacemaker.render.helpers import UNITS
+from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.network import ROLE_CHECK_OFFSET
 from tuchanka.topology.types import Cluster, Instance
 
@@ -44,7 +45,7 @@ def _render_settings(cluster: Cluster, instance: Instance, node: str) -> str:
     settings = {
         "instance": instance.name,
         "node": node,
-        "address": str(cluster.node(node).address),
+        "address": "" if has_two_networks(cluster) else str(cluster.node(node).address),
         "port": instance.port + ROLE_CHECK_OFFSET,
         "peers": [str(cluster.node(name).address) for name in instance.nodes if name != node],
         "sockets": instance.paths.sockets,

@@ -26,6 +26,7 @@ from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.operate.control import stop_node
 from tuchanka.stacks.pacemaker.render.files import node_settings
 from tuchanka.stacks.pacemaker.restore.needs import has_primaries
+from tuchanka.topology.links import find_client_address
 from tuchanka.topology.types import Cluster, Instance
 
 READY_S = 60.0
@@ -58,7 +59,8 @@ async def plan(deployment: Deployment, cluster: Cluster, node: str) -> Restore:
             raise RestoreRefused(what, where=node, hint=hint, code="no-usable-data")
         loss = f"other nodes may have commits after {copy.written}"
         loss = "it has every acknowledged commit" if copy.marks and copy.marks.must_lead else loss
-        text = f"{kept.name}: promote {node} without the cluster, at {cluster.node(node).address}:{kept.port}; {loss}"
+        address = find_client_address(cluster.node(node))
+        text = f"{kept.name}: promote {node} without the cluster, at {address}:{kept.port}; {loss}"
         steps.append(PlannedStep("standalone", kept.name, text, loss))
     return Restore(tuple(steps), partial(_carry_out, machine, cluster))
 

@@ -218,7 +218,7 @@ class Timing:
         """How long a link may be silent until nothing is sent over it any more.
 
         corosync.conf(5) derives it from the token: half of it, so that traffic moves to another link before the token
-        is lost. There is one link. Under a short token that is one round of the thread that compares, and one that
+        is lost. All links are active. Under a short token that is one round of the thread that compares, and one that
         wakes up 10 ms late cuts a healthy node off. So it is five pings. With the short token of ``steady`` the link
         also outlasts token and consensus, since a link that was given up needs two seconds to come back.
 

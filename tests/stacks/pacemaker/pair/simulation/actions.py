@@ -4,6 +4,7 @@ from collections.abc import Callable
 from functools import partial
 
 from tests.stacks.pacemaker.pair.simulation.administrator import replace_data, restore_node, start_cold
+from tests.stacks.pacemaker.pair.simulation.links import LINK_FAULTS
 from tests.stacks.pacemaker.pair.simulation.node import Node
 from tuchanka.node.pair.settings import KEPT
 from tuchanka.stacks.pacemaker.timing.predict import SBD_LOOP_S
@@ -206,11 +207,16 @@ ACTIONS: dict[str, Action] = {
     "promote by hand": promote_by_hand,
     "run by hand": run_by_hand,
 }
+LINK_ACTIONS: dict[str, Action] = {
+    **{name: partial(begin_fault, name) for name in (*LINK_FAULTS, "silent gateway")},
+    "restart link watch": lambda node, _: node.restart_link_watch(),
+}
+"""Those of a pair with two networks."""
 FOREVER = 1e6
 
 
 def inject(action: str, node: Node, seconds: float = FOREVER) -> None:
     node.log(f"<<< {action}")
     node.world.injected.add(action)
-    ACTIONS[action](node, seconds)
+    (ACTIONS.get(action) or LINK_ACTIONS[action])(node, seconds)
     node.world.judge.check_marks()

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from tests.stacks.pacemaker.pair.simulation.clock import Process, Timer, cancel
+from tests.stacks.pacemaker.pair.simulation.links import ONE_WAY
 from tests.stacks.pacemaker.pair.simulation.witness import Qdevice
 from tuchanka.node.corosync import Standing
 
@@ -52,6 +53,7 @@ class Daemon:
         elif len(self.ring.members) == 2:
             self._silent_since = self._silent_since or now
             is_one_way = "deaf" in self.node.peer.faults and "deaf" not in self.node.faults
+            is_one_way |= bool(self.node.peer.faults & ONE_WAY)
             due = self._silent_since + setup.membership_s + (setup.one_way_skew_s if is_one_way else 0)
             self._next_ring = self.timers.call_later(max(0, due - now), self.form_lone_ring)
 

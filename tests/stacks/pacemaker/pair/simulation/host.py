@@ -134,7 +134,7 @@ class SimulatedHost:
             self.node.timers.call_later(0.5, self.node.corosync.start_qdevice)
 
     def read_corosync_conf(self) -> str:
-        return ""
+        return "ring1_addr: client" if self.world.links else ""
 
     def run_command(self, argv: Sequence[str], _seconds: float, stdin: str = "") -> str:
         self.node.begin_effect(self.process, f"runs {argv[0]}")
@@ -142,7 +142,7 @@ class SimulatedHost:
             return "exit status 1"
         if argv == ["nft", "-f", "-"]:
             seconds = int(re.search(r"5405 timeout (\d+)ms", stdin)[1]) / 1000
-            self.node.shut_out_peer(seconds, with_witness="5403 timeout" in stdin)
+            self.node.shut_out_peer(seconds, {*map(int, re.findall(r"(\d+) timeout", stdin))})
         else:
             assert argv == ["systemctl", "start", "--no-block", "corosync-qdevice"]
             self.node.timers.call_later(0.1, self.node.corosync.start_qdevice)

@@ -11,8 +11,11 @@ from typing import TYPE_CHECKING
 from tests.stacks.pacemaker.pair.simulation.clock import Process, Timers
 from tests.stacks.pacemaker.pair.simulation.corosync import Client, Daemon
 from tests.stacks.pacemaker.pair.simulation.host import DATA, REQUESTS, SYSTEM, Disk, SimulatedHost
+from tests.stacks.pacemaker.pair.simulation.links import is_attached
 from tests.stacks.pacemaker.pair.simulation.pacemaker import Pacemaker, Request
 from tests.stacks.pacemaker.pair.simulation.postgres import Data, Server, Sessions
+from tuchanka.node.corosync import QNETD_PORT
+from tuchanka.node.links.settings import NetworkName
 from tuchanka.node.pair.keeper import Keeper
 from tuchanka.node.pair.local_copy import LocalCopy
 from tuchanka.node.pair.marks import Marks
@@ -74,6 +77,7 @@ class Node:
         self.snapshot: tuple[Data, dict[str, str]] | None = None
         self.altered_names: str | None = None
         self.has_vip = False
+        self.shut_ports: set[int] = set()
         self.witness_latency_s, self.shuts_out_until, self.stays_away_until = 0.001, 0.0, 0.0
 
     @property
@@ -87,8 +91,16 @@ class Node:
     def is_preferred(self) -> bool:
         return self.files.preferred in self.disk.files
 
+    @property
+    def is_cut_off(self) -> bool:
+        return bool(self.world.links and self.world.links.judges[self].better_nodes)
+
+    @property
+    def witness_network(self) -> NetworkName:
+        return self.world.links.choose_witness_network(self) if self.world.links else "replication"
+
     def can_reach_witness(self) -> bool:
-        return not self.timers.is_paused and "no witness" not in self.faults and "isolated" not in self.faults
+        return is_attached(self, self.witness_network) and "no witness" not in self.faults
 
     def open_copy(self, process: Process | None = None) -> LocalCopy:
         return LocalCopy(DATA, self.files, SimulatedHost(self, process))
@@ -122,6 +134,11 @@ class Node:
         self.server = self.corosync = self.pacemaker = None
         self.has_vip, self.shuts_out_until, self.stays_away_until = False, 0.0, 0.0
         self.faults -= PROCESS_FAULTS
+        self.restart_link_watch()
+
+    def restart_link_watch(self) -> None:
+        if self.world.links:
+            self.world.links.restart_watch(self)
         self.world.follow_network()
 
     def reset(self, why: str) -> None:
@@ -178,9 +195,9 @@ class Node:
         self.world.injected.add("revert")
         self.data, self.disk = replace(self.snapshot[0]), Disk(self.snapshot[1])
 
-    def shut_out_peer(self, seconds: float, *, with_witness: bool) -> None:
-        self.shuts_out_until = self.world.clock.now + seconds
-        if with_witness:
+    def shut_out_peer(self, seconds: float, ports: set[int]) -> None:
+        self.shuts_out_until, self.shut_ports = self.world.clock.now + seconds, ports
+        if QNETD_PORT in ports:
             self.stays_away_until = self.shuts_out_until
         self.world.timers.call_later(seconds, self.world.follow_network)
         self.world.follow_network()

@@ -152,12 +152,21 @@ class Pacemaker:
             if node.corosync.members == 2 and node.peer.is_primary and node.peer.pacemaker:
                 node.peer.pacemaker.order("demote")
                 self.demote()
+            elif self._must_give_way():
+                self.demote()
             else:
                 node.has_vip = True
         elif node.server.upstream and node.corosync.members == 2:
             self.has_score = True
-        elif self._is_candidate():
+        elif self._is_candidate() and not self._must_give_way():
             self.promote()
+
+    def _must_give_way(self) -> bool:
+        """Apply the location rule for a node without the client network. The peer's score may be out of date."""
+        node, peer = self.node, self.node.peer
+        if not node.is_cut_off or peer.is_cut_off or node.corosync.members != 2:
+            return False
+        return bool(peer.pacemaker and peer.pacemaker.has_score)
 
     def _is_candidate(self) -> bool:
         """Hold PAF's election, which a sole copy skips."""

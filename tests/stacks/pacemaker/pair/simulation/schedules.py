@@ -6,7 +6,7 @@ from contextlib import closing
 from random import Random
 from typing import Literal, NamedTuple
 
-from tests.stacks.pacemaker.pair.simulation.actions import ACTIONS, FOREVER, inject
+from tests.stacks.pacemaker.pair.simulation.actions import ACTIONS, FOREVER, LINK_ACTIONS, inject
 from tests.stacks.pacemaker.pair.simulation.administrator import REASONS_TO_ASK, heal, plan_cold_start
 from tests.stacks.pacemaker.pair.simulation.judge import Violation
 from tests.stacks.pacemaker.pair.simulation.progress import (
@@ -46,6 +46,7 @@ class Schedule(NamedTuple):
     profile: str = "fast"
     commit_fence: bool = True
     heals: bool = False
+    networks: int = 1
 
 
 class Failure(NamedTuple):
@@ -57,7 +58,19 @@ class Failure(NamedTuple):
         return f"{self.invariant}\n{self.schedule}\n{self.trace}"
 
 
-def draw_schedule(seed: int) -> Schedule:
+def draw_schedule(seed: int, networks: int = 0) -> Schedule:
+    """Every third seed has two networks by default, whose links fail between the other steps."""
+    schedule = _draw_for_one_network(seed)
+    if networks == 1 or (not networks and seed % 3 != 2):
+        return schedule
+    random, steps = Random(f"links {seed}"), [*schedule.steps]
+    for _ in range(random.randint(1, 5) if schedule.mode in {"cooperative", "adversarial"} else 0):
+        step = _draw_step(random, random.choice([*LINK_ACTIONS]))
+        steps.insert(random.randrange(len(steps)), step._replace(seconds=3 * step.seconds))
+    return schedule._replace(steps=tuple(steps), networks=2)
+
+
+def _draw_for_one_network(seed: int) -> Schedule:
     """Each schedule draws from a few kinds of action, so that rare kinds meet each other repeatedly."""
     random = Random(f"schedule {seed}")
     (mode,) = random.choices(("progress", "passing", "cooperative", "adversarial"), (4, 1, 8, 12))
@@ -94,7 +107,9 @@ def _draw_step(random: Random, action: str) -> Step:
 
 def run_schedule(schedule: Schedule) -> Failure | None:
     logging.disable()
-    with closing(World(schedule.seed, schedule.profile, commit_fence=schedule.commit_fence)) as world:
+    with closing(
+        World(schedule.seed, schedule.profile, commit_fence=schedule.commit_fence, networks=schedule.networks)
+    ) as world:
         try:
             _play(world, schedule)
         except Violation as violation:
@@ -187,8 +202,8 @@ def _simplify(schedule: Schedule) -> Iterator[Schedule]:
                 yield schedule._replace(steps=(*steps[:index], simpler, *steps[index + 1 :]))
 
 
-def search(seeds: range) -> Iterator[Failure]:
+def search(seeds: range, networks: int = 0) -> Iterator[Failure]:
     """Yield the shrunk failures of these seeds."""
     for seed in seeds:
-        if failure := run_schedule(draw_schedule(seed)):
+        if failure := run_schedule(draw_schedule(seed, networks)):
             yield shrink(failure)

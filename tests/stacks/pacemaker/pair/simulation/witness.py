@@ -67,7 +67,7 @@ class Connection:
 
     def __init__(self, device: Qdevice) -> None:
         self.device, self.node, self.world = device, device.node, device.node.world
-        self.qnetd = self.world.qnetd
+        self.qnetd, self.network = self.world.qnetd, self.node.witness_network
         self.name = f"socket:[{next(self.world.serials)}]"
         self.ring: Ring | None = None
         self.is_preferred = False
@@ -85,7 +85,7 @@ class Connection:
 
     def send_last(self, function: Callable[..., None], *arguments: object) -> None:
         """Send what a node may not outlive. A packet that has left the node arrives all the same."""
-        if self.node.can_reach_witness():
+        if self._has_route():
             self.qnetd.timers.call_later(self.node.witness_latency_s, function, *arguments)
         else:
             self.send(function, *arguments)
@@ -107,7 +107,10 @@ class Connection:
             )
 
     def _is_passable(self) -> bool:
-        return not self.device.timers.has_ended and self.node.can_reach_witness()
+        return not self.device.timers.has_ended and self._has_route()
+
+    def _has_route(self) -> bool:
+        return self.node.can_reach_witness() and self.network == self.node.witness_network
 
     def _deliver(self) -> None:
         if self._messages and self._is_passable():

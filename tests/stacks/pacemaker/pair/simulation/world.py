@@ -12,8 +12,11 @@ from random import Random
 
 from tests.stacks.pacemaker.pair.simulation.clock import START, Clock, Process, Timers
 from tests.stacks.pacemaker.pair.simulation.judge import Judge, Violation
+from tests.stacks.pacemaker.pair.simulation.links import CUTS, Links
 from tests.stacks.pacemaker.pair.simulation.node import Node
 from tests.stacks.pacemaker.pair.simulation.witness import Qnetd
+from tuchanka.node.links.settings import NETWORKS
+from tuchanka.node.pair.firewall import COROSYNC_PORT
 from tuchanka.node.pair.settings import find_settings_file, read_settings
 from tuchanka.stacks.pacemaker.render.pairs import render_pair_files
 from tuchanka.stacks.pacemaker.timing import one_way, qdevice
@@ -22,7 +25,6 @@ from tuchanka.topology.load import parse
 
 EXAMPLE = Path(__file__).parents[5] / "examples/pair.toml"
 CLIENT_S = 0.1
-CUTS = frozenset({"deaf", "cut link", "isolated"})
 
 
 class Setup:
@@ -61,7 +63,7 @@ class World:
     ``injected`` has the names of all actions so far. With ``withdraws``, a node without quorum is not reset.
     """
 
-    def __init__(self, seed: int = 0, profile: str = "fast", *, commit_fence: bool = True) -> None:
+    def __init__(self, seed: int = 0, profile: str = "fast", *, commit_fence: bool = True, networks: int = 1) -> None:
         self.setup, self.random = load_setup(profile, commit_fence=commit_fence), Random(seed)
         self.clock, self.serials = Clock(), count(10)
         self.timers, self.judge, self.qnetd = Timers(self.clock), Judge(self), Qnetd(self)
@@ -73,6 +75,7 @@ class World:
         self.nodes = [Node(self, name) for name in self.random.sample(self.setup.instance.nodes, 2)]
         self.nodes[0].peer, self.nodes[1].peer = self.nodes[::-1]
         self.last_actor = self.nodes[0]
+        self.links = Links(self, seed) if networks == 2 else None
         self._effects_left, self._awaited = math.inf, ""
 
     def start(self) -> None:
@@ -121,11 +124,17 @@ class World:
 
     def can_nodes_talk(self) -> bool:
         first, second = self.nodes
-        is_shut_out = self.clock.now < max(first.shuts_out_until, second.shuts_out_until)
-        return bool(first.corosync and second.corosync) and not is_shut_out and self._is_open("no corosync")
+        if not (first.corosync and second.corosync and self._is_open("no corosync")):
+            return False
+        ports = {COROSYNC_PORT}
+        if self.links:
+            ports = {port for port, network in enumerate(NETWORKS, COROSYNC_PORT) if self.links.is_up(network)}
+        return bool(
+            ports.difference(*(node.shut_ports for node in self.nodes if self.clock.now < node.shuts_out_until))
+        )
 
     def can_replicate(self) -> bool:
-        return self._is_open("no replication")
+        return self._is_open("no replication") and (not self.links or self.links.can_replicate())
 
     def follow_network(self) -> None:
         for connection in self.qnetd.clients.values():

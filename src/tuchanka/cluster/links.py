@@ -1,0 +1,51 @@
+"""The findings about the links of a cluster with two networks. None of them stops planned work. Pure."""
+
+from collections.abc import Iterator
+from functools import partial
+
+from tuchanka.base.advice import advise
+from tuchanka.cluster.findings import Finding
+from tuchanka.cluster.state import ClusterState
+from tuchanka.node.links.settings import LinkState
+from tuchanka.services.recorder import RECORDER_UNIT
+
+_report = partial(Finding, alarms=("LinkDown",), is_general=True, is_advisory=True)
+
+
+def find_link_problems(state: ClusterState) -> Iterator[Finding]:
+    """Yield each faulty link, and the loss of the whole client network."""
+    for_clients = [link for node in state.nodes for link in node.links if link.network == "client"]
+    if for_clients and all(link.problem and not (link.has_answers or link.better_nodes) for link in for_clients):
+        says = "no node reaches another machine on the client network, so no primary moves"
+        yield _report("client-network-down", state.name, says, "check its switches", alarms=("ClientNetworkDown",))
+    for node in state.nodes:
+        if node.stack_running and not (node.silent or node.links):
+            advice = advise("run {} on that node", "journalctl", "-u", RECORDER_UNIT)
+            yield _report("links-unwatched", node.name, f"{node.name} does not watch its links", *advice)
+        for link in (link for link in node.links if link.problem and not _is_explained(state, link)):
+            yield _describe_link(node.name, link)
+
+
+def _is_explained(state: ClusterState, link: LinkState) -> bool:
+    """Say whether the link only misses nodes that are evidently cut off themselves."""
+    if not link.has_carrier or link.silent_gateways or not link.unreached:
+        return False
+    ends = {node.name: end for node in state.nodes for end in node.links if end.network == link.network}
+    lost = {name for name, end in ends.items() if not end.has_carrier or (link.has_answers and not end.has_answers)}
+    return lost.issuperset(link.unreached)
+
+
+def _describe_link(node: str, link: LinkState) -> Finding:
+    says = f"{node} has a fault on the {link.network} network ({link.problem})"
+    if link.detours:
+        says += f", and reaches {' and '.join(link.detours)} over the client network"
+    if link.better_nodes:
+        says += f", and leaves the clients to {' and '.join(link.better_nodes)}"
+    code, todo = "link-down", "check the interface, its cable and the switch"
+    if link.has_carrier and link.unreached:
+        todo = "check the switch and the MTU, and that no firewall drops ICMP echo"
+    elif link.has_carrier and link.silent_gateways:
+        code, todo = "gateway-silent", "check that router; its silence alone moves no primary"
+    elif link.has_carrier:
+        todo = "check the firewall; docs/how-to/deploy.md lists the ports"
+    return _report(code, node, says, todo, observer=node)
