@@ -113,8 +113,8 @@ class TestPair:
             assert whole.sql(primary, SENDERS) == sender
             wait_for_problem(whole, f"reaches {standby} and witness over the client network")
             segment = whole.sql(primary, "select pg_walfile_name(pg_switch_wal())")
-            archived = f"select 1 from pg_stat_archiver where last_archived_wal >= '{segment}'"
-            wait_for(lambda: whole.sql(primary, archived), "the archiving", every=1)
+            archived = "select last_archived_wal from pg_stat_archiver"
+            wait_for(lambda: whole.sql(primary, archived) >= segment, "the archiving", every=1)
             connections = ("ss", "-Htn", "state", "established", f"sport = 5403 and dst {CLIENTS}.0/24")
             wait_for(lambda: whole.execute("witness", *connections).count("\n") == 1, "both votes", every=1)
             wait_for(lambda: len(whole.state()["problems"]) == len(NODES), "new tickets", every=1)
@@ -180,7 +180,7 @@ class TestPatroni:
 def test_three_nodes_get_a_client_network_while_they_serve(tmp_path: Path):
     home, others = NODES[0], ("tuchanka2b", "tuchanka2c")
     with start_pair(TRIO, tmp_path) as lab:
-        run_with(lab, add_client_network(TRIO) + VIPS, "apply", "--yes")
+        run_with(lab, add_client_network(TRIO) + VIPS, "apply", "--yes", CLUSTER)
         wait_for(lambda: has_vip(lab, home), "the failback", every=1)
         wait_until_whole(lab)
         assert f"{CLIENTS}.103" in lab.run("uri", INSTANCE).stdout
