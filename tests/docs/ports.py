@@ -1,5 +1,6 @@
 """The manual's table of ports, from the inventories of the example for servers with each optional feature."""
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -13,6 +14,7 @@ PACEMAKER = (Path(__file__).parents[2] / "examples/servers.toml").read_text(enco
 PATRONI = PACEMAKER.partition("standby_vips")[0].replace("fencing = { commit_fence = true }", 'stack = "patroni"')
 MACHINE = '[services.{0}]\naddress = "10.77.0.14"\nsite = "dc3"\nruns = ["{0}"]\n'
 ARCHIVE = '[archive]\npassphrase_file = "passphrase"\n'
+TWO_ADDRESSES = r'{ address = "10.77.6.\1", client_address = "10.77.0.\1"'
 FEATURES = {
     "Pacemaker": PACEMAKER,
     "Patroni": PATRONI.replace('rejoin = "automatic"', ""),
@@ -23,6 +25,9 @@ FEATURES = {
     "`archive.host`": f'{PACEMAKER}{ARCHIVE}host = "repository"\n{MACHINE.format("repository")}',
     "`[notify]`": f'{PACEMAKER}[notify]\ncommand = "logger"\n',
     "`[metrics]`": f'{PACEMAKER}[metrics]\nclient_networks = ["10.9.0.0/16"]\n',
+    "`client_address`": re.sub(r'{ address = "10.77.0.(\d+)"', TWO_ADDRESSES, PACEMAKER).replace(
+        "subnet =", 'subnet = "10.77.6.0/24"\nclient_subnet ='
+    ),
 }
 """What a topology has → its text. The first two are the stacks, and all others add to the first."""
 ROLES = {"pg1": "nodes", "pg2": "nodes", "qw": "witness", "proxy": "proxies", "repository": "repository host"}

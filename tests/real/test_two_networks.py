@@ -6,14 +6,12 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from tests.real.lab import CLUSTER, INSTANCE, NODES, RealLab, wait_for
 from tests.real.messages import ON_CALL, read_messages
 from tests.real.pairs import PATRONI, RECOMMENDED, run_trial, run_with, start_pair
-from tuchanka.node.links.settings import REPORT
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
@@ -53,14 +51,11 @@ def add_client_network(text: str) -> str:
     return text.replace("[network]\n", f'[network]\nclient_subnet = "{CLIENTS}.0/24"\n')
 
 
-def read_links(lab: RealLab, node: str) -> list[dict[str, Any]]:
-    return json.loads(lab.execute(node, "sh", "-c", f"cat {REPORT} 2> /dev/null || echo []"))
-
-
 def wait_until_whole(lab: RealLab) -> None:
     def is_whole() -> bool:
         state = lab.state()
-        return not state["problems"] and not any(node["links"][0]["detours"] for node in state["nodes"])
+        links = [link for node in state["nodes"] for link in node["links"]]
+        return not state["problems"] and not any(link["detours"] for link in links)
 
     wait_for(is_whole, "a healthy cluster on both networks", every=1)
 

@@ -40,7 +40,7 @@ async def main() -> None:
             if connection is None:
                 async with asyncio.timeout(1):
                     connection = await psycopg.AsyncConnection.connect(
-                        host=hosts[refused % len(hosts)], autocommit=True, **LIMITS, **settings
+                        host=hosts[refused % len(hosts)], autocommit=True, **(LIMITS | settings)
                     )
                 if not seq:
                     await connection.execute(CREATE)

@@ -1,0 +1,73 @@
+"""What status, the alarms and the diagram say about the links."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from rich.console import Console
+
+from tests.cluster.test_unknowns import list_alarms
+from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy
+from tuchanka.cluster.health import against, list_findings
+from tuchanka.cluster.state import ClusterState
+from tuchanka.node.links.settings import LinkState
+from tuchanka.stacks.pacemaker.observe.reports import join_reports
+from tuchanka.topology.load import load
+from tuchanka.ui.diagram.draw import description
+from tuchanka.ui.diagram.live import seen
+from tuchanka.ui.tui.cluster_state import state_view
+
+LINKED = replace(CLUSTER, nodes=tuple(replace(node, client_address=node.address + 256) for node in CLUSTER.nodes))
+UP = LinkState("replication", "192.168.89.11", "eth0", has_carrier=True, has_answers=True)
+UNPLUGGED = {"has_carrier": False, "has_answers": False}
+RING = "LINK ID {} udp\n\tstatus:\n\t\tnodeid:          1:\tlocalhost\n\t\tnodeid:          2:\t{}\n"
+
+
+def observe(first: dict[str, Any], second: dict[str, Any], rings: str = "") -> ClusterState:
+    """Return the state of two nodes whose client links differ so from a working link."""
+    reports, client = healthy(), replace(UP, network="client", device="eth1")
+    reports[A] = replace(reports[A], links=(UP, replace(client, **first)), rings=rings)
+    reports[B] = replace(reports[B], links=(UP, replace(client, **second)))
+    return join_reports(LINKED, reports)
+
+
+def list_codes(state: ClusterState) -> list[str]:
+    return [finding.code for finding in list_findings(state, LINKED)]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "codes", "alarms"),
+    [
+        ({}, {}, [], set()),
+        ({"unreached": (B,)}, UNPLUGGED, ["link-down"], {"LinkDown"}),
+        ({"silent_gateways": ("10.0.0.1",)}, {}, ["gateway-silent"], {"LinkDown"}),
+        (UNPLUGGED, UNPLUGGED, ["client-network-down", "link-down", "link-down"], {"ClientNetworkDown"}),
+    ],
+)
+def test_each_fault_has_its_findings_and_one_alarm(first: Any, second: Any, codes: list[str], alarms: set[str]):
+    state = observe(first, second)
+    assert (list_codes(state), list_alarms(state, LINKED)) == (codes, alarms)
+
+
+def test_a_missing_report_is_not_taken_for_working_links():
+    assert list_codes(join_reports(LINKED, healthy())) == ["links-unwatched"] * 2
+
+
+def test_a_firewall_that_drops_only_corosync_is_found():
+    state = observe({}, {}, RING.format(0, "connected") + RING.format(1, "disconnected"))
+    assert [link.problem for link in state.node(A).links] == ["", f"the cluster software does not reach {B}"]
+    assert list_codes(observe({}, {}, RING.format(0, "disconnected") + RING.format(1, "disconnected"))) == []
+
+
+def test_no_switchover_leads_to_a_node_without_clients():
+    state = observe({}, {**UNPLUGGED, "better_nodes": (A,)})
+    assert "has lost the client network" in str([*against(state, "krogan2", state.instances[0].copies[1])])
+
+
+def test_status_and_the_diagram_show_the_links():
+    state, console = observe({}, UNPLUGGED), Console(record=True, width=200)
+    console.print(state_view(state, ()))
+    assert "eth1 has no carrier" in console.export_text()
+    described = description(seen(load(None), LINKED, state, (), when="now"))
+    assert f"{A}, client link 192.168.90.11: up." in described
+    assert f"{B}, client link 192.168.90.12: faulty." in described
