@@ -313,7 +313,7 @@ class NspawnMachine(LabMachine, Executor):
         answer = await ask_supervisor(self.paths, "rewire", has_second_link=len(self.ports) > 1)
         if answer and "error" in answer:
             what = "was started by an earlier version, which can't add an interface"
-            raise MachineError(what, where=self.name, hint="run 'tuchanka down' and 'tuchanka up', then apply again")
+            raise MachineError(what, where=self.name, hint="run 'tuchanka shut-down' and 'tuchanka up' first")
 
     async def _set_links(self) -> float:
         answer = await ask_supervisor(self.paths, "link")

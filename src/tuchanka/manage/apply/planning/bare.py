@@ -49,21 +49,7 @@ HIDES_PROCESSES = """\
 findmnt --noheadings --output OPTIONS /proc | grep -q hidepid= &&
     ! setpriv --reuid=hacluster --regid=haclient --init-groups test -r /proc/1/status && echo hidden"""
 LISTEN = Path(__file__).with_name("listen.pl").read_text(encoding="utf-8")
-# A host that drops pings still answers ARP. A cloud may answer ARP for every address, as it does for the peer.
-# A machine that also answers for several spare addresses uses proxy ARP.
-VIP_IN_USE = """\
-ip neigh flush to "$vip"
-answers() { timeout 3 ping -c 1 -W 1 "$1" > /dev/null; }
-mac() { ip neigh show to "$1" | grep -o 'lladdr [^ ]*'; }
-if answers "$vip"; then echo answers; exit; fi
-owner=$(mac "$vip")
-[ -n "$owner" ] && [ "$owner" != "$(answers "$peer"; mac "$peer")" ] || exit 0
-routers=$(ip -4 route show | sed -n 's/.* via \\([0-9.]*\\).*/\\1/p' | sort -u)
-for address in $spare $routers; do answers "$address" & done; wait
-shared=$(for address in $spare; do mac "$address"; done | grep -cxF "$owner")
-[ "$shared" -ge 2 ] || { echo answers; exit; }
-echo proxy "${owner#* }"
-for address in $routers; do [ "$(mac "$address")" != "$owner" ] || echo "$address"; done"""
+VIP_IN_USE = Path(__file__).with_name("vip_in_use.sh").read_text(encoding="utf-8")
 SPARE_ADDRESSES = 6
 KNOCK = Path(__file__).with_name("knock.pl").read_text(encoding="utf-8")
 
