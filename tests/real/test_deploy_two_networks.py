@@ -11,7 +11,7 @@ from tests.real.lab import RealLab, wait_for
 from tests.real.test_deploy_networks import APPLY, DROP, NODES
 from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
 from tests.real.test_single_server import ask, find_lost, writing
-from tests.real.test_systems import PREPARE_EL, SERVERS, VIP, new_bed
+from tests.real.test_systems import SERVERS, VIP
 from tuchanka.machines.providers.bridge import BRIDGE
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
@@ -82,13 +82,12 @@ def test_a_client_network_is_tested_added_and_removed_while_the_pair_serves(tmp_
         wait_for(lambda: not find_lost(bed, "pg1", written), "the last rows on pg1", every=1)
 
 
-def test_init_finds_a_direct_cable_and_firewalld_lets_the_detour_pass():
-    with new_bed("direct-cable", "el9") as bed:
+def test_init_finds_a_direct_cable_whose_pair_survives_the_loss_of_either_link(tmp_path: Path):
+    with new_pair_bed("direct-cable", tmp_path) as bed:
+        bed.file.unlink()
         add_switch(bed, {"pg1": "10.77.6.0/31", "pg2": "10.77.6.1/31"})
-        for server in SERVERS:
-            bed.on(server, PREPARE_EL)
         for node in NODES:
-            bed.on(node, "firewall-cmd --zone=internal --change-interface=eth1; sysctl net.ipv4.conf.all.rp_filter=1")
+            bed.on(node, "sysctl net.ipv4.conf.all.rp_filter=1")
         options = ("--instance=shop", f"--vip={VIP}", "--client-subnet=10.77.0.0/24", f"--ssh-config={bed.config}")
         bed.tuchanka("init", *SERVERS, *options)
         bed.tuchanka(*APPLY)

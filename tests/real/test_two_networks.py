@@ -11,7 +11,7 @@ import pytest
 
 from tests.real.lab import CLUSTER, INSTANCE, NODES, RealLab, wait_for
 from tests.real.messages import ON_CALL, read_messages
-from tests.real.pairs import PATRONI, RECOMMENDED, run_trial, run_with, start_pair
+from tests.real.pairs import EXAMPLE, PATRONI, RECOMMENDED, read_pair, run_trial, run_with, start_pair
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
@@ -94,7 +94,8 @@ class TestPair:
     """The recommended pair; its witness has both networks."""
 
     @pytest.fixture(scope="class")
-    def started(self, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
+    @classmethod
+    def started(cls, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
         with start_pair(ON_CALL + add_client_network(RECOMMENDED), tmp_path_factory.mktemp("pair")) as lab:
             yield lab
 
@@ -153,7 +154,8 @@ class TestPatroni:
     """The witness, with its etcd and the archive, is only on the client network. Clients use the nodes' proxies."""
 
     @pytest.fixture(scope="class")
-    def started(self, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
+    @classmethod
+    def started(cls, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
         text = add_client_network(PATRONI.replace("192.168.89.251", f"{CLIENTS}.251"))
         text += f'proxy = {{ machines = {json.dumps(NODES)}, pooling = "transaction" }}\n'
         with start_pair(text, tmp_path_factory.mktemp("patroni")) as lab:
@@ -196,3 +198,19 @@ def test_three_nodes_get_a_client_network_while_they_serve(tmp_path: Path):
             wait_for(lambda: len(lab.state()["problems"]) == 1, "both standbys", every=1)
             assert "has lost the client network" in lab.run("switchover", INSTANCE, "--to", home, status=None).stderr
         wait_for(lambda: has_vip(lab, home), "the failback", every=1)
+
+
+def test_a_pair_that_must_not_replicate_on_the_client_network_runs_alone(tmp_path: Path):
+    """Both nodes reach the witness, and commits must not wait for ever (pg_auto_failover, issue 997)."""
+    text = add_client_network(EXAMPLE.replace("192.168.89.251", f"{CLIENTS}.251"))
+    with start_pair(text.replace("[network]", "[network]\nreplicate_on_client_subnet = false"), tmp_path) as lab:
+        primary, standby = NODES
+        with inject(lab, "replication-network-outage", CLUSTER):
+            lab.sql(primary, "create table alone as select 1")
+            wait_for_problem(lab, "has a fault on the replication network")
+            assert lab.sql(standby, "select to_regclass('alone')") == ""
+            lab.run("power-off", primary)
+            wait_for(lambda: read_pair(lab)["mode"] == "waiting", "the refusal to promote", every=1)
+        lab.run("power-on", primary)
+        wait_until_whole(lab)
+        wait_for(lambda: lab.sql(standby, "select to_regclass('alone')"), "the table on the standby", every=1)

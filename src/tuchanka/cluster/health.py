@@ -12,7 +12,6 @@ from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState,
 from tuchanka.node.links.settings import is_cut_off
 from tuchanka.node.postgres.identity import advise_on_other_server, describe_other_server
 from tuchanka.postgres.readiness import Kind, Reason
-from tuchanka.topology.links import has_two_networks
 from tuchanka.topology.types import Cluster
 
 # A standby this far behind is still catching up: more than one WAL segment (16 MB by default).
@@ -63,8 +62,7 @@ def list_findings(state: ClusterState, cluster: Cluster) -> tuple[Finding, ...]:
         for copy in instance.copies:
             found += (_describe_reason(instance, copy, reason) for reason in copy.found if reason.kind in ADVISORY)
         found += _find_endangered_slots(instance)
-    if has_two_networks(cluster):
-        found += find_link_problems(state)
+    found += find_link_problems(state, cluster)
     return tuple(_name_cluster(finding, cluster.name) for finding in (*of_changes, *found))
 
 

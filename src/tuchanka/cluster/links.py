@@ -8,12 +8,16 @@ from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.state import ClusterState
 from tuchanka.node.links.settings import LinkState
 from tuchanka.services.recorder import RECORDER_UNIT
+from tuchanka.topology.links import has_two_networks
+from tuchanka.topology.types import Cluster
 
 _report = partial(Finding, alarms=("LinkDown",), is_general=True, is_advisory=True)
 
 
-def find_link_problems(state: ClusterState) -> Iterator[Finding]:
+def find_link_problems(state: ClusterState, cluster: Cluster) -> Iterator[Finding]:
     """Yield each faulty link, and the loss of the whole client network."""
+    if not has_two_networks(cluster):
+        return
     for_clients = [link for node in state.nodes for link in node.links if link.network == "client"]
     if for_clients and all(link.problem and not (link.has_answers or link.better_nodes) for link in for_clients):
         says = "no node reaches another machine on the client network, so no primary moves"
