@@ -138,6 +138,12 @@ class TestPair:
     def test_no_commit_is_lost(self, whole: RealLab, tmp_path: Path, fault: str, target: str, moves: bool | None):
         check_trial(whole, tmp_path, fault, target, moves=moves)
 
+    def test_an_incident_says_that_no_node_has_the_client_network(self, whole: RealLab):
+        began, words = time.time(), "a failover would not help"
+        with inject(whole, "client-network-outage", CLUSTER):
+            wait_for(lambda: words in str(read_messages(whole, began)), "the incident", every=2)
+        assert "another machine may use" not in str(read_messages(whole, began))
+
     def test_a_silent_gateway_is_an_incident_and_moves_nothing(self, whole: RealLab):
         primary, began = whole.primary, time.time()
         drop = f"table ip own {{ chain in {{ type filter hook input priority 0; ip saddr {CLIENTS}.1 drop; }}; }}"

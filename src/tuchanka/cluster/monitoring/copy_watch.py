@@ -98,13 +98,16 @@ class CopyWatch:
         if not self._mute_since:
             self.seen_at = time
 
-    def note_vip(self, address: str, time: float, *, has_failed: bool) -> list[NodeEvent]:
-        """Return the events after a standby's attempt to connect to the VIP."""
+    def note_vip(self, address: str, time: float, *, has_failed: bool, link_problem: str = "") -> list[NodeEvent]:
+        """Return the events after a standby's attempt to connect to the VIP, given its client link's problem."""
         was_lost, probes = self.vip_failures >= VIP_FAILURES, self._vip_probes
         self.vip_failures = self.vip_failures + 1 if has_failed else 0
         self._vip_probes = [*probes[:2], time] if has_failed else [time]
         if self.vip_failures == VIP_FAILURES:
-            text = f"the VIP {address} does not lead to the primary; another machine may use that address"
+            cause = "another machine may use that address"
+            if link_problem:
+                cause = f"the client network has a fault ({link_problem})"
+            text = f"the VIP {address} does not lead to the primary; {cause}"
             return [self._make_event("vip-lost", text, probes[1], since=probes[0] or probes[1])]
         if was_lost and not has_failed:
             text = f"connections to the VIP {address} no longer fail"

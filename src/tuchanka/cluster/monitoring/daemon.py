@@ -55,20 +55,22 @@ LONGEST_PAUSE_S, FAILURES_REPORTED = 60, 5
 def _watch_copy(monitor: Monitor, instance: Instance) -> None:
     session = Session(instance.paths.sockets, instance.port, "tuchanka-monitor")
     last: Sample | None = None
-    node, last_links = monitor.settings.cluster.node(monitor.settings.node), ""
+    node, last_links = monitor.settings.cluster.node(monitor.settings.node), tuple[link_settings.LinkState, ...]()
     watch, interface = monitor.watches[instance.name], Interface(str(find_client_address(node)))
     for number in itertools.count():
         asked_at = time.time()
         sample, news = take_sample(session, instance)
         seen_at = time.time() if sample else asked_at
-        links = read_text(link_settings.REPORT) if node.client_address else ""
-        has_clients = not link_settings.is_cut_off(link_settings.parse_links(links))
+        links = link_settings.parse_links(read_text(link_settings.REPORT)) if node.client_address else ()
+        has_clients = not link_settings.is_cut_off(links)
         monitor.note_sample(instance.name, sample, news, seen_at, has_link=interface.has_link and has_clients)
         if instance.has_vip and (watch.vip_failures or number % VIP_SAMPLES == 0):
             can_judge = has_clients and news.streams and monitor.expects_vip(instance.name)
             has_failed = can_judge and not can_reach_vip(instance)
             probed_at = seen_at if has_failed else time.time()
-            monitor.log_events(watch.note_vip(str(instance.primary_vip.address), probed_at, has_failed=has_failed))
+            vip = str(instance.primary_vip.address)
+            problem = next((link.problem for link in links if link.network == "client"), "")
+            monitor.log_events(watch.note_vip(vip, probed_at, has_failed=has_failed, link_problem=problem))
         monitor.copies[instance.name] = replace(news, reaches_vip=watch.vip_failures < VIP_FAILURES)
         monitor.reporter.sampled_at[instance.name] = time.time()
         if (sample, links) != (last, last_links):
