@@ -7,7 +7,7 @@ import pytest
 from rich.console import Console
 
 from tests.cluster.test_unknowns import list_alarms
-from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy
+from tests.stacks.pacemaker.views import LINKED, A, B, healthy
 from tuchanka.cluster.health import against, list_findings
 from tuchanka.cluster.state import ClusterState
 from tuchanka.node.links.settings import LinkState
@@ -17,7 +17,6 @@ from tuchanka.ui.diagram.draw import description
 from tuchanka.ui.diagram.live import seen
 from tuchanka.ui.tui.cluster_state import state_view
 
-LINKED = replace(CLUSTER, nodes=tuple(replace(node, client_address=node.address + 256) for node in CLUSTER.nodes))
 UP = LinkState("replication", "192.168.89.11", "eth0", has_carrier=True, has_answers=True)
 UNPLUGGED = {"has_carrier": False, "has_answers": False}
 RING = "LINK ID {} udp\n\tstatus:\n\t\tnodeid:          1:\tlocalhost\n\t\tnodeid:          2:\t{}\n"

@@ -2,6 +2,8 @@
 
 import json
 import os
+import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -12,10 +14,14 @@ from pathlib import Path
 import pytest
 
 from tests.patience import HANGS_S, until
+from tuchanka.base.sections import read_sections, side_by_side
+from tuchanka.manage.apply.planning.bare import _list_vip_checks, _report_used_vips
 from tuchanka.manage.apply.planning.link_trial import PING
 from tuchanka.node.links.routes import REMOVE_DETOURS
 from tuchanka.node.links.settings import LinkSettings, LinkState, parse_links
 from tuchanka.node.rejoin.state import read_text
+from tuchanka.topology.examples import locate_example
+from tuchanka.topology.load import parse
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 
@@ -33,6 +39,8 @@ CLIENT = (
     "exec 3<> /dev/tcp/192.0.2.1/5432; while read -r n; do printf '%*s\\n' $n >&3; read -t $0 n <&3; echo $n; done"
 )
 CONFINED = 5433
+PROXY_ARP = """echo 1 > ip_forward; echo 1 > conf/public/proxy_arp
+ip route add 198.51.100.64/26 dev direct; ip route add 198.51.100.128/26 dev direct"""
 
 
 class Machine:
@@ -134,3 +142,23 @@ def test_the_removal_of_detours_spares_the_owners_rules_and_routes(machines: tup
 def test_apply_pings_with_full_size_packets(machines: tuple[Machine, Machine], fault: str, verdict: str):
     machines[1].run(fault)
     assert machines[0].run('perl -e "$0" 192.0.2.0 192.0.2.1 3', PING) == f"{verdict}\n"
+
+
+@pytest.mark.skipif(shutil.which("ping") is None, reason="needs ping")
+@pytest.mark.parametrize(
+    ("setup", "pattern"),
+    [
+        (PROXY_ARP, r".*the router 198.51.100.11 \([0-9a-f:]+\) answers ARP.*turn proxy ARP off.*"),
+        ("ip address add 198.51.100.101/24 dev public; echo 1 > icmp_echo_ignore_all", ".*already in use.*"),
+        ("true", ""),
+    ],
+    ids=["router", "host that drops pings", "free"],
+)
+def test_apply_names_what_answers_for_a_vip(machines: tuple[Machine, Machine], setup: str, pattern: str):
+    node, router = machines
+    router.run(f"cd /proc/sys/net/ipv4; {setup}")
+    node.run("ip route add default via 198.51.100.11")
+    topology = parse(locate_example("servers").read_text().replace("10.77.0.", "198.51.100."), "my.toml")
+    checks = _list_vip_checks(topology, "pg1", [topology.clusters[0].instances[0].primary_vip])
+    shown = read_sections(node.run('sh -c "$0"', side_by_side(checks)))
+    assert re.fullmatch(pattern, "".join(map(repr, _report_used_vips("pg1", shown))))

@@ -5,14 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.real.bed.__main__ import GATE
 from tests.real.bed.driver import BED, UNBAR, Bed
 from tests.real.lab import RealLab, wait_for
 from tests.real.test_deploy_networks import APPLY, DROP, NODES
 from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
 from tests.real.test_single_server import ask, find_lost, writing
 from tests.real.test_systems import SERVERS, VIP
-from tuchanka.machines.providers.bridge import BRIDGE
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
@@ -35,17 +33,6 @@ def create_shop(bed: Bed) -> None:
 
 def count_rings(bed: Bed) -> set[int]:
     return {bed.on(node, "corosync-cfgtool -s").count("\tconnected") for node in NODES}
-
-
-def test_a_router_with_proxy_arp_is_named(tmp_path: Path):
-    """A router answers for the addresses that it routes to another interface."""
-    router = f"""
-        echo 1 | tee /proc/sys/net/ipv4/ip_forward /proc/sys/net/ipv4/conf/{BRIDGE}/proxy_arp
-        ip link add uplink up type veth peer name upstream; ip link set upstream up
-        ip route add 10.77.0.64/26 dev uplink; ip route add 10.77.0.128/26 dev uplink"""
-    with new_pair_bed("proxy-arp", tmp_path) as bed:
-        bed.run("sh", "-ec", router)
-        assert re.search(f"the router {GATE} .* turn proxy ARP off", bed.refuse(*APPLY, code="obstacle"))
 
 
 def test_a_client_network_is_tested_added_and_removed_while_the_pair_serves(tmp_path: Path):

@@ -167,6 +167,17 @@ class TestPatroni:
         with start_pair(text, tmp_path_factory.mktemp("patroni")) as lab:
             yield lab
 
+    def test_replication_takes_the_detour_and_the_leader_hands_over(self, whole: RealLab):
+        primary, standby = sorted(NODES, key=lambda node: not has_vip(whole, node))
+        sender = whole.sql(primary, SENDERS)
+        with inject(whole, "replication-network-outage", CLUSTER):
+            whole.sql(primary, "create table detoured as select 1")
+            assert whole.sql(primary, SENDERS) == sender
+        with inject(whole, "unlink-client-network", primary):
+            wait_for(lambda: has_vip(whole, standby), "the handover", every=0.5)
+            wait_for(lambda: whole.sql(standby, SENDERS), "the old leader's replication", every=0.5)
+            assert whole.sql(standby, "table detoured") == "1"
+
     @pytest.mark.parametrize(
         ("fault", "target", "moves"),
         [

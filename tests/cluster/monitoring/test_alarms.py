@@ -12,7 +12,7 @@ import pytest
 from prometheus_client import generate_latest
 
 from tests.fake_machines import FakeMachine, FakeProvider, use_stack
-from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy
+from tests.stacks.pacemaker.views import CLUSTER, LINKED, A, B, healthy
 from tests.stacks.patroni import test_reports
 from tuchanka.api.watching import ClusterWatch
 from tuchanka.cluster.alarm_rules import ALARMS
@@ -104,6 +104,7 @@ def test_every_figure_is_told_and_explained() -> None:
     seen = [
         (CLUSTER, replace(HEALTHY, devices=(device,), instances=pairs)),
         (test_reports.CLUSTER, test_reports.seen()),
+        (LINKED, HEALTHY),
     ]
     checks = "".join(f'{name} {{"passed": 1, "seconds": 2, "problem": ""}}\n' for name in ("verify", "restore"))
     checks += "unarchived 0\n(timed out)"

@@ -13,6 +13,7 @@ from tuchanka.topology.load import load
 
 SEEN = Path(__file__).parent / "seen"
 CLUSTER = load(None).cluster("tuchanka2")
+LINKED = replace(CLUSTER, nodes=tuple(replace(node, client_address=node.address + 256) for node in CLUSTER.nodes))
 A, B = "tuchanka2a", "tuchanka2b"
 
 
