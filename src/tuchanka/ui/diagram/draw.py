@@ -139,8 +139,8 @@ def _machine(picture: Picture, machine: MachineBox, x: float, top: float, w: flo
     ]
     y = top + 30
     remarks = [(machine.note, machine.tone), *((network.text, network.tone) for network in machine.networks)]
-    for note, tone in ((note, tone) for note, tone in remarks if note):
-        parts.append(_text(note, x + PADDING, y + 9, f"small {'bad-text' if tone == 'bad' else 'soft'}"))
+    for note, is_bad in ((note, tone == "bad") for note, tone in remarks if note):
+        parts.append(_text(note, x + PADDING, y + 9, f"small {'bad-text' if is_bad else 'soft'}"))
         y += LINE
     for number, copy in enumerate(machine.copies):
         if copy:
