@@ -1,0 +1,1 @@
+node/agent/crash_failover.pl, as it is
