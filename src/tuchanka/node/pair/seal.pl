@@ -16,7 +16,9 @@ use strict;
 use warnings;
 my ( $verb, $path, $mark );
 
+# The agent's files read the instance's parameters when they are loaded.
 BEGIN {
+    return if $^C;    # perl -c
     ( $verb, $path ) = @ARGV;
     die "usage: seal close|offer|open|drop MARK\n" if @ARGV != 2 || $verb !~ /^(?:close|offer|open|drop)$/;
     exit( $verb eq 'drop' ? 0 : 1 ) if !( open( $mark, '+<', $path ) && flock( $mark, 2 ) && -e $path );

@@ -32,7 +32,7 @@ list_processes() {
 
 # Prints the processes of the sealed servers. Only a server with a permit is amid none of Pacemaker's actions.
 seal_servers() {
-    [ -x "$seal" ] && [ ! -e "$root/run/tuchanka-rejoin/paused" ] || return 0
+    [ -x "$seal" ] || return 0
     for instance in $instances; do
         mark=$root/run/tuchanka/sealed-$instance
         { mv "$root/run/tuchanka/$instance.permit" "$mark" 2>/dev/null && timeout -s KILL "$step_s" "$seal" close "$mark"; } &

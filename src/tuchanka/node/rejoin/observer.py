@@ -77,7 +77,8 @@ class Observer:
         await asyncio.sleep(LISTEN_S)
         with suppress(CorosyncUnavailable):  # the next round reports that
             await _await_unless(
-                asyncio.sleep(seconds), lambda: self.exchange is not None and self.exchange.receive() != self._heard
+                asyncio.sleep(seconds - LISTEN_S),
+                lambda: self.exchange is not None and self.exchange.receive() != self._heard,
             )
 
     def leave_exchange(self) -> None:

@@ -101,16 +101,12 @@ def test_a_server_that_is_freeing_its_memory_delays_only_the_rejoin(tmp_path: Pa
     assert disarmed[-2:] == ["sleep", "systemctl start --no-block tuchanka-rejoin.service"]
 
 
-@pytest.mark.parametrize(
-    ("sealed", "changes", "is_killed"),
-    [("12", {}, False), ("", {}, True), ("12", {"run/tuchanka-rejoin/paused": ""}, True)],
-    ids=["sealed", "failed seal", "during a command"],
-)
-def test_only_a_sealed_server_is_spared(tmp_path: Path, sealed: str, changes: dict[str, str], is_killed: bool):
+@pytest.mark.parametrize(("sealed", "is_killed"), [("12", False), ("", True)], ids=["sealed", "failed seal"])
+def test_only_a_sealed_server_is_spared(tmp_path: Path, sealed: str, is_killed: bool):
     program = Path(f"{tmp_path}{SEAL}")
     program.parent.mkdir(parents=True)
     program.touch(0o755)
-    assert run_script(tmp_path, changes, SEALED=sealed) == 0
+    assert run_script(tmp_path, {}, SEALED=sealed) == 0
     killed = {line for line in (tmp_path / "armed").read_text().splitlines() if line.startswith("kill")}
     assert killed == {"kill 11", "kill 13", *["kill 12"] * is_killed}
 
