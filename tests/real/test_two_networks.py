@@ -218,7 +218,7 @@ def test_three_nodes_get_a_client_network_while_they_serve(tmp_path: Path):
 
 
 def test_a_pair_that_must_not_replicate_on_the_client_network_runs_alone(tmp_path: Path):
-    """Both nodes reach the witness, and commits must not wait for ever (pg_auto_failover, issue 997)."""
+    """Both nodes reach the witness, and commits must resume (pg_auto_failover, issue 997)."""
     text = add_client_network(EXAMPLE.replace("192.168.89.251", f"{CLIENTS}.251"))
     with start_pair(text.replace("[network]", "[network]\nreplicate_on_client_subnet = false"), tmp_path) as lab:
         primary, standby = NODES

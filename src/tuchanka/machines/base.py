@@ -67,6 +67,8 @@ class Network(Traffic, Latency, Protocol):
     """Everything that can be done to a lab's network."""
 
 
+SECOND_CARD = "host1"
+"""The interface of a lab's machine on its second network."""
 PowerState = Literal["on", "off"]
 WatchdogState = Literal["armed", "disarmed", "absent", "unknown"]
 BmcBehaviour = Literal["works", "off", "slow", "refuses", "lies", "wrong node", "forgot"]

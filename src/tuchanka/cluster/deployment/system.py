@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from tuchanka.base.files import File
+from tuchanka.machines.base import SECOND_CARD
 from tuchanka.machines.providers import registry
-from tuchanka.machines.providers.bridge import SECOND_CARD
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.templating import fill
 from tuchanka.topology.links import find_client_subnet, find_own_subnet, find_second_address, list_client_subnets

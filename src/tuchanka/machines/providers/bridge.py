@@ -16,7 +16,7 @@ from tuchanka.topology.links import list_links
 from tuchanka.topology.types import Topology
 
 BRIDGE, CLIENT_BRIDGE = "br0", "br-client"
-SECOND_PORT, SECOND_CARD = "vc-", "host1"
+SECOND_PORT = "vc-"
 """How the port of a machine's second cable begins, and what the machine calls its end."""
 NAMESPACES = Path("/run/netns")
 PORT, BMC_PORT = "vb-", "bm-"

@@ -24,8 +24,9 @@ from typing import Any
 
 from tuchanka.base.errors import DeadlineExceeded, HostError
 from tuchanka.base.waiting import truth, wait_until
+from tuchanka.machines.base import SECOND_CARD
 from tuchanka.machines.providers import linux, powerlog
-from tuchanka.machines.providers.bridge import CLIENT_BRIDGE, PORT, SECOND_CARD, SECOND_PORT, interface, port_name
+from tuchanka.machines.providers.bridge import CLIENT_BRIDGE, PORT, SECOND_PORT, interface, port_name
 from tuchanka.machines.providers.nspawn import disks
 from tuchanka.machines.providers.nspawn.watchdog import SBD_SETTINGS, Watchdog, WatchdogDevice, WatchdogFifo
 from tuchanka.machines.providers.paths import DATA
