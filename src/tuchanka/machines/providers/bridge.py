@@ -17,7 +17,7 @@ from tuchanka.topology.types import Topology
 
 BRIDGE, CLIENT_BRIDGE = "br0", "br-client"
 SECOND_PORT = "vc-"
-"""How the port of a machine's second cable begins, and what the machine calls its end."""
+"""How the port of a machine's second cable begins."""
 NAMESPACES = Path("/run/netns")
 PORT, BMC_PORT = "vb-", "bm-"
 PORT_LONGEST = 15
