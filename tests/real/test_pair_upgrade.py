@@ -195,7 +195,8 @@ def test_a_node_of_0_3_0_outlasts_network_faults_beside_a_new_node_and_is_update
             reboot_switch(bed)
             bed.file.write_text(text)
             bed.tuchanka(*servers.APPLY)
-        assert "nothing differs" in bed.tuchanka("plan").stdout
+        plan = bed.tuchanka("plan").stdout
+        assert ("nothing differs" in plan, "would take the port" in plan) == (True, False)
         assert [bed.on(name, "systemctl is-active tuchanka-observer").strip() for name in ("qw", "pg4")] == [
             "active"
         ] * 2

@@ -58,6 +58,7 @@ for link in "$units"/*.wants/*.socket "$units"/*.wants/*.service; do
     unit=${link##*/}
     ! is_taken_over "$unit" || continue
     case $unit in
+    tuchanka-*.socket) continue ;;
     postgresql.service | postgresql-*.service) ;;
     *.service) [ -f "$units/$unit" ] || [ -f "$ROOT/usr/local/lib/systemd/system/$unit" ] || continue ;;
     esac

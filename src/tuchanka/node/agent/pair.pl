@@ -11,7 +11,7 @@ use warnings;
 BEGIN { push @INC, __FILE__ =~ s{/[^/]*$}{}r }    # fence_commits loads this file without the agent
 use Common;
 
-my ( $PROMOTE_S, $TELL_S ) = ( 12, 3 );
+my ( $PROMOTE_S, $TELL_S, $START_S ) = ( 12, 3, 30 );
 my %SCORES = ( sole => 1001, yes => 1 );
 
 # Returns the keeper's answer, or an empty string if there is none in so many seconds.
@@ -51,8 +51,14 @@ sub note_stop { return is_sole() && ask( $INSTANCE, 'stopped', $TELL_S ) }
 # A standby that may be promoted while there is no primary gets a score: otherwise only a primary's monitor gives scores.
 sub offer_standby {
     my $score = $SCORES{ ask( $INSTANCE, 'chance', $TELL_S ) } // return;
+    return if $score == $SCORES{yes} && awaits_peer();
     set_score( $NODE, $score ) if !LastRecord::has_refused() && read_score($NODE) < $score;
     return;
+}
+
+# After a cold start, the copy that the nodes have chosen gets some time for the start of its Pacemaker.
+sub awaits_peer {
+    return abs( measure_age("$RUN/start-agreed") ) < $START_S && 1 == grep { /^crmd/ } split /\n/, read_output( 'corosync-cpgtool', '-d', ',' );
 }
 
 1;

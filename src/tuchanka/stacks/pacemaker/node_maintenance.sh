@@ -10,4 +10,12 @@ trap 'exit 1' TERM
 $maintenance --update true
 for _ in $(seq $((10 * settle_s))); do $in_cib > /dev/null 2>&1 && break; sleep 0.1; done
 $in_cib > /dev/null
-crm_resource --wait --timeout="${settle_s}s"
+# Pacemaker cannot clear an expired failure in maintenance, but counts that action as pending.
+settle_until=$(($(date +%s) + settle_s))
+until pending=$(crm_resource --wait --timeout=10s 2>&1); do
+    if echo "$pending" | grep -q _clear_failcount_ && ! echo "$pending" | grep 'Action [0-9]' | grep -qv _clear_failcount_; then
+        break
+    fi
+    [ "$(date +%s)" -lt "$settle_until" ] || { echo "$pending" >&2 && exit 1; }
+    sleep 1
+done

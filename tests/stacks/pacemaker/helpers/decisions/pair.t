@@ -25,3 +25,10 @@ table note_demotion => { acts => 'ask()', 'pair_kept/db.sole' => '', args => [ 1
 table note_stop => { acts => 'ask()' },
     [ 'the sole copy reports its stop', 'ask(db stopped 3), =', 'pair_kept/db.sole' => '' ],
     [ 'another copy reports no stop',   '=' ];
+
+my @cold = ( 'run/start-agreed' => '', read_output => "crmd,9,1\npair-db,8,2\n" );
+table offer_standby => { @cold, ask => 'yes', read_score => 0, 'LastRecord::has_refused' => 0, acts => 'set_score()' },
+    [ 'the quicker node of a cold start waits', '=' ],
+    [ 'until both run Pacemaker',               'set_score(a 1), =', read_output => "crmd,9,1\ncrmd,9,2\n" ],
+    [ 'and only for a while',                   'set_score(a 1), =', 'run/start-agreed' => [ '', 60 ] ],
+    [ 'and not with the sole copy',             'set_score(a 1001), =', ask => 'sole' ];
