@@ -7,7 +7,6 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from tuchanka.base.errors import InputError
 from tuchanka.measure.client.target import Target
-from tuchanka.topology.links import find_client_address
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 
@@ -54,6 +53,7 @@ def with_topology(context: typer.Context, conninfo: str, nodes: list[str] | None
         return conninfo, nodes
     from tuchanka.postgres.clients import PATIENCE  # noqa: PLC0415 - as above
     from tuchanka.topology.endpoint import find_endpoint  # noqa: PLC0415 - as above
+    from tuchanka.topology.links import find_client_address  # noqa: PLC0415
 
     instance, rest = choose_instance(topology, conninfo)
     if instance is None:

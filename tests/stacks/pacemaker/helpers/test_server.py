@@ -149,7 +149,10 @@ def test_the_end_of_the_log_can_be_read_without_a_login(primary: Server, standby
     received = "select pg_wal_lsn_diff(pg_last_wal_receive_lsn(), '0/0')::text"
     for _ in ("in the middle of a file", "after a full file"):
         ((has,),) = standby.sql(received, database="postgres")
-        assert perl(standby, "print Election::find_end_of_wal(1)").stdout == has
+        found = int(perl(standby, "print Election::find_end_of_wal(1)").stdout)
+        # The background writer may have logged the running transactions meanwhile.
+        ((written,),) = primary.sql("select pg_current_wal_lsn() - '0/0'", database="postgres")
+        assert int(has) <= found <= written
         ((end,),) = primary.sql("select pg_switch_wal()", "select pg_current_wal_lsn()::text", database="postgres")
         until(standby, f"select pg_last_wal_receive_lsn() >= '{end}'")
 
