@@ -12,6 +12,7 @@ from tests.manage.init.test_draft import FLAT, draft, make_servers
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, InputError
 from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.cluster.deployment.system import hosts
 from tuchanka.manage.apply.planning.link_trial import check_client_interface, try_links
 from tuchanka.manage.apply.planning.scope import find_refused_keys
 from tuchanka.manage.init.networks import choose_attachments
@@ -128,3 +129,19 @@ def test_init_asks_about_a_second_common_subnet():
 def test_init_refuses_a_subnet_that_the_nodes_lack():
     with pytest.raises(InputError, match="is not a subnet of both nodes"):
         draft(make_servers(SWITCHED, FLAT), client_subnet="10.8.0.0/24")
+
+
+def test_a_proxy_on_a_node_needs_the_detour():
+    confined = NO_VIP.replace("[network]", "[network]\nreplicate_on_client_subnet = false")
+    assert "the proxy on the node pg1" in str([*lint(read(confined + PROXIES))])
+    assert "the proxy on the node" not in str([*lint(read(NO_VIP + PROXIES))])
+
+
+def test_a_machine_behind_a_router_needs_a_route_to_the_replication_network():
+    routed = TWO.replace('client_address = "192.168.82.13"', "").replace("192.168.81.13", "10.1.1.1")
+    assert "its routers lead to 192.168.81.0/24" in str([*lint(read(routed))])
+
+
+def test_clients_and_machines_resolve_a_node_differently():
+    assert re.search(r"192.168.82.11\s+pg1", hosts(read(TWO), for_clients=True))
+    assert re.search(r"192.168.81.11\s+pg1", hosts(read(TWO)))

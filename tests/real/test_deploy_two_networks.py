@@ -10,7 +10,7 @@ from tests.real.lab import RealLab, wait_for
 from tests.real.test_deploy_networks import APPLY, DROP, NODES
 from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
 from tests.real.test_single_server import ask, find_lost, writing
-from tests.real.test_systems import SERVERS, VIP
+from tests.real.test_systems import PREPARE_EL, SERVERS, VIP, new_bed
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
@@ -69,12 +69,14 @@ def test_a_client_network_is_tested_added_and_removed_while_the_pair_serves(tmp_
         wait_for(lambda: not find_lost(bed, "pg1", written), "the last rows on pg1", every=1)
 
 
-def test_init_finds_a_direct_cable_whose_pair_survives_the_loss_of_either_link(tmp_path: Path):
-    with new_pair_bed("direct-cable", tmp_path) as bed:
-        bed.file.unlink()
+def test_init_finds_a_direct_cable_whose_pair_survives_the_loss_of_either_link():
+    """The servers have firewalld, with a zone for each interface."""
+    with new_bed("direct-cable", "el9") as bed:
+        for server in SERVERS:
+            bed.on(server, PREPARE_EL)
         add_switch(bed, {"pg1": "10.77.6.0/31", "pg2": "10.77.6.1/31"})
         for node in NODES:
-            bed.on(node, "sysctl net.ipv4.conf.all.rp_filter=1")
+            bed.on(node, "sysctl net.ipv4.conf.all.rp_filter=1 && firewall-cmd --zone=internal --add-interface=eth1")
         options = ("--instance=shop", f"--vip={VIP}", "--client-subnet=10.77.0.0/24", f"--ssh-config={bed.config}")
         bed.tuchanka("init", *SERVERS, *options)
         bed.tuchanka(*APPLY)
@@ -87,6 +89,8 @@ def test_init_finds_a_direct_cable_whose_pair_survives_the_loss_of_either_link(t
                 ask(bed, "pg1", "create table detoured as select generate_series(1, 10000)")
                 assert ask(bed, "pg1", SENDER) == sender
                 assert "no interface has the address" in bed.tuchanka("status", check=False).stdout
+                bed.tuchanka(*APPLY)
+                assert 'port="5432"' in bed.on("pg1", "firewall-cmd --zone=internal --list-rich-rules")
             wait_for(lambda: is_synchronous(bed) and not bed.json("status")[0]["problems"], "both links", every=1)
             bed.run(*BED, "unplug", "pg1")
             wait_for(lambda: ask(bed, "pg2", SENDER).startswith("10.77.6.0|"), "the handover", every=1)

@@ -11,6 +11,7 @@ import pytest
 
 from tests.real.lab import CLUSTER, INSTANCE, NODES, RealLab, wait_for
 from tests.real.messages import ON_CALL, read_messages
+from tests.real.outages import check_outages
 from tests.real.pairs import EXAMPLE, PATRONI, RECOMMENDED, read_pair, run_trial, run_with, start_pair
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
@@ -82,6 +83,7 @@ def check_trial(lab: RealLab, out: Path, fault: str, target: str, *, moves: bool
     trial = run_trial(lab, fault, out, "--workload", "append:20", *(("--target", target) if target else ()))
     assert (trial["lost"], trial["recovered"], trial["unattended"]) == (0, True, True), trial["failures"]
     assert moves in {None, lab.primary != primary}
+    check_outages(lab, out)
 
 
 @pytest.fixture
@@ -166,6 +168,11 @@ class TestPatroni:
         text += f'proxy = {{ machines = {json.dumps(NODES)}, pooling = "transaction" }}\n'
         with start_pair(text, tmp_path_factory.mktemp("patroni")) as lab:
             yield lab
+
+    def test_a_load_balancer_can_check_the_roles_on_the_client_network(self, whole: RealLab):
+        for scheme in ("http", "https"):
+            curl = ("curl", "--silent", "--insecure", "--noproxy", "*", f"{scheme}://{CLIENTS}.11:8008/patroni")
+            assert json.loads(whole.inside(*curl).stdout)["patroni"]["name"] == NODES[0]
 
     def test_replication_takes_the_detour_and_the_leader_hands_over(self, whole: RealLab):
         primary, standby = sorted(NODES, key=lambda node: not has_vip(whole, node))

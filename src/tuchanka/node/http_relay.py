@@ -3,11 +3,12 @@
 Patroni listens with TLS on 127.0.0.1. A connection that begins with a TLS handshake is passed on unchanged, so it
 stays encrypted up to Patroni. Any other is wrapped in TLS. This file runs on the nodes, with the standard library.
 
-Arguments: the node's address, the port, and the authority of Patroni's certificate.
+Arguments: the node's addresses with commas between them, the port, and the authority of Patroni's certificate.
 """
 
 import asyncio
 import errno
+import socket
 import ssl
 import sys
 from contextlib import closing, suppress
@@ -69,10 +70,25 @@ async def listen(address: str, port: int, context: ssl.SSLContext) -> asyncio.Se
             await asyncio.sleep(1)
 
 
-async def main(address: str, port: str, authority: str) -> None:
+async def serve(address: str, port: int, context: ssl.SSLContext) -> None:
+    """Serve one address once the node has it; the other address does not wait for that."""
+    while not is_local(address):  # noqa: ASYNC110 - nothing announces it
+        await asyncio.sleep(1)
+    await (await listen(address, port, context)).serve_forever()
+
+
+def is_local(address: str) -> bool:
+    """Say whether a socket can take the address."""
+    with socket.socket() as probe, suppress(OSError):
+        probe.bind((address, 0))
+        return True
+    return False
+
+
+async def main(addresses: str, port: str, authority: str) -> None:
     """Serve until the unit is stopped."""
-    server = await listen(address, int(port), ssl.create_default_context(cafile=authority))
-    await server.serve_forever()
+    context = ssl.create_default_context(cafile=authority)
+    await asyncio.gather(*(serve(address, int(port), context) for address in addresses.split(",")))
 
 
 if __name__ == "__main__":

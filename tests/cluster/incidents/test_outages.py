@@ -47,6 +47,11 @@ STORIES = {
         "9.2 a crash; 9.6 a writable; 10 a interrupted since=9; 10 a serving since=9",
         ["about 1 s"],
     ),
+    "a silent client network": (
+        "110 a clients-cut-off since=99.4 waited_s=10; 111 a stopped; 112 b serving since=112 last_commit=110",
+        ["about 12 s"],
+    ),
+    "the standby's own client link": ("10 b vip-lost since=5; 20 b link-down; 21 b vip-reached since=20", []),
     "a cut of the standby": ("10 b>a node-silent; 30 a crash; 31 a writable", ["about 1 s"]),
     "an outlived cut": ("10 b>a node-silent; 20 a synchronous; 30 a crash; 31 b writable", ["about 1 s"]),
     "a blackout": (

@@ -7,7 +7,13 @@ from tuchanka.machines.base import SECOND_CARD
 from tuchanka.machines.providers import registry
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.templating import fill
-from tuchanka.topology.links import find_client_subnet, find_own_subnet, find_second_address, list_client_subnets
+from tuchanka.topology.links import (
+    find_client_address,
+    find_client_subnet,
+    find_own_subnet,
+    find_second_address,
+    list_client_subnets,
+)
 from tuchanka.topology.types import AnyMachine, Topology
 
 ENABLE = "SYSTEMCTL_SKIP_SYSV=1 systemctl enable --no-reload --quiet"
@@ -93,9 +99,9 @@ def list_system_paths(topology: Topology) -> Iterator[OwnedPath]:
         yield from (OwnedPath(path, "a setting of the machine") for path in ("/etc/localtime", "/etc/locale.conf"))
 
 
-def hosts(topology: Topology) -> str:
+def hosts(topology: Topology, *, for_clients: bool = False) -> str:
     """Return /etc/hosts: every machine and every VIP of the lab, with and without the domain."""
-    machines = [(machine.address, machine.name) for machine in topology.machines]
+    machines = [(find_client_address(host) if for_clients else host.address, host.name) for host in topology.machines]
     vips = [(vip.address, vip.name) for c in topology.clusters for i in c.instances for vip in i.vips]
     return fill("tuchanka.cluster.deployment", "hosts.j2", domain=topology.domain, machines=machines, vips=vips)
 

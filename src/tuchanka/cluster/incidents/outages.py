@@ -14,7 +14,10 @@ from tuchanka.topology.types import Instance
 
 ENDS_SERVICE = frozenset({"crash", "hang", "stopped", "node-down", "withdrawn", "fenced", "interrupted"})
 SILENCES = frozenset({"quorum-lost", "node-lost", "node-silent"})
-POLLED = frozenset({"hang", "disk-full", "storage-failed", "write-failed", "resource-failed", "out-of-processes"})
+CUT_OFF = "clients-cut-off"
+POLLED = frozenset(
+    {CUT_OFF, "hang", "disk-full", "storage-failed", "write-failed", "resource-failed", "out-of-processes"}
+)
 NOTICE_S, LEAD_S = 15.0, 120.0
 """A check may find a fault so late; and a fault that may end the service does that within this time."""
 PRECISE_S, RECONNECT_S = 2.0, 1.0
@@ -183,7 +186,7 @@ class _Course:
         is_same = event.node == self.primary
         if is_same:
             self._forget_doubts()
-        has_run_on = is_same and all(sign.kind == "interrupted" or sign.kind in SILENCES for sign in self.signs)
+        has_run_on = is_same and all(sign.kind in {"interrupted", CUT_OFF, *SILENCES} for sign in self.signs)
         self._close_gap(Bounds(event.since, event.time), "" if has_run_on else event.node)
         self.primary, self.is_serving = event.node, True
         if not self.gaps or (gap := self.gaps[-1]).is_confirmed:
@@ -223,7 +226,7 @@ def _bound_start(signs: Sequence[NodeEvent], last_commit: float, end: float, *, 
     latest = end
     for sign in signs:
         noticed = sign.time - sign.waited_s
-        if sign.kind == "interrupted":
+        if sign.kind in {"interrupted", CUT_OFF}:
             latest = min(latest, noticed)
         elif (sign.kind in certain or (sign.kind in POLLED and sign.waited_s)) and noticed > last_commit - 1:
             latest = min(latest, max(noticed, last_commit))
@@ -245,7 +248,7 @@ def _find_misled(events: Sequence[NodeEvent]) -> Iterator[Outage]:
             lost.setdefault(event.node, Outage(event.instance, Bounds(event.since, event.time), None))
         elif event.kind == "vip-reached" and (outage := lost.pop(event.node, None)):
             yield replace(outage, end=Bounds(max(event.since, outage.start.latest), event.time))
-        elif event.kind in SILENCES:  # the standby itself may have been cut off
+        elif event.kind in {*SILENCES, "link-down"}:  # the standby itself may have been cut off
             lost.pop(event.node, None)
     yield from lost.values()
 

@@ -14,6 +14,7 @@ touch "$record"
 usual=
 for address in $addresses; do
     card=$(ip -4 -oneline address show to "$address" | awk '{ print $2; exit }')
+    [ "${card:-lo}" != lo ] || verb=add  # the link is down, so its zone is unknown
     zone=$(firewall-cmd --get-zone-of-interface="$card" 2> /dev/null) || zone=$(firewall-cmd --get-default-zone)
     [ "$usual" = " $zone" ] || usual+=" $zone"
 done

@@ -29,6 +29,10 @@ def check_networks(topology: Topology) -> Iterator[Remark]:
     if witness and witness.client_address and (witness.private_address or witness.address not in network.subnet):
         what = f"needs a witness whose own address is in {network.subnet}"
         yield Remark("error", "witness.client_address", what, "give a witness with one network only an address")
+    for machine in topology.machines:
+        if not any(machine.address in subnet for subnet in (network.subnet, network.client_subnet)):
+            what = f"{machine.name} is on neither network, and calls the nodes at their replication addresses"
+            yield Remark("warning", KEY, what, f"make sure that its routers lead to {network.subnet}")
     for cluster in topology.clusters:
         yield from _check_cluster(topology, cluster)
 
@@ -66,3 +70,7 @@ def _check_cluster(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
             if not topology.is_node(name) and topology.machine(name).address in topology.network.subnet:
                 what = f"the proxy {name} would depend on the replication network"
                 yield Remark("error", f"{key}.proxy.machines", what, f"give {name} only an address, in {KEY}")
+            elif topology.is_node(name) and not topology.network.replicate_on_client_subnet:
+                what = f"the proxy on the node {name} would depend on the replication network"
+                hint = "move the proxy to another machine, or remove network.replicate_on_client_subnet"
+                yield Remark("error", f"{key}.proxy.machines", what, hint)

@@ -90,6 +90,11 @@ class LinkJudge:
         return Reach.CARRIER
 
     @property
+    def may_be_cut_off(self) -> bool:
+        """Whether nothing answers on the client network, or another node reaches more there."""
+        return self.reach <= Reach.CARRIER or bool(self._rounds_behind)
+
+    @property
     def detours(self) -> tuple[str, ...]:
         """The machines to reach over the client network. Both ends must agree, or a reverse-path filter drops all."""
         asking = (node for node, greeting in self._greetings.items() if greeting.wants_detour)

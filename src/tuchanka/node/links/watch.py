@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Generic, NoReturn, TypeVar
 
-from tuchanka.node.links.decision import ROUND_S, LinkJudge
+from tuchanka.node.links.decision import LOST_ROUNDS, ROUND_S, LinkJudge
 from tuchanka.node.links.handover import render_attribute_update, switch_patroni
 from tuchanka.node.links.probes import Prober
 from tuchanka.node.links.routes import render_routes
@@ -86,6 +86,7 @@ class LinkWatch:
     def __init__(self, settings: LinkSettings, report: str = REPORT) -> None:
         self._settings, self._report, self._is_cut_off = settings, Path(report), False
         self._published: Sequence[LinkState] = ()
+        self._whole_at = time.time()
 
     def watch(self) -> NoReturn:
         """Take a round after the other."""
@@ -96,6 +97,8 @@ class LinkWatch:
             seen = prober.read_round()
             judge.note_round(seen)
             prober.send_pings(seen, judge)
+            if not judge.may_be_cut_off:
+                self._whole_at = time.time()
             if judge.is_ready:
                 routes.want(render_routes(self._settings, seen.devices, judge.detours), repeat=bool(judge.detours))
                 report.want(judge.list_links(), repeat=False)
@@ -107,7 +110,8 @@ class LinkWatch:
         settings = self._settings
         if better_nodes and not self._is_cut_off and any(map(_is_primary, settings.data_directories)):
             text = f"{settings.node} has lost the client network, which {better_nodes[0]} still has"
-            _say(f"{text} [event: clients-cut-off waited_s={settings.timeout_s:g}]")
+            since, waited_s = self._whole_at - (LOST_ROUNDS + 1) * ROUND_S, time.time() - self._whole_at
+            _say(f"{text} [event: clients-cut-off since={since:.3f} waited_s={waited_s:.3f}]")
         self._is_cut_off = bool(better_nodes)
         if settings.patroni_ports is None:
             return run_script(render_attribute_update(is_cut_off=self._is_cut_off))

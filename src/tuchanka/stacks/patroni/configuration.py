@@ -196,7 +196,9 @@ class PatroniConfiguration:
                     "reload", instance.name, new_path=_base(path)
                 ),
                 names.config: ChangeImpact("service", activation=reload),
-                names.http_config: ChangeImpact("service", activation=reload),
+                names.http_config: ChangeImpact(
+                    "service", activation=f"{reload}systemctl try-restart {names.http_relay}\n"
+                ),
                 names.vip_config: replace(OF_VIP, activation=_activate_vip(names)),
             }
             if path in usages:

@@ -39,7 +39,7 @@ from tuchanka.stacks.patroni.names import (
 )
 from tuchanka.stacks.patroni.settings import find_max_lag, sender_timeout_s, settings_of
 from tuchanka.topology.endpoint import find_local_address
-from tuchanka.topology.links import find_client_address, find_client_subnet
+from tuchanka.topology.links import find_client_address, find_client_subnet, list_addresses
 from tuchanka.topology.traits import PATRONI
 from tuchanka.topology.types import Cluster, Instance, Node, Topology
 
@@ -224,7 +224,8 @@ def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: No
         ),
     }
     if cluster.patroni.plain_api:
-        files[names.http_config] = File(f"ADDRESS={here.address}\nPORT={names.api_port}\n")
+        addresses = ",".join(map(str, list_addresses(here)))
+        files[names.http_config] = File(f"ADDRESS={addresses}\nPORT={names.api_port}\n")
     if settings_of(cluster).watchdog != "required":
         files |= {
             **render_program("vip-check", VIP_CHECK),

@@ -15,6 +15,7 @@ from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.cluster.deployment import secrets
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.system import hosts as hosts_file
+from tuchanka.topology.links import find_client_address
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show_json
@@ -108,9 +109,9 @@ def hosts(context: typer.Context) -> None:
     topology, _ = load_topology(call_of(context))
     if settings(context).json:
         vips = [vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips]
-        show_json({named.name: str(named.address) for named in (*topology.machines, *vips)})
+        show_json({named.name: str(find_client_address(named)) for named in (*topology.machines, *vips)})
     else:
-        typer.echo(hosts_file(topology), nl=False)
+        typer.echo(hosts_file(topology, for_clients=True), nl=False)
 
 
 def ssh_config(context: typer.Context) -> None:
