@@ -219,6 +219,19 @@ def test_what_it_has_not_is_not_asked_for_again_at_once(bench: Bench):
     assert bench.fetch() == 0
 
 
+def test_a_promotion_does_not_ask_again_for_what_was_just_absent(bench: Bench):
+    bench.answers("exit 1")
+    assert bench.fetch() == 1
+    bench.answers("exit 0")
+    subprocess.run(["sh", "-c", bench.passes(2)], check=True)
+    (bench.data / "promote").touch()
+    assert (bench.fetch(), bench.fetch("00000002.history")) == (1, 0)
+    (bench.data / "promote").unlink()
+    assert bench.fetch() == 1
+    subprocess.run(["sh", "-c", bench.passes(3.1)], check=True)
+    assert bench.fetch() == 0
+
+
 def test_a_history_that_is_there_is_not_asked_for(bench: Bench):
     (bench.data / "pg_wal" / "00000002.history").write_text("1\t0/5000148\n")
     bench.answers("exit 103")

@@ -8,7 +8,7 @@
 #
 # A standby asks for WAL and for timelines whenever its primary is away, several times a second, and once more while it is
 # promoted: an archive that hangs must cost a failover nothing. So a failure is remembered for BREAKER_S seconds, and an
-# absent file for a second. A standby reads a segment from pg_wal if it is complete there.
+# absent file for a second, or throughout a quick promotion. A standby reads a complete segment from pg_wal.
 #
 # PostgreSQL follows the highest timeline whose history this program returns, and numbers its own next timeline above that.
 # docs/internals/timelines.md says which histories a standby gets, and why.
@@ -23,7 +23,7 @@ use warnings;
 
 eval { require( __FILE__ =~ s{[^/]*$}{}r . 'pgbackrest-bounded.pl' ) } or exit 1;
 
-use constant { ABSENT_S => 1, ABSENT_MOST => 16, PATIENT_S => 120, FOUND => 0, ABSENT => 1, UNKNOWN => 2 };
+use constant { ABSENT_S => 1, PROMOTION_S => 3, ABSENT_MOST => 16, PATIENT_S => 120, FOUND => 0, ABSENT => 1, UNKNOWN => 2 };
 use constant { PAGE_BYTES => 8192, PAGE_HEADER_BYTES => 24, SEGMENT_HEADER_BYTES => 40 };
 use constant { CHOICE => 'tuchanka.timelines', TAKEN => 'tuchanka.taken-timeline' };
 use constant PLACEHOLDER => "# This number is reserved for a timeline that the cluster does not follow.\n";
@@ -268,7 +268,15 @@ sub fetch_from_repository {
 sub recently_absent {
     open my $in, '<', $absent or return;
     my %found = map { /^(\S+) ([\d.]+)$/ ? ( $1, $2 ) : () } readline $in;
-    return map { $_ => $found{$_} } grep { Bounded::recent( $found{$_}, ABSENT_S ) } keys %found;
+    my $valid_s = is_promoting() ? PROMOTION_S : ABSENT_S;
+    return map { $_ => $found{$_} } grep { Bounded::recent( $found{$_}, $valid_s ) } keys %found;
+}
+
+# The server removes the request before its last fetches.
+sub is_promoting {
+    my $mark = "$absent.promotion";
+    Bounded::keep( $mark, Bounded::now() . "\n" ) if -e 'promote';
+    return Bounded::failed_just_now( PROMOTION_S, $mark );
 }
 
 sub remember_absent {
