@@ -10,7 +10,7 @@ from tests.cluster.test_unknowns import list_alarms
 from tests.stacks.pacemaker.views import LINKED, A, B, healthy
 from tuchanka.cluster.health import against, list_findings
 from tuchanka.cluster.state import ClusterState
-from tuchanka.node.links.settings import LinkState
+from tuchanka.node.links.settings import LinkState, lacks_clients
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 from tuchanka.topology.load import load
 from tuchanka.ui.diagram.draw import description
@@ -70,3 +70,18 @@ def test_status_and_the_diagram_show_the_links():
     described = description(seen(load(None), LINKED, state, (), when="now"))
     assert f"{A}, client link 192.168.90.11: up." in described
     assert f"{B}, client link 192.168.90.12: faulty." in described
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_evident"),
+    [
+        (UNPLUGGED, True),
+        ({"better_nodes": (B,)}, True),
+        ({"has_answers": False, "unreached": ("witness",), "silent_gateways": ("10.0.0.1",)}, True),
+        ({"has_answers": False, "unreached": (B,)}, False),
+        ({"has_answers": False, "silent_gateways": ("10.0.0.1",)}, False),
+        ({"unreached": (B, "witness")}, False),
+    ],
+)
+def test_when_a_primary_knows_that_it_serves_no_client(changes: dict[str, Any], is_evident: bool):
+    assert lacks_clients([replace(UP, **UNPLUGGED), replace(UP, network="client", **changes)]) == is_evident

@@ -25,6 +25,7 @@ class CopyNews:
     is_synchronous: bool = False
     is_blocked: bool = False
     has_vip: bool = True
+    has_clients: bool = True
 
 
 @dataclass(frozen=True, slots=True)

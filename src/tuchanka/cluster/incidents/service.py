@@ -55,6 +55,8 @@ def _judge_primary(instance: Instance, node: str, copies: Mapping[str, CopyNews]
     missing = [name for name in instance.nodes if name != node and name not in primary.standbys]
     if primary.is_blocked:
         return Service(f"{writes} are DOWN: commits on {node} wait for a synchronous standby")
+    if not primary.has_clients:
+        return Service(f"{writes} are DOWN: {node} has lost the client network")
     reached = [copy.reaches_vip for copy in copies.values() if copy.streams]
     if not primary.has_vip or (reached and not any(reached)):
         return Service(f"{writes} are DOWN: the VIP {instance.primary_vip.address} does not lead to {node}")

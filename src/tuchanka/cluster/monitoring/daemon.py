@@ -62,10 +62,11 @@ def _watch_copy(monitor: Monitor, instance: Instance) -> None:
         sample, news = take_sample(session, instance)
         seen_at = time.time() if sample else asked_at
         links = link_settings.parse_links(read_text(link_settings.REPORT)) if node.client_address else ()
-        has_clients = interface.has_link and not link_settings.is_cut_off(links)
-        monitor.note_sample(instance.name, sample, news, seen_at, has_link=has_clients)
+        news = replace(news, has_clients=not link_settings.lacks_clients(links))
+        has_link = interface.has_link and news.has_clients
+        monitor.note_sample(instance.name, sample, news, seen_at, has_link=has_link)
         if instance.has_vip and (watch.vip_failures or number % VIP_SAMPLES == 0):
-            can_judge = has_clients and news.streams and monitor.expects_vip(instance.name)
+            can_judge = has_link and news.streams and monitor.expects_vip(instance.name)
             has_failed = can_judge and not can_reach_vip(instance)
             probed_at = seen_at if has_failed else time.time()
             vip = str(instance.primary_vip.address)

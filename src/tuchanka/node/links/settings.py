@@ -88,3 +88,11 @@ def parse_links(text: str) -> tuple[LinkState, ...]:
 def is_cut_off(links: Sequence[LinkState]) -> bool:
     """Say whether a node has lost the client network, while another node has that network."""
     return any(link.better_nodes for link in links)
+
+
+def lacks_clients(links: Sequence[LinkState]) -> bool:
+    """Say whether clients evidently can't reach a node. The silence of one other machine is no evidence."""
+    for link in (link for link in links if link.network == "client" and not link.has_answers):
+        if not link.has_carrier or len(link.unreached + link.silent_gateways) > 1:
+            return True
+    return is_cut_off(links)
