@@ -145,3 +145,9 @@ def test_a_machine_behind_a_router_needs_a_route_to_the_replication_network():
 def test_clients_and_machines_resolve_a_node_differently():
     assert re.search(r"192.168.82.11\s+pg1", hosts(read(TWO), for_clients=True))
     assert re.search(r"192.168.81.11\s+pg1", hosts(read(TWO)))
+
+
+@pytest.mark.parametrize(("watchdog", "warns"), [("off", True), ("required", False)])
+def test_vip_manager_should_ask_the_local_patroni(watchdog: str, warns: bool):
+    text = re.sub(r"fencing = .*", f'stack = "patroni"\npatroni.watchdog = "{watchdog}"', TWO)
+    assert ("the VIP may move late" in str([*lint(read(text))])) == warns

@@ -165,6 +165,7 @@ class TestPatroni:
     @classmethod
     def started(cls, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealLab]:
         text = add_client_network(PATRONI.replace("192.168.89.251", f"{CLIENTS}.251"))
+        text = text.replace('"tight"', '"tight", watchdog = "required"')
         text += f'proxy = {{ machines = {json.dumps(NODES)}, pooling = "transaction" }}\n'
         with start_pair(text, tmp_path_factory.mktemp("patroni")) as lab:
             yield lab

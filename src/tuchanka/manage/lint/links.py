@@ -66,6 +66,9 @@ def _check_cluster(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
         if cluster.traits.standbys_follow_vip and len(instance.nodes) > 2 and not topology.helpers.first_aid:
             what = "with two networks, the standbys learn of a new primary only from the helper first_aid"
             yield Remark("error", key, what, "enable helpers.first_aid")
+        if cluster.traits.has_etcd and instance.has_vip and cluster.patroni.watchdog != "required":
+            what = "the VIP may move late, because vip-manager can follow an etcd member that has lost a network"
+            yield Remark("warning", f"{key}.primary_vip", what, 'set patroni.watchdog = "required"')
         for name in instance.proxy.machines if instance.proxy else ():
             if not topology.is_node(name) and topology.machine(name).address in topology.network.subnet:
                 what = f"the proxy {name} would depend on the replication network"

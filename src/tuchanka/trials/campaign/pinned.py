@@ -58,7 +58,8 @@ async def write_to(
 ) -> AsyncIterator[Writer]:
     """Write to the server at this address as long as the block runs."""
     config = configure(deployment, [(cluster, instance)], rate=rate)
-    pinned = replace(config.instances[0], primary=str(address), readers=(), probes=(), vip="", attributes="any")
+    direct = replace(config.instances[0], proxy_port=0, is_pooled=False, vip="")
+    pinned = replace(direct, primary=str(address), readers=(), probes=(), attributes="any")
     writer = Writer(deployment, cluster, instance, config.run)
     async with recording(deployment, replace(config, instances=(pinned,)), writer.note):
         yield writer
