@@ -10,7 +10,7 @@ from tests.real.lab import RealLab, wait_for
 from tests.real.test_deploy_networks import APPLY, DROP, NODES
 from tests.real.test_deploy_pair import is_synchronous, new_pair_bed
 from tests.real.test_single_server import ask, find_lost, writing
-from tests.real.test_systems import PREPARE_EL, SERVERS, VIP, new_bed
+from tests.real.test_systems import PREPARE_EL, SERVERS, VIP, new_bed, wait_for_dnf_warning
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
@@ -92,6 +92,7 @@ def test_init_finds_a_direct_cable_whose_pair_survives_the_loss_of_either_link()
                 bed.tuchanka(*APPLY)
                 assert 'port="5432"' in bed.on("pg1", "firewall-cmd --zone=internal --list-rich-rules")
             wait_for(lambda: is_synchronous(bed) and not bed.json("status")[0]["problems"], "both links", every=1)
+            wait_for_dnf_warning(bed)
             bed.run(*BED, "unplug", "pg1")
             wait_for(lambda: ask(bed, "pg2", SENDER).startswith("10.77.6.0|"), "the handover", every=1)
             count = "select count(*) from written"

@@ -98,6 +98,13 @@ def update(bed: Bed, variant: str) -> None:
     assert bed.json("plan")["differences"] == []
 
 
+def wait_for_dnf_warning(bed: Bed) -> None:
+    assert "security updates" not in str(bed.json("status")[0]["warnings"])
+    bed.on("pg1", f"{OFFER_UPDATES['el']} && dnf --assumeyes makecache")
+    words = "pg1 lacks security updates of postgresql17-server"
+    wait_for(lambda: words in str(bed.json("status")[0]["warnings"]), "the warning", every=5)
+
+
 def run_automatic_updates(bed: Bed) -> None:
     daemons, cron = bed.on("pg1", LIST_DAEMONS), bed.on("pg1", "pgrep -ox cron")
     say(bed.on("pg1", f"{OFFER_UPDATES['ub']}; apt-get -qq update; unattended-upgrade --verbose"))
