@@ -220,7 +220,7 @@ class Election:
         asker = "primary" if self.copy.is_primary() else "standby"
         is_new_primary = asker == "primary" and not self.copy.is_known()
         may_ask = self.corosync.members == 2 and (is_new_primary or self.copy.is_complete())
-        if may_ask and self.ask_peer("consent", asker):
+        if may_ask and self.ask_peer("consent", asker) and (is_new_primary or self.copy.is_complete()):
             self._take_sole(why)
             if is_new_primary:
                 self.copy.record_complete()

@@ -120,7 +120,7 @@ class Keeper:
         self.follow_primary()
         self.server.close()
         peer = self.election.peer
-        if peer and peer.primary and not peer.sole:
+        if (peer and peer.primary and not peer.sole) or self.copy.is_new_standby():
             self.copy.record_watched_run(0)
         if self.corosync.members == 2:
             self.election.receiver_port = self.copy.find_receiver_port(self.settings.port)

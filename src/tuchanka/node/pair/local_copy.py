@@ -98,6 +98,11 @@ class LocalCopy:
         """Record that the present server writes this timeline under the pair's rules; 0 if it writes none."""
         self._write_evidence(self.files.watched, f"{timeline} {self.read_start_time()}\n")
 
+    def is_new_standby(self) -> bool:
+        """Say whether a standby still lacks that record, without which a run by hand would go unnoticed."""
+        is_new = not (self.host.exists(self.files.watched) or self.is_sole())
+        return is_new and self.is_standby() and not self.is_in_production()
+
     def has_unwatched_run(self) -> bool:
         """Say whether the stopped copy was last run as a primary by hand, and that is not recorded yet."""
         timeline, started = self.read_watched_run()

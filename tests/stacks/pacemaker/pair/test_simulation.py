@@ -26,6 +26,33 @@ def test_random_schedules_keep_the_invariants(seeds: range):
         pytest.fail(str(failure))
 
 
+COUNTEREXAMPLES = {
+    "the data is replaced while its keeper asks for consent": Schedule(
+        23315,
+        "adversarial",
+        (
+            Step("promote", 1, 0.1),
+            Step("deaf client link", 1, 4.5),
+            Step("replace data", 2, 1.5, 1.5, 4),
+            Step("demote", 0, 0.7),
+        ),
+        networks=2,
+    ),
+    "a standby that was never synchronous is run by hand": Schedule(
+        26246,
+        "cooperative",
+        (Step("cold start", 0, 0.1, 0.151), Step("cold start", 2, 0.3, 1.873), Step("run by hand", 1, 0.7, 3.993)),
+        networks=2,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", COUNTEREXAMPLES)
+def test_a_rare_schedule_keeps_the_invariants(name: str):
+    if failure := run_schedule(COUNTEREXAMPLES[name]):
+        pytest.fail(str(failure))
+
+
 @pytest.mark.parametrize("profile", ["fast", "steady", pytest.param("cautious", marks=pytest.mark.slow)])
 def test_commits_resume_within_the_predicted_time_after_each_single_fault(profile: str):
     for seed, fault in enumerate(list_limits(load_setup(profile, commit_fence=True))):
