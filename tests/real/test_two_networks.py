@@ -140,6 +140,30 @@ class TestPair:
     def test_no_commit_is_lost(self, whole: RealLab, tmp_path: Path, fault: str, target: str, moves: bool | None):
         check_trial(whole, tmp_path, fault, target, moves=moves)
 
+    def test_a_disabled_interface_keeps_no_vip(self, whole: RealLab):
+        """IPaddr2 reports a successful stop, and leaves the address (resource-agents, issue 2047)."""
+        primary, standby = whole.primary, whole.standby
+        whole.execute(primary, "ip", "link", "set", "host1", "down")
+        try:
+            wait_for(lambda: has_vip(whole, standby), "the handover", every=0.5)
+        finally:
+            whole.execute(primary, "ip", "link", "set", "host1", "up")
+        assert not has_vip(whole, primary)
+
+    def test_nothing_moves_if_both_nodes_lose_their_client_addresses(self, whole: RealLab):
+        """NetworkManager removes all addresses of an interface whose switch is off."""
+        primary, standby = whole.primary, whole.standby
+        sender = whole.sql(primary, SENDERS)
+        try:
+            for node in (standby, primary):
+                whole.execute(node, "ip", "-4", "address", "flush", "host1")
+            wait_for(lambda: has_vip(whole, primary), "the restart of the VIP", every=0.5)
+        finally:
+            for node in (primary, standby):
+                whole.execute(node, "networkctl", "reconfigure", "host1")
+        wait_until_whole(whole)
+        assert whole.sql(primary, SENDERS) == sender
+
     def test_an_incident_says_that_no_node_has_the_client_network(self, whole: RealLab):
         began, words = time.time(), "a failover would not help"
         with inject(whole, "client-network-outage", CLUSTER):

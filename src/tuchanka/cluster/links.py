@@ -26,11 +26,11 @@ def find_link_problems(state: ClusterState, cluster: Cluster) -> Iterator[Findin
         if node.stack_running and not (node.silent or node.links):
             advice = advise("run {} on that node", "journalctl", "-u", RECORDER_UNIT)
             yield _report("links-unwatched", node.name, f"{node.name} does not watch its links", *advice)
-        for link in (link for link in node.links if link.problem and not _is_explained(state, link)):
+        for link in (link for link in node.links if link.problem and not is_explained(state, link)):
             yield _describe_link(node.name, link)
 
 
-def _is_explained(state: ClusterState, link: LinkState) -> bool:
+def is_explained(state: ClusterState, link: LinkState) -> bool:
     """Say whether the link only misses nodes that are evidently cut off themselves."""
     if not link.has_carrier or link.silent_gateways or not link.unreached:
         return False

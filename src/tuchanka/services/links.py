@@ -82,6 +82,7 @@ def derive_link_settings(topology: Topology, node: str, timeout_s: float) -> Lin
         timeout_s=timeout_s,
         confined_ports=() if topology.network.replicate_on_client_subnet else sorted({*filter(None, ports)}),
         data_directories=[instance.paths.data for instance in cluster.instances if node in instance.nodes],
+        client_subnet=str(topology.network.client_subnet),
     )
 
 

@@ -28,6 +28,19 @@ def render_routes(settings: LinkSettings, devices: Mapping[NetworkName, Device],
     return "\n".join((*lines, *_list_rules(settings), *_list_routes(settings, client, detours)))
 
 
+def render_vip_route(settings: LinkSettings, device: str, *, is_up: bool) -> str:
+    """Return the script that keeps a route to the client subnet on the client interface, or else removes the VIPs.
+
+    IPaddr2 finds the interface by that route. Without the route, its start fails, and its stop leaves the VIP behind.
+    """
+    subnet = settings.client_subnet
+    if is_up:
+        return f"ip -4 route flush to exact {subnet} metric {PRIORITY}"
+    add = f"ip route add {subnet} dev {shlex.quote(device)} scope link protocol kernel metric {PRIORITY}"
+    remove = "; ".join(f"ip address flush to {vip}" for vip in settings.vips)
+    return f'[ -n "$(ip -4 route show to exact {subnet} scope link)" ] || {add} || {{ {remove}; }}'
+
+
 def _list_rules(settings: LinkSettings) -> Iterator[str]:
     ends = (f"{end} {port}" for port in settings.confined_ports for end in ("sport", "dport"))
     rules = [f"priority {PRIORITY - 1} ipproto 6 {end} table main" for end in ends]

@@ -33,6 +33,9 @@ class LinkSettings:
     patroni_ports: Sequence[int] | None = None
     authority: str = ""
     secrets: str = ""
+    vips: Sequence[str] = ()
+    """The addresses of Pacemaker's IPaddr2, which are in the ``client_subnet``."""
+    client_subnet: str = ""
 
 
 @dataclass(frozen=True, slots=True)

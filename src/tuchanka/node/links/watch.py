@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Generic, NoReturn, TypeVar
 
-from tuchanka.node.links.decision import LOST_ROUNDS, ROUND_S, LinkJudge
+from tuchanka.node.links.decision import LOST_ROUNDS, ROUND_S, LinkJudge, Reach
 from tuchanka.node.links.handover import render_attribute_update, switch_patroni
 from tuchanka.node.links.probes import Prober
-from tuchanka.node.links.routes import render_routes
+from tuchanka.node.links.routes import render_routes, render_vip_route
 from tuchanka.node.links.settings import REPORT, SETTINGS, LinkSettings, LinkState, format_links
 
 COMMAND_S, REPEAT_S = 30.0, 3.0
@@ -93,12 +93,17 @@ class LinkWatch:
         prober, judge = Prober(self._settings), LinkJudge(self._settings)
         routes, roles = Enforcer("change the routes", run_script), Enforcer("hand over", self._hand_over)
         report = Enforcer("write the report of the links", self._publish)
+        vip_route, device = Enforcer("keep the route of the VIPs", run_script), ""
         while True:
             seen = prober.read_round()
             judge.note_round(seen)
             prober.send_pings(seen, judge)
             if not judge.may_be_cut_off:
                 self._whole_at = time.time()
+            if self._settings.vips:
+                device = seen.devices["client"].name if "client" in seen.devices else device
+                is_up = judge.reach >= Reach.CARRIER
+                vip_route.want(render_vip_route(self._settings, device, is_up=is_up), repeat=not is_up)
             if judge.is_ready:
                 routes.want(render_routes(self._settings, seen.devices, judge.detours), repeat=bool(judge.detours))
                 report.want(judge.list_links(), repeat=False)

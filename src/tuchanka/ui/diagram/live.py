@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import get_args
 
 from tuchanka.base.sizes import size
+from tuchanka.cluster.links import is_explained
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState
 from tuchanka.topology.types import Cluster, Node, Topology
 from tuchanka.ui.diagram.model import (
@@ -70,7 +71,7 @@ def _machine(cluster: Cluster, node: Node, state: ClusterState) -> MachineBox:
         note,
         tone,
         _device(cluster, node, state),
-        tag_networks(node, seen_node.links),
+        tag_networks(node, [link for link in seen_node.links if not is_explained(state, link)]),
     )
 
 

@@ -186,7 +186,9 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
         files[f"/etc/systemd/system/corosync.service.d/{LATE_ADDRESS}"] = wait_for_address(cluster.node(node).address)
     if node and has_two_networks(cluster):
         files[LINK_MODE] = File(ACTIVE_SINCE_START)
-        files |= render_link_files(derive_link_settings(topology, node, timing.token_ms / 1000), ["corosync.service"])
+        vips = [str(vip.address) for instance in cluster.instances for vip in instance.vips]
+        links = replace(derive_link_settings(topology, node, timing.token_ms / 1000), vips=vips)
+        files |= render_link_files(links, ["corosync.service"])
     if not topology.helpers.has_own_agent:
         files[f"{UNITS}/pacemaker.service.d/around-postgres.conf"] = File(AROUND_POSTGRESQL)
     if witness:
