@@ -1,6 +1,7 @@
 """From samples to events, and from events to outages and lost commits."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -139,3 +140,11 @@ def test_only_the_server_of_the_setup_may_stay_without_its_vip(timeline: int, ki
     watch, sample, copy = CopyWatch("a", PAIR.name), Sample("1", timeline), replace(PRIMARY, has_vip=False)
     events = [event for time in range(1, 20) for event in watch.note_sample(sample, copy, time, has_link=True)]
     assert [event.kind for event in events] == kinds
+
+
+@pytest.mark.parametrize(
+    ("machine", "duration"), [("b", "1 to 14 s"), ("a", "about 12 s"), ("witness", "about 12 s")]
+)
+def test_another_nodes_proxy_serves_until_the_handover(machine: str, duration: str):
+    events = read_story(f"1 a serving; {STORIES['a silent client network'][0]}")
+    assert list_durations(events, replace(PAIR, proxy=SimpleNamespace(machines=(machine,)))) == [duration]

@@ -150,11 +150,19 @@ class _Course:
             was_apart = gap.old == gap.new and any(sign.kind in {*SILENCES, "node-down"} for sign in gap.signs)
             last_commit = 0.0 if is_synchronous and was_apart else gap.last_commit
             start = _bound_start(gap.signs, last_commit, gap.end.latest, is_synchronous=is_synchronous)
+            if self._has_detour(gap):
+                stops = (sign.time for sign in gap.signs if sign.kind == "stopped")
+                start = start._replace(latest=min(stops, default=gap.end.latest))
             end = Bounds(max(gap.end.earliest, start.earliest), gap.end.latest)
             yield Outage(name, start, end, gap.old, gap.new)
         if self.primary != ANOTHER and any(sign.kind in ENDS_SERVICE for sign in self.signs):
             start = _bound_start(self.signs, 0, math.inf, is_synchronous=is_synchronous)
             yield Outage(name, start, None, self.primary)
+
+    def _has_detour(self, gap: _Gap) -> bool:
+        """Say whether another node's proxy has still reached a primary that had lost the client network."""
+        proxies = {*self.instance.proxy.machines} - {gap.old} if self.instance.proxy else set()
+        return not proxies.isdisjoint(self.instance.nodes) and any(sign.kind == CUT_OFF for sign in gap.signs)
 
     def _concerns_primary(self, event: NodeEvent) -> bool:
         if event.kind == "interrupted" and not event.since and not self.gaps:  # the first start is slow
