@@ -36,6 +36,7 @@ def check_outages(lab: RealLab, out: Path) -> None:
     (out / "events.json").write_text(text)
     (timeline,) = json.loads(text)
     results = [*compare_outages(timeline["outages"], gaps)]
-    assert all(fits for fits, _ in results), results
+    edges = [write for write in trial.writes if any(abs(write.t + offset - end) < 3 for _, end in gaps)]
+    assert all(fits for fits, _ in results), f"{results}\n{timeline['outages']}\n{gaps}, {offset=}\n{edges}"
     has_failed_over = any(event["kind"] == "serving" for event in timeline["events"])
     assert results or not (has_failed_over and gaps), "the client's outage is missing"

@@ -78,6 +78,8 @@ def check_messages(lab: RealLab, fault: str, primary: str, out: Path) -> None:
     assert [message["state"] for message in messages[-1:]] in ([], ["closed"])
     if CATALOGUE[fault].family == "operations":
         assert messages == []
+    if fault == "total-loss":
+        assert not any("none was lost" in message["text"] for message in messages)
     if fault in CAUSES:
         role, kinds = CAUSES[fault]
         machines = {"primary": {primary}, "standby": {*NODES} - {primary}, "both": {*NODES}, "either": set()}[role]

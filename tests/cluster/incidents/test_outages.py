@@ -148,3 +148,11 @@ def test_only_the_server_of_the_setup_may_stay_without_its_vip(timeline: int, ki
 def test_another_nodes_proxy_serves_until_the_handover(machine: str, duration: str):
     events = read_story(f"1 a serving; {STORIES['a silent client network'][0]}")
     assert list_durations(events, replace(PAIR, proxy=SimpleNamespace(machines=(machine,)))) == [duration]
+
+
+@pytest.mark.parametrize(
+    ("sign", "verdict"), [("booted", "no"), ("change", "unknown"), ("storage-failed", "unknown")]
+)
+def test_the_same_node_may_return_with_older_data(sign: str, verdict: str):
+    events = read_story(f"1 a serving; 10 a crash; 20 a {sign}; 50 a promoted; 50.1 a writable")
+    assert judge_loss(PAIR, events, find_outages(events, [PAIR]), 1).verdict == verdict

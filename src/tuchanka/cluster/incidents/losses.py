@@ -56,10 +56,13 @@ def _judge_promotion(
 def _find_doubt(instance: Instance, promotion: NodeEvent, before: Sequence[NodeEvent], outage: Outage) -> str:
     """Return why the cluster's own rules may not have chosen the new primary; empty if they have."""
     node, during = promotion.node, [event for event in before if event.time >= outage.began]
-    if any(event.kind == "command" and event.command in MAY_DISCARD for event in before):
+    has_change = any(event.kind == "change" for event in during)
+    if has_change or any(event.kind == "command" and event.command in MAY_DISCARD for event in before):
         return "a command has chosen the data; its output says what was given up"
     if any(event.kind == "restore" and event.node == node for event in during):
         return f"the data on {node} was replaced"
+    if any(event.kind == "storage-failed" and event.node == node for event in before):
+        return f"the storage of {node} had failed"
     if outage.old == node:
         return ""
     if promotion.time > outage.began + LEAD_S:
