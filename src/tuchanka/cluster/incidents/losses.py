@@ -68,6 +68,4 @@ def _find_doubt(instance: Instance, promotion: NodeEvent, before: Sequence[NodeE
     if promotion.time > outage.began + LEAD_S:
         return f"{node} was promoted late, possibly by hand"
     failed = {event.machine for event in before if event.role == "fault" or event.kind == "node-silent"}
-    if not instance.is_pair and len(failed) > 1:
-        return "more than one node has failed"
-    return ""
+    return "more than one node has failed" if not instance.is_pair and len(failed) > 1 else ""
