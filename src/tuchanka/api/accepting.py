@@ -22,7 +22,7 @@ from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.manage.apply.planning.watchdog_rules import uses_watchdogs
 from tuchanka.manage.apply.planning.words import describe_step
 from tuchanka.topology.types import Topology
-from tuchanka.trials.acceptance import steps
+from tuchanka.trials.acceptance import clean_up, steps
 from tuchanka.trials.acceptance.inspection import read_facts, refuse_untestable, refuse_used
 from tuchanka.trials.acceptance.record import Acceptance, ServerFacts, StepResult, judge_gaps
 from tuchanka.trials.acceptance.steps import StepOutcome
@@ -40,29 +40,44 @@ class Step:
     take: Callable[[], StepOutcome]
 
 
-def check_disposable(call: Call) -> Topology:
+def check_disposable(call: Call, *, cleans_up: bool) -> Topology:
     """Return the call's topology if it can be tested, and none of its servers is in use. Nothing is changed."""
     topology, _ = load_topology(call)
     if not topology.on_servers:
         hint = "pass a topology with provider = \"servers\", or run 'tuchanka test' in a lab"
         raise InputError("the acceptance test needs servers", where=topology.source, hint=hint, code="unsupported")
     refuse_untestable(topology)
+    names = needed_by(topology, topology.clusters)
+    if cleans_up:
+        clean_up.refuse_bucket(topology)
+        names = tuple(machine.name for machine in topology.machines)  # the replicas' data is deleted, too
     refuse_errors(call, topology, existing=False)
-    servers = [Servers(topology).machine(name) for name in needed_by(topology, topology.clusters)]
+    servers = [Servers(topology).machine(name) for name in names]
     with call.frontend.show_progress() as progress, progress.step("no data", topology.name):
         run(together(*map(refuse_used, servers)))
     return topology
 
 
-def list_steps(call: Call, reviewer: Reviewer) -> Iterator[Step]:
+def list_steps(call: Call, reviewer: Reviewer, *, cleans_up: bool) -> Iterator[Step]:
     """Yield the steps for the call's topology, in their order."""
     topology, _ = load_topology(call)
+    deployed: dict[str, clean_up.Identity] = {}
+
+    def deploy() -> StepOutcome:
+        outcome = deploy_topology(call, reviewer)
+        if cleans_up:
+            with lock_servers(call) as servers:
+                deployed[topology.name] = clean_up.read_identity(servers)
+        return outcome
+
+    async def remove(servers: Servers, name: str, progress: Progress) -> StepOutcome:
+        return await clean_up.remove_test_cluster(servers, deployed[name], progress)
 
     def make_step(name: str, subject: str, description: str, operation: Operation) -> Step:
         return Step(name, subject, description, partial(_operate, call, operation, subject))
 
     machines = needed_by(topology, topology.clusters)
-    yield Step("deploy", topology.name, f"deploy to {', '.join(machines)}", partial(deploy_topology, call, reviewer))
+    yield Step("deploy", topology.name, f"deploy to {', '.join(machines)}", deploy)
     yield Step("plan", topology.name, "check that a second plan is empty", partial(_check_plan, call))
     for cluster in topology.clusters:
         for instance in cluster.instances:
@@ -72,15 +87,21 @@ def list_steps(call: Call, reviewer: Reviewer) -> Iterator[Step]:
         yield make_step("update", cluster.name, f"update and reboot the nodes of {cluster.name}", steps.update_nodes)
     if topology.witness and topology.witness.name in machines:
         yield make_step("update", topology.witness.name, "update and reboot the witness", steps.update_witness)
+    if cleans_up:
+        yield make_step(
+            "clean-up", topology.name, "remove the deployment, and delete its data and its archive", remove
+        )
 
 
-def run_acceptance(call: Call, reviewer: Reviewer, save: Callable[[Acceptance], object]) -> Acceptance:
+def run_acceptance(
+    call: Call, reviewer: Reviewer, save: Callable[[Acceptance], object], *, cleans_up: bool
+) -> Acceptance:
     """Test servers that ``check_disposable`` has accepted, up to the first step that fails.
 
     ``save`` gets the record before and after each step, so that even a killed command leaves a report.
     """
     topology, _ = load_topology(call)
-    planned = [*list_steps(call, reviewer)]
+    planned = [*list_steps(call, reviewer, cleans_up=cleans_up)]
     before_test, failures = _read_servers(topology)
     if failures:
         raise failures[0]

@@ -22,7 +22,7 @@ from tuchanka.cluster.deployment import servers
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.operations.outage import Gap
 from tuchanka.topology.load import load
-from tuchanka.trials.acceptance import steps
+from tuchanka.trials.acceptance import clean_up, steps
 from tuchanka.trials.acceptance.steps import StepOutcome
 
 EXAMPLE = ROOT / "examples/servers.toml"
@@ -46,11 +46,13 @@ class World:
         self.file.write_text(EXAMPLE.read_text())
         self.run = partial(tuchanka, "--topology", self.file, "acceptance", "--out", self.out)
         self.pg2: dict[str, str | Exception] = {}
+        self.far: dict[str, str | Exception] = {}
         self.after_reset: dict[str, str | Exception] = {}
+        self.remove = AsyncMock(return_value=StepOutcome())
         self.apply, self.plan, self.switch = Mock(), Plan(), AsyncMock(return_value=MEASURED)
 
     def answer(self, step: Step) -> Answer:
-        answers = {**ANSWERS, **(self.pg2 if step.machine == "pg2" else {})}
+        answers = {**ANSWERS, **{"pg2": self.pg2, "far": self.far}.get(step.machine, {})}
         answer = next((answer for word, answer in answers.items() if word in step.what + step.stdin), "")
         return Completed(0, answer, "") if isinstance(answer, str) else answer
 
@@ -78,7 +80,7 @@ class World:
 def world(tuchanka: Tuchanka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     made = World(tuchanka, tmp_path)
     provider = FakeProvider(made.answer)
-    for name in ("pg1", "pg2", "qw"):
+    for name in ("pg1", "pg2", "qw", "far"):
         provider.machine(name).on = True
     monkeypatch.setattr("sys.stdin", io.StringIO())
     monkeypatch.setattr(servers, "USERS_ROOT", tmp_path)
@@ -90,6 +92,8 @@ def world(tuchanka: Tuchanka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(steps, "reset_primary", made.reset)
     monkeypatch.setattr(steps, "update_nodes", made.update)
     monkeypatch.setattr(steps, "update_witness", made.update)
+    monkeypatch.setattr(clean_up, "read_identity", lambda _: (made.apply.call_count, made.switch.call_count))
+    monkeypatch.setattr(clean_up, "remove_test_cluster", made.remove)
     return made
 
 
@@ -209,3 +213,32 @@ def test_an_interrupted_test_leaves_an_unfinished_report(world: World):
     done = world.run(*YES)
     assert (done.status, world.read_report()["verdict"]) == (3, "unfinished")
     assert str(world.out) in done.err
+
+
+def test_the_clean_up_is_last_and_gets_the_identity_from_just_after_the_deployment(world: World) -> None:
+    done = world.run(*YES, "--clean-up")
+    assert (done.status, world.read_report()["steps"][-1]["name"]) == (0, "clean-up")
+    assert world.remove.call_args.args[1] == (1, 0)
+    assert "not removed" not in done.out
+
+
+def test_a_failed_test_is_not_cleaned_up(world: World) -> None:
+    world.switch.side_effect = MachineError("is off")
+    assert "not removed" in world.run(*YES, "--clean-up").out
+    assert not world.remove.called
+
+
+@pytest.mark.parametrize("machine", ["pg2", "far"])
+def test_a_used_node_or_replica_is_not_cleaned_up(world: World, machine: str) -> None:
+    replica = '[clusters.prod.replicas.far]\naddress = "10.77.0.15"\nsite = "dc3"\n'
+    world.file.write_text(EXAMPLE.read_text() + replica)
+    {"pg2": world.pg2, "far": world.far}[machine]["PG_VERSION"] = "has a deployment"
+    assert f"{machine}: has a deployment" in world.run(*YES, "--clean-up").err
+    assert not world.apply.called
+    assert not world.remove.called
+
+
+def test_a_clean_up_of_a_bucket_is_refused(world: World) -> None:
+    archive = '[archive]\nendpoint = "s3.invalid"\nbucket = "backups"\nkey_file = "key"\npassphrase_file = "key"\n'
+    world.file.write_text(EXAMPLE.read_text() + archive)
+    world.run(*YES, "--clean-up").refused(2, "S3", code="unsupported")
