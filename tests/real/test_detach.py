@@ -16,6 +16,7 @@ from tests.real.bed.story import (
     wait_for_health,
 )
 from tests.real.lab import wait_for
+from tests.real.runbooks import fill_in, read_row
 from tests.real.test_replicas import CUT, RECONNECT
 from tests.real.test_second_life import ADDRESSES, FAR, VIP, add_replica, read_written
 from tests.real.test_single_server import holds, kill_when, writing
@@ -80,13 +81,14 @@ def boot_everything(bed: Bed) -> None:
 
 
 def abandon_isolated_pair(bed: Bed) -> None:
+    (detach,) = read_row("Both nodes are lost, and a promotable replica is left.")
     wait_for_health(bed)
     with writing(bed, VIP, dbname="postgres", every_s="0.5"):
         for node in NODES:
             bed.on(node, CUT % f"{{ 10.77.0.10, {ADDRESSES[FAR]} }}")
         assert "archive of shop grows" in bed.refuse(*DETACH, "--disaster", code="primary-running")
         bed.run(*BED, "console", "qw", "systemctl", "stop", "archive-repository")
-        assert "are lost" in bed.tuchanka(*DETACH, "--disaster").stdout
+        assert "are lost" in bed.tuchanka(*fill_in(detach, far=FAR), "--yes", "prod").stdout
     for node in NODES:
         bed.on(node, RECONNECT)
     for node in NODES:

@@ -8,6 +8,7 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, RealLab, wait_for
 from tests.real.pairs import ARCHIVE, HEALING, RECOMMENDED, remove_keys, run_with, start_pair
+from tests.real.runbooks import read_inline
 from tests.real.test_long_work import recycle_wal
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.rejoin import files
@@ -276,7 +277,8 @@ def test_a_power_cut_during_a_rewind_leads_to_a_new_copy(pair: RealLab) -> None:
 
 def test_a_node_that_was_stopped_with_pcs_stays_out_even_after_a_reboot(pair: RealLab) -> None:
     node = pair.standby
-    pair.execute(node, "pcs", "cluster", "stop", "--force")
+    stop, _ = read_inline("If the lost node returns after all")
+    pair.execute(node, *stop)
     pair.run("power-off", node)
     pair.run("power-on", node)
     wait_for_report(pair, node, "stopped there")
