@@ -1,6 +1,5 @@
 """The sequence of ``apply``: lock, plan, confirm, rehearse, and change."""
 
-import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Protocol, TypeVar
@@ -40,6 +39,7 @@ from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import Survey, measure_server, plan_with_watchdogs
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.manage.operations.outage import Gap
+from tuchanka.manage.operations.update import rank_gap
 from tuchanka.manage.procedure.record import read_open_changes
 from tuchanka.manage.replicas.install import update_replicas
 from tuchanka.manage.replicas.survey import list_replica_steps
@@ -296,8 +296,4 @@ async def _describe_slot_losses(deployment: Lab | Servers, steps: Sequence[Step]
 
 
 def _pick_worst_gaps(first: Mapping[str, Gap], second: Mapping[str, Gap]) -> dict[str, Gap]:
-    def rate_gravity(item: tuple[str, Gap]) -> tuple[int, float]:
-        gap = item[1]
-        return gap.lost, math.inf if gap.write_s is None else gap.write_s
-
-    return dict(sorted((*first.items(), *second.items()), key=rate_gravity))
+    return dict(sorted((*first.items(), *second.items()), key=lambda item: rank_gap(item[1])))

@@ -6,6 +6,7 @@ Each method imports its own work, so that a command loads only what it needs.
 # ruff: noqa: PLC0415
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -385,7 +386,9 @@ def _convert_instance(state: InstanceState) -> results.InstanceStatus:
 
 
 def _convert_gap(gap: Gap) -> results.Downtime:
-    return results.Downtime(gap.write_s, gap.read_s, gap.acknowledged, gap.lost, gap.indeterminate)
+    write_s = math.nan if "writes" in gap.unobserved else gap.write_s
+    read_s = math.nan if "reads" in gap.unobserved else gap.read_s
+    return results.Downtime(write_s, read_s, gap.acknowledged, gap.lost, gap.indeterminate)
 
 
 def _convert_difference(found: Difference) -> results.Difference:

@@ -90,6 +90,7 @@ class Downtime:
 
     ``write_s`` and ``read_s`` are the longest outages in seconds; ``None`` if the service didn't return. ``lost``
     counts the ``acknowledged`` commits that the primary lacks afterwards, ``indeterminate`` the unanswered commits.
+    An outage is NaN if the heartbeat stalled and saw none.
     """
 
     write_s: float | None

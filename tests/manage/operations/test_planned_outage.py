@@ -1,7 +1,15 @@
 """The gap of a planned operation, from forged heartbeats."""
 
+import math
+
+import pytest
+
+from tuchanka.api.deployment import _convert_gap
 from tuchanka.manage.operations.outage import Gap, measure_gap
+from tuchanka.manage.operations.update import rank_gap
 from tuchanka.measure.events.kinds import CommitsCounted, Event, Outcome, Read, Write
+from tuchanka.trials.acceptance.record import judge_gaps
+from tuchanka.ui.cli.operations import words
 
 SINCE = 100.0
 
@@ -17,7 +25,7 @@ def read(number: int, *, ok: bool = True, age: float = 0.1, vip: str = "s1") -> 
 
 
 def gap(events: list[Event], *ranges: list[int]) -> Gap:
-    return measure_gap(events, SINCE, CommitsCounted(200, 0, "i", "n", 100, list(ranges)))
+    return measure_gap(events, SINCE, SINCE + 2, CommitsCounted(200, 0, "i", "n", 100, list(ranges)))
 
 
 def test_nothing_was_away():
@@ -53,3 +61,17 @@ def test_the_reads_that_were_away_the_longest():
 def test_an_acknowledgement_with_a_warning_is_neither_lost_nor_acknowledged():
     seen = gap([*map(write, range(1, 15)), write(15, "warned"), *map(write, range(16, 31))], [1, 14], [16, 30])
     assert (seen.acknowledged, seen.lost, seen.indeterminate, seen.warned) == (29, 0, 0, 1)
+
+
+@pytest.mark.parametrize("beats", [[*range(1, 10)], [*range(1, 12), *range(28, 40)], [*range(1, 32), 50]])
+def test_a_stalled_heartbeat_leaves_the_outage_unknown(beats: list[int]) -> None:
+    seen = gap([*map(write, beats), *map(read, beats)], [1, 50])
+    assert seen == Gap(None, None, len(beats), 0, 0, unobserved=("writes", "reads"))
+    assert words(seen).count("unknown") == 2
+    assert math.isnan(_convert_gap(seen).write_s or 0)
+    assert not [*judge_gaps({"i": seen})]
+    assert rank_gap(Gap(0, 0, 9, 0, 0)) < rank_gap(seen) < rank_gap(Gap(0.1, 0, 9, 0, 0))
+
+
+def test_an_observed_outage_counts_despite_a_stall() -> None:
+    assert gap([write(10), write(11, "refused"), write(30)], [1, 30]) == Gap(1.91, 0.0, 2, 0, 0)

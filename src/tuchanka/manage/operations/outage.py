@@ -2,9 +2,9 @@
 
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import Generic, TypeVar
+from typing import Generic, Literal, TypeVar
 
 from tuchanka.base.errors import DeploymentError, NoWay, TuchankaError
 from tuchanka.base.instance_paths import PG_SOCKETS
@@ -17,7 +17,8 @@ from tuchanka.machines.base import Node
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.procedure.owed import note_owed
 from tuchanka.measure.analysis.beats import STABLE_S, OpenBeats, find_lost
-from tuchanka.measure.analysis.outages import is_fresh, longest_without, outages
+from tuchanka.measure.analysis.checks.service import BLIND_S
+from tuchanka.measure.analysis.outages import is_fresh, longest_gap, longest_without, outages
 from tuchanka.measure.events.kinds import CommitsCounted, Event, Read, Write
 from tuchanka.measure.heartbeat.config import ranges_query
 from tuchanka.measure.ranges import length, to_ranges
@@ -99,7 +100,7 @@ class Gap:
 
     ``write_s`` (0 where no write was refused) and ``read_s`` (of the standby VIP that had the longest) are from the
     first beat due that failed to the first good answer after it, the longest if there were several; None where the
-    service did not come back.
+    service did not come back, or where it is ``unobserved``: the heartbeat stalled, and saw no outage.
     ``lost``: acknowledged writes that the primary doesn't have afterwards. ``warned``: acknowledged with a warning.
     """
 
@@ -109,6 +110,7 @@ class Gap:
     lost: int
     indeterminate: int
     warned: int = 0
+    unobserved: tuple[Literal["writes", "reads"], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,6 +209,7 @@ async def _measure(
             await wait_until(steady, deadline_s=STEADY_S, what="a steady heartbeat", why_not=why_not)
         since = time.monotonic()
         result = await act()
+        until = time.monotonic()
         with progress.step("service", instance.name):
             await wait_until(back, deadline_s=BACK_S, what="the recovery of the service", why_not=why_not)
     primary = primary_of(await stack_of(cluster).read_roles(deployment, cluster, instance))
@@ -216,11 +219,11 @@ async def _measure(
     counted = await count_commits(
         deployment, cluster, instance, primary=primary, run=config.run, trial=0, up_to=watch.beats.settled
     )
-    return Watched(result, since, measure_gap(events, since, counted))
+    return Watched(result, since, measure_gap(events, since, until, counted))
 
 
-def measure_gap(events: Iterable[Event], since: float, counted: CommitsCounted) -> Gap:
-    """Return the outage in one instance's heartbeat after the monotonic time ``since``. Pure."""
+def measure_gap(events: Iterable[Event], since: float, until: float, counted: CommitsCounted) -> Gap:
+    """Return the outage in one instance's heartbeat, for an operation between two monotonic times. Pure."""
     every = list(events)
     writes = tuple(sorted((event for event in every if isinstance(event, Write)), key=lambda write: write.seq))
     away = [outage for outage in outages(writes) if outage.known >= since]
@@ -228,7 +231,7 @@ def measure_gap(events: Iterable[Event], since: float, counted: CommitsCounted) 
         (event for event in every if isinstance(event, Read) and event.t >= since), key=lambda read: read.due
     )
     acknowledged = [write.seq for write in writes if write.outcome == "acknowledged"]
-    return Gap(
+    gap = Gap(
         write_s=_find_longest([None if outage.over is None else outage.over - outage.began for outage in away]),
         read_s=_find_longest(
             [
@@ -241,6 +244,15 @@ def measure_gap(events: Iterable[Event], since: float, counted: CommitsCounted) 
         indeterminate=sum(1 for write in writes if write.outcome == "indeterminate"),
         warned=sum(1 for write in writes if write.outcome == "warned"),
     )
+    beats = [(write.due, write.due) for write in writes]
+    end = max([until, *(write.due for write in writes)])  # a fault's outage may follow its injection
+    if longest_gap(beats, since, end) <= BLIND_S:
+        return gap
+    if gap.write_s == 0:
+        gap = replace(gap, write_s=None, unobserved=("writes",))
+    if gap.read_s == 0 and any(isinstance(event, Read) for event in every):
+        gap = replace(gap, read_s=None, unobserved=(*gap.unobserved, "reads"))
+    return gap
 
 
 def _find_longest(gaps: list[float | None]) -> float | None:

@@ -158,9 +158,11 @@ def name_change(cluster: Cluster) -> str:
     return f"update of {cluster.name}"
 
 
-def rank_gap(gap: Gap) -> tuple[int, float]:
+def rank_gap(gap: Gap) -> tuple[int, float, bool]:
     """Order outages by their harm: lost commits first, and an outage that did not end is the longest. Pure."""
-    return gap.lost, math.inf if gap.write_s is None else gap.write_s
+    if "writes" in gap.unobserved:  # it outranks only the absence of an outage
+        return gap.lost, 0.0, True
+    return gap.lost, math.inf if gap.write_s is None else gap.write_s, False
 
 
 async def reboot_node(deployment: Deployment, cluster: Cluster, name: str, progress: Progress) -> dict[str, Gap]:

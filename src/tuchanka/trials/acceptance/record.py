@@ -80,5 +80,5 @@ def judge_gaps(gaps: Mapping[str, Gap | None]) -> Iterator[str]:
             yield f"{name} was not measured; that needs a healthy cluster, and AllowTcpForwarding in sshd"
         elif gap.lost:
             yield f"{name} has lost {gap.lost} of {gap.acknowledged} acknowledged rows"
-        elif gap.write_s is None:
+        elif gap.write_s is None and "writes" not in gap.unobserved:
             yield f"{name} accepts no writes"

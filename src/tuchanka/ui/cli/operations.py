@@ -78,6 +78,10 @@ def words(gap: Gap) -> str:
     """Return a gap in words."""
     writes = "writes did not come back" if gap.write_s is None else f"write outage {gap.write_s:.2f} s"
     reads = "reads did not come back" if gap.read_s is None else f"read outage {gap.read_s:.2f} s"
+    if "writes" in gap.unobserved:
+        writes = "write outage unknown (the heartbeat stalled)"
+    if "reads" in gap.unobserved:
+        reads = "read outage unknown"
     counts = f"{gap.acknowledged} commits acknowledged, {gap.lost} of them lost, {gap.indeterminate} unclear"
     counts += f", {gap.warned} acknowledged with a warning" if gap.warned else ""
     return f"{writes}, {reads}; {counts}"

@@ -23,6 +23,8 @@ def format_step(step: StepResult) -> list[str]:
     gaps = step.instances.values()
     outages = [gap.write_s for gap in gaps if gap.write_s is not None]
     outage = f"{max(outages):.1f} s" if outages else ""
+    if not any(outages) and any("writes" in gap.unobserved for gap in gaps):
+        outage = "unknown"
     lost = f"{sum(gap.lost for gap in gaps)} of {sum(gap.acknowledged for gap in gaps)}" if gaps else ""
     return [f"{step.name} {step.subject}", step.status, outage, lost, step.summary]
 
