@@ -171,7 +171,7 @@ def test_its_problems_are_those_of_the_machines(tmp_path: Path):
     assert found == {
         "tuchanka2a": ("tuchanka2a: the disk is full", "tuchanka2a: old"),
         "tuchanka2b": (),
-        "depot": (f"the services of depot can't be checked: {provider_is_off(provider)}",),
+        "depot": (f"the services of depot can't be checked: it {provider_is_off(provider)}",),
     }
     assert clock.run(service_health.machines(lab, found)) == (
         MachineHealth("depot", "dc3", "192.168.89.250", ("store",), "off", found["depot"]),

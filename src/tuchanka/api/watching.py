@@ -92,7 +92,9 @@ class ClusterWatch:
         findings, warnings, self.reasons = {}, {}, {}
         for cluster, state in zip(self.chosen, states, strict=True):
             own = list_findings(state, cluster)
-            of_services = list_service_findings({name: self._problems[name] for name in self._machines[cluster.name]})
+            off = {finding.subject for finding in own if finding.code == "node-off"}
+            machines = (name for name in self._machines[cluster.name] if name not in off)
+            of_services = list_service_findings({name: self._problems[name] for name in machines})
             lines = (self.say(self.here(finding.text)) for finding in own)
             self.reasons[cluster.name] = (*lines, *(finding.text for finding in of_services))
             findings[cluster.name] = stamp((*own, *of_services))

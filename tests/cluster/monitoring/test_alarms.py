@@ -218,6 +218,14 @@ def test_a_late_complaint_about_a_service_is_checked_again(
     assert (lab.asked, len(seen.reasons[CLUSTER.name])) == (looks, 2 - looks)
 
 
+def test_the_services_of_a_node_that_is_off_are_not_mentioned(monkeypatch: pytest.MonkeyPatch) -> None:
+    found = {A: ("the archive is late",), B: ("the services can't be checked",)}
+    monkeypatch.setattr("tuchanka.cluster.deployment.service_health.problems", mock.AsyncMock(return_value=found))
+    state = replace(HEALTHY, nodes=(HEALTHY.node(A), replace(HEALTHY.node(B), power="off")))
+    seen = asyncio.run(ClusterWatch(Late(state), (CLUSTER,)).look())  # type: ignore[arg-type]
+    assert seen.reasons[CLUSTER.name] == (f"{B} is off", *found[A])
+
+
 @pytest.mark.parametrize("kind", sorted(ADVISORY))
 def test_an_advisory_finding_is_no_false_alarm_in_a_trial(kind: Kind) -> None:
     state = copies(**{B: {"found": (Reason(kind, "is at risk", "correct that"),)}})

@@ -70,7 +70,7 @@ def test_it_outlives_a_power_loss_and_up_brings_it_back(pair: LabWithServices) -
     pair.store("before")
     pair.run("power-off", "depot")
     off = pair.depot(status=1)
-    assert (off["power"], off["problems"]) == ("off", ["the services of depot can't be checked: is off"])
+    assert (off["power"], off["problems"]) == ("off", ["the services of depot can't be checked: it is off"])
     pair.up()
     assert pair.depot()["problems"] == []
     assert (pair.stored("first"), pair.stored("before")) == ("first", "before")

@@ -128,7 +128,8 @@ async def _of(deployment: Deployment, name: str, scripts: Iterable[str]) -> tupl
         try:
             done = await ask(deployment.machine(name), script, timeout=CHECK_S, check=True)
         except (MachineError, DeadlineExceeded) as error:
-            return [f"the services of {name} can't be checked: {error.what}"]
+            reason = f"it {error.what}" if error.what.startswith("is ") else error.what
+            return [f"the services of {name} can't be checked: {reason}"]
         return [f"{name}: {line}" for line in done.stdout.splitlines() if line.strip()]
 
     found = await together(*map(one, scripts))
