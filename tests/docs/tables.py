@@ -11,7 +11,7 @@ from typing import get_type_hints
 from tests.docs.figures import measured
 from tests.docs.keys import fixed_keys, topology_keys
 from tests.docs.ports import PORT_COLUMNS, list_port_rows
-from tests.docs.states import list_state_rows
+from tests.docs.states import list_path_rows, list_state_rows
 from tests.docs.support import COLUMNS, list_support
 from tests.docs.tested import TESTED_COLUMNS, list_tested
 from tuchanka.cluster.alarm_rules import ALARMS
@@ -112,6 +112,7 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "weakening settings": weakening,
     "timeouts": timeouts,
     "node states": lambda: table(["state", "owner", "meaning", "remedy"], list_state_rows()),
+    "node paths": lambda: table(["event", "the primary's node", "the standby's node"], list_path_rows()),
     "families": families,
     "faults of a pair": lambda: table(
         ["fault", "effect", "exposes a client that"],

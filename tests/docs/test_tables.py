@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.states import draw_states
 from tests.docs.tables import TABLES, made
 from tests.golden import check_golden
 
@@ -23,10 +22,6 @@ PAGES = {file: text for file in FILES if re.search(BEGIN, text := file.read_text
 def test_a_page_has_what_the_code_and_the_results_say(file: Path):
     tables = TABLE.sub(lambda found: f"{found[1]}\n{made(found[2])}\n\n", PAGES[file])
     check_golden(file, tables)
-
-
-def test_the_picture_of_the_states_shows_what_the_code_decides():
-    check_golden(ROOT / "docs/images/node-states.svg", draw_states())
 
 
 def test_every_table_is_in_one_page():

@@ -71,7 +71,7 @@ class State(Enum):
         "the rejoin", "probes or attempts keep failing", Advice("correct the cause; the node retries"), True
     )
     UNKNOWN = Meaning("the rejoin", "a probe or a step has failed, and is repeated")
-    PAUSING = Meaning("the rejoin", "the node pauses after a failed attempt")
+    RETRYING = Meaning("the rejoin", "an attempt has failed, and is repeated after a delay")
     AWAITING_FENCING = Meaning("the rejoin", "waiting for the other nodes to finish fencing this node")
     AWAITING_PEERS = Meaning(
         "the rejoin", "a missing node may have newer data", advise("if it is lost, run {}", *RESTORE_CLUSTER)
@@ -183,7 +183,7 @@ def decide(own: NodeFacts, peers: Mapping[str, PeerFacts], record: Record) -> De
 
 def keeps_seals(state: State, sealed_s: float) -> bool:
     """Say whether sealed servers may still continue. Otherwise the node kills them before it acts."""
-    waits = {State.UNKNOWN, State.PAUSING, State.AWAITING_FENCING, State.AWAITING_PEERS, State.AWAITING_PRIMARY}
+    waits = {State.UNKNOWN, State.RETRYING, State.AWAITING_FENCING, State.AWAITING_PEERS, State.AWAITING_PRIMARY}
     starts = {State.ANNOUNCING, State.STARTING, State.STARTING_ALONE, State.JOINING, State.REPAIRING}
     return state in waits | starts and sealed_s < SEALED_S
 
@@ -228,7 +228,7 @@ def _decide_restore(own: NodeFacts, record: Record) -> Decision:
 
 def _pause(record: Record) -> Decision:
     reason = f"pausing for {record.pause_s:g} s: {record.last_error or 'an attempt was interrupted'}"
-    return Decision(State.FAILING if record.keeps_failing else State.PAUSING, reason)
+    return Decision(State.FAILING if record.keeps_failing else State.RETRYING, reason)
 
 
 def _prepare_start(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision | None:
