@@ -19,6 +19,9 @@ pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 CLIENTS = "192.168.90"
 STRICT_FILTER = "echo 1 > /proc/sys/net/ipv4/conf/all/rp_filter"
 SENDERS = "select pid, client_addr, sync_state from pg_stat_replication where state = 'streaming' order by 2"
+REPOSITORY = "192.168.89.251", 8432
+UNFINISHED_PUSH = "exec sleep 1000 <> /dev/tcp/{}/{}".format(*REPOSITORY)
+PUSHES = ("ss", "-Htn", "state", "established", "src 192.168.89.0/24 dst {}:{}".format(*REPOSITORY))
 TRIO = """
 name = "trio"
 profile = "fast"
@@ -106,7 +109,10 @@ class TestPair:
         for machine in (*NODES, "witness"):
             whole.execute(machine, "sh", "-c", STRICT_FILTER)
         sender = whole.sql(primary, SENDERS)
+        whole.execute(primary, "systemd-run", "--unit=push", "bash", "-c", UNFINISHED_PUSH)
+        wait_for(lambda: whole.execute(primary, *PUSHES), "a connection to the archive")
         with inject(whole, "replication-network-outage", CLUSTER):
+            wait_for(lambda: not whole.execute(primary, *PUSHES), "the end of the stranded connection", every=1)
             whole.sql(primary, "create table detoured as select generate_series(1, 10000)")
             assert whole.sql(primary, SENDERS) == sender
             wait_for_problem(whole, f"reaches {standby} and witness over the client network")

@@ -74,6 +74,7 @@ def derive_link_settings(topology: Topology, node: str, timeout_s: float) -> Lin
     ports = [instance.port for instance in cluster.instances]
     if topology.archive:
         ports += [SERVER_PORT, topology.archive.port]
+    repositories = topology.archive.repositories.values() if topology.archive else ()
     return LinkSettings(
         node,
         list_links(topology, cluster.node(node)),
@@ -83,6 +84,7 @@ def derive_link_settings(topology: Topology, node: str, timeout_s: float) -> Lin
         confined_ports=() if topology.network.replicate_on_client_subnet else sorted({*filter(None, ports)}),
         data_directories=[instance.paths.data for instance in cluster.instances if node in instance.nodes],
         client_subnet=str(topology.network.client_subnet),
+        archive_ports=sorted({repository.port for repository in repositories if repository.port}),
     )
 
 

@@ -1,7 +1,7 @@
 """The routes by which TCP reaches a machine's replication address over the client network. Pure.
 
 Connections between nodes keep their addresses, and so survive. Pings and Corosync stay on their own network.
-Sources: ip-rule(8), ip-route(8).
+Sources: ip-rule(8), ip-route(8), ss(8).
 """
 
 import shlex
@@ -25,7 +25,8 @@ def render_routes(settings: LinkSettings, devices: Mapping[NetworkName, Device],
     client = devices.get("client")
     if not (detours and client and client.has_carrier):
         return "\n".join((*lines, REMOVE_DETOURS))
-    return "\n".join((*lines, *_list_rules(settings), *_list_routes(settings, client, detours)))
+    lines += (*_list_rules(settings), *_list_routes(settings, client, detours), *_list_resets(settings, detours))
+    return "\n".join(lines)
 
 
 def render_vip_route(settings: LinkSettings, device: str, *, is_up: bool) -> str:
@@ -61,3 +62,10 @@ def _list_routes(settings: LinkSettings, client: Device, detours: Collection[str
             route = f"{addresses['replication']} via {addresses['client']} dev {shlex.quote(client.name)} onlink"
             route += f" src {source}"
         yield f"ip route replace {route} table {TABLE} protocol {PROTOCOL}"
+
+
+def _list_resets(settings: LinkSettings, detours: Collection[str]) -> Iterator[str]:
+    """End the archive's connections that the detour strands; the kernel would repeat their data for 15 minutes."""
+    for name in sorted(settings.hosts.keys() & {*detours}):
+        ends = f"src {settings.addresses['replication']} dst {settings.hosts[name]['replication']}"
+        yield from (f"ss --kill -Htn state established {ends}:{port}" for port in settings.archive_ports)

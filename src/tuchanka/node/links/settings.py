@@ -36,6 +36,7 @@ class LinkSettings:
     vips: Sequence[str] = ()
     """The addresses of Pacemaker's IPaddr2, which are in the ``client_subnet``."""
     client_subnet: str = ""
+    archive_ports: Sequence[int] = ()
 
 
 @dataclass(frozen=True, slots=True)

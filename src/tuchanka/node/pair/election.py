@@ -294,6 +294,9 @@ class Election:
     def _take_sole(self, why: str) -> None:
         self.ticket = None
         self.copy.set_sole(sole=True)
+        if self.copy.is_known() and not self.copy.is_complete():  # replaced just now; the mark would block the peer
+            self.copy.set_sole(sole=False)
+            return
         LOG.warning("running alone: %s [event: running-alone]", why)
 
     def _read_voted_standing(self, *, members: int) -> Standing | None:

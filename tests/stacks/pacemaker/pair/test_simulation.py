@@ -38,6 +38,9 @@ COUNTEREXAMPLES = {
         ),
         networks=2,
     ),
+    "the data is replaced while its keeper claims": Schedule(
+        72707, "cooperative", (Step("pause", 0, 1.5), Step("replace data", 2, 8, 1.5, 2)), heals=True, networks=2
+    ),
     "a standby that was never synchronous is run by hand": Schedule(
         26246,
         "cooperative",
