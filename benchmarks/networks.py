@@ -90,7 +90,7 @@ def measure_lab(text: str, scenarios: Mapping[str, Scenario], rounds: int) -> di
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=2)
+    parser.add_argument("--rounds", type=int, default=3)
     rounds = parser.parse_args().rounds
     samples = measure_lab(add_client_network(EXAMPLE), SCENARIOS, rounds)
     samples |= measure_lab(EXAMPLE, {PLAIN: cut_power}, rounds)
