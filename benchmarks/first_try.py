@@ -18,8 +18,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from results import record, watch_host
-
 ROOT = Path(__file__).parents[1]
 SYSTEM_PYTHON = "/usr/bin/python3"
 RUNS = 5
@@ -59,8 +57,7 @@ def time_fixture(home: Path, pytest: Path) -> float:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--no-record", action="store_true", help="only print the figures")
-    wanted = parser.parse_args()
+    parser.parse_args()
     with tempfile.TemporaryDirectory() as temporary:
         directory, home = Path(temporary), Path(temporary, "home")
         directory.chmod(0o755)
@@ -81,12 +78,9 @@ def main() -> None:
     }
     for name, figures in rows.items():
         print(f"{name}: {figures['median']}, at most {figures['slowest']}")
-    if not wanted.no_record:
-        record("first try", "benchmarks/first_try.py", rows)
     if statistics.median(next(iter(times.values()))) > LONGEST_TRY_S:
         sys.exit(f"tuchanka try takes longer than {LONGEST_TRY_S:g} s")
 
 
 if __name__ == "__main__":
-    watch_host()
     main()

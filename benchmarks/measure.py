@@ -68,7 +68,6 @@ def measure(folder: Path, *, cold: bool) -> list[tuple[str, str]]:
         tuchanka(lab, "up", "tuchanka2")
 
     size = {"up": up, "rollback to setup, and up": f"{timed(back):.1f} s", "memory": memory}
-    record("size", "benchmarks/measure.py", {"3: tuchanka2 and the witness": size})
     rows.extend(size.items())
     out = folder / "test"
     tuchanka(lab, "test", "tuchanka2", "--fault", "power-off", "--rounds", str(ROUNDS), "--out", str(out))

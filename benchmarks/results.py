@@ -1,4 +1,6 @@
-"""What was measured: ``results.jsonl`` has a line for each row of a table in docs/reference/figures.md.
+"""What was measured: ``results.jsonl`` has a line for each row of a table in the manual.
+
+Further rows are the cases of ``try``, and the figures with which tests compare the predicted outages.
 
 The benchmarks write their rows. Each calls ``watch_host`` first, and ``record`` refuses if other work has loaded
 the host since then. This program runs ``tuchanka test`` on a new lab, and records a row for each fault:
@@ -19,10 +21,12 @@ import subprocess
 import sys
 import threading
 import time
+import tomllib
 from collections import Counter, deque
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -113,12 +117,28 @@ class HostLoad:
 LOAD = HostLoad()
 
 
+@cache
+def read_version(checkout: Path = FILE.parents[1]) -> str:
+    """Return the checkout's version and commit at the first call, and ``.modified`` if ``src`` has changes."""
+
+    def ask_git(*words: str) -> str:
+        return subprocess.check_output(["git", "-C", checkout, *words], text=True).strip()
+
+    version: str = tomllib.loads((checkout / "pyproject.toml").read_text(encoding="utf-8"))["project"]["version"]
+    if (checkout / ".git").exists():
+        version += f"+{ask_git('rev-parse', '--short=8', 'HEAD')}"
+        if ask_git("--no-optional-locks", "status", "--porcelain", "src"):
+            version += ".modified"
+    return version
+
+
 def watch_host(running_lab: Path | None = None) -> None:
     """Sample the load of all processes but this one, those that it starts, and those of ``running_lab``.
 
     The mark is a value of a resource limit that Linux ignores. Unlike a parent, an environment or a control
     group, that value stays with a daemon such as a machine's supervisor.
     """
+    read_version()  # the checkout may change during a long run
     mark, group = 2**40 + os.getpid(), LabPaths(running_lab.resolve()).group if running_lab else None
     resource.setrlimit(RLIMIT_LOCKS, (mark, resource.getrlimit(RLIMIT_LOCKS)[1]))
 
@@ -137,7 +157,7 @@ def watch_host(running_lab: Path | None = None) -> None:
 
 
 class Result(NamedTuple):
-    """A row of a table: its figures by column, the command and the host that gave them, and the day."""
+    """A row of a table: its figures by column, and the command, host, day and version that gave them."""
 
     table: str
     row: str
@@ -145,6 +165,7 @@ class Result(NamedTuple):
     command: str
     host: str
     date: str
+    version: str
 
 
 def read() -> list[Result]:
@@ -160,7 +181,7 @@ def record(table: str, command: str, rows: Mapping[str, Mapping[str, str]]) -> N
     host, today = f"{len(os.sched_getaffinity(0))} cores", datetime.now(UTC).date().isoformat()
     known = {(one.table, one.row): one for one in read()}
     for row, figures in rows.items():
-        known[table, row] = Result(table, row, figures, command, host, today)
+        known[table, row] = Result(table, row, figures, command, host, today, read_version())
     places = list(dict.fromkeys(one.table for one in known.values()))
     write(sorted(known.values(), key=lambda one: places.index(one.table)))
 

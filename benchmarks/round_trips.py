@@ -7,6 +7,7 @@ Records nothing. The exit status is 1 if other work has loaded the host.
 
 import argparse
 import asyncio
+import statistics
 import sys
 from pathlib import Path
 
@@ -20,8 +21,8 @@ NEAR_MS, FAR_MS, EVENTS = 10, 110, ("switchover", POWER_LOSS)
 def measure_outages(folder: Path, round_trip_ms: int) -> dict[str, float]:
     topology = changed(TOPOLOGIES["Pacemaker"], [("[network]\n", f"[network]\nround_trip_ms = {round_trip_ms}\n")])
     with create_lab(folder, topology) as lab:
-        medians = asyncio.run(measure_events(lab, ("switchover", *EVENTS), folder, rounds=2))
-    return {event: medians[event].outage_s for event in EVENTS}
+        trials = asyncio.run(measure_events(lab, ("switchover", *EVENTS), folder, rounds=2))
+    return {event: statistics.median(trial.outage_s for trial in trials[event]) for event in EVENTS}
 
 
 def main() -> None:

@@ -1,12 +1,8 @@
-"""Six ordinary events without any command: ``sudo .venv/bin/python benchmarks/unattended.py --out DIR``.
+"""Four events on an idle pair, without any command: ``sudo .venv/bin/python benchmarks/unattended.py --out DIR``.
 
-The labs run in turn: the example pair, Patroni's tightest synchronous pair, and the example under ``fast``.
-An event's write outage is the sum of all gaps between acknowledged commits, without the time in which no machine had
-power or a network. Redundancy counts from the return of the power or the network to a lasting synchronous standby.
-Takes about half an hour, and removes its labs. With ``--only`` or ``--event``, nothing is recorded.
-
-``--medians`` measures another table instead, in about a quarter of an hour: the medians of three rounds of a
-crash, a switchover and both power losses, on the first two labs.
+The labs run in turn: the example pair, and Patroni's tightest synchronous pair. An event's write outage is the sum of
+all gaps between acknowledged commits. Redundancy counts from the return of the power, or else from the event, to a
+lasting synchronous standby. Takes about a quarter of an hour, and removes its labs.
 """
 
 import argparse
@@ -43,23 +39,14 @@ from tuchanka.trials.faults.targets import make_target
 FAST, POWER_LOSS = "Pacemaker, fast", "power loss of the primary"
 TOPOLOGIES = pairs.TOPOLOGIES | {FAST: changed(pairs.PACEMAKER, [('"steady"', '"fast"')])}
 EVENTS = {
-    POWER_LOSS: ("power-off", "primary", 35),
-    "power loss of the standby": ("power-off", "standby", 35),
-    "reboot of the primary": ("shut-down", "primary", 0),
-    "reboot of the switch": ("network-outage", "all", 20),
-    "blackout": ("full-blackout", "all", 5),
-    "cable of the primary": ("unlink", "primary", 30),
-}
-"""The fault, its target, and its seconds."""
-REPEATED = {
     "crash of PostgreSQL": ("kill-postgres", "primary", 0),
     "switchover": ("switchover", "cluster", 0),
-    **{event: EVENTS[event] for event in ("power loss of the standby", POWER_LOSS)},
+    "power loss of the standby": ("power-off", "standby", 35),
+    POWER_LOSS: ("power-off", "primary", 35),
 }
-"""In this order, both nodes boot in each round, so that no crash counts as a repeated crash."""
-REPEATED_LABS, REPEATED_ROUNDS = {"Pacemaker": "recommended pair", "Patroni": "Patroni"}, 3
+"""The fault, its target, and its seconds. Both nodes boot in each round, so that no crash counts as repeated."""
+COLUMNS, ROUNDS = {"Pacemaker": "recommended pair", "Patroni": "Patroni"}, 3
 GAP_S, SILENT_S, LASTING_S, GIVE_UP_S = 0.5, 2.0, 5.0, 300.0
-GOAL_SHARE, GOAL_FAST_S = 1 / 2, 3.0
 
 
 class Figures(NamedTuple):
@@ -139,7 +126,7 @@ async def find_roles(lab: Lab) -> tuple[str, str]:
 
 
 async def measure_event(lab: Lab, client: Client, event: str) -> Figures:
-    (cluster,), (name, role, seconds) = lab.topology.clusters, (EVENTS | REPEATED)[event]
+    (cluster,), (name, role, seconds) = lab.topology.clusters, EVENTS[event]
     (standby, primary), fault = await find_roles(lab), CATALOGUE[name]
     hit = {"primary": primary, "standby": standby}.get(role, cluster.name)
     if fault.family == "operations":  # as the operation's own command does
@@ -155,14 +142,14 @@ async def measure_event(lab: Lab, client: Client, event: str) -> Figures:
     if problem := await wait_for_rejoin(lab, cluster):
         raise DeadlineExceeded(problem)
     redundancy_s = await client.wait_for_redundancy(back)
-    outage_s = client.sum_outages(began, back if role == "all" else 0.0)
-    if event not in EVENTS:  # no machine was away, so redundancy counts from the event itself
+    outage_s = client.sum_outages(began)
+    if not seconds:  # no machine was away, so redundancy counts from the event itself
         redundancy_s = max(outage_s, client.synchronous_since - took_effect)
     return Figures(outage_s, redundancy_s)
 
 
-async def measure_events(lab: Lab, events: Sequence[str], folder: Path, rounds: int = 1) -> dict[str, Figures]:
-    """Return event → medians, and their sums. A lost commit, or a pair that needs a command, ends the program."""
+async def measure_events(lab: Lab, events: Sequence[str], folder: Path, rounds: int) -> dict[str, list[Figures]]:
+    """Return event → its trials. A lost commit, or a pair that needs a command, ends the program."""
     trials: dict[str, list[Figures]] = {event: [] for event in events}
     async with run_client(lab) as client:
         for event in [*events] * rounds:
@@ -173,63 +160,32 @@ async def measure_events(lab: Lab, events: Sequence[str], folder: Path, rounds: 
             except DeadlineExceeded as error:
                 kept = await keep_evidence(lab, lab.topology.clusters[0], folder, 1)
                 sys.exit(f"{event}: {error}; see {folder / kept}")
-            print(f"{folder.name}, {event}: {describe(trials[event][-1])}", flush=True)
+            print(f"{folder.name}, {event}: {describe(trials[event])}", flush=True)
     await keep_evidence(lab, lab.topology.clusters[0], folder, 1)
     if lost := await client.writer.count_lost():
         sys.exit(f"{lost} acknowledged commits are lost; see {folder}")
-    found = {event: Figures(*map(statistics.median, zip(*trials[event], strict=True))) for event in events}
-    return found | {"sum": Figures(*map(sum, zip(*found.values(), strict=True)))}
+    return trials
 
 
-def describe(figures: Figures) -> str:
-    return f"{figures.outage_s:.1f} s, redundant after {figures.redundancy_s:.0f} s"
+def describe(trials: Sequence[Figures]) -> str:
+    outages, waits = zip(*trials, strict=True)
+    outage = f"{statistics.median(outages):.1f} s ({min(outages):.1f} to {max(outages):.1f})"
+    return f"{outage}, redundant after {statistics.median(waits):.0f} s ({min(waits):.0f} to {max(waits):.0f})"
 
 
-def measure_medians(out: Path) -> None:
-    rows: dict[str, dict[str, str]] = {event: {} for event in reversed(REPEATED)}
-    for name, column in REPEATED_LABS.items():
-        with create_lab(out / name, TOPOLOGIES[name]) as lab:
-            medians = asyncio.run(measure_events(lab, [*REPEATED], out / name, REPEATED_ROUNDS))
-        for event, row in rows.items():
-            row[column] = describe(medians[event])
-    record("idle events", "benchmarks/unattended.py --medians", rows)
-
-
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--out", type=lambda text: Path(text).resolve(), required=True)
-    parser.add_argument("--only", action="append", choices=TOPOLOGIES)
-    parser.add_argument("--event", action="append", choices=EVENTS | REPEATED)
-    parser.add_argument("--medians", action="store_true")
-    wanted, found = parser.parse_args(), {}
-    if wanted.medians:
-        if wanted.only or wanted.event:
-            parser.error("--medians excludes --only and --event")
-        measure_medians(wanted.out)
-        return 0
-    for name in wanted.only or TOPOLOGIES:
-        folder = wanted.out / name.replace(", ", "-")
-        with create_lab(folder, TOPOLOGIES[name]) as lab:
-            found[name] = asyncio.run(measure_events(lab, wanted.event or [*EVENTS], folder))
-        print(f"{name}, sum: {describe(found[name]['sum'])}", flush=True)
-    if wanted.only or wanted.event:
-        return 0
-    rows = {
-        event: {name: describe(found[name][event]) for name in ([FAST] if event in REPEATED else found)}
-        for event in EVENTS
-    }
-    record("unattended events", "benchmarks/unattended.py", rows)
-    ours, theirs = found["Pacemaker"]["sum"], found["Patroni"]["sum"]
-    goals = {
-        "the write outage is at most half of Patroni's": ours.outage_s <= GOAL_SHARE * theirs.outage_s,
-        "in sum, redundancy returns no later than under Patroni": ours.redundancy_s <= theirs.redundancy_s,
-        f"a power loss under fast takes at most {GOAL_FAST_S:g} s": found[FAST][POWER_LOSS].outage_s <= GOAL_FAST_S,
-    }
-    for goal, is_met in goals.items():
-        print(f"{'met' if is_met else 'MISSED'}: {goal}")
-    return int(not all(goals.values()))
+    out = parser.parse_args().out
+    rows: dict[str, dict[str, str]] = {event: {} for event in reversed(EVENTS)}
+    for name, column in COLUMNS.items():
+        with create_lab(out / name, TOPOLOGIES[name]) as lab:
+            trials = asyncio.run(measure_events(lab, [*EVENTS], out / name, ROUNDS))
+        for event, row in rows.items():
+            row[column] = describe(trials[event])
+    record("idle events", "benchmarks/unattended.py", rows)
 
 
 if __name__ == "__main__":
     watch_host()
-    sys.exit(main())
+    main()

@@ -13,6 +13,8 @@ TWO_FIGURES = re.compile(rf"([\d.]+ s{RANGE}), (?:redundant after (\d+ s{RANGE})
 def measured(name: str) -> str:
     """Return a table as it was written down, and below it what gave its figures."""
     rows = [one for one in RESULTS if one.table == name]
+    if not rows:
+        return "Not measured."
     figures = [split_cells(row.figures) for row in rows]
     head = list(dict.fromkeys(column for cells in figures for column in cells))
     lines = [_line("", *head), _line("---", *["---:"] * len(head))]
@@ -35,11 +37,12 @@ def split_cells(figures: Mapping[str, str]) -> dict[str, str]:
 
 
 def _source(rows: Iterable[Result]) -> str:
-    """Say by which command rows were measured, on which hosts, and from when to when."""
+    """Say by which command rows were measured, with which versions, on which hosts, and from when to when."""
     every = list(rows)
     hosts, dates = sorted({one.host for one in every}), sorted({one.date for one in every})
     when = dates[0] if len(dates) == 1 else f"{dates[0]} to {dates[-1]}"
-    return f"`{every[0].command}` ({' or '.join(hosts)}; {when})"
+    versions = " and ".join(sorted({row.version for row in every}))
+    return f"`{every[0].command}` (tuchanka {versions}; {' or '.join(hosts)}; {when})"
 
 
 def _line(*cells: str) -> str:

@@ -48,6 +48,20 @@ def test_a_new_figure_takes_the_place_of_the_old_one_and_the_others_stay(
     assert [one for one in after if one.row != "new"][1:] == before[1:]
     assert (after[0].row, after[0].figures, after[0].command) == (old.row, {"write outage": "1.0 s"}, "a command")
     assert [one.table for one in after if one.row == "new"] == [old.table]
+    assert after[0].version == results.read_version()
+
+
+def test_the_version_names_the_commit_and_further_changes(tmp_path: Path):
+    read_version = results.read_version.__wrapped__
+    (tmp_path / "pyproject.toml").write_text('project.version = "1.2.3"')
+    assert read_version(tmp_path) == "1.2.3"
+    git = ["git", "-C", str(tmp_path), "-c", "user.name=test", "-c", "user.email=test@example.com"]
+    subprocess.run([*git, "init", "-q"], check=True)
+    subprocess.run([*git, "commit", "-qm", "first", "--allow-empty"], check=True)
+    commit = subprocess.check_output([*git, "rev-parse", "HEAD"], text=True)[:8]
+    assert read_version(tmp_path) == f"1.2.3+{commit}"
+    (tmp_path / "src").touch()
+    assert read_version(tmp_path) == f"1.2.3+{commit}.modified"
 
 
 def test_nothing_is_recorded_after_other_work_has_loaded_the_host(
