@@ -59,8 +59,16 @@ while (1) {
     }
     my $controller = watch($CONTROLLER);
     if ( $controller->{activity} eq 'sleeps' && $controller->{since} < $now && $now - $controller->{found} >= $JOINING_S ) {
-        kill choose_signal($controller), $controller->{pid};
+        kill choose_signal($controller), $controller->{pid} if !awaits_daemons();
     }
+}
+
+# A starting controller that is woken too early waits 2 s more for the CIB (do_cib_control), or becomes the DC before the
+# attribute manager listens, and then exits (handle_attr_error).
+sub awaits_daemons {
+    open my $sockets, '<', "$PROC/net/unix" or return 0;
+    my %listens = map { /\b(cib_rw|attrd)\b/ ? ( $1, 1 ) : () } readline $sockets;
+    return keys %listens < 2;
 }
 
 # Only a signal with a handler ends a sleep. Until its first child, the controller has only an empty handler for SIGPIPE.

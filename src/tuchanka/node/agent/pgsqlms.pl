@@ -23,6 +23,8 @@ my $RECURS    = $ACTION eq 'monitor' && !!read_meta('interval');
 my $OFFER_S   = 30;
 my $MAX_LAG   = $SETTINGS{"MAX_LAG_$INSTANCE"} || $ENV{OCF_RESKEY_maxlag};
 
+my $STREAM_FIRST = "$SOCKETS/$INSTANCE.stream-first";    # for pgbackrest-fetch
+
 my $has_first_aid   = is_enabled('FIRST_AID');
 my $has_shortcuts   = is_enabled('PAF_SHORTCUTS');
 my $has_watch       = $has_first_aid && is_enabled('POSTGRES_WATCH');
@@ -73,6 +75,7 @@ sub stop_server { return Postmaster::stop(@_) ? $OK : report_failure( $ERR_GENER
 sub promote {
     my $has_all_wal = begin_action();
     prepare_server(qw(postmaster election last_record));
+    unlink $STREAM_FIRST;
     my $refusal = load_first_aid() && FirstAid::check_promotion($lock);
     return $refusal if $refusal;
     my $status = supervise( sub { promote_server($has_all_wal) } );
@@ -131,6 +134,7 @@ sub demote_crashed {
     return $OK if continue_in_background( $SETTINGS{PAF_ASIDE_S} // 0.3, 'with the lock' );
     my $failure = Postmaster::make_standby();
     Postmaster::kill_all( 600, 600 );
+    Server::open_as_owner( '>', $STREAM_FIRST );
     return $failure || -e $DIVERGED_MARK ? $failure : Postmaster::start_standby( sub { 1 } );
 }
 

@@ -3,6 +3,7 @@
 A function that reads the archive raises ``Unavailable`` if that fails, unless its docstring says otherwise.
 """
 
+import asyncio
 import json
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -12,6 +13,7 @@ from typing import Any
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.runner import Runner
+from tuchanka.base.waiting import together
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.lineage import Lineage, read_lineage
 from tuchanka.node.archive.paths import PROBE
@@ -21,6 +23,7 @@ from tuchanka.node.postgres.controldata import lsn, parse_history
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.wal import Segment, parse_segment, segment_name, segments
 
+LISTINGS_AT_ONCE = 4
 NOWHERE = Segment(0, 0)
 HISTORY = re.compile(r"((\d+\t[0-9A-F]+/[0-9A-F]+\t|#)[^\x00-\x1f\ufffd]*\n|\n)*")
 
@@ -97,11 +100,15 @@ async def list_segments(
     machine: Runner, instance: str, archive_id: str, folders: Iterable[str], size: int
 ) -> frozenset[Segment]:
     """Return the archived WAL segments in these directories; ``size`` is the segment size in bytes."""
-    found: frozenset[Segment] = frozenset()
-    for folder in folders:
-        answer = await ask(machine, pgbackrest.list_command(instance, archive_id, folder))
-        found |= pgbackrest.parse_list(answer, size)
-    return found
+    turns = asyncio.Semaphore(LISTINGS_AT_ONCE)
+
+    async def list_one(folder: str) -> frozenset[Segment]:
+        async with turns:
+            return pgbackrest.parse_list(
+                await ask(machine, pgbackrest.list_command(instance, archive_id, folder)), size
+            )
+
+    return frozenset().union(*await together(*map(list_one, folders)))
 
 
 async def _has_history(machine: Runner, instance: str, found: Info, timeline: int) -> bool:

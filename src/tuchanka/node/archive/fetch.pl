@@ -23,7 +23,7 @@ use warnings;
 
 eval { require( __FILE__ =~ s{[^/]*$}{}r . 'pgbackrest-bounded.pl' ) } or exit 1;
 
-use constant { ABSENT_S => 1, PROMOTION_S => 3, ABSENT_MOST => 16, PATIENT_S => 120, FOUND => 0, ABSENT => 1, UNKNOWN => 2 };
+use constant { ABSENT_S => 1, PROMOTION_S => 3, STREAM_S => 4, ABSENT_MOST => 16, PATIENT_S => 120, FOUND => 0, ABSENT => 1, UNKNOWN => 2 };
 use constant { PAGE_BYTES => 8192, PAGE_HEADER_BYTES => 24, SEGMENT_HEADER_BYTES => 40 };
 use constant { CHOICE => 'tuchanka.timelines', TAKEN => 'tuchanka.taken-timeline' };
 use constant PLACEHOLDER => "# This number is reserved for a timeline that the cluster does not follow.\n";
@@ -35,7 +35,7 @@ if ( @ARGV != 3 ) {
 }
 my %settings = ( FETCH_TIMEOUT_S => 5, BREAKER_S => 10, Bounded::settings() );
 my $patient  = ( $ENV{ARCHIVE_FETCH} // '' ) eq 'patient';
-my ( $absent, $last_answer ) = map { Bounded::until_boot("$stanza.$_") } qw(fetch-absent fetch-last);
+my ( $absent, $last_answer, $stream_first ) = map { Bounded::until_boot("$stanza.$_") } qw(fetch-absent fetch-last stream-first);
 
 # A cold start may install this program beside the pgbackrest-bounded.pl of tuchanka 0.3.0.
 my @repositories = $settings{SECOND} ? Bounded::list_repositories( $settings{SECOND} ) : {%ENV};
@@ -54,9 +54,21 @@ sub get_segment {
     if ($programs) {
         record_answer('segment');
         drop_placeholders();
-        return 0 if has_whole_segment();
+        return 0 if has_whole_segment() || leaves_to_stream();
     }
-    return fetch($wanted) == FOUND;
+    fetch($wanted) == FOUND or return 0;
+    unlink $stream_first if $programs;
+    return 1;
+}
+
+# A copy that has to catch up with a running primary has this mark, which the agent removes before a promotion. A stream is
+# faster than the archive, and protects commits before the replay has caught up. A server that still asks for a segment after
+# STREAM_S cannot stream that segment, and goes on with the archive.
+sub leaves_to_stream {
+    return 0 if !-e $stream_first || is_promoting();
+    my $segment = substr $wanted, 8;    # on any timeline
+    Bounded::keep( $stream_first, "$segment " . Bounded::now() ) if read_file($stream_first) !~ /^\Q$segment\E /;
+    return read_file($stream_first) =~ / ([\d.]+)$/ && Bounded::recent( "$1", STREAM_S );
 }
 
 # The archive replaces a damaged segment. pg_waldump cannot check a record that goes on in the next segment, so the server

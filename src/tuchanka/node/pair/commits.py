@@ -100,7 +100,8 @@ class Commits:
     def commit_alone(self) -> None:
         """Let commits return without the standby. Only the sole copy may."""
         self.backlog = Backlog()
-        self.copy.name_standbys("" if self.copy.is_sole() else None, successor=self.successor.read_name())
+        names, has_left = "" if self.copy.is_sole() else None, self.election.corosync.members != 2
+        self.copy.name_standbys(names, successor=self.successor.read_name(), may_rewind=has_left)
 
     def pair_again(self) -> str:
         """Make commits wait, and give up the mark when the standby has every commit; return why not, if not."""

@@ -199,16 +199,19 @@ class LocalCopy:
         """Return the process ID and the title of each session whose commit waits for the standby."""
         return frozenset(self._find_processes(WAITING_TITLE).items())
 
-    def name_standbys(self, names: str | None, *, successor: str = "") -> None:
+    def name_standbys(self, names: str | None, *, successor: str = "", may_rewind: bool = False) -> None:
         """Override ``synchronous_standby_names``, or with ``None`` end the override; the server reloads once.
 
         Empty ``names`` are for a copy that is running alone; its commits can still wait for a ``successor``.
+
+        If the peer ``may_rewind``, segments are not recycled, because pg_rewind would copy them. Otherwise they are:
+        during a batch job, commits wait for each segment that has to be created.
         """
         awaited = f'"{successor}"' if successor else names
         text = None if names is None else f"synchronous_standby_names = '{awaited}'\n"
         if text and not names and self._has_failover_slots:  # consumers wait for the standby exactly when commits do
             text += "synchronized_standby_slots = ''\n"
-        if text and not names:  # pg_rewind would copy recycled segments, and the peer's slot soon leaves none anyway
+        if text and may_rewind:
             text += "wal_recycle = off\n"
         changes = text != self.host.read_file(self.files.names)
         if changes:

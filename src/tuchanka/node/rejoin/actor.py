@@ -27,7 +27,8 @@ from tuchanka.node.restore.restorer import Steps
 from tuchanka.node.restore.scores import keep_scores
 
 PREPARATIONS = frozenset({State.COPYING, State.CLEANING, State.ANNOUNCING, State.SHOWING})
-ACTIONS = PREPARATIONS | {State.RESTORING, State.STARTING, State.STARTING_ALONE, State.JOINING}
+STARTS = frozenset({State.STARTING, State.STARTING_ALONE, State.JOINING})
+ACTIONS = PREPARATIONS | STARTS | {State.RESTORING}
 
 
 class Actor(LocalRestorer):
@@ -120,6 +121,17 @@ class Actor(LocalRestorer):
             state.write_record(state.read_record()._replace(begun_copies=record.begun_copies + 1))
         return tuple(step for step in steps if not (step.action == "recover" and self.settings.has_commit_fence))
 
+    async def carry_out(self, steps: Steps) -> None:
+        """Afterwards, the standbys prefer the archive again."""
+        try:
+            await super().carry_out(steps)
+        finally:
+            for mark in self._list_stream_marks():
+                Path(mark).unlink(missing_ok=True)
+
+    def _list_stream_marks(self) -> list[str]:
+        return [files.STREAM_FIRST.format(kept.name) for kept in self.instances if kept.is_archived]
+
     async def do_step(self, step: RestoreStep, note: Note) -> None:
         """Keep the record, and give the standbys of pairs a head start."""
         self.begin_attempt()
@@ -127,6 +139,8 @@ class Actor(LocalRestorer):
             await wait_until(
                 self._is_fenced, deadline_s=self.settings.fenced_s + START_S, what="the end of the fencing"
             )
+            if marks := self._list_stream_marks():
+                await self.machine.run(["truncate", "--size=0", *marks], user="postgres", check=False)
             await self._give_head_start()
         await super().do_step(step, note)
         if step.action == "base-backup":

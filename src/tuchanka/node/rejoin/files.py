@@ -28,3 +28,5 @@ DROP_SEALS = f'for mark in {SEALED}*; do test ! -e "$mark" || {SEAL} drop "$mark
 """Only the rejoin and the agent know of sealed servers. Every other program finds a crashed copy."""
 PAUSE = f"mkdir -p {RUNTIME} && {{ test ! -e {LOCK_HOLDER} || cat {LOCK_HOLDER}; }} > {PAUSED} && {DROP_SEALS}"
 RESUME = f"rm -f {PAUSED}"
+STREAM_FIRST = "/run/postgresql/{}.stream-first"
+"""Makes an instance's ``restore_command`` give the stream the first chance."""

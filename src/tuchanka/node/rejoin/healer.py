@@ -1,6 +1,7 @@
 """The rounds of a node without an administrator: observe, decide, report, and act or wait."""
 
 import asyncio
+import math
 import time
 from collections.abc import Callable
 from dataclasses import replace
@@ -12,10 +13,10 @@ from tuchanka.node.postgres.data_files import handle
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.work_unit import limit_rate
 from tuchanka.node.rejoin import files, older_peers, state
-from tuchanka.node.rejoin.actor import ACTIONS, PREPARATIONS, Actor
+from tuchanka.node.rejoin.actor import ACTIONS, PREPARATIONS, STARTS, Actor
 from tuchanka.node.rejoin.decision import SEALED_S, Decision, NodeFacts, State, decide, keeps_seals
 from tuchanka.node.rejoin.limits import MAX_RATE, Record
-from tuchanka.node.rejoin.observer import Observer
+from tuchanka.node.rejoin.observer import Observer, Peers
 from tuchanka.node.rejoin.report import RejoinReport
 from tuchanka.node.restore.node_state import SETTINGS, NodeSettings, load_settings
 from tuchanka.node.restore.primary import prepare_primary
@@ -48,7 +49,7 @@ class Healer:
             if settings != self.observer.settings:
                 self.observer.leave_exchange()
                 self.observer = Observer(self.machine, settings)
-            own, peers = await self.observer.observe(self._read_clock(settings), seems_healthy=primaries is not None)
+            own, peers = await self._observe(settings, seems_healthy=primaries is not None)
             if not settings.rejoins and "pacemaker" in own.units:
                 return 0
             decision = decide(own, peers, state.read_record() if settings.rejoins else Record(refusal=self.refusal))
@@ -74,12 +75,16 @@ class Healer:
                 return 0
             await self._pause(own)
 
-    def _read_clock(self, settings: NodeSettings) -> NodeFacts:
+    async def _observe(self, settings: NodeSettings, *, seems_healthy: bool) -> tuple[NodeFacts, Peers]:
+        """Return the facts. A silent peer does not prolong the wait for the fencing."""
         now, homes = time.monotonic(), {kept.name: kept.home for kept in settings.instances}
         own = NodeFacts(
             settings.node, settings.cluster, homes, self.state, now - self.entered_at, now - self.attempted_at
         )
-        return replace(own, is_fenced=now >= self.began + settings.fenced_s)
+        fenced_at = self.began + settings.fenced_s
+        self.observer.asks_until = fenced_at if self.state is State.AWAITING_FENCING and now < fenced_at else math.inf
+        own, peers = await self.observer.observe(own, seems_healthy=seems_healthy)
+        return replace(own, is_fenced=time.monotonic() >= fenced_at), peers
 
     def _enter(self, decision: Decision) -> None:
         Path(files.HEALTHY_SINCE).unlink(missing_ok=True)
@@ -135,7 +140,7 @@ class Healer:
 
     async def _pause(self, own: NodeFacts) -> None:
         """Wait for the next round. Asking Pacemaker is costly, so the process table shows when that is worth it."""
-        if self.state in ACTIONS:
+        if self.state in ACTIONS - STARTS:
             return
         if self.state in QUICK and "pacemaker" not in own.units:
             await self.observer.wait_for_news(min(FIRST_LOOK_S + (time.monotonic() - self.entered_at) / 20, LOOK_S))

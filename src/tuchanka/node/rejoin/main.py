@@ -20,7 +20,7 @@ def list_primaries(directories: Sequence[str]) -> str | None:
     for pid in state.list_pids():
         name, _, fields = state.read_text(f"/proc/{pid}/stat").rpartition(") ")
         has_pacemaker |= name.endswith("(pacemakerd")
-        if name.endswith("(postgres"):
+        if name.endswith("(postgres") and not fields.startswith("T"):  # a sealed server is suspended
             children.setdefault(int(fields.split()[1]), []).append(state.read_text(f"/proc/{pid}/cmdline"))
     primaries = []
     for data in directories:

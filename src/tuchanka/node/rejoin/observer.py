@@ -1,6 +1,7 @@
 """Reads the facts of a node and of its peers, again in each round. A probe that fails makes the round unknown."""
 
 import asyncio
+import math
 import re
 import time
 from collections.abc import Callable, Coroutine, Mapping
@@ -54,6 +55,8 @@ class Observer:
         self._least: dict[str, int] = {}
         self._heard: dict[str, dict[str, Announcement]] = {}
         self._primaries: set[tuple[str, str]] = set()
+        self.asks_until = math.inf
+        """A peer's server that has not answered by this time is unknown."""
 
     async def observe(self, own: NodeFacts, *, seems_healthy: bool) -> tuple[NodeFacts, Peers]:
         """Add the facts to what the caller knows of the time. A command's node is left alone unless it works."""
@@ -146,7 +149,11 @@ class Observer:
         def is_waiting() -> bool:
             return self.exchange is not None and peer in self.exchange.receive(JUST_NOW_S)
 
-        return await _await_unless(self._ask_server(kept, peer), is_waiting) or "closed"
+        def is_late() -> bool:
+            return time.monotonic() > self.asks_until
+
+        answer = await _await_unless(self._ask_server(kept, peer), lambda: is_waiting() or is_late())
+        return answer or ("unknown" if is_late() else "closed")
 
     async def _ask_server(self, kept: KeptInstance, peer: str) -> Server:
         done = await run_psql(self.machine, kept, peer, "SHOW transaction_read_only")

@@ -36,6 +36,8 @@ table $watch => { readlink => 'lib/pacemaker-controld', WATCH_JOINING_S => 0, ro
     [ 'a sleeping controller is woken',          'kill(CHLD 5), exit 0', process( 5, 'S', $NANOSLEEP ) ],
     [ 'it gets a signal that it catches',        'kill(13 5), exit 0',   process( 5, 'S', $NANOSLEEP, 1 << 12 ) ],
     [ 'a controller that is joining may sleep',  'exit 0',               process( 5, 'S', $NANOSLEEP ), WATCH_JOINING_S => 10 ],
+    [ 'it sleeps until both daemons can serve',  'exit 0',               process( 5, 'S', $NANOSLEEP ), 'proc/net/unix' => "\@cib_rw\n" ],
+    [ 'then it is woken',                         'kill(CHLD 5), exit 0', process( 5, 'S', $NANOSLEEP ), 'proc/net/unix' => "\@cib_rw\@\n\@attrd\n" ],
     [ 'a controller that waits for input stays', 'exit 0',               process( 5, 'S', $POLL ) ];
 
 table $watch => { rounds => 10 },
