@@ -47,7 +47,7 @@ from tuchanka.measure.events.kinds import Event, LoadCounted
 from tuchanka.measure.load.config import Load
 from tuchanka.measure.load.habits import draw_mix
 from tuchanka.measure.ranges import length
-from tuchanka.trials.campaign.loaded import TrialHabits, find_site, loaded
+from tuchanka.trials.campaign.loaded import TrialHabits, loaded
 from tuchanka.trials.campaign.pinned import Writer, write_to
 
 DISTANT = changed(PACEMAKER, [("[network]\n", "[network]\nround_trip_ms = 10\nbandwidth_mbit = 400\n")])
@@ -197,16 +197,8 @@ class Soak:
         return is_last
 
 
-async def prepare_replica(lab: Lab) -> None:
-    """The habits create their tablespace's directory only on the nodes."""
-    (cluster,), (replica,) = lab.topology.clusters, lab.topology.replicas
-    directory = find_site(lab, cluster, cluster.instances[0]).tablespace_directory
-    await lab.machine(replica.name).run(["install", "-d", "-o", "postgres", "-g", "postgres", "-m", "700", directory])
-
-
 async def run_soak(lab: Lab, wanted: argparse.Namespace, totals: Totals) -> None:
     (cluster,) = lab.topology.clusters
-    await prepare_replica(lab)
     await wait_for_first_backup(lab)
     async with AsyncExitStack() as running:
         start, instance = running.enter_async_context, cluster.instances[0]

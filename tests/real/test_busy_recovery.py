@@ -59,7 +59,10 @@ class TestPacemaker:
         pair.sql(primary, f"create table batch as {FLOOD}; checkpoint")
         slot = "select restart_lsn from pg_replication_slots where slot_name ~ '^copy_on_'"
         shared = pair.sql(primary, "select redo_lsn from pg_control_checkpoint()")
-        wait_for(lambda: {pair.sql(node, slot) for node in NODES} == {shared}, "both slots", every=1)
+        is_near = f"select '{shared}' - ({slot}) between 0 and pg_size_bytes(current_setting('wal_keep_size'))"
+        wait_for(
+            lambda: (pair.sql(primary, slot), pair.sql(standby, is_near)) == (shared, "t"), "both slots", every=1
+        )
         pair.execute(standby, "nft", NARROW)
         pair.sql(primary, f"{FLOOD}; checkpoint; select pg_sleep(8)")
         assert (pair.sql(primary, IS_BEHIND), pair.sql(primary, slot)) == ("t", shared)

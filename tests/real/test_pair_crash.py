@@ -1,11 +1,12 @@
-"""With ``crash_failover``, the standby takes over from a primary that has much WAL to replay."""
+"""With ``crash_failover``, the standby takes over from a primary that has much WAL to replay or to archive."""
 
+import time
 from collections.abc import Iterator
 
 import pytest
 
 from tests.real.conftest import Watched
-from tests.real.lab import INSTANCE, NODES, RealLab, wait_for
+from tests.real.lab import DATA, INSTANCE, NODES, RealLab, wait_for
 from tests.real.pairs import RECOMMENDED, start_pair, wait_for_permits
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
@@ -18,6 +19,13 @@ kill -STOP "$sender"
 runuser -u postgres -- psql -XAtq -c 'set synchronous_commit = local' -c "$0"
 kill -KILL "$sender"
 until pkill -STOP -f 'postgres: .* startu[p]'; do sleep 0.01; done
+"""
+DELAY_SHUTDOWN = f"""\
+launcher=$(pgrep -f 'postgres: .* logical replication launche[r]')
+kill -STOP "$launcher"
+until grep -q ^stopping {DATA}/postmaster.pid; do sleep 0.1; done
+sleep 15
+kill -CONT "$launcher" && echo yes > /run/delayed
 """
 
 
@@ -96,3 +104,56 @@ def test_a_query_that_crashes_each_primary_leaves_a_pair(pair: RealLab) -> None:
         wait_for(crash, "a primary", every=0.5)
     wait_for_health(pair)
     assert pair.sql(pair.primary, "table kept") == "1"
+
+
+def test_a_primary_without_its_standby_recovers_once(pair: RealLab) -> None:
+    """patroni#3121: the primary was recovered, restarted and promoted, although no standby could take over."""
+    primary, standby = pair.primary, pair.standby
+    timeline = "select left(pg_walfile_name(pg_current_wal_lsn()), 8)"
+    before = pair.sql(primary, timeline)
+    pair.run("power-off", standby)
+    pair.sql(primary, "insert into kept values (2)")
+    pair.sql(primary, MEGABYTES.format(200))
+    since = f"--since=@{int(time.time())}"
+    pair.execute(primary, "pkill", "-KILL", "--oldest", "-x", "postgres")
+    wait_for(lambda: "accepting" in pair.execute(primary, "pg_isready", status=None), "the recovery", every=0.5)
+    assert (pair.sql(primary, timeline), pair.sql(primary, "select count(*) from kept")) == (before, "2")
+    assert pair.execute(primary, "journalctl", since, f"--identifier=postgres-{INSTANCE}").count("redo starts") == 1
+    pair.run("power-on", standby)
+    wait_for_health(pair)
+
+
+def test_a_switchover_outlasts_a_slow_shutdown(pair: RealLab) -> None:
+    """repmgr#503: the command gave up during the shutdown, and left no primary."""
+    primary, standby = pair.primary, pair.standby
+    pair.execute(primary, "systemd-run", "--collect", "sh", "-c", DELAY_SHUTDOWN.replace("$", "$$"))
+    pair.run("switchover", INSTANCE)
+    assert pair.execute(primary, "sh", "-c", "cat /run/delayed; rm /run/delayed") == "yes"
+    assert (pair.primary, pair.sql(standby, "table kept")) == (standby, "1")
+
+
+def test_the_next_primary_archives_a_backlog(pair: RealLab) -> None:
+    """The backlog exceeds ``wal_keep_size``, and outlasts checkpoints on both nodes around the failover."""
+    primary, standby = pair.primary, pair.standby
+    since = f"--since=@{int(time.time())}"
+
+    def pass_checkpoints(*nodes: str) -> None:
+        for node in nodes * 2:
+            pair.sql(node, "checkpoint; select pg_sleep(6)")
+
+    pair.execute("witness", "systemctl", "stop", "archive-repository")
+    first = pair.sql(primary, "insert into kept values (2) returning pg_walfile_name(pg_current_wal_insert_lsn())")
+    pair.sql(primary, "select pg_logical_emit_message(true, '', ''), pg_switch_wal() from generate_series(1, 24)")
+    pass_checkpoints(primary, standby)
+    pair.run("power-off", primary)
+    wait_for(lambda: pair.sql(standby, "select pg_is_in_recovery()") == "f", "the promotion", every=0.5)
+    pair.run("power-on", primary)
+    is_paired = "select from pg_stat_replication where sync_state = 'sync'"
+    wait_for(lambda: pair.sql(standby, f"select exists ({is_paired})") == "t", "the rejoin", every=1)
+    pass_checkpoints(standby, primary)
+    pair.execute("witness", "systemctl", "start", "archive-repository")
+    is_released = "select pg_current_wal_lsn() - restart_lsn < 1e8"
+    wait_for(lambda: pair.sql(standby, f"{is_released} from pg_replication_slots") == "t", "the slot", every=2)
+    journal = pair.execute(standby, "journalctl", since, f"--unit=archive-keeper-{INSTANCE}")
+    assert f"the archive lacked {first}" in journal
+    assert "can't cross that gap" not in journal

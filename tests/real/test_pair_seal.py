@@ -1,6 +1,7 @@
 """A node without quorum seals its server: no client gets an answer, and the server continues with its buffers."""
 
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -80,6 +81,19 @@ def test_both_servers_continue_after_the_reboot_of_a_switch(pair: RealLab) -> No
     wait_for_health(pair)
     assert (pair.primary, [pair.sql(node, STARTED) for node in NODES]) == (primary, starts)
     assert pair.sql(primary, "table unlogged") == "no crash recovery"
+
+
+def test_the_standby_streams_and_can_take_over_after_outages_of_any_length(pair: RealLab) -> None:
+    """patroni#3686: after a short outage, a standby claimed to follow for hours without a stream."""
+    for seconds in (5, 12, 60):
+        with cut_off(pair, *NODES):
+            time.sleep(seconds)
+        wait_for_health(pair)
+        assert pair.sql(pair.primary, "select state, sync_state from pg_stat_replication") == "streaming|sync"
+    primary, standby = pair.primary, pair.standby
+    pair.run("power-off", primary)
+    wait_for(lambda: pair.sql(standby, "select pg_is_in_recovery()") == "f", "the failover", every=1)
+    assert pair.sql(standby, "select count(*) from kept") == "4"
 
 
 def test_a_sealed_primary_that_was_replaced_becomes_a_standby(pair: RealLab) -> None:

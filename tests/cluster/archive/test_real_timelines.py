@@ -220,3 +220,15 @@ def test_only_a_segment_that_is_not_whole_in_pg_wal_is_downloaded(copies: Copies
         standby.start()
     standby.promote()
     assert (standby.ask("select count(*) from t"), standby.list_downloads()) == (50, damaged)
+
+
+@pytest.mark.parametrize("can_stream", [True, False])
+def test_a_marked_standby_downloads_only_what_it_cannot_stream(copies: Copies, can_stream: bool):
+    primary = copies.primary
+    primary.ask("select from pg_create_physical_replication_slot('kept', true)")
+    standby = copies.make()
+    primary.write(3)
+    (standby.folder / f"{STANZA}.stream-first").touch()
+    standby.follow(primary if can_stream else None)
+    standby.wait_for_rows(3)
+    assert bool(standby.list_downloads()) != can_stream

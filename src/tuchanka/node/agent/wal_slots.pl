@@ -12,6 +12,7 @@
 #
 # A slot stays at the last checkpoint that both copies have, from which pg_rewind begins. That checkpoint is about max_wal_size
 # behind at most; the slot allows a quarter of its bound more, but always leaves a quarter for the copy's absence.
+# Within the same three quarters, the slots retain the WAL that tuchanka's archive may lack, so that the next primary can push it.
 # The bound is max_slot_wal_keep_size: a slot that has passed it is made anew, and without a bound there are no slots.
 package WalSlots;
 use strict;
@@ -24,12 +25,15 @@ my $PREFIX  = 'copy_on_';
 my $ADVANCE = <<'SQL';
 SELECT pg_replication_slot_advance( slot_name, target )
 FROM (
-  SELECT slot_name, restart_lsn, least( needed::pg_lsn, greatest( shared_redo, here - least( most, here - '0/0' ) ) ) AS target
+  SELECT slot_name, restart_lsn, least( needed::pg_lsn, greatest( shared_redo, here - least( most, here - '0/0' ) ), archived ) AS target
   FROM pg_replication_slots JOIN ( VALUES %s ) AS copies ( slot_name, needed ) USING ( slot_name ),
     LATERAL ( SELECT CASE WHEN needed::pg_lsn > checkpoint_lsn THEN redo_lsn END AS shared_redo FROM pg_control_checkpoint() ) AS last,
     ( SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END AS here ) AS now,
     pg_size_bytes( current_setting( 'max_slot_wal_keep_size' ) ) AS bound,
-    LATERAL ( SELECT least( pg_size_bytes( current_setting( 'max_wal_size' ) ) + bound / 4, bound / 4 * 3 ) AS most ) AS held
+    LATERAL ( SELECT least( pg_size_bytes( current_setting( 'max_wal_size' ) ) + bound / 4, bound / 4 * 3 ) AS most ) AS held,
+    LATERAL ( SELECT max( greatest( lacking, here - least( bound / 4 * 3, here - '0/0' ) ) ) AS archived
+      FROM ( SELECT ( %s )::pg_lsn AS lacking ) AS oldest
+      WHERE lacking IS NOT NULL AND current_setting( 'archive_command' ) ~ '/pgbackrest-push ' ) AS archive
   WHERE needed IS NOT NULL AND NOT active
 ) AS slots WHERE target > restart_lsn
 SQL
@@ -62,9 +66,20 @@ SQL
     my $missing = "$wanted EXCEPT SELECT slot_name FROM pg_replication_slots";
     Server::fetch_rows("SELECT pg_create_physical_replication_slot( name, true ) FROM ( $missing ) AS missing ( name )");
     my @needed = -e $STANDBY_SIGNAL ? list_standby_targets( keys %addresses ) : list_primary_targets(%addresses);
-    Server::fetch_rows( sprintf $ADVANCE, join ', ', @needed ) if @needed;
+    Server::fetch_rows( sprintf $ADVANCE, join( ', ', @needed ), locate_unarchived( keys %addresses ) ) if @needed;
     follow_checkpoints( keys %addresses ) if @needed && -e $STANDBY_SIGNAL;
     return;
+}
+
+# Returns SQL for the LSN from which the archive may lack WAL. A standby learns that only from the primary's slots, and a new
+# primary from archive-keeper.
+sub locate_unarchived {
+    my (@nodes) = @_;
+    return @nodes > 1 ? 'NULL' : q{SELECT '0/0' WHERE current_setting( 'server_version_num' )::int >= 150000} if -e $STANDBY_SIGNAL;
+    return q{'0/0'} if read_file("$SOCKETS/$INSTANCE.archive-timeline") ne find_newest_timeline() . "\n";
+    opendir my $statuses, "$WAL/archive_status" or return 'NULL';
+    my ($oldest) = sort map { /^([0-9A-F]{24})\.ready$/ } readdir $statuses;
+    return $oldest ? "'" . format_lsn( Server::locate_segment("$WAL/$oldest") ) . "'" : 'NULL';
 }
 
 # A standby's restartpoint may lag by minutes. After a failover, pg_rewind would copy that WAL for nothing, so the primary's slot

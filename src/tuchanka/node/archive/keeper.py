@@ -230,25 +230,30 @@ async def push_missing_wal(
 ) -> tuple[str, bool]:
     """Push the WAL that the archive lacks since its last backup.
 
-    Return the first segment that is lost, and whether the archive lacked nothing.
+    Return the first segment that is lost, and whether the archive lacked nothing. A new primary's slots retain its
+    predecessor's WAL until the timeline is published here.
     """
     last = way.last(found)
     if last is None or not found.archive_id:
+        _publish(kept.name, "timeline", str(way.timeline))
         return "", False
     wal = Path(kept.paths.data, "pg_wal")
     begin = _find_first_unchecked(kept.name, last, log)
     missing, whole = await find_missing_wal(machine, kept.instance, found.archive_id, log, begin)
-    lost = ""
+    lost, at_hand = "", 0
     others = {*await list_repositories(machine)} - {get_repository(machine)} if missing else ()
-    for pushed, segment in enumerate(missing):
+    for segment in missing:
         name = segment_name(segment, log.segment_bytes)
         if (wal / name).exists():
-            if pushed < MOST_PUSHED:
+            at_hand += 1
+            if at_hand <= MOST_PUSHED:
                 await _push(machine, kept.instance, wal / name)
         elif not (others and await _copy_segment(machine, kept, name, *others)):
             lost, others = lost or name, ()
     if whole is not None:
         _record_checked(kept.name, last, segment_name(whole, log.segment_bytes))
+    if at_hand <= MOST_PUSHED:
+        _publish(kept.name, "timeline", str(way.timeline))
     return lost, not missing
 
 
@@ -331,7 +336,7 @@ def _record_checked(instance: str, last: Backup, name: str) -> None:
 
 
 def _publish(instance: str, subject: str, text: str) -> None:
-    """Leave a line for check.sh.j2, hazards.sh or is_due.sh; an empty text removes the line."""
+    """Leave a line for check.sh.j2, hazards.sh, is_due.sh or wal_slots.pl; an empty text removes the line."""
     file = Path(SOCKETS, f"{instance}.archive-{subject}")
     if text:
         file.write_text(f"{text}\n", encoding="utf-8")

@@ -144,6 +144,7 @@ class LoadSite:
     publisher: Publisher | None = None
     has_archive: bool = False
     has_failover_slots: bool = False
+    replicas: Sequence[Runner] = ()
 
 
 async def refuse_taken_names(site: LoadSite, primary: str) -> None:

@@ -42,7 +42,8 @@ MOST_FINDINGS = 3
 VIOLATED = "violated: "
 ROLE = """
 select pg_is_in_recovery(), count(*) from pg_stat_replication join pg_stat_activity using (pid)
- where datid is null and case when not pg_is_in_recovery() then pg_current_wal_lsn() - replay_lsn < 8e6 end;
+ where datid is null and pg_stat_replication.application_name !~ '^replica_on_'
+   and case when not pg_is_in_recovery() then pg_current_wal_lsn() - replay_lsn < 8e6 end;
 """
 WARM = "select pg_prewarm(oid) from pg_class where relname in ('item', 'item_pkey');"
 # pg_amcheck has the same exit status for corruption and for a query that was interrupted.
@@ -86,7 +87,7 @@ class HabitRunner:
         for habit in self.habits:
             if ":'directory'" in habit.setup:
                 make = ["install", "-d", "-o", "postgres", "-g", "postgres", "-m", "700", site.tablespace_directory]
-                for machine in (copy.machine for copy in site.servers.values()):
+                for machine in (*(copy.machine for copy in site.servers.values()), *site.replicas):
                     await machine.run(make)
                     await machine.run(["sync", "--file-system", site.tablespace_directory])
             if habit.publisher_setup and site.publisher:

@@ -83,6 +83,7 @@ def find_site(deployment: Deployment, cluster: Cluster, instance: Instance) -> L
         publisher,
         has_archive=topology.archive is not None and bool(instance.archive),
         has_failover_slots=instance.failover_slots,
+        replicas=[deployment.machine(replica.name) for replica in cluster.replicas],
     )
 
 

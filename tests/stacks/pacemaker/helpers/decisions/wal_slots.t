@@ -26,3 +26,10 @@ table follow_checkpoints => { args => ['b'], read_primarys_slots => list('0/50')
     [ 'but not without an answer',                '*fetch_rows, read_primarys_slots, =', shows( 'f', 't' ), read_primarys_slots => list() ],
     [ 'nor if the primary is one of several',     '*fetch_rows, =', shows( 'f', 't' ), args => [qw(b c)] ],
     [ 'a new timeline gets a restartpoint',       '*fetch_rows, *fetch_rows, =', shows( 't', 'f' ) ];
+
+my $SEGMENT = '000000020000000100000003';
+table locate_unarchived => { args => ['b'], find_newest_timeline => 2, read_file => "2\n" },
+    [ 'archived WAL is not retained',       '= NULL',  "data/pg_wal/archive_status/$SEGMENT.done"  => '' ],
+    [ 'waiting WAL is retained',            '= *1/6*', "data/pg_wal/archive_status/$SEGMENT.ready" => '', "data/pg_wal/$SEGMENT" => 'ab' ],
+    [ 'a new primary waits for the keeper', '= *0/0*', read_file => "1\n" ],
+    [ 'a standby waits for the primary',    '= *0/0*', 'data/standby.signal' => '' ];
