@@ -140,7 +140,7 @@ class Healer:
 
     async def _pause(self, own: NodeFacts) -> None:
         """Wait for the next round. Asking Pacemaker is costly, so the process table shows when that is worth it."""
-        if self.state in ACTIONS - STARTS:
+        if self.state in ACTIONS and not (self.state in STARTS and self.observer.settings.rejoins):
             return
         if self.state in QUICK and "pacemaker" not in own.units:
             await self.observer.wait_for_news(min(FIRST_LOOK_S + (time.monotonic() - self.entered_at) / 20, LOOK_S))
