@@ -390,12 +390,12 @@ def test_an_expiry_runs_until_it_has_succeeded_unless_a_check_doubts_the_backup(
     assert ("have expired" in capsys.readouterr().out) == (runs == 1)
 
 
-def test_a_run_pushes_a_limited_number_of_segments(node: Node, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(keeper, "MOST_PUSHED", 1)
+def test_a_run_pushes_all_that_is_at_hand_and_then_releases_the_slots(node: Node):
     node.archived -= {NAMES[0], NAMES[1]}
     for name in NAMES:
         (node.wal / name).touch()
-    assert [[*node.keep()] for _ in range(3)] == [*([f"archive-push {node.wal}/{name}"] for name in NAMES[:2]), []]
+    assert [node.keep(), node.keep()] == [[f"archive-push {node.wal}/{name}" for name in NAMES[:2]], []]
+    assert int(Path(keeper.SOCKETS, "k.archive-timeline").read_text()) == int(NAMES[-1][:8], 16)
 
 
 def test_what_was_complete_is_checked_again_only_after_the_next_backup(node: Node):

@@ -63,6 +63,7 @@ sub run_standby {
 sub stop {
     begin_action();
     prepare_server('postmaster');
+    unlink $STREAM_FIRST;
     my ( $is_done, $status ) = give_first_aid();
     return $status if $is_done;
     $status = supervise( \&stop_server );
@@ -205,6 +206,7 @@ sub monitor {
     }
     my $permit = join '', map { "$_=$ENV{$_}\n" } grep { /^OCF_/ && $ENV{$_} !~ /\n/ } sort keys %ENV;
     replace_file( $PERMIT, $permit ) if $has_watch;
+    unlink $STREAM_FIRST             if -e $STREAM_FIRST && is_streaming();
     Server::mark_standby()           if $status == $OK;
     Server::permit_archiving()       if $status == $RUNNING_PRIMARY && is_promoted_role();
     Server::note_successors()        if $status == $RUNNING_PRIMARY;
@@ -212,6 +214,7 @@ sub monitor {
     return $status;
 }
 
+sub is_streaming       { return grep { read_title($_) =~ /: walreceiver +streaming\b/ } list_children( find_postmaster() ) }
 sub is_running_primary { return find_postmaster() && !Server::is_standby() }
 
 sub observe_server {

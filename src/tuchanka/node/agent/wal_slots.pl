@@ -12,7 +12,7 @@
 #
 # A slot stays at the last checkpoint that both copies have, from which pg_rewind begins. That checkpoint is about max_wal_size
 # behind at most; the slot allows a quarter of its bound more, but always leaves a quarter for the copy's absence.
-# Within the same three quarters, the slots retain the WAL that tuchanka's archive may lack, so that the next primary can push it.
+# Two fifths of the bound, which raise no warning, retain WAL that tuchanka's archive may lack, for the next primary to push.
 # The bound is max_slot_wal_keep_size: a slot that has passed it is made anew, and without a bound there are no slots.
 package WalSlots;
 use strict;
@@ -31,7 +31,7 @@ FROM (
     ( SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END AS here ) AS now,
     pg_size_bytes( current_setting( 'max_slot_wal_keep_size' ) ) AS bound,
     LATERAL ( SELECT least( pg_size_bytes( current_setting( 'max_wal_size' ) ) + bound / 4, bound / 4 * 3 ) AS most ) AS held,
-    LATERAL ( SELECT max( greatest( lacking, here - least( bound / 4 * 3, here - '0/0' ) ) ) AS archived
+    LATERAL ( SELECT max( greatest( lacking, here - least( bound / 5 * 2, here - '0/0' ) ) ) AS archived
       FROM ( SELECT ( %s )::pg_lsn AS lacking ) AS oldest
       WHERE lacking IS NOT NULL AND current_setting( 'archive_command' ) ~ '/pgbackrest-push ' ) AS archive
   WHERE needed IS NOT NULL AND NOT active
@@ -72,11 +72,11 @@ SQL
 }
 
 # Returns SQL for the LSN from which the archive may lack WAL. A standby learns that only from the primary's slots, and a new
-# primary from archive-keeper.
+# primary from the archive-keeper of either repository.
 sub locate_unarchived {
     my (@nodes) = @_;
     return @nodes > 1 ? 'NULL' : q{SELECT '0/0' WHERE current_setting( 'server_version_num' )::int >= 150000} if -e $STANDBY_SIGNAL;
-    return q{'0/0'} if read_file("$SOCKETS/$INSTANCE.archive-timeline") ne find_newest_timeline() . "\n";
+    return q{'0/0'} if !is_among( find_newest_timeline() . "\n", map { read_file("$SOCKETS/$_$INSTANCE.archive-timeline") } '', 'second.' );
     opendir my $statuses, "$WAL/archive_status" or return 'NULL';
     my ($oldest) = sort map { /^([0-9A-F]{24})\.ready$/ } readdir $statuses;
     return $oldest ? "'" . format_lsn( Server::locate_segment("$WAL/$oldest") ) . "'" : 'NULL';

@@ -61,7 +61,7 @@ sub get_segment {
     return 1;
 }
 
-# A copy that has to catch up with a running primary has this mark, which the agent removes before a promotion. A stream is
+# A copy that has to catch up with a running primary has this mark until it streams, stops or is promoted. A stream is
 # faster than the archive, and protects commits before the replay has caught up. A server that still asks for a segment after
 # STREAM_S cannot stream that segment, and goes on with the archive.
 sub leaves_to_stream {

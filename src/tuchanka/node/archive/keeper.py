@@ -93,8 +93,6 @@ ASK_S = 30.0
 PUSH_S = 60.0
 RESTS_S = (900, 240, 60)
 """The keeper takes the longest of these rests that ends before the next backup is due."""
-MOST_PUSHED = 64
-"""Files that one run gives to the archive; the next run goes on."""
 
 
 def main() -> int:
@@ -240,20 +238,17 @@ async def push_missing_wal(
     wal = Path(kept.paths.data, "pg_wal")
     begin = _find_first_unchecked(kept.name, last, log)
     missing, whole = await find_missing_wal(machine, kept.instance, found.archive_id, log, begin)
-    lost, at_hand = "", 0
+    lost = ""
     others = {*await list_repositories(machine)} - {get_repository(machine)} if missing else ()
     for segment in missing:
         name = segment_name(segment, log.segment_bytes)
         if (wal / name).exists():
-            at_hand += 1
-            if at_hand <= MOST_PUSHED:
-                await _push(machine, kept.instance, wal / name)
+            await _push(machine, kept.instance, wal / name)
         elif not (others and await _copy_segment(machine, kept, name, *others)):
             lost, others = lost or name, ()
     if whole is not None:
         _record_checked(kept.name, last, segment_name(whole, log.segment_bytes))
-    if at_hand <= MOST_PUSHED:
-        _publish(kept.name, "timeline", str(way.timeline))
+    _publish(kept.name, "timeline", str(way.timeline))
     return lost, not missing
 
 

@@ -66,6 +66,7 @@ def _list_routes(settings: LinkSettings, client: Device, detours: Collection[str
 
 def _list_resets(settings: LinkSettings, detours: Collection[str]) -> Iterator[str]:
     """End the archive's connections that the detour strands; the kernel would repeat their data for 15 minutes."""
+    ports = [port for port in settings.archive_ports if port not in settings.confined_ports]
     for name in sorted(settings.hosts.keys() & {*detours}):
         ends = f"src {settings.addresses['replication']} dst {settings.hosts[name]['replication']}"
-        yield from (f"ss --kill -Htn state established {ends}:{port}" for port in settings.archive_ports)
+        yield from (f"ss --kill -Htn state established {ends}:{port}" for port in ports)

@@ -17,7 +17,7 @@ from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.long_work import wait_for_servers
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.postgres.recover import WITHOUT_STREAMING, is_standby, make_standby, replay_all_wal
-from tuchanka.node.rejoin.files import STANDALONE
+from tuchanka.node.rejoin.files import STANDALONE, STREAM_FIRST
 from tuchanka.node.restore.copy_facts import inspect_copy
 from tuchanka.node.restore.node_state import find_primary
 from tuchanka.node.restore.own_timeline import ask_archive, prepare_timeline
@@ -101,6 +101,7 @@ async def _prepare_promotion(machine: Node, instance: Instance, unit: str) -> No
     if instance.is_pair:
         await record_run_by_hand(machine, instance.name, await read_marks(machine, instance.name))
     await make_standby(machine, paths)
+    await machine.run(["rm", "-f", STREAM_FIRST.format(instance.name)], user="postgres")
     await replay_all_wal(machine, paths, start, stop)
     if instance.is_pair:
         marks = {machine.name: await read_marks(machine, instance.name)}
