@@ -394,7 +394,7 @@ def test_a_run_pushes_all_that_is_at_hand_and_then_releases_the_slots(node: Node
     node.archived -= {NAMES[0], NAMES[1]}
     for name in NAMES:
         (node.wal / name).touch()
-    assert [node.keep(), node.keep()] == [[f"archive-push {node.wal}/{name}" for name in NAMES[:2]], []]
+    assert [[*node.keep()], node.keep()] == [[f"archive-push {node.wal}/{name}" for name in NAMES[:2]], []]
     assert int(Path(keeper.SOCKETS, "k.archive-timeline").read_text()) == int(NAMES[-1][:8], 16)
 
 
