@@ -225,7 +225,7 @@ def test_only_a_segment_that_is_not_whole_in_pg_wal_is_downloaded(copies: Copies
 @pytest.mark.parametrize("can_stream", [True, False])
 def test_a_marked_standby_downloads_only_what_it_cannot_stream(copies: Copies, can_stream: bool):
     primary = copies.primary
-    primary.ask("select from pg_create_physical_replication_slot('kept', true)")
+    primary.ask("select 1 from pg_create_physical_replication_slot('kept', true)")
     standby = copies.make()
     primary.write(3)
     (standby.folder / f"{STANZA}.stream-first").touch()
