@@ -74,6 +74,8 @@ class Commits:
         if self.copy.is_sole() or self.election.claim(has_left):
             self.commit_alone()
         look = self.server.look()
+        if look and len(look.replicas) == 1 and self._find_namesake(look):
+            self.election.ask_receiver_port()
         self.fallback.note_waiters(look)
         standby = self._find_standby(look)
         is_idle = (

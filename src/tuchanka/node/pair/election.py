@@ -25,6 +25,8 @@ from tuchanka.node.pair.marks import Marks
 
 LOG = logging.getLogger(__name__)
 ANSWER_S = 1.5
+PORT_ANSWER_S = 0.1
+"""Short, because a foreign replica may confirm commits meanwhile."""
 ANNOUNCE_S, FORGET_S = 1.0, 3.5
 RETRY_S = (0.05, 0.3)
 """Random, so that two nodes whose questions have crossed do not cross again."""
@@ -149,13 +151,18 @@ class Election:
         if self.host.read_file(self.copy.files.preferred) != mark:
             self.host.replace_file(self.copy.files.preferred, mark)
 
-    def ask_peer(self, kind: str, *words: object) -> bool:
+    def ask_peer(self, kind: str, *words: object, seconds: float = ANSWER_S) -> bool:
         """Ask a question, and say whether the peer has agreed in time."""
         self._asked_for, self._question, self._answer = kind, secrets.token_hex(8), ""
         self.corosync.send(" ".join(map(str, (kind, self._question, *words))))
-        self.wait_for(lambda: self._answer or self.corosync.members != 2, ANSWER_S)
+        self.wait_for(lambda: self._answer or self.corosync.members != 2, seconds)
         self._asked_for = self._question = ""
         return self._answer == "yes"
+
+    def ask_receiver_port(self) -> None:
+        """Bring ``last_peer`` up to date: its WAL receiver may have reconnected since the announcement."""
+        if self.peer and self.ask_peer("receiver", seconds=PORT_ANSWER_S) and self.last_peer:
+            self.last_peer = replace(self.last_peer, receiver_port=int(self.details[0]))
 
     def answer_question(self, kind: str, words: list[str]) -> bool:
         """Decide on a question of the peer; the question of a later version is refused."""

@@ -50,6 +50,7 @@ class Keeper:
         self.commits = Commits(settings, self.election, server)
         self.own_vote = OwnVote(settings, corosync, copy.files, copy.host)
         self.wal_tail = WalTail(settings, self.election, server)
+        self.election.other_questions["receiver"] = lambda _words: [str(self._note_receiver_port())]
         self._unused_timeline = 0
         """The timeline of a standby that became sole for its promotion, until that promotion."""
         self._follows_since = self.host.read_clock()
@@ -123,9 +124,13 @@ class Keeper:
         if (peer and peer.primary and not peer.sole) or self.copy.is_new_standby():
             self.copy.record_watched_run(0)
         if self.corosync.members == 2:
-            self.election.receiver_port = self.copy.find_receiver_port(self.settings.port)
+            self._note_receiver_port()
         elif self.copy.find_postmaster():
             self.election.reserve(f"{self.settings.peer} has left the cluster")
+
+    def _note_receiver_port(self) -> int:
+        self.election.receiver_port = self.copy.find_receiver_port(self.settings.port)
+        return self.election.receiver_port
 
     def follow_primary(self) -> None:
         """Give up the mark of a standby that keeps streaming: the primary has everything that this copy has."""

@@ -169,6 +169,20 @@ def test_a_namesake_takes_the_standbys_right_away(world: World, primary: Node, s
     assert not standby.is_primary
 
 
+@pytest.mark.parametrize("delay_s", [0.03, 0.08, 0.13, 0.18])
+def test_a_standby_that_has_just_reconnected_is_no_namesake(
+    world: World, primary: Node, standby: Node, delay_s: float
+):
+    """The primary's keeper may see the new connection before the standby's keeper has announced its port."""
+    world.has_clients = False
+    world.trace.clear()
+    for _ in range(10):
+        world.run(world.setup.reconnect_s + delay_s)
+        standby.server.disconnect()
+    assert list_times(primary, "sends 'receiver")
+    assert not list_times(primary, "synchronous_standby_names")
+
+
 def test_a_namesake_confirms_nothing_for_a_primary_that_cannot_become_sole(
     world: World, primary: Node, standby: Node
 ):
