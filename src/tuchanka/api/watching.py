@@ -162,7 +162,8 @@ class ClusterWatch:
         began, is_node = time.monotonic(), self.deployment.topology.is_node
         seen = await self.look(reads_kept=reads_kept)
         # A node's request to a service may have timed out, although the service's own machine finds no fault.
-        complainants = {is_node(name) for name, problems in seen.found.items() if problems}
+        away = {node.name for state in seen.states for node in state.nodes if not node.online}
+        complainants = {is_node(name) for name, problems in seen.found.items() if problems and name not in away}
         is_doubtful = complainants == {True} and time.monotonic() > began + SLOW_S
         unreached = any(node.why_silent for state in seen.states for node in state.nodes)  # that took its time
         if not unreached and (is_doubtful or any(state.late and seen.reasons[state.name] for state in seen.states)):

@@ -74,10 +74,10 @@ HELP = {
     "tuchanka_copy_ready": "1 if the standby could be promoted now, and would start after a restart.",
     "tuchanka_instance_standbys_ahead": "Standbys with WAL that the primary lacks.",
     "tuchanka_instance_other_servers": "Nodes on which another PostgreSQL server has the instance's port.",
-    "tuchanka_instance_lag_bytes": "Replication lag of the slowest standby, in bytes.",
+    "tuchanka_instance_lag_bytes": "Replication lag of the slowest connected standby, in bytes; absent without one.",
     "tuchanka_copy_slots_failing": "Replication slots that have lost WAL, or soon will.",
     "tuchanka_copy_lost_commits": "1 if a former primary has commits that were lost in a failover.",
-    "tuchanka_instance_waiting_bytes": "WAL waiting to be archived, in bytes.",
+    "tuchanka_instance_waiting_bytes": "WAL waiting to be archived, in bytes; absent if no server answers.",
     "tuchanka_instance_jobs_stuck": "Jobs whose last run failed or did not start on schedule.",
     "tuchanka_pair_synchronous": "1 if the pair's commits wait for its standby, and either node could go on alone.",
     "tuchanka_pair_alone": "1 while the pair's primary acknowledges commits without its standby.",
@@ -234,8 +234,11 @@ def _of(instance: InstanceState) -> Iterator[tuple[str, float]]:
     streaming = [copy for copy in instance.copies if copy.state == "streaming"]
     unknown = sum(map(instance.is_streaming_unknown, instance.copies))
     yield "standbys_missing", max(0, len(instance.copies) - 1 - len(streaming) - unknown)
-    yield "lag_bytes", max((copy.lag_bytes or 0 for copy in streaming), default=0)
-    yield "waiting_bytes", max((copy.waiting_bytes or 0 for copy in instance.copies), default=0)
+    lags = [copy.lag_bytes for copy in instance.copies if copy.lag_bytes is not None]
+    if lags or len(instance.copies) == 1:
+        yield "lag_bytes", max(lags, default=0)
+    if backlogs := [copy.waiting_bytes for copy in instance.copies if copy.waiting_bytes is not None]:
+        yield "waiting_bytes", max(backlogs)
     has_waiters = any(reason.kind == "commits" for copy in instance.copies for reason in copy.found)
     yield "commits_blocked", float(has_waiters or bool(instance.pair and instance.pair.blocked))
 

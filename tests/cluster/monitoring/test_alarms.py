@@ -218,6 +218,14 @@ def test_a_late_complaint_about_a_service_is_checked_again(
     assert (lab.asked, len(seen.reasons[CLUSTER.name])) == (looks, 2 - looks)
 
 
+def test_the_complaint_of_a_node_that_has_left_the_cluster_is_not_checked_again(monkeypatch: pytest.MonkeyPatch):
+    found, lab = {A: (), B: ("the archive is late",)}, Late(nodes(copies(**{B: GONE}), B, online=False))
+    monkeypatch.setattr("tuchanka.api.watching.SLOW_S", -1)
+    monkeypatch.setattr("tuchanka.cluster.deployment.service_health.problems", mock.AsyncMock(return_value=found))
+    seen = asyncio.run(ClusterWatch(lab, (CLUSTER,)).look_twice())  # type: ignore[arg-type]
+    assert (lab.asked, seen.found) == (1, found)
+
+
 def test_the_services_of_a_node_that_is_off_are_not_mentioned(monkeypatch: pytest.MonkeyPatch) -> None:
     found = {A: ("the archive is late",), B: ("the services can't be checked",)}
     monkeypatch.setattr("tuchanka.cluster.deployment.service_health.problems", mock.AsyncMock(return_value=found))
@@ -232,3 +240,22 @@ def test_an_advisory_finding_is_no_false_alarm_in_a_trial(kind: Kind) -> None:
     mock.patch.object(on_duty, "of_services", return_value={}).start()
     assert alarms(state)
     assert asyncio.run(on_duty.alarms(mock.Mock(topology=load(None)), CLUSTER, state)) == ([], ())
+
+
+@pytest.mark.parametrize(
+    ("standby", "lag"),
+    [
+        ({"lag_bytes": 0}, 0),
+        ({"state": "catchup", "lag_bytes": 1 << 30}, 1 << 30),
+        ({"state": None, "lag_bytes": None}, None),
+    ],
+)
+def test_a_standby_that_does_not_stream_has_no_lag_of_zero(standby: dict[str, Any], lag: int | None) -> None:
+    """A broken replication must not look like an idle one (postgres_exporter, issue 385)."""
+    values = {figure.name: figure.value for figure in figures(CLUSTER, copies(**{B: standby}), {})}
+    assert values.get("tuchanka_instance_lag_bytes") == lag
+
+
+def test_the_backlog_of_the_archive_is_unknown_while_no_server_answers() -> None:
+    state = copies(**{node: GONE | {"waiting_bytes": None} for node in (A, B)})
+    assert "tuchanka_instance_waiting_bytes" not in {figure.name for figure in figures(CLUSTER, state, {})}
