@@ -19,12 +19,15 @@ from tuchanka.ui.tui.cluster_state import state_view
 
 UP = LinkState("replication", "192.168.89.11", "eth0", has_carrier=True, has_answers=True)
 UNPLUGGED = {"has_carrier": False, "has_answers": False}
-RING = "LINK ID {} udp\n\tstatus:\n\t\tnodeid:          1:\tlocalhost\n\t\tnodeid:          2:\t{}\n"
+RING = (
+    "LINK ID {0} udp\n\taddr\t= 192.168.{1}.11\n\tstatus:\n"
+    "\t\tnodeid:          1:\tlocalhost\n\t\tnodeid:          2:\t{2}\n"
+)
 
 
 def observe(first: dict[str, Any], second: dict[str, Any], rings: str = "") -> ClusterState:
     """Return the state of two nodes whose client links differ so from a working link."""
-    reports, client = healthy(), replace(UP, network="client", device="eth1")
+    reports, client = healthy(), replace(UP, network="client", address="192.168.90.11", device="eth1")
     reports[A] = replace(reports[A], links=(UP, replace(client, **first)), rings=rings)
     reports[B] = replace(reports[B], links=(UP, replace(client, **second)))
     return join_reports(LINKED, reports)
@@ -53,9 +56,15 @@ def test_a_missing_report_is_not_taken_for_working_links():
 
 
 def test_a_firewall_that_drops_only_corosync_is_found():
-    state = observe({}, {}, RING.format(0, "connected") + RING.format(1, "disconnected"))
+    state = observe({}, {}, RING.format(0, 89, "connected") + RING.format(1, 90, "disconnected"))
     assert [link.problem for link in state.node(A).links] == ["", f"the cluster software does not reach {B}"]
-    assert list_codes(observe({}, {}, RING.format(0, "disconnected") + RING.format(1, "disconnected"))) == []
+    assert list_codes(observe({}, {}, RING.format(0, 89, "disconnected") + RING.format(1, 90, "disconnected"))) == []
+
+
+def test_a_link_that_was_removed_from_corosync_is_named():
+    """Only link 1 is left (corosync-qdevice, issue 16)."""
+    state = observe({}, {}, RING.format(1, 90, "connected"))
+    assert [link.problem for link in state.node(A).links] == [f"the cluster software does not reach {B}", ""]
 
 
 def test_no_switchover_leads_to_a_node_without_clients():

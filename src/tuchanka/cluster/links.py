@@ -51,5 +51,5 @@ def _describe_link(node: str, link: LinkState) -> Finding:
     elif link.has_carrier and link.silent_gateways:
         code, todo = "gateway-silent", "check that router; its silence alone moves no primary"
     elif link.has_carrier:
-        todo = "check the firewall; docs/how-to/deploy.md lists the ports"
+        todo = "check the links in corosync.conf, and the firewall; docs/how-to/deploy.md lists the ports"
     return _report(code, node, says, todo, observer=node)

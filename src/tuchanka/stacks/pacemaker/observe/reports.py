@@ -3,7 +3,6 @@
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from itertools import chain, repeat
 
 from tuchanka.base.quorum import QuorumState
 from tuchanka.base.sections import read_sections
@@ -186,12 +185,21 @@ def _device(device: FencingDevice, view: CrmView) -> DeviceState:
 
 
 def add_rings(cluster: Cluster, links: tuple[LinkState, ...], rings: str) -> tuple[LinkState, ...]:
-    """Note in each link the nodes that ``corosync-cfgtool -s`` shows as connected only by the other link."""
-    connected = [{*map(int, re.findall(r"(\d+):\s+connected", ring))} for ring in rings.split("LINK ID")[1:]]
-    members = [node for node in cluster.nodes if any(node.number in ring for ring in connected)]
+    """Note in each link the nodes that ``corosync-cfgtool -s`` shows as connected only by another link.
+
+    A link is known by its address, because an administrator may have removed or renumbered Corosync's links.
+    """
+    connected = {
+        address: {*map(int, re.findall(r"(\d+):\s+connected", ring))}
+        for ring in rings.split("LINK ID")
+        for address in re.findall(r"addr\s*= (\S+)", ring)
+    }
+    members = [node for node in cluster.nodes if any(node.number in ring for ring in connected.values())]
     return tuple(
-        replace(link, unjoined=tuple(node.name for node in members if node.number not in ring))
-        for link, ring in zip(links, chain(connected, repeat(set[int]())), strict=False)
+        replace(
+            link, unjoined=tuple(own.name for own in members if own.number not in connected.get(link.address, ()))
+        )
+        for link in links
     )
 
 
