@@ -61,3 +61,9 @@ def test_there_is_no_rest_while_the_archive_fails(rested: Path, failure: str):
 @pytest.mark.parametrize("change", ["rm data/postmaster.pid", "touch data/standby.signal"])
 def test_only_a_primary_runs_the_keeper(rested: Path, change: str):
     assert not is_due(rested, f"rm run/*; {change}")
+
+
+@pytest.mark.parametrize(("change", "stays"), [(":", True), ("touch data/standby.signal", False)])
+def test_a_failure_is_forgotten_when_its_server_is_no_longer_the_primary(rested: Path, change: str, *, stays: bool):
+    is_due(rested, f"echo timed out > run/k.archive-failed; {change}")
+    assert (rested / "run/k.archive-failed").exists() == stays

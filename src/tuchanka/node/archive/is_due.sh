@@ -6,7 +6,11 @@
 # settings, the outcomes of the checks or the archive change.
 instance=$1 data=$2 marks=$3/${ARCHIVE_PREFIX-}$1
 shift 3
-[ -e "$data/postmaster.pid" ] && [ ! -e "$data/standby.signal" ] || exit 1
+if [ ! -e "$data/postmaster.pid" ] || [ -e "$data/standby.signal" ]; then
+    # No run can take back a failure of this copy's time as the primary, and its next promotion would report that.
+    [ ! -e "$marks.archive-failed" ] || rm -f "$marks.archive-failed"
+    exit 1
+fi
 
 ask_archive() { timeout --signal=KILL 2 pgbackrest --stanza="$instance" --output=json "$@" 2> /dev/null; }
 
