@@ -165,6 +165,7 @@ def test_the_owners_paf_replaces_the_package(tmp_path: Path):
 
 def test_needrestart_restarts_only_other_services():
     units = ["corosync-qdevice", "pacemaker", "sbd", "patroni@17-shop", "etcd", "postgres-instance@shop", "ssh"]
+    units += ["pair-keeper@shop", "pair-withdraw", "archive-keeper-shop", "archive-check-shop", "tuchanka-events"]
     settings = machine_files(PATRONI, "pg1")["/etc/needrestart/conf.d/tuchanka.conf"].content
     restarted = "for $unit (@ARGV) { print $unit if !grep { $unit =~ $_ } keys %{ $nrconf{override_rc} } }"
     assert subprocess.check_output(["perl", "-e", settings + restarted, *units]) == b"ssh"

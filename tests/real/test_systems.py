@@ -33,10 +33,9 @@ OFFER_UPDATES = {
     "ub": "sed -i /^Enabled/d /etc/apt/sources.list.d/updates.sources; sync --file-system /etc",
 }
 AWAITED = "select application_name from pg_stat_replication where sync_state in ('sync', 'quorum')"
-# needrestart takes a daemon whose program was replaced for outdated.
+# needrestart takes a daemon for outdated if its program or a library was replaced, as in an update of glibc.
 REPLACE_PROGRAMS = """\
-for program in /usr/sbin/corosync /usr/bin/etcd /usr/sbin/cron /usr/lib/postgresql/17/bin/postgres \
-    $(readlink -f /usr/bin/python3); do
+for program in /usr/lib/*-linux-gnu/libc.so.6 /usr/bin/etcd $(readlink -f /usr/bin/python3); do
     [ ! -e $program ] || { cp $program $program.new && sync $program.new && mv $program.new $program; }
 done
 """
@@ -106,10 +105,12 @@ def wait_for_dnf_warning(bed: Bed) -> None:
 
 
 def run_automatic_updates(bed: Bed) -> None:
-    daemons, cron = bed.on("pg1", LIST_DAEMONS), bed.on("pg1", "pgrep -ox cron")
+    daemons, cron = [bed.on(node, LIST_DAEMONS) for node in SERVERS[:2]], bed.on("pg1", "pgrep -ox cron")
     say(bed.on("pg1", f"{OFFER_UPDATES['ub']}; apt-get -qq update; unattended-upgrade --verbose"))
-    say(bed.on("pg1", f"{REPLACE_PROGRAMS}needrestart -r a -l 2>&1"))
-    assert bed.on("pg1", LIST_DAEMONS) == daemons
+    for server in SERVERS:
+        say(bed.on(server, f"{REPLACE_PROGRAMS}needrestart -r a -l 2>&1"))
+    wait_for(lambda: bed.json("status")[0]["healthy"], "a healthy cluster", every=3)
+    assert [bed.on(node, LIST_DAEMONS) for node in SERVERS[:2]] == daemons
     assert bed.on("pg1", "pgrep -ox cron") != cron
 
 

@@ -69,7 +69,7 @@ NEEDRESTART = """\
 # needrestart must not restart the cluster's daemons, nor systemd-networkd, which would remove the VIPs.
 # "tuchanka update --reboot" restarts them node by node.
 $nrconf{override_rc}{qr(^$_)} = 0 for qw(
-    corosync pacemaker sbd postgres-instance@ postgres-watch pair-keeper@ role-check@ slot-guard
+    corosync pacemaker sbd postgres-instance@ postgres-watch pair- role-check@ slot-guard archive-(keeper|check)-
     patroni etcd vip-manager proxy-(haproxy|pgbouncer|watch|pause)@ tuchanka- run-[pru] systemd-networkd
 );
 1;
