@@ -358,7 +358,7 @@ class ClusterState:
         copies = [copy for instance in self.instances for copy in instance.copies if copy.node not in silent]
         asked = (copy for copy in copies if copy.role != "stopped" and not copy.refused)
         return any(copy.in_recovery is None or copy.role == "unknown" for copy in asked) or any(
-            reason.kind == "network" for copy in copies for reason in copy.found
+            reason.kind == "network" for copy in copies if self.node(copy.node).online for reason in copy.found
         )
 
     def explain_unknown(self) -> Iterator[str]:

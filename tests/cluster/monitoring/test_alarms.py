@@ -184,6 +184,7 @@ CUT_OFF = copies(**{B: {"found": (Reason("network", f"could not stream from {A}:
         ((FROZEN,), True),
         ((CUT_OFF, HEALTHY), False),
         ((CUT_OFF, CUT_OFF), True),
+        ((nodes(CUT_OFF, B, online=False),), True),
     ],
     ids=[
         "a late answer",
@@ -192,6 +193,7 @@ CUT_OFF = copies(**{B: {"found": (Reason("network", f"could not stream from {A}:
         "a silent machine",
         "a late connection",
         "no connection",
+        "no connection from a node that has left",
     ],
 )
 def test_who_only_answers_late_raises_no_alarm(
