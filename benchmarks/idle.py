@@ -20,6 +20,8 @@ from measure import COMMAND, tuchanka
 
 MACHINES = {"primary": "tuchanka2a", "standby": "tuchanka2b", "witness": "witness"}
 SURROUNDINGS = 'archive.host = "witness"\nnotify.command = "true"\n'
+NEW_KEYS = ", crash_failover = true"
+"""What 0.3.0 refuses in the example."""
 SETTLE_S = 90
 # A slice also counts its units that have ended, such as those of timers.
 SAMPLE = """\
@@ -55,7 +57,8 @@ def main() -> int:
 
     def start_lab(lab: str) -> None:
         (program, stack), file = labs[lab], wanted.out / f"{lab}.toml"
-        file.write_text(SURROUNDINGS + TOPOLOGIES[stack], encoding="utf-8")
+        text = SURROUNDINGS + TOPOLOGIES[stack]
+        file.write_text(text if program == COMMAND else text.replace(NEW_KEYS, ""), encoding="utf-8")
         subprocess.run([program, "--lab", wanted.out / lab, "--topology", file, "up"], check=True)
 
     def sample_machine(place: tuple[str, str]) -> str:
