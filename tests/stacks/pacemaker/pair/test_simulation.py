@@ -67,7 +67,7 @@ def test_commits_resume_within_the_predicted_time_after_each_single_fault(profil
     ("part", "method", "shortcut", "invariant"),
     [
         (Disk, "flush", lambda _: None, "lacks an acknowledged commit"),
-        (Election, "ask_peer", lambda *_: True, "both nodes are sole"),
+        (Election, "ask_peer", lambda _, kind, *__, **___: kind != "receiver", "both nodes are sole"),
         (Commits, "_confirm_standby", lambda _: "", "lacks an acknowledged commit"),
         (Commits, "commit_alone", lambda _: None, "do not resume"),
     ],
