@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from pairs import TOPOLOGIES
+from pgbench import changed
 from results import LOAD, watch_host
 
 from measure import COMMAND, tuchanka
@@ -58,7 +59,7 @@ def main() -> int:
     def start_lab(lab: str) -> None:
         (program, stack), file = labs[lab], wanted.out / f"{lab}.toml"
         text = SURROUNDINGS + TOPOLOGIES[stack]
-        file.write_text(text if program == COMMAND else text.replace(NEW_KEYS, ""), encoding="utf-8")
+        file.write_text(text if program == COMMAND else changed(text, [(NEW_KEYS, "")]), encoding="utf-8")
         subprocess.run([program, "--lab", wanted.out / lab, "--topology", file, "up"], check=True)
 
     def sample_machine(place: tuple[str, str]) -> str:
