@@ -28,6 +28,7 @@ from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.contract.stack import find_standby_and_primary, stack_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.rejoin import pause_rejoin, reset_rejoin, resume_rejoin
+from tuchanka.machines.slowness import STRETCHES, wait_for_slow_machines
 from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.measure.events.kinds import Event, Streaming
 from tuchanka.trials.campaign.evidence import keep_evidence
@@ -95,12 +96,12 @@ class Client:
 
 @contextmanager
 def create_lab(folder: Path, topology: str) -> Iterator[Lab]:
-    """Give a new lab, whose nodes may rejoin although the lab is locked."""
+    """Give a new lab, whose nodes may rejoin although the lab is locked. Like a command, wait for a slow node."""
     folder.mkdir(parents=True)
     (folder / "topology.toml").write_text(topology, encoding="utf-8")
     try:
         tuchanka(folder / "lab", "--topology", str(folder / "topology.toml"), "up")
-        with lock_lab(Call(lab=folder / "lab")) as lab:
+        with lock_lab(Call(lab=folder / "lab")) as lab, wait_for_slow_machines(STRETCHES):
             asyncio.run(resume_rejoin(lab))
             yield lab
     finally:

@@ -1,5 +1,6 @@
 """A node without quorum seals its server: no client gets an answer, and the server continues with its buffers."""
 
+import json
 import subprocess
 import time
 from collections.abc import Iterator
@@ -9,8 +10,9 @@ import pytest
 
 from tests.patience import HANGS_S
 from tests.real.conftest import Watched
-from tests.real.lab import AS_POSTGRES, CLUSTER, INSTANCE, NODES, RealLab, wait_for
+from tests.real.lab import AS_POSTGRES, CLUSTER, INSTANCE, NODES, VIPS, RealLab, wait_for
 from tests.real.pairs import RECOMMENDED, start_pair, wait_for_permits
+from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.rejoin.files import CLEAR, SEALED
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
@@ -81,6 +83,54 @@ def test_both_servers_continue_after_the_reboot_of_a_switch(pair: RealLab) -> No
     wait_for_health(pair)
     assert (pair.primary, [pair.sql(node, STARTED) for node in NODES]) == (primary, starts)
     assert pair.sql(primary, "table unlogged") == "no crash recovery"
+
+
+@contextmanager
+def hold_pacemaker(lab: RealLab, node: str) -> Iterator[None]:
+    """Keep Pacemaker's next start on a node from getting anywhere."""
+    wait = "[Service]\nExecStartPre=/bin/sh -c 'while test -e /run/hold; do sleep 0.2; done'\n"
+    script = 'touch /run/hold; mkdir -p "${0%/*}"; printf %s "$1" > "$0"; systemctl daemon-reload'
+    lab.execute(node, "sh", "-c", script, "/run/systemd/system/pacemaker.service.d/hold.conf", wait)
+    try:
+        yield
+    finally:
+        lab.execute(node, "rm", "/run/hold")
+
+
+def resume_without_pacemaker(lab: RealLab, primary: str) -> None:
+    with cut_off(lab, *NODES):
+        for node in NODES:
+            wait_for_seal(lab, node)
+    wait_for(lambda: has_vip(lab, primary), "the VIP", every=0.5)
+
+
+def has_vip(lab: RealLab, node: str) -> bool:
+    return bool(lab.execute(node, "ip", "-oneline", "address", "show", "to", VIPS[INSTANCE]))
+
+
+def test_a_primary_serves_before_pacemaker_and_is_not_replaced_meanwhile(pair: RealLab) -> None:
+    primary, standby, started = pair.primary, pair.standby, pair.sql(pair.primary, STARTED)
+    with hold_pacemaker(pair, primary):
+        resume_without_pacemaker(pair, primary)
+        pair.sql(primary, "insert into kept values (2)")
+        is_paired = f"test -e {PairFiles(INSTANCE).sole} || echo yes"
+        wait_for(lambda: pair.execute(primary, "sh", "-c", is_paired), "a synchronous pair", every=0.5)
+        wait_for(lambda: pair.execute(standby, "ls", "/run/tuchanka").count(".permit"), "its monitor", every=0.5)
+        assert not json.loads(pair.execute(standby, "cat", PairFiles(INSTANCE).report))["ticket"]
+    wait_for_health(pair)
+    assert (pair.primary, pair.sql(primary, STARTED)) == (primary, started)
+
+
+def test_a_primary_that_has_resumed_ends_with_the_rejoin(pair: RealLab) -> None:
+    primary = pair.primary
+    with hold_pacemaker(pair, primary):
+        resume_without_pacemaker(pair, primary)
+        pair.sql(primary, "insert into kept values (2)")
+        pair.execute(primary, "systemctl", "stop", "tuchanka-rejoin")
+        assert not has_vip(pair, primary)
+        assert "no response" in pair.execute(primary, "pg_isready", "-h", "127.0.0.1", status=2)
+    wait_for_health(pair)
+    assert pair.sql(pair.primary, "select count(*) from kept where number = 2") == "1"
 
 
 def test_the_standby_streams_and_can_take_over_after_outages_of_any_length(pair: RealLab) -> None:

@@ -128,6 +128,8 @@ sub read_file {
     return readline($file) // '';
 }
 
+sub read_settings { return map { /^(\w+)=(.*?)\s*$/ } read_lines( $ENV{TUCHANKA_HELPERS_CONF} // '/etc/tuchanka/helpers.conf' ) }
+
 sub read_lines   { return split /\n/, read_file( $_[0] ) }
 sub find_parent  { return $_[0] =~ s{/[^/]*$}{}r }
 sub measure_age  { return -e $_[0] ? time - ( stat _ )[9] : 'inf' }

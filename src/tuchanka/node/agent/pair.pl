@@ -27,15 +27,33 @@ sub ask {
 
 sub is_sole { return -e $SOLE_MARK }
 
+# Returns when commits wait for the standby again, or after $START_S.
+sub await_standby {
+    my $deadline = time + $START_S;
+    pause(0.2) while is_sole() && time < $deadline;
+    return;
+}
+
+# Returns when the other copy of an instance is sole or the primary, or after $TELL_S.
+sub await_primary {
+    my $deadline = read_clock() + $TELL_S;
+    pause(0.05) until ask( $_[0], 'replaced', $TELL_S ) eq 'yes' || read_clock() > $deadline;
+    return;
+}
+
 sub is_replaced { return ask( $INSTANCE, 'replaced', $TELL_S ) eq 'yes' }
 
-# A keeper that systemd is restarting is waited for. The argument is called if the keeper refuses.
+# Returns the keeper's answer. A keeper that systemd is starting is awaited for so many seconds.
+sub ask_for_promotion {
+    my ( $deadline, $answer ) = ( time + $_[0], '' );
+    pause(0.02) until ( $answer = ask( $INSTANCE, 'promote', $PROMOTE_S ) ) || time > $deadline;
+    return $answer;
+}
+
+# The argument is called if the keeper refuses.
 sub allow_promotion {
     my ($on_refusal) = @_;
-    my ( $deadline, $answer ) = ( time + $PROMOTE_S, '' );
-    until ( ( $answer = ask( $INSTANCE, 'promote', $PROMOTE_S ) ) || time > $deadline ) {
-        pause(0.1);
-    }
+    my $answer = ask_for_promotion($PROMOTE_S);
     return 1 if $answer eq 'yes';
     $on_refusal->() if $answer && $on_refusal;
     set_score( $NODE, -1 );

@@ -14,7 +14,7 @@ my $FOLDER;
 BEGIN { push @INC, $FOLDER = $0 =~ m{^(/.*)/} ? $1 : do { require FindBin; no warnings 'once'; $FindBin::RealBin } }
 use Common;
 
-my %SETTINGS = map { /^(\w+)=(.*?)\s*$/ } read_lines( $ENV{TUCHANKA_HELPERS_CONF} // '/etc/tuchanka/helpers.conf' );
+my %SETTINGS  = read_settings();
 my %COPIES    = split /[:,]/, $SETTINGS{"COPIES_$INSTANCE"} // '';    # Corosync's node ID => node
 my %ADDRESSES = split /[:,]/, $SETTINGS{"SLOTS_$INSTANCE"}  // '';    # node => address
 my $VIP       = $SETTINGS{"PRIMARY_ADDRESS_$INSTANCE"};
@@ -106,9 +106,11 @@ sub promote_server {
 }
 
 # The promotion's own checkpoint is spread over minutes. Until it ends, a crash replays all WAL since the standby's last
-# restartpoint. The clients reconnect first.
+# restartpoint. The clients reconnect first, and so does a pair's standby: during an immediate checkpoint, the checkpointer
+# reads no new synchronous_standby_names.
 sub checkpoint_in_background {
     return if continue_in_background( $SETTINGS{CHECKPOINT_AFTER_S} // 2 ) // 1;
+    Pair::await_standby() if $is_pair && Election::list_rivals();
     Server::fetch_rows( 'CHECKPOINT', 3600 );
     exit $OK;
 }
@@ -164,6 +166,10 @@ sub notify {
     my $may_switch = $has_switchover && ( $promotes || $kind eq 'pre-demote' );
     return $OK if $may_switch && load_parts('switchover') && Switchover::handle_notification();
     return $OK if !$promotes || $kind eq 'pre-promote' && is_among( $NODE, list_nodes('promote') );
+
+    # The VIP waits for this notification, and so must not wait for the start of a demoted copy.
+    my $is_demoted = $has_shortcuts && $kind eq 'post-promote' && is_among( $NODE, list_nodes('demote') );
+    return $OK if $is_demoted && continue_in_background(0);
     prepare_server('election');
     return Election::publish_position() if $kind eq 'pre-promote';
     Election::clear_position() if !( $has_shortcuts && $lock && continue_in_background( $SETTINGS{PAF_ASIDE_S} // 0.5, 'with the lock' ) );
@@ -225,16 +231,15 @@ sub observe_server {
 
 sub validate { load_parts('validation'); return Validation::validate() }
 
-# Of the sealed servers that the rejoin has just offered, a standby resumes at once. A primary counts as a standby with all WAL,
+# A sealed server that has resumed is taken over. A primary that the rejoin has only offered counts as a standby with all WAL,
 # and its promotion resumes it. Anything else kills the server. Returns a status, or undef if the action has to run as usual.
 sub handle_seal {
     return if !-e $SEAL_MARK || $ACTION eq 'validate-all';
     load_parts(qw(last_record pair));
-    my $is_offered = abs( measure_age($SEAL_OFFER) ) < $OFFER_S;
-    if ( $is_offered && is_in_state($ARCHIVE_RECOVERY) ) {
+    if ( read_file($SEAL_MARK) =~ /^SEALED_RESUMED=/m ) {
         return if !system "$FOLDER/seal", 'open', $SEAL_MARK;
     }
-    elsif ( $is_offered && !grep { $_ ne $NODE } list_nodes('promote') ) {
+    elsif ( abs( measure_age($SEAL_OFFER) ) < $OFFER_S && !grep { $_ ne $NODE } list_nodes('promote') ) {
         Pair::offer_standby() if $RECURS;
         return $OK            if is_among( $ACTION, qw(monitor notify) );
         if ( $ACTION eq 'promote' && Pair::allow_promotion() && !system "$FOLDER/seal", 'open', $SEAL_MARK ) {

@@ -155,7 +155,8 @@ class Election:
         """Ask a question, and say whether the peer has agreed in time."""
         self._asked_for, self._question, self._answer = kind, secrets.token_hex(8), ""
         self.corosync.send(" ".join(map(str, (kind, self._question, *words))))
-        self.wait_for(lambda: self._answer or self.corosync.members != 2, seconds)
+        is_unheard = self.last_peer is None  # a keeper that announces itself for the first time has missed the question
+        self.wait_for(lambda: self._answer or self.corosync.members != 2 or (is_unheard and self.last_peer), seconds)
         self._asked_for = self._question = ""
         return self._answer == "yes"
 
@@ -168,7 +169,8 @@ class Election:
         """Decide on a question of the peer; the question of a later version is refused."""
         match kind, words:
             case "ticket", _:
-                return self.copy.is_known() and not self.copy.is_sole()
+                # Without Pacemaker, nothing would stop an isolated primary beside its successor.
+                return self.copy.is_known() and not (self.copy.is_sole() or self.copy.is_unmanaged_primary())
             case "consent", [asker]:
                 return self.give_consent(to_primary=asker == "primary")
             case "confirmed", [_, _, data] if int(data) != self._identify_data() or self.copy.is_primary():

@@ -10,6 +10,7 @@ from tuchanka.node.data_directory import CONTROL_BYTES, CONTROL_FILE, PID_BYTES,
 from tuchanka.node.pair.host import Host
 from tuchanka.node.pair.marks import EPOCH_LEAP, Marks
 from tuchanka.node.pair.settings import PairFiles
+from tuchanka.node.rejoin.files import SEALED
 
 LOG = logging.getLogger(__name__)
 SEGMENT = re.compile(r"[0-9A-F]{24}")
@@ -163,6 +164,10 @@ class LocalCopy:
     def is_primary(self) -> bool:
         """Say whether the server runs as a primary, and has not written its shutdown checkpoint."""
         return not self.is_standby() and bool(self.find_postmaster()) and self._read_control().state != SHUT_DOWN
+
+    def is_unmanaged_primary(self) -> bool:
+        """Say whether a sealed primary has resumed, and Pacemaker has not taken it over yet."""
+        return self.host.exists(SEALED + self.files.instance) and self.is_primary()
 
     def is_in_production(self) -> bool:
         """Say whether pg_control is that of a primary that was not shut down."""

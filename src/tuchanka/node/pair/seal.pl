@@ -6,12 +6,14 @@
 # client and runs no job, whatever happens to the firewall. Its files are those of a crashed server, so a kill is always safe.
 #
 #   seal close MARK   Seals the server, and prints its process IDs.
-#   seal offer MARK   Lets the Pacemaker that is about to start take the server over.
-#   seal open MARK    Resumes the server. Only the resource agent does that, and for a primary with the consent of the pair's keeper.
-#   seal drop MARK    Kills the server.
+#   seal offer MARK   Lets the Pacemaker that is about to start take the server over. A standby resumes at once.
+#   seal serve MARK   Resumes an offered primary with its VIP, if the pair's keeper allows a promotion.
+#   seal open MARK    Leaves the server to Pacemaker, and resumes it. For a primary, the resource agent first asks the keeper.
+#   seal drop MARK    Kills the server, also if it has resumed.
 #
-# MARK is the permit of the last monitor, renamed to sealed-INSTANCE. It exists until the seal is opened or dropped.
-# "offer" and "open" fail, and drop the seal, if the server has ended or was resumed by another program.
+# MARK is the permit of the last monitor, renamed to sealed-INSTANCE. It exists until the seal is opened or dropped. Until
+# then, no watchdog bounds the reads of a resumed primary, so its keeper gives the other node no ticket for a failover.
+# "offer", "serve" and "open" fail, and drop the seal, if the server has ended or was resumed by another program.
 use strict;
 use warnings;
 my ( $verb, $path, $mark );
@@ -20,15 +22,15 @@ my ( $verb, $path, $mark );
 BEGIN {
     return if $^C;    # perl -c
     ( $verb, $path ) = @ARGV;
-    die "usage: seal close|offer|open|drop MARK\n" if @ARGV != 2 || $verb !~ /^(?:close|offer|open|drop)$/;
+    die "usage: seal close|offer|serve|open|drop MARK\n" if @ARGV != 2 || $verb !~ /^(?:close|offer|serve|open|drop)$/;
     exit( $verb eq 'drop' ? 0 : 1 ) if !( open( $mark, '+<', $path ) && flock( $mark, 2 ) && -e $path );
     /^(\w+)=(.*)$/ and $ENV{$1} = $2 for readline $mark;
     push @INC, $0 =~ s{/[^/]*$}{}r;
 }
 use Common;
-require 'postmaster.pl';
+require "$_.pl" for qw(postmaster pair);
 
-my ( $SESSIONS_S, $FREE_MEMORY_S ) = ( 0.3, 600 );
+my ( $SESSIONS_S, $FREE_MEMORY_S, $KEEPER_S ) = ( 0.3, 600, 5 );
 my $SESSION = qr/^postgres: .*(?: \S+\(\d+\)| \[local\]|\bwalreceiver\b)/;
 my $TABLE   = "table inet tuchanka-seal-$PORT";
 
@@ -55,12 +57,30 @@ sub end_sessions {
     return;
 }
 
+sub note { return syswrite $mark, "SEALED_$_[0]=$_[1]\n" }
+
+# The primary's VIP, if the node has it: the address, the length of its prefix, and its interface.
+sub find_vip {
+    my $vip = { read_settings() }->{"PRIMARY_ADDRESS_$INSTANCE"} // return '';
+    return read_output( qw(ip -oneline address show to), $vip ) =~ m{^\d+: (\S+)\s+inet (\S+)/(\d+)} ? "$2 $3 $1" : '';
+}
+
+# The agent that Pacemaker uses also announces the address. That continues in the background, with the agent's output.
+sub change_vip {
+    my ($action) = @_;
+    my ( $address, $prefix, $interface ) = split ' ', $ENV{SEALED_VIP} // '' or return 1;
+    my $root = $ENV{OCF_ROOT} // '/usr/lib/ocf';
+    local %ENV = ( %ENV{PATH}, OCF_ROOT => $root, OCF_RESKEY_ip => $address, OCF_RESKEY_cidr_netmask => $prefix, OCF_RESKEY_nic => $interface );
+    return system( 'sh', '-c', 'exec "$@" >/dev/null 2>&1', 'vip', "$root/resource.d/heartbeat/IPaddr2", $action ) == 0;
+}
+
 sub run_nft { return system( 'nft', "$TABLE; delete $TABLE; @_" ) == 0 }
 
 # The kernel would still accept connections, and leave their clients waiting.
 sub close_server {
     my $postmaster = find_postmaster();
-    return 0 if !( $postmaster && is_serving() && is_in_state( $IN_PRODUCTION, $ARCHIVE_RECOVERY ) && syswrite $mark, "SEALED_POSTMASTER=$postmaster\n" );
+    return 0 if !( $postmaster && is_serving() && is_in_state( $IN_PRODUCTION, $ARCHIVE_RECOVERY ) && note( POSTMASTER => $postmaster ) );
+    note( VIP => find_vip() ) if is_in_state($IN_PRODUCTION);
     my @pids = suspend_server();
     Server::run_as_owner( sub { rename $SOCKET, "$SOCKET.sealed" } ) or return 0;
     end_sessions(@pids);
@@ -70,24 +90,37 @@ sub close_server {
 }
 
 sub is_other_server { my $postmaster = find_postmaster(); return $postmaster && $postmaster != ( $ENV{SEALED_POSTMASTER} // 0 ) }
-sub is_intact       { return !is_other_server() && read_state( find_postmaster() ) eq 'T' }
+sub is_intact       { return !is_other_server() && read_state( find_postmaster() ) =~ ( $ENV{SEALED_RESUMED} ? qr/^[RSD]$/ : qr/^T$/ ) }
 
 sub resume_server {
+    return 0 if !note( RESUMED => $ENV{SEALED_RESUMED} = 1 );
     return 0 if is_in_state($IN_PRODUCTION) && !Server::run_as_owner( sub { unlink $STANDBY_SIGNAL } );
     return 0 if !( Server::run_as_owner( sub { rename "$SOCKET.sealed", $SOCKET } ) && run_nft() );
-    unlink $SEAL_OFFER, $path;
     return kill 'CONT', list_server_processes();
+}
+
+sub offer_server { return !$ENV{SEALED_RESUMED} && ( is_in_state($IN_PRODUCTION) ? touch_file($SEAL_OFFER) : resume_server() ) }
+sub open_server  { return ( $ENV{SEALED_RESUMED} || resume_server() ) && unlink $SEAL_OFFER, $path }
+
+# Without the keeper's consent, the server stays offered. Pacemaker adds a VIP that is missing.
+sub serve_clients {
+    return 1 if $ENV{SEALED_RESUMED} || Pair::ask_for_promotion($KEEPER_S) ne 'yes';
+    resume_server() or return 0;
+    change_vip('start');
+    log_warning( 'the sealed primary continues with its buffers', 'writable' );
+    return 1;
 }
 
 sub drop_server {
     kill 'KILL', grep { read_state($_) eq 'T' } list_server_processes() if !is_other_server();    # also an archive_command
     return 0 if !is_other_server() && !Postmaster::kill_all( 2, $FREE_MEMORY_S );
+    return 0 if $ENV{SEALED_RESUMED} && !change_vip('stop');
     Server::run_as_owner( sub { unlink "$SOCKET.sealed" } );
     return ( run_nft() || system("nft list $TABLE >/dev/null 2>&1") ) && unlink $SEAL_OFFER, $path;
 }
 
 exit( close_server() ? 0 : 1 ) if $verb eq 'close';
 exit( drop_server()  ? 0 : 1 ) if $verb eq 'drop';
-exit 0 if is_intact() && ( $verb eq 'offer' ? touch_file($SEAL_OFFER) : resume_server() );
+exit 0 if is_intact() && { offer => \&offer_server, serve => \&serve_clients, open => \&open_server }->{$verb}->();
 drop_server();
 exit 1;

@@ -73,8 +73,6 @@ class Actor(LocalRestorer):
             needs_recovery = data and data.crashed and not (self.settings.has_commit_fence or "shown" in own.units)
             await (recover if needs_recovery else make_standby)(self.machine, kept.paths)
         best = {ranking.instance: ranking.best for ranking in decision.rankings}
-        if best:
-            await keep_scores(self.machine, {kept.name: (self.node, *kept.others) for kept in self.instances}, best)
         peers = {peer for kept in self.instances for peer in kept.others}
         if (leaders := {*best.values()} - {self.node}) or decision.state is State.JOINING:
             await self.join_membership(leaders)
@@ -83,6 +81,10 @@ class Actor(LocalRestorer):
                 await self.wait_for_members(followers, 2 * older_peers.SEEN_S)
         if "shown" not in own.units:
             await self._give_head_start()
+        if best:
+            await keep_scores(self.machine, {kept.name: (self.node, *kept.others) for kept in self.instances}, best)
+        resumable = (ranking for ranking in decision.rankings if ranking.can_resume)
+        await together(*(head_start.resume_primary(self.machine, self.node, ranking) for ranking in resumable))
         await self.start_units()
         if best:
             await self.machine.run(["install", "-D", "/dev/null", START_AGREED])

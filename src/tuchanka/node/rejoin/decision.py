@@ -152,7 +152,7 @@ class NodeFacts:
     pairs: frozenset[str] = frozenset()
     superseded: str = ""
     sealed: frozenset[str] = frozenset()
-    """The instances whose server is sealed. Such a server counts as crashed."""
+    """The instances whose sealed server Pacemaker has not taken over. Such a server counts as crashed."""
 
     @property
     def is_sole(self) -> bool:

@@ -1,7 +1,8 @@
-"""Starts a pair's standby before Pacemaker, which needs seconds to join, and then takes the running server over.
+"""Starts a pair's server before Pacemaker, which needs seconds to join, and then takes the running server over.
 
 Commits are on both nodes that much sooner, and a long recovery does not count against the timeout of ``start``.
-After a blackout, the promotion waits only for the recovery of the copy that is promoted.
+After a blackout, the promotion waits only for the recovery of the copy that is promoted. After a network outage,
+a sealed primary serves again before Pacemaker has started.
 """
 
 from pathlib import Path
@@ -12,7 +13,9 @@ from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.work_state import Note
 from tuchanka.node.rejoin.files import HEAD_START, SEAL, SEALED
 from tuchanka.node.restore.node_state import KeptInstance
+from tuchanka.node.restore.ranking import Ranking
 
+AWAIT_PRIMARY = "require shift; Pair::await_primary(shift)"
 IS_PLAIN_STANDBY = 'test -e "$0/standby.signal" && ! grep -qsi "^ *primary_conninfo" "$0/postgresql.auto.conf"'
 """Only the resource agent's start corrects a ``primary_conninfo`` that was copied from the primary."""
 
@@ -30,3 +33,14 @@ async def start_standby(machine: Runner, kept: KeptInstance, say: Note) -> None:
         await pg_ctl.start_to_stay(machine, kept.paths, name=unit, waits=False)
     except CommandFailed as error:
         say(f"{kept.name}: the start is left to Pacemaker: {error.what}")
+
+
+async def resume_primary(machine: Runner, node: str, ranking: Ranking) -> None:
+    """Resume the best copy, if its keeper consents. A failure is left to Pacemaker.
+
+    The other node waits meanwhile: a Pacemaker that starts first would record failed probes when its peer joins.
+    """
+    if ranking.best == node:
+        await machine.run([SEAL, "serve", SEALED + ranking.instance], check=False)
+    else:
+        await machine.run(["perl", "-e", AWAIT_PRIMARY, f"{Path(SEAL).parent}/pair.pl", ranking.instance], check=False)

@@ -120,6 +120,8 @@ class Healer:
         try:
             await actor.act(decision, own, self.observer.copies)
         except TuchankaError as error:
+            if own.sealed and any("SEALED_RESUMED=" in state.read_text(files.SEALED + name) for name in own.sealed):
+                await self.machine.run(["sh", "-c", files.DROP_SEALS], timeout=SEALED_S)
             is_refused = isinstance(error, RestoreRefused) or error.code in FINAL
             if not (is_refused or settings.rejoins):
                 raise  # systemd repeats the start at boot
@@ -142,7 +144,9 @@ class Healer:
         """Wait for the next round. Asking Pacemaker is costly, so the process table shows when that is worth it."""
         if self.state in ACTIONS and not (self.state in STARTS and self.observer.settings.rejoins):
             return
-        if self.state in QUICK and "pacemaker" not in own.units:
+        # Corosync refuses a new client while it forms the very membership that the node waits for.
+        is_quick = self.state in QUICK or (self.state is State.UNKNOWN and "corosync" in own.units)
+        if is_quick and "pacemaker" not in own.units:
             await self.observer.wait_for_news(min(FIRST_LOOK_S + (time.monotonic() - self.entered_at) / 20, LOOK_S))
             return
         for _ in range(round((RETRY_S if own.is_paused else SLOW_LOOK_S) / LOOK_S)):

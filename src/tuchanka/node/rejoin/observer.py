@@ -102,7 +102,8 @@ class Observer:
             if left < self._least.setdefault(part, left):
                 self._least[part], self.progressed_at = left, time.monotonic()
         works = all(server.streams or server.primary == own.node for server in node.servers.values())
-        own = replace(own, is_working=node.stack_running and works, primaries=frozenset(node.primaries))
+        own = replace(own, is_working=node.stack_running and works and not own.sealed)
+        own = replace(own, primaries=frozenset(node.primaries))
         own = replace(own, has_failed=all(name in node.failed for name in node.servers))
         if not own.is_working and any(server.is_unknown for server in node.servers.values()):
             raise TuchankaError("Pacemaker or PostgreSQL did not answer in time")

@@ -27,6 +27,7 @@ class Found:
     common: str = ""
     stray: bool = False
     marks: Marks = field(default_factory=Marks)
+    is_sealed_primary: bool = False
 
     @classmethod
     def from_files(cls, copy: CopySeen, *, is_sealed: bool = False) -> "Found":
@@ -37,9 +38,11 @@ class Found:
         marks, data = copy.marks or Marks(), copy.data
         if copy.half_rewound:
             return cls(marks=marks)
-        if is_sealed and data and data.crashed and copy.log.end:
+        is_sealed_primary = is_sealed and data is not None and data.crashed
+        if is_sealed_primary and data and copy.log.end:
             data = replace(data, position=position_text(lsn(copy.log.end) + 1))
-        return cls(data, copy.log, written=copy.written, stray=copy.stray, marks=marks)
+        found = cls(data, copy.log, written=copy.written, stray=copy.stray, marks=marks)
+        return replace(found, is_sealed_primary=is_sealed_primary)
 
     @property
     def reached(self) -> tuple[int, int]:
@@ -116,6 +119,7 @@ class Ranking:
 
     ``is_parted``: two copies have been primaries, or one was reset, so no LSN says which is newer. ``loss`` describes
     the acknowledged commits of a pair that may be lost. ``is_disputed``: a pair's marks and data disagree.
+    ``can_resume``: the best copy is a sealed primary, and the other copy can follow it without a restore.
     """
 
     instance: str
@@ -125,6 +129,7 @@ class Ranking:
     is_parted: bool = False
     loss: str = ""
     is_disputed: bool = False
+    can_resume: bool = False
 
     def refuse_loss(self, cluster: str) -> None:
         """Raise ``RestoreRefused`` if the best copy of a pair may lack acknowledged commits."""
@@ -183,6 +188,7 @@ def rank_copies(instance: str, copies: Mapping[str, Found], home: str, *, is_pai
         is_parted=bool(reset) or is_unread or len({copy.common for copy in copies.values()} - {""}) > 1,
         loss=_describe_loss(copies, best, disputes) if is_pair else "",
         is_disputed=bool(disputes),
+        can_resume=first.is_sealed_primary and all(copy.can_follow(first) for copy in copies.values()),
     )
 
 

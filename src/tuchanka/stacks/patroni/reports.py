@@ -215,7 +215,7 @@ class NodeReport:
 
 def report_script(topology: Topology, cluster: Cluster, node: str, *, thorough: bool = False) -> str:
     """Return the shell script that shows how a node is; ``thorough``: also whether its copies are ready."""
-    etcdctl = f"etcdctl --dial-timeout=1s --command-timeout={paced(ETCD_S):g}s --write-out=json"
+    etcdctl = f"etcdctl --dial-timeout={paced(1):g}s --command-timeout={paced(ETCD_S):g}s --write-out=json"
     every = endpoints(topology, cluster)
     asked = {
         "units": "systemctl show --property=Id,ActiveState,UnitFileState,DropInPaths "

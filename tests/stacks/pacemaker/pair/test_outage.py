@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.stacks.pacemaker.pair.simulation import pacemaker
 from tests.stacks.pacemaker.pair.simulation.actions import inject
 from tests.stacks.pacemaker.pair.simulation.administrator import start_cold
 from tests.stacks.pacemaker.pair.simulation.judge import Violation
@@ -90,6 +91,28 @@ def test_an_unchanged_timeline_does_not_prove_that_a_sealed_primary_has_committe
     monkeypatch.setattr(LocalCopy, "is_in_production", lambda _: False)
     with pytest.raises(Violation, match="lacks an acknowledged commit"):
         stop_a_resumed_primary_before_the_keepers_turn()
+
+
+def isolate_a_primary_that_has_resumed_before_pacemaker() -> None:
+    with closing(World(profile="steady")) as world:
+        world.start()
+        primary, standby = world.nodes
+        inject("resume early", primary, 1)
+        world.run(2)
+        world.wait_until(lambda: primary.is_primary and not primary.is_sole, 20)
+        world.run(5)
+        inject("isolated", primary)
+        world.run(20)
+        assert (primary.has_vip, standby.has_vip) == (True, False)
+        assert world.judge.has_every_commit(standby)
+
+
+def test_no_failover_leaves_a_primary_behind_that_pacemaker_has_not_taken_over(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(pacemaker, "START_S", 60)
+    isolate_a_primary_that_has_resumed_before_pacemaker()
+    monkeypatch.setattr(LocalCopy, "is_unmanaged_primary", lambda _: False)
+    with pytest.raises(Violation, match="no watchdog stops"):
+        isolate_a_primary_that_has_resumed_before_pacemaker()
 
 
 def cut_during_the_vote(profile: str) -> list[str]:

@@ -61,6 +61,7 @@ table \&agent => { meta_notify_promote_uname => 'b', 'Election::publish_position
     [ 'a stop concerns no other copy',         'exit 0', notify(qw(pre stop)), settings('PRIMARY_ADDRESS_db=vip') ],
     [ 'the clean-up is not awaited',           'flock, fork, exit 0', notify(qw(post promote)) ],
     [ 'a child cleans up',                     'flock, fork, *clear_position, exit 0', notify(qw(post promote)), fork => 0 ],
+    [ 'nor is the start of a demoted copy',    'fork, exit 0', notify(qw(post promote)), meta_notify_demote_uname => 'a' ],
     [ 'without shortcuts it is awaited',       'flock, *clear_position, exit 0', notify(qw(post promote)), settings('PAF_SHORTCUTS=no') ],
     [ 'a switchover holds no election',        'exit 0', notify(qw(pre promote)), @copies, 'Switchover::handle_notification' => 1 ];
 
@@ -113,10 +114,12 @@ table \&agent => { action('start'), fork => 0, TUCHANKA_REJOIN => 'rejoin', 'rej
     [ 'a success does not',                    'exit 0' ],
     [ 'nor does a node without the rejoin',    'exit 1', 'Postmaster::start_standby' => 1, TUCHANKA_REJOIN => 'none' ];
 
-my $steps = 'Postmaster::start_standby Election::check_promotion Pair::allow_promotion Postmaster::promote Switchover::note_promotion Server::fetch_rows()';
+my $steps = 'Postmaster::start_standby Election::check_promotion Pair::allow_promotion Pair::await_standby Postmaster::promote Switchover::note_promotion Server::fetch_rows()';
 table \&agent => { @copies, @standby, action('promote'), acts => $steps },
     [ 'the election precedes the keeper',      'Election::*, Pair::*, *promote, exit 0', @pair ],
     [ 'a child requests a checkpoint',         'Election::*, *promote, *(CHECKPOINT *), exit 0', fork => 0 ],
+    [ 'a pair is synchronous before that',     'Election::*, Pair::allow*, *promote, Pair::await_standby, *(CHECKPOINT *), exit 0', fork => 0, @pair, 'Election::list_rivals' => 1 ],
+    [ 'unless the other copy is lost',         'Election::*, Pair::allow*, *promote, *(CHECKPOINT *), exit 0', fork => 0, @pair, 'Election::list_rivals' => 0 ],
     [ 'the sole copy holds no election',       'Pair::*, *promote, exit 0', @pair, 'Pair::is_sole' => 1 ],
     [ 'nor does a switchover',                 'Pair::*, *promote, *note_promotion, exit 0', @pair, 'Switchover::begin_action' => 1 ],
     [ 'a stopped server is started first',     '*start_standby, Election::*, *promote, exit 0', readlink => undef ],
@@ -150,7 +153,7 @@ table \&agent => { acts => 'Server::find_status flock Postmaster::stop', 'FirstA
 my @offer = ( 'run/sealed-db' => '', 'run/db.offered' => '', 'Pair::allow_promotion' => 1, meta_notify_promote_uname => 'a' );
 table \&agent => { @offer, action('monitor'), 'Server::find_status' => 7, acts => 'system() Pair::allow_promotion Postmaster::promote' },
     [ 'an offered primary counts as a standby', 'exit 0' ],
-    [ 'a standby resumes at once',              'system(*seal open *), exit 0', control(5), 'Server::find_status' => 0 ],
+    [ 'a server that has resumed is taken over', 'system(*seal open *), exit 8', 'run/sealed-db' => "SEALED_RESUMED=1\n", 'Server::find_status' => 8 ],
     [ 'the keeper is asked before a primary',   'Pair::allow_promotion, system(*seal open *), system(logger *writable*), exit 0', action('promote') ],
     [ 'a dead one is promoted as usual',        '*, system(*open *), system(*drop *), Postmaster::promote, exit 0', action('promote'), system => [ 1, 0 ] ],
     [ 'a start by hand finds a crashed copy',   'system(*seal drop *), exit 7', 'run/db.offered' => undef ],

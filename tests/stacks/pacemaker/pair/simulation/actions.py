@@ -65,6 +65,13 @@ def reboot_switch(node: Node, seconds: float) -> None:
         withdraw(member, seconds)
 
 
+def resume_early(node: Node, seconds: float) -> None:
+    """Reboot the switch, and let each sealed primary serve before Pacemaker, whichever copy is newer."""
+    reboot_switch(node, seconds)
+    for member in node.world.nodes:
+        member.timers.call_later(seconds, give_order, "serve", member, 0)
+
+
 def shut_down(node: Node, seconds: float) -> None:
     """Stop the server, and a moment later the machine."""
     give_order("stop", node, 0)
@@ -202,6 +209,7 @@ ACTIONS: dict[str, Action] = {
     "shut down": shut_down,
     "withdraw": withdraw,
     "reboot switch": reboot_switch,
+    "resume early": resume_early,
     "pause": pause,
     "lose witness": lose_witness,
     "flap": flap,

@@ -52,6 +52,9 @@ class Judge:
     def note_promotion(self, node: Node) -> None:
         if not self.has_every_commit(node):
             raise Violation("a node is promoted that lacks an acknowledged commit")
+        peer = node.peer
+        if self.trusts_marks and peer.is_primary and peer.has_vip and peer.pacemaker.is_starting:
+            raise Violation("a node is promoted beside a primary that no watchdog stops")
 
     def note_commit_fence(self, node: Node) -> None:
         if node.peer.is_sole or (node.peer.is_primary and not node.peer.server.waits):

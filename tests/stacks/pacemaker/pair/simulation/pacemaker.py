@@ -12,12 +12,13 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from tests.stacks.pacemaker.pair.simulation.clock import Process
+from tuchanka.node.rejoin.files import SEALED
 from tuchanka.stacks.pacemaker.timing import predict
 
 if TYPE_CHECKING:
     from tests.stacks.pacemaker.pair.simulation.node import Node
 
-MONITOR_S, PROMOTE_S, TELL_S = 0.5, 12.0, 3.0
+MONITOR_S, PROMOTE_S, TELL_S, MEET_S, START_S = 0.5, 12.0, 3.0, 0.3, 3.0
 
 
 @dataclass(slots=True)
@@ -36,7 +37,7 @@ class Pacemaker:
         self.node, self.world, self.timing = node, node.world, node.world.setup.timing
         self.orders: deque[str] = deque()
         self.process = Process(node.timers, self._run, 0.02)
-        self.has_score = self.is_promoting = self.has_given_up = False
+        self.has_score = self.is_promoting = self.has_given_up = self.is_starting = False
         self._must_fence = True
         self._fence_at = self.world.clock.now + self.timing.dc_deadtime_s
 
@@ -48,7 +49,8 @@ class Pacemaker:
         corosync = self.node.corosync
         if corosync.members == 2:
             self._must_fence, self._fence_at = True, 0.0
-        if not (corosync.quorate or self.has_given_up or self.world.is_adversarial) and self.node.server:
+        is_armed = not (self.has_given_up or self.is_starting or self.world.is_adversarial)
+        if is_armed and not corosync.quorate and self.node.server:
             self.give_up()
         self.process.wake()
 
@@ -92,6 +94,22 @@ class Pacemaker:
                 server.promote()
                 node.has_vip = True
         self.is_promoting = False
+
+    def serve(self) -> None:
+        """Resume a sealed primary before Pacemaker starts. A Pacemaker that starts without quorum stops the server."""
+        node, mark = self.node, SEALED + self.node.settings.instance
+        if not (node.server and node.server.is_sealed):
+            return
+        self.is_starting, node.disk.files[mark] = True, ""
+        self.process.sleep(MEET_S)
+        self.promote()
+        started_at = self.world.clock.now + START_S
+        while self.world.clock.now < started_at:
+            self.process.sleep(started_at - self.world.clock.now)
+        self.is_starting = False
+        del node.disk.files[mark]
+        if not node.corosync.quorate:
+            self.stop()
 
     def fail_promotion(self) -> None:
         if self.node.server and not self.node.is_primary:
