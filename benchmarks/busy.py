@@ -1,7 +1,7 @@
 """Ordinary events under load, beside Patroni: ``sudo .venv/bin/python benchmarks/busy.py --out DIR``.
 
-``docs/reference/figures.md`` describes the method. The labs run in turn, for about two hours in all, and are removed.
-A run goes on with the series that ``DIR`` has, and records its tables when all series are there. The exit status is 1
+``docs/reference/figures.md`` describes the method. The labs run in turn, for up to four hours, and are removed.
+A run goes on with the series that ``DIR`` has, and records each table whose series are there. The exit status is 1
 if a goal is missed. A lost commit, or a pair that needs a command, ends the program.
 """
 
@@ -11,7 +11,8 @@ import json
 import statistics
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
@@ -83,6 +84,18 @@ class Trial(NamedTuple):
     transactions_per_s: float
     wal_mb: float
     predicted_recovery_s: float
+
+
+class Goal(NamedTuple):
+    series: set[str]
+    measure: Callable[[], float]
+    most: float
+
+    def judge(self, played: Collection[str]) -> str:
+        if not self.series.issubset(played):
+            return "not measured"
+        value = self.measure()
+        return f"{'met' if value <= self.most else 'MISSED'}, {value:.2f} against {self.most}"
 
 
 Trials = Mapping[str, Sequence[Trial]]
@@ -197,6 +210,8 @@ def report(found: Mapping[str, Trials]) -> int:
         for name, trials in found.items()
     }
     for table, names in TABLES.items():
+        if not found.keys() >= {*names}:
+            continue
         rows = {
             event: {
                 name: describe(event, medians[name][event], found[name][event])
@@ -214,25 +229,34 @@ def report(found: Mapping[str, Trials]) -> int:
     def exceed_range(event: str) -> float:
         return min(found[OURS][event]).outage_s / max(found[THEIRS][event]).outage_s
 
+    def by(other: str, figure: str, events: Sequence[str], most: float, own: str = OURS) -> Goal:
+        return Goal({own, other}, lambda: compare(other, figure, events, own), most)
+
     goals = {
-        "summed outage of the faults, by Patroni's": (compare(THEIRS, "outage_s", FAULTS), 0.35),
-        **{f"shortest outage of {event}, by Patroni's longest": (exceed_range(event), 1) for event in EVENTS},
-        f"outage of {SWITCH}, by Patroni's": (compare(THEIRS, "outage_s", [SWITCH]), 0.6),
-        f"outage of {SWITCHOVER}, by Patroni's": (compare(THEIRS, "outage_s", [SWITCHOVER]), 0.7),
-        f"outage of {CRASH} at 2 GB of WAL, by Patroni's": (compare(THEIR_LONG, "outage_s", [CRASH], LONG), 0.3),
+        "summed outage of the faults, by Patroni's": by(THEIRS, "outage_s", FAULTS, 0.35),
         **{
-            f"outage of {event} at 2 GB of WAL, by 0.1 GB": (compare(SHORT, "outage_s", [event], LONG), 1.5)
+            f"shortest outage of {event}, by Patroni's longest": Goal({OURS, THEIRS}, partial(exceed_range, event), 1)
+            for event in EVENTS
+        },
+        f"outage of {SWITCH}, by Patroni's": by(THEIRS, "outage_s", [SWITCH], 0.6),
+        f"outage of {SWITCHOVER}, by Patroni's": by(THEIRS, "outage_s", [SWITCHOVER], 0.7),
+        f"outage of {CRASH} at 2 GB of WAL, by Patroni's": by(THEIR_LONG, "outage_s", [CRASH], 0.3, LONG),
+        **{
+            f"outage of {event} at 2 GB of WAL, by 0.1 GB": by(SHORT, "outage_s", [event], 1.5, LONG)
             for event in SERIES[LONG].events
         },
-        "summed time to redundancy, by Patroni's": (compare(THEIRS, "redundancy_s", FAULTS), 0.7),
-        "seconds alone in batch jobs": (sum(t.bulk_alone_s for trials in found[OURS].values() for t in trials), 0),
-        "seconds of a power loss under fast": (medians[QUICK][POWER_LOSS].outage_s, 3),
-        "outage at 5 GB, by 0.5 GB": (compare(SMALL, "outage_s", SERIES[SMALL].events), 1.5),
-        "time to redundancy at 5 GB, by 0.5 GB": (compare(SMALL, "redundancy_s", SERIES[SMALL].events), 1.5),
+        "summed time to redundancy, by Patroni's": by(THEIRS, "redundancy_s", FAULTS, 0.7),
+        "seconds alone in batch jobs": Goal(
+            {OURS}, lambda: sum(trial.bulk_alone_s for trials in found[OURS].values() for trial in trials), 0
+        ),
+        "seconds of a power loss under fast": Goal({QUICK}, lambda: medians[QUICK][POWER_LOSS].outage_s, 3),
+        "outage at 5 GB, by 0.5 GB": by(SMALL, "outage_s", SERIES[SMALL].events, 1.5),
+        "time to redundancy at 5 GB, by 0.5 GB": by(SMALL, "redundancy_s", SERIES[SMALL].events, 1.5),
     }
-    for goal, (value, most) in goals.items():
-        print(f"{'met' if value <= most else 'MISSED'}: {goal}: {value:.2f}, at most {most}")
-    return int(any(value > most for value, most in goals.values()))
+    verdicts = {name: goal.judge(found.keys()) for name, goal in goals.items()}
+    for name, verdict in verdicts.items():
+        print(f"{name}: {verdict}")
+    return int(any(verdict.startswith("MISSED") for verdict in verdicts.values()))
 
 
 def main() -> int:
@@ -251,9 +275,7 @@ def main() -> int:
                 if objection := LOAD.find_objection():
                     sys.exit(f"{name}: not recorded, because {objection}")
                 files[name].write_text(json.dumps(trials), encoding="utf-8")
-    if not all(file.exists() for file in files.values()):
-        return 0
-    stored = {name: json.loads(file.read_bytes()) for name, file in files.items()}
+    stored = {name: json.loads(file.read_bytes()) for name, file in files.items() if file.exists()}
     return report({name: {e: [Trial(*t) for t in of[e]] for e in of} for name, of in stored.items()})
 
 

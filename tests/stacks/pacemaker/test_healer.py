@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,8 @@ from tests.stacks.pacemaker.fake_node import DIVERGED, HALF_REWOUND, LAGGING, NO
 from tuchanka.base.errors import CommandFailed
 from tuchanka.base.runner import Completed
 from tuchanka.node.pair.marks import Marks
+from tuchanka.node.postgres.controldata import ControlData, position_text
+from tuchanka.node.postgres.wal import Log
 from tuchanka.node.rejoin import files, state
 from tuchanka.node.rejoin.decision import (
     GIVEN_UP_S,
@@ -26,6 +29,7 @@ from tuchanka.node.rejoin.decision import (
 from tuchanka.node.rejoin.healer import RUN_S
 from tuchanka.node.rejoin.limits import MAX_STARTS, Record
 from tuchanka.node.rejoin.report import parse_report
+from tuchanka.node.restore.ranking import Found
 
 JOIN = ["start corosync", "start pacemaker", "forget-score", "clean-up"]
 DAMAGE, LAST_WORDS = "journalctl .*--priority=err", "^journalctl -t"
@@ -398,6 +402,53 @@ def test_a_sealed_server_is_killed_before_its_data_is_restored(node: FakeNode):
     mark.touch()
     node.answers["seal drop"] = drop
     assert (node.heal(), node.effects) == (0, ["drop the seal", *JOIN])
+
+
+def meet_after_an_outage(node: FakeNode, *, is_primary: bool, lag: int = 0x100) -> None:
+    """Let a sealed node meet its sealed peer, whose WAL is so many bytes behind a primary's."""
+
+    def note(effect: str) -> str:
+        node.effects.append(effect)
+        return ""
+
+    Path(f"{files.SEALED}krogan2").parent.mkdir(exist_ok=True)
+    Path(f"{files.SEALED}krogan2").touch()
+    node.configure(has_commit_fence=True)
+    node.copy = Copy(state="in production" if is_primary else "in archive recovery")
+    position = position_text(node.copy.reached + (-lag if is_primary else lag))
+    data = ControlData("in archive recovery" if is_primary else "in production", 1, position, "7")
+    node.marks, node.peer = Marks(complete=True, known=True), "waiting"
+    node.peer_copy = Found(data, Log(position), common="same", marks=node.marks, is_sealed_primary=not is_primary)
+    steps = {"seal serve": "serve", "await_primary": "await", "SEALED_RESUMED": "drop"}
+    node.answers |= {pattern: partial(note, effect) for pattern, effect in steps.items()}
+    node.when("start-agreed", Path(f"{files.SEALED}krogan2").unlink, is_promoted=True)
+
+
+@pytest.mark.parametrize(
+    ("is_primary", "lag", "steps"), [(True, 0x100, ["serve"]), (False, 0x100, ["await"]), (True, -0x1000, [])]
+)
+def test_a_sealed_primary_that_goes_first_resumes_before_either_pacemaker_starts(
+    node: FakeNode, is_primary: bool, lag: int, steps: list[str]
+):
+    meet_after_an_outage(node, is_primary=is_primary, lag=lag)
+    assert node.heal() == 0
+    assert node.effects[: len(steps) + 3] == ["start corosync", "start pair-keeper", *steps, "start pacemaker"]
+
+
+def test_a_resumed_primary_does_not_outlast_a_failed_start_of_pacemaker(node: FakeNode):
+    meet_after_an_outage(node, is_primary=True)
+    node.answers["systemctl start .*pacemaker"] = FAILS
+    node.when("SEALED_RESUMED", Path(f"{files.SEALED}krogan2").unlink, is_promoted=True)
+    node.heal()
+    assert node.effects[2:5] == ["serve", "start pacemaker", "drop"]
+
+
+def test_a_moment_without_corosync_does_not_delay_the_start(node: FakeNode):
+    meet_after_an_outage(node, is_primary=True)
+    node.answers["quorumtool -l"] = ""
+    node.when(0.2, partial(node.answers.pop, "quorumtool -l"))
+    assert node.heal() == 0
+    assert node.times["start pacemaker"] < 1
 
 
 def test_a_seal_lasts_only_for_a_limited_wait_of_the_rejoin():

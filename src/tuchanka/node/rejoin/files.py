@@ -26,6 +26,8 @@ CLEAR = f"rm -f {RECORD} {STORAGE_FAILED} {DAMAGE} {REPORT} && touch --no-create
 """Says that an administrator has looked after the node."""
 DROP_SEALS = f'for mark in {SEALED}*; do test ! -e "$mark" || {SEAL} drop "$mark" || exit; done'
 """Only the rejoin and the agent know of sealed servers. Every other program finds a crashed copy."""
+DROP_RESUMED = f"! grep -qs ^SEALED_RESUMED= {SEALED}* || {{ {DROP_SEALS}; }}"
+"""A server that has resumed must not outlast the attempt to start Pacemaker."""
 PAUSE = f"mkdir -p {RUNTIME} && {{ test ! -e {LOCK_HOLDER} || cat {LOCK_HOLDER}; }} > {PAUSED} && {DROP_SEALS}"
 RESUME = f"rm -f {PAUSED}"
 STREAM_FIRST = "/run/postgresql/{}.stream-first"

@@ -11,11 +11,12 @@ from tuchanka.base.errors import CommandFailed
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.work_state import Note
-from tuchanka.node.rejoin.files import HEAD_START, SEAL, SEALED
+from tuchanka.node.rejoin import files
 from tuchanka.node.restore.node_state import KeptInstance
 from tuchanka.node.restore.ranking import Ranking
 
-AWAIT_PRIMARY = "require shift; Pair::await_primary(shift)"
+AWAIT_PRIMARY = ("perl", "-e", "require shift; Pair::await_primary(shift)", f"{Path(files.SEAL).parent}/pair.pl")
+
 IS_PLAIN_STANDBY = 'test -e "$0/standby.signal" && ! grep -qsi "^ *primary_conninfo" "$0/postgresql.auto.conf"'
 """Only the resource agent's start corrects a ``primary_conninfo`` that was copied from the primary."""
 
@@ -25,10 +26,10 @@ async def start_standby(machine: Runner, kept: KeptInstance, say: Note) -> None:
     if (await machine.run(["sh", "-c", IS_PLAIN_STANDBY, kept.paths.data], user="postgres", check=False)).status:
         return
     await machine.run(["systemctl", "start", "--no-block", f"pair-keeper@{kept.name}.service"])
-    mark = SEALED + kept.name
-    if Path(mark).exists() and not (await machine.run([SEAL, "offer", mark], check=False)).status:
+    mark = files.SEALED + kept.name
+    if Path(mark).exists() and not (await machine.run([files.SEAL, "offer", mark], check=False)).status:
         return
-    unit = HEAD_START.replace("*", kept.name)
+    unit = files.HEAD_START.replace("*", kept.name)
     try:  # the standby may stream for hours before it accepts a login
         await pg_ctl.start_to_stay(machine, kept.paths, name=unit, waits=False)
     except CommandFailed as error:
@@ -40,7 +41,5 @@ async def resume_primary(machine: Runner, node: str, ranking: Ranking) -> None:
 
     The other node waits meanwhile: a Pacemaker that starts first would record failed probes when its peer joins.
     """
-    if ranking.best == node:
-        await machine.run([SEAL, "serve", SEALED + ranking.instance], check=False)
-    else:
-        await machine.run(["perl", "-e", AWAIT_PRIMARY, f"{Path(SEAL).parent}/pair.pl", ranking.instance], check=False)
+    serve, wait = [files.SEAL, "serve", files.SEALED + ranking.instance], [*AWAIT_PRIMARY, ranking.instance]
+    await machine.run(serve if ranking.best == node else wait, check=False)

@@ -120,8 +120,8 @@ class Healer:
         try:
             await actor.act(decision, own, self.observer.copies)
         except TuchankaError as error:
-            if own.sealed and any("SEALED_RESUMED=" in state.read_text(files.SEALED + name) for name in own.sealed):
-                await self.machine.run(["sh", "-c", files.DROP_SEALS], timeout=SEALED_S)
+            if own.sealed:
+                await self.machine.run(["sh", "-c", files.DROP_RESUMED], timeout=SEALED_S)
             is_refused = isinstance(error, RestoreRefused) or error.code in FINAL
             if not (is_refused or settings.rejoins):
                 raise  # systemd repeats the start at boot

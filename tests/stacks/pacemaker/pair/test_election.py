@@ -202,3 +202,12 @@ def test_the_nodes_come_to_announce_at_the_same_moment(
         monkeypatch.setattr(type(node.host), "read_clock", lambda _, now=now: now)
         node.announce_role()
     assert (a._heard_at, b._heard_at) == (10.7, 10.8)
+
+
+def test_a_question_that_a_starting_keeper_has_missed_is_not_awaited(pair, monkeypatch: pytest.MonkeyPatch):
+    asker, late = pair
+    asker.last_peer, waits = None, []
+    monkeypatch.setattr(asker.corosync, "send", lambda _: None)
+    monkeypatch.setattr(asker, "_wait", lambda *_: waits.append(late.announce_role()))
+    assert not asker.ask_peer("consent", "standby")
+    assert len(waits) == 1

@@ -96,7 +96,7 @@ class Pacemaker:
         self.is_promoting = False
 
     def serve(self) -> None:
-        """Resume a sealed primary before Pacemaker starts. A Pacemaker that starts without quorum stops the server."""
+        """Resume a sealed primary before Pacemaker starts. Without quorum, Pacemaker then stops the server."""
         node, mark = self.node, SEALED + self.node.settings.instance
         if not (node.server and node.server.is_sealed):
             return
