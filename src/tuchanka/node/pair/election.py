@@ -155,9 +155,8 @@ class Election:
         """Ask a question, and say whether the peer has agreed in time."""
         self._asked_for, self._question, self._answer = kind, secrets.token_hex(8), ""
         self.corosync.send(" ".join(map(str, (kind, self._question, *words))))
-        is_unheard = (
-            self.last_peer is None
-        )  # a keeper that starts only now misses the question
+        # A keeper that starts only now misses the question, and a promotion must not wait for its answer.
+        is_unheard = kind == "consent" and self.last_peer is None
         self.wait_for(lambda: self._answer or self.corosync.members != 2 or (is_unheard and self.last_peer), seconds)
         self._asked_for = self._question = ""
         return self._answer == "yes"
