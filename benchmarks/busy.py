@@ -186,6 +186,8 @@ async def play_series(lab: Lab, series: Series, folder: Path) -> Trials:
                     trials[event].append(await play(lab, client, event, series, rows, random))
                     figures = (f"{name} {value:.1f}" for name, value in trials[event][-1]._asdict().items())
                     print(time.strftime("%T"), f"{event}: {', '.join(figures)}", flush=True)
+                    if objection := LOAD.find_objection():
+                        sys.exit(f"the series is not recorded, because {objection}")
     finally:
         await keep_evidence(lab, cluster, folder, series.databases)
     if lost := await client.writer.count_lost():
@@ -272,8 +274,6 @@ def main() -> int:
             for name in (name for name in missing if SERIES[name].lab == kind):
                 print(name, flush=True)
                 trials = asyncio.run(play_series(lab, SERIES[name], folder))
-                if objection := LOAD.find_objection():
-                    sys.exit(f"{name}: not recorded, because {objection}")
                 files[name].write_text(json.dumps(trials), encoding="utf-8")
     stored = {name: json.loads(file.read_bytes()) for name, file in files.items() if file.exists()}
     return report({name: {e: [Trial(*t) for t in of[e]] for e in of} for name, of in stored.items()})

@@ -78,9 +78,13 @@ def inherit_marks(processes: Mapping[int, Process], earlier: Mapping[int, Proces
     }
 
 
-def sum_other_work(processes: Mapping[int, Process], benchmark: int) -> Counter[str]:
-    """Return the CPU milliseconds, by program, of the processes that do not descend from a marked process."""
-    reapers = list_lineage(processes, benchmark)  # they inherit the CPU time of the benchmark's daemons
+def sum_other_work(processes: Mapping[int, Process], benchmark: int, former: Iterable[int] = ()) -> Counter[str]:
+    """Return the CPU milliseconds, by program, of the processes that do not descend from a marked process.
+
+    The benchmark's ancestors inherit the CPU time of its daemons. The ``former`` ancestors stay excused when its
+    shell ends, or all that they have ever reaped would count as new work.
+    """
+    reapers = {*former, *list_lineage(processes, benchmark)}
     used: Counter[str] = Counter()
     for pid, process in inherit_marks(processes, {}).items():
         if not process.is_marked:
@@ -143,10 +147,11 @@ def watch_host(running_lab: Path | None = None) -> None:
     resource.setrlimit(RLIMIT_LOCKS, (mark, resource.getrlimit(RLIMIT_LOCKS)[1]))
 
     def sample() -> None:
-        has_warned, processes = False, dict[int, Process]()
+        has_warned, processes = False, read_processes(mark, group)
+        ancestors = list_lineage(processes, os.getpid())
         while True:
             processes = inherit_marks(read_processes(mark, group), processes)
-            LOAD.add_sample(sum_other_work(processes, os.getpid()))
+            LOAD.add_sample(sum_other_work(processes, os.getpid(), ancestors))
             if not has_warned and (objection := LOAD.find_objection()):
                 print(f"nothing more will be recorded: {objection}", file=sys.stderr, flush=True)
                 has_warned = True

@@ -85,12 +85,29 @@ def test_both_servers_continue_after_the_reboot_of_a_switch(pair: RealLab) -> No
     assert pair.sql(primary, "table unlogged") == "no crash recovery"
 
 
+def change_service(lab: RealLab, node: str, name: str, settings: str) -> None:
+    script = 'mkdir -p "${0%/*}"; printf "[Service]\\n%s\\n" "$1" > "$0"; systemctl daemon-reload'
+    lab.execute(node, "sh", "-c", script, f"/run/systemd/system/{name}.service.d/test.conf", settings)
+
+
+def test_a_rejoin_that_ends_during_the_withdrawal_leaves_the_seal(pair: RealLab) -> None:
+    standby, started = pair.standby, pair.sql(pair.standby, STARTED)
+    wait = f"timeout 60 sh -c 'until grep -qs ^SEALED_ {SEALED}{INSTANCE}; do sleep 0.02; done'"
+    change_service(pair, standby, "tuchanka-rejoin", f"RemainAfterExit=yes\nExecStop={wait}")
+    pair.execute(standby, "systemctl", "start", "tuchanka-rejoin")
+    with cut_off(pair, *NODES):
+        is_withdrawn = "! systemctl is-active -q pacemaker && systemctl is-active pair-withdraw"
+        wait_for(lambda: pair.execute(standby, "sh", "-c", is_withdrawn, status=None) == "inactive", "the withdrawal")
+        change_service(pair, standby, "tuchanka-rejoin", "")
+    wait_for_health(pair)
+    assert pair.sql(standby, STARTED) == started
+
+
 @contextmanager
 def hold_pacemaker(lab: RealLab, node: str) -> Iterator[None]:
     """Keep Pacemaker's next start on a node from getting anywhere."""
-    wait = "[Service]\nExecStartPre=/bin/sh -c 'while test -e /run/hold; do sleep 0.2; done'\n"
-    script = 'touch /run/hold; mkdir -p "${0%/*}"; printf %s "$1" > "$0"; systemctl daemon-reload'
-    lab.execute(node, "sh", "-c", script, "/run/systemd/system/pacemaker.service.d/hold.conf", wait)
+    lab.execute(node, "touch", "/run/hold")
+    change_service(lab, node, "pacemaker", "ExecStartPre=/bin/sh -c 'while test -e /run/hold; do sleep 0.2; done'")
     try:
         yield
     finally:

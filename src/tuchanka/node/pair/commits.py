@@ -159,7 +159,10 @@ class Commits:
         if not pid:
             return "a test commit does not return"
         if not self.see_probe_wait(pid):
-            return self.server.find_file_error() or "the checkpointer does not reload settings"
+            if error := self.server.find_file_error():
+                return error
+            self._retry_s = min(self._retry_s, PROBE_S)  # a checkpoint ends by itself, and no commit has waited
+            return "the checkpointer does not reload settings"
         self.copy.name_standbys(None)
         return ""
 

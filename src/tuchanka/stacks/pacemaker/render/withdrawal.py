@@ -42,8 +42,10 @@ KillMode=mixed
 Restart=no
 """
 AFTER_REJOIN = f"""\
+# A withdrawal stops the rejoin, and starts it again for the servers that it has sealed meanwhile.
 [Service]
-ExecStopPost=/bin/sh -c '{rejoin.DROP_SEALS.replace("$", "$$")}'
+ExecStopPost=/bin/sh -c 'systemctl is-active {UNIT} | grep -qx activating || \\
+    {rejoin.DROP_SEALS.replace("$", "$$")}'
 """
 TEXTS = {
     f"{UNITS}/{UNIT}": SERVICE,
