@@ -93,6 +93,7 @@ def test_the_benchmarks_own_lab_is_no_other_work():
         30: Process("make", 1, 2, 3, is_marked=False),
     }
     assert results.sum_other_work(processes, 10) == {"init": 1000, "make": 5000}
+    assert results.sum_other_work(processes, 10, former=[30]) == {"init": 1000, "make": 2000}
     orphaned = processes | {21: processes[21]._replace(parent=1)}
     remembered = results.inherit_marks(orphaned, results.inherit_marks(processes, {}))
     assert results.sum_other_work(remembered, 10) == {"init": 1000, "make": 5000}
