@@ -152,6 +152,7 @@ sub demote_server {
     if ( $hands_over && is_in_state($SHUT_DOWN) ) {
         return $OK if continue_in_background( $SETTINGS{PAF_ASIDE_S} // 0.3, 'with the lock' );
         alarm 600;    # nothing else supervises this process
+        Postmaster::make_standby();    # for the monitors, while a slow archive_command delays the exit
         Postmaster::stop();
         alarm 0;
     }

@@ -79,13 +79,13 @@ sub stop {
     return is_in_state( $SHUT_DOWN, $SHUT_DOWN_STANDBY ) || kill_all();    # a crash during the shutdown may leave processes
 }
 
-# Whether the server has written its shutdown checkpoint, and no process is left that sends or archives WAL. The postmaster
-# then still has to free the shared memory, which takes longer the more of it was used.
+# Whether the server has written its shutdown checkpoint, and no process is left that sends WAL. The server then still has to
+# archive its backlog, and to free the shared memory, which takes longer the more of it was used.
 sub has_sent_all_wal {
     return 0 if !is_in_state($SHUT_DOWN);
     my $postmaster = read_recorded_pid();
     open my $children, '<', "/proc/$postmaster/task/$postmaster/children" or return 0;    # not every kernel lists them
-    return !grep { read_title($_) =~ /: (?:walsender|archiver|checkpointer)\b/ } map { split ' ' } readline $children;
+    return !grep { read_title($_) =~ /: walsender\b/ } map { split ' ' } readline $children;
 }
 
 # Before PostgreSQL 18, a client that connects during a shutdown and sends nothing, as after a move of the VIP, delays the

@@ -105,6 +105,7 @@ rm -f "$root/run/tuchanka/start-agreed"
 for instance in $instances; do
     rm -rf "$root/run/tuchanka/$instance".* "${keeper:?}/$instance".* "${keeper:?}/own-vote-$instance"
 done
+nft delete table inet tuchanka-pair 2>/dev/null || : # the keeper's block would outlast a short outage
 for buffers in "$root"/dev/shm/qb-[0-9]*; do
     owner=${buffers##*/qb-}
     [ -e "$root/proc/${owner%%-*}" ] || rm -rf "$buffers"

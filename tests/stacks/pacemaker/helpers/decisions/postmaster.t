@@ -39,6 +39,7 @@ table stop => { find_postmaster => [ 9, 9, 0 ], control(1), has_sent_all_wal => 
 table has_sent_all_wal => { control(1), 'data/postmaster.pid' => 9, 'proc/9/task/9/children' => 10, read_title => 'postgres: logger' },
     [ 'all WAL is sent',                '= 1' ],
     [ 'a walsender is left',            '=',   read_title => 'postgres: walsender' ],
+    [ 'the archiver is not awaited',    '= 1', read_title => 'postgres: archiver' ],
     [ 'the checkpoint is not written',  '= 0', control(3) ];
 
 sub states { return ( read_control => [ map { +{ state => $_ } } @_ ] ) }
