@@ -19,6 +19,7 @@ note() { echo "$*" >>"$TUCHANKA_ROOT/$(test ! -e "$SBD_WATCHDOG_DEV" || echo dis
 kill() { shift; for pid; do note kill "$pid"; rm -rf "$TUCHANKA_ROOT/proc/$pid"; done; }
 ip() { note ip "$@"; return "${IP-0}"; }
 systemctl() { if [ "$1" = is-active ]; then return "${WATCH-0}"; fi; note systemctl "$@"; }
+nft() { note nft "$@"; }
 alias systemd-notify=:
 sleep() { note sleep; rm -r "$TUCHANKA_ROOT/proc/12"; }
 fence_commits() { cat >/dev/null; echo "${OTHERS-}"; return "${FENCE-0}"; }
@@ -68,6 +69,7 @@ def test_servers_and_vips_end_while_the_watchdog_counts(tmp_path: Path):
     assert (tmp_path / "disarmed").read_text().splitlines() == [
         "systemctl stop corosync.service",
         "systemctl reset-failed sbd.service",
+        "nft delete table inet tuchanka-pair",
         "systemctl start --no-block tuchanka-rejoin.service",
     ]
     assert (tmp_path / "watchdog").read_text() == "V"
@@ -98,7 +100,7 @@ def test_a_server_that_is_freeing_its_memory_delays_only_the_rejoin(tmp_path: Pa
     assert run_script(tmp_path, {"proc/12/stat": stat.format(0x40044C), "proc/13/stat": stat.format(0x400040)}) == 0
     armed, disarmed = ((tmp_path / name).read_text().splitlines() for name in ("armed", "disarmed"))
     assert [line for line in armed if line.startswith(("kill", "sleep"))] == ["kill 11", "kill 13"]
-    assert disarmed[-2:] == ["sleep", "systemctl start --no-block tuchanka-rejoin.service"]
+    assert (disarmed[-3], disarmed[-1]) == ("sleep", "systemctl start --no-block tuchanka-rejoin.service")
 
 
 @pytest.mark.parametrize(("sealed", "is_killed"), [("12", False), ("", True)], ids=["sealed", "failed seal"])
