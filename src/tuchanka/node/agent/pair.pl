@@ -37,11 +37,11 @@ sub await_standby {
 # Returns when the other copy of an instance is sole or the primary, or after $TELL_S.
 sub await_primary {
     my $deadline = read_clock() + $TELL_S;
-    pause(0.05) until ask( $_[0], 'replaced', $TELL_S ) eq 'yes' || read_clock() > $deadline;
+    pause(0.05) until is_replaced( $_[0] ) || read_clock() > $deadline;
     return;
 }
 
-sub is_replaced { return ask( $INSTANCE, 'replaced', $TELL_S ) eq 'yes' }
+sub is_replaced { return ask( $_[0] // $INSTANCE, 'replaced', $TELL_S ) eq 'yes' }
 
 # Returns the keeper's answer. A keeper that systemd is starting is awaited for so many seconds.
 sub ask_for_promotion {

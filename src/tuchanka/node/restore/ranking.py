@@ -41,8 +41,9 @@ class Found:
         is_sealed_primary = is_sealed and data is not None and data.crashed
         if is_sealed_primary and data and copy.log.end:
             data = replace(data, position=position_text(lsn(copy.log.end) + 1))
-        found = cls(data, copy.log, written=copy.written, stray=copy.stray, marks=marks)
-        return replace(found, is_sealed_primary=is_sealed_primary)
+        return cls(
+            data, copy.log, written=copy.written, stray=copy.stray, marks=marks, is_sealed_primary=is_sealed_primary
+        )
 
     @property
     def reached(self) -> tuple[int, int]:

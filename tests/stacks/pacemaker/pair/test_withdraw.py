@@ -100,7 +100,11 @@ def test_a_server_that_is_freeing_its_memory_delays_only_the_rejoin(tmp_path: Pa
     assert run_script(tmp_path, {"proc/12/stat": stat.format(0x40044C), "proc/13/stat": stat.format(0x400040)}) == 0
     armed, disarmed = ((tmp_path / name).read_text().splitlines() for name in ("armed", "disarmed"))
     assert [line for line in armed if line.startswith(("kill", "sleep"))] == ["kill 11", "kill 13"]
-    assert (disarmed[-3], disarmed[-1]) == ("sleep", "systemctl start --no-block tuchanka-rejoin.service")
+    assert disarmed[-3:] == [
+        "sleep",
+        "nft delete table inet tuchanka-pair",
+        "systemctl start --no-block tuchanka-rejoin.service",
+    ]
 
 
 @pytest.mark.parametrize(("sealed", "is_killed"), [("12", False), ("", True)], ids=["sealed", "failed seal"])
