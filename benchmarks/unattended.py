@@ -47,7 +47,9 @@ EVENTS = {
 }
 """The fault, its target, and its seconds. Both nodes boot in each round, so that no crash counts as repeated."""
 COLUMNS, ROUNDS = {"Pacemaker": "recommended pair", "Patroni": "Patroni"}, 3
-GAP_S, SILENT_S, LASTING_S, GIVE_UP_S = 0.5, 2.0, 5.0, 300.0
+GAP_S, SILENT_S, LASTING_S = 0.5, 2.0, 5.0
+GIVE_UP_S = 1800.0
+"""On a slow host, Patroni's rewind of a busy pair alone takes over five minutes."""
 
 
 class Figures(NamedTuple):
