@@ -40,6 +40,7 @@ def test_a_server_for_one_instance() -> None:
         "maintenance_work_mem": "2GB",
         "max_wal_size": "4GB",
         "wal_compression": "lz4",
+        "recovery_prefetch": "off",
         SLOT_BOUND: "256GB",
     }
 
@@ -83,6 +84,12 @@ def test_the_topology_wins() -> None:
     recorded = {"shop": derive(LARGE).settings}
     assert rendered(replace(own, derived_settings=recorded))["shared_buffers"] == "1GB"
     assert rendered(replace(WITH_DATA_DISK, derived_settings=recorded))[SLOT_BOUND] == "2048MB"
+
+
+@pytest.mark.parametrize("setting", ['max_wal_size = "64GB"', 'recovery_prefetch = "on"'])
+def test_the_prefetcher_stays_where_it_may_help(setting: str) -> None:
+    own = parse(f"{SERVERS}settings.{setting}\n", "servers.toml")
+    assert "recovery_prefetch" not in derive(LARGE, topology=own).settings
 
 
 def test_an_existing_instance_gets_suggestions_that_leave_the_plan_empty() -> None:

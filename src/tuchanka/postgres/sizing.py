@@ -74,14 +74,26 @@ def size_instance(topology: Topology, instance: Instance, nodes: Sequence[Hardwa
     if is_new:
         if not is_english(topology.locale) and "lc_messages" not in instance.settings:
             settings["lc_messages"] = "C"
-        if instance.postgresql >= 15 and not instance.inherited and "wal_compression" not in instance.settings:
-            settings["wal_compression"] = "lz4"
+        if instance.postgresql >= 15 and not instance.inherited:
+            settings |= _choose_wal_settings(instance.settings)
         return Sizing(instance.name, basis, settings, is_applied=True, current={})
     current = UNSIZED | sized_settings(topology, instance)
     settings = {name: value for name, value in settings.items() if _differs_much(value, current[name])}
     return Sizing(
         instance.name, basis, settings, is_applied=False, current={name: current[name] for name in settings}
     )
+
+
+def _choose_wal_settings(own: Mapping[str, object]) -> dict[str, str]:
+    """Return the settings for the WAL and its replay that do not depend on the hardware.
+
+    After each checkpoint, the WAL has an image of each changed page, and the prefetcher would read most of those
+    pages for nothing. It helps only if the pages leave the memory before the next checkpoint.
+    """
+    chosen = {"wal_compression": "lz4"}
+    if "max_wal_size" not in own:
+        chosen["recovery_prefetch"] = "off"
+    return {name: value for name, value in chosen.items() if name not in own}
 
 
 def is_english(locale: str) -> bool:
