@@ -132,19 +132,22 @@ def test_a_switchover_outlasts_a_slow_shutdown(pair: RealLab) -> None:
     assert (pair.primary, pair.sql(standby, "table kept")) == (standby, "1")
 
 
-def test_a_switchover_does_not_wait_for_the_archiver(pair: RealLab) -> None:
+@pytest.mark.parametrize("command", ["switchover", "standby"])
+def test_a_switchover_does_not_wait_for_the_archiver(pair: RealLab, command: str) -> None:
     """patroni#1905: an ``archive_command`` that hung kept the old primary from stopping, and nothing took over."""
     primary, standby = pair.primary, pair.standby
-    command = f"while test -e /run/hold; do sleep 0.2; done; {pair.sql(primary, 'show archive_command')}"
+    held = f"while test -e /run/hold; do sleep 0.2; done; {pair.sql(primary, 'show archive_command')}"
     pair.execute(primary, "touch", "/run/hold")
-    pair.sql(primary, f"alter system set archive_command = '{command}'")
+    pair.sql(primary, f"alter system set archive_command = '{held}'")
     pair.sql(primary, "select pg_reload_conf(), pg_sleep(1); insert into kept values (2); select pg_switch_wal()")
-    switchover = pair.start("switchover", INSTANCE)
+    switchover = pair.start(command, INSTANCE if command == "switchover" else primary)
     switchover.wait_for(lambda: pair.sql(standby, "select pg_is_in_recovery()") == "f", "the promotion")
     assert pair.execute(primary, "pgrep", "-f", "postgres: .* archive[r]")
     pair.execute(primary, "sh", "-c", f"sed -i /^archive_command/d {DATA}/postgresql.auto.conf; rm /run/hold")
     assert switchover.end() == 0, switchover.output
     assert (pair.primary, pair.sql(standby, "select count(*) from kept")) == (standby, "2")
+    if command == "standby":
+        pair.run("unstandby", primary)
 
 
 def test_the_next_primary_archives_a_backlog(pair: RealLab) -> None:

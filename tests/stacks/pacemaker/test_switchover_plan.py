@@ -188,6 +188,17 @@ def test_who_may_go_into_standby(state: ClusterState, name: str, instance: Insta
     assert bool(words) is bool(refusal)
 
 
+def test_a_node_hands_over_the_primaries_that_can_stay_away():
+    def list_targets(state: ClusterState, name: str, **changes: Any) -> list[str]:
+        cluster = replace(CLUSTER, instances=(replace(KROGAN2, **changes),))
+        return [switch.target for switch in switchover.list_hand_overs(state, cluster, name)]
+
+    assert list_targets(STATE, A) == [B]
+    assert list_targets(STATE, B) == []
+    assert list_targets(STATE, A, failback="automatic", home=B) == []
+    assert list_targets(copy(STATE, A, in_recovery=None), A) == []
+
+
 def test_a_node_is_away_when_all_it_had_is_served_elsewhere():
     gone = node(copy(STATE, B, role="stopped", in_recovery=None), B, standby=True)
     assert "not in standby" in left_on(STATE, B)

@@ -123,7 +123,7 @@ class Pacemaker:
         await switchover.move(deployment, cluster, switch, note)
 
     async def put_in_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
-        """Use ``pcs node standby``."""
+        """Switch over, then use ``pcs node standby``."""
         by = await control.contact_for_standby(deployment, cluster, node)
         return partial(control.put_in_standby, deployment, cluster, node, by)
 

@@ -20,7 +20,7 @@ from tuchanka.node.rejoin.files import ON_BOOT, SHOWN
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
-from tuchanka.stacks.pacemaker.operate.switchover import catch_up_without, standby_refusal
+from tuchanka.stacks.pacemaker.operate import switchover
 from tuchanka.stacks.pacemaker.render.files import has_boot_unit, services
 from tuchanka.topology.types import Cluster
 
@@ -190,7 +190,7 @@ async def contact_for_standby(deployment: Deployment, cluster: Cluster, node: st
         DeploymentError: the cluster runs nowhere.
     """
     found = await find_contact(deployment, cluster)
-    why = "" if found.state.node(node).standby else standby_refusal(found.state, node, cluster.instances)
+    why = "" if found.state.node(node).standby else switchover.standby_refusal(found.state, node, cluster.instances)
     if why:
         hint = f"'tuchanka exec {found.machine.name} -- pcs node standby {node}' overrides this check"
         raise SwitchoverRefused(why, where=node, hint=hint)
@@ -202,12 +202,18 @@ async def put_in_standby(
 ) -> PacemakerState:
     """Have the node give everything away, and wait until it has, and all that it had is served elsewhere.
 
+    A switchover goes first, because after a stop, the promotion waits for the whole checkpoint and for the archiver.
+
     Raises:
+        SwitchoverRefused: a standby did not catch up, or was not promoted.
         DeadlineExceeded: it wasn't so in time.
     """
     if not by.state.node(node).standby:
         await wait_for_node_slots(deployment, cluster, node, note)
-        await catch_up_without(deployment, cluster, [node], note)
+        for switch in switchover.list_hand_overs(by.state, cluster, node):
+            await switchover.make_ready(deployment, cluster, cluster.instance(switch.instance), switch, note)
+            await switchover.move(deployment, cluster, switch, note)
+        await switchover.catch_up_without(deployment, cluster, [node], note)
         await by.machine.run(["pcs", "node", "standby", node])
     return await wait_for(deployment, cluster, lambda seen: left_on(seen, node), f"{node} in standby", note)
 

@@ -9,6 +9,7 @@ import json
 import math
 import time
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -70,6 +71,19 @@ def choose_standby(state: PacemakerState, instance: Instance, to: str | None = N
         hint = f"run 'tuchanka standby {source.node}' to keep the primary off that node"
         raise SwitchoverRefused(what, where=instance.name, hint=hint, code="automatic-failback")
     return Switch(instance.name, source.node, best, source.lsn)
+
+
+def list_hand_overs(state: PacemakerState, cluster: Cluster, node: str) -> list[Switch]:
+    """Return the switchovers that move a node's primaries away before it goes into standby. Pure.
+
+    The standby mode moves the other primaries: those that would move back at once, or are unfit for a switchover.
+    """
+    switches = []
+    for instance in cluster.instances:
+        if state.instance(instance.name).primary == node and instance.failback != "automatic":
+            with suppress(SwitchoverRefused):
+                switches.append(choose_standby(state, instance))
+    return switches
 
 
 def _against_any(state: PacemakerState, seen: InstanceState) -> Iterator[str]:
