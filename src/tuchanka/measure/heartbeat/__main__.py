@@ -2,10 +2,14 @@
 
 import sys
 
+from tuchanka.base.priority import raise_priority
 from tuchanka.measure.heartbeat.config import from_json
 from tuchanka.measure.heartbeat.recorder import record
-from tuchanka.measure.heartbeat.serve import raise_priority, serve
+from tuchanka.measure.heartbeat.serve import serve
+
+NICE = -15
+"""Before the lab's processes: a recorder that waits for a CPU measures nothing. The check "recorder" reports gaps."""
 
 if __name__ == "__main__":
-    raise_priority()
+    raise_priority(NICE)
     sys.exit(serve("heartbeat", from_json, record))

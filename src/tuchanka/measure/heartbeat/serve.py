@@ -14,7 +14,6 @@ import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 from typing import TypeVar
 
 from tuchanka.base.errors import DeadlineExceeded, InputError, TuchankaError
@@ -95,23 +94,10 @@ def watch_for_end(descriptor: int, ended: Callable[[], None]) -> None:
 STDIN, STDOUT = 0, 1
 CONFIG_TIMEOUT_S = 10.0
 LAST_LINES_TIMEOUT_S = 2.0
-NICE = -15
 
 C = TypeVar("C")
 Work = Callable[[C, Callable[[Event], None], asyncio.Event], Awaitable[None]]
 """What a process does with its config: it gives events to a function until an event is set."""
-
-
-def raise_priority() -> None:
-    """Go before the lab's processes, where that is permitted: a recorder that waits for a CPU measures nothing.
-
-    Linux gives each session the same share of the CPUs, and every backend of PostgreSQL is a session. So the nice
-    value alone has no effect against many backends. Source: sched(7), "The autogroup feature".
-    """
-    with contextlib.suppress(OSError):  # not root, or no autogroups; the check "recorder" reports each gap
-        os.setpriority(os.PRIO_PROCESS, 0, NICE)
-        if os.getsid(0) == os.getpid():
-            Path("/proc/self/autogroup").write_text(str(NICE), encoding="ascii")
 
 
 def serve(name: str, read: Callable[[str], C], work: Work[C]) -> int:

@@ -52,6 +52,7 @@ our $SOLE_MARK     = ( $ENV{TUCHANKA_PAIR_KEPT}     // '/var/lib/tuchanka/pair' 
 our $PAIR_SETTINGS = ( $ENV{TUCHANKA_PAIR_SETTINGS} // '/etc/tuchanka/pair' ) . "/$INSTANCE.json";
 our $PAIR_RUN      = $ENV{TUCHANKA_PAIR_RUN} // '/run/tuchanka-pair';
 our $BEST_STANDBY  = 1000;    # a score; scores.pl lists the others
+my $NICE = -10;
 
 sub import {
     no strict 'refs';
@@ -201,6 +202,18 @@ sub read_state { return read_file("/proc/$_[0]/stat") =~ /.*\) (\S)/ ? $1 : '' }
 sub read_recorded_pid { return read_file($PID_FILE) =~ /^(\d+)/ ? $1 : 0 }
 sub read_title        { return read_file("/proc/$_[0]/cmdline") =~ s/[\0 ]+$//r }
 sub list_children     { return split ' ', read_file("/proc/$_[0]/task/$_[0]/children") }
+
+# Lets processes run before the work of a busy machine; 0 is the agent itself. Linux first shares the CPUs between sessions, and
+# each process of the server leads its own session (sched(7), "The autogroup feature").
+sub raise_priority {
+    for my $pid (@_) {
+        setpriority 0, $pid, $NICE;
+        next if read_file("/proc/$pid/stat") !~ /\)(?: [^ )]+){3} $pid [^)]*\z/;
+        open my $session, '>', "/proc/$pid/autogroup" or next;
+        syswrite $session, $NICE;
+    }
+    return;
+}
 
 # A package upgrade deletes the program that a running server executes.
 sub is_postgres { return ( readlink("/proc/$_[0]/exe") // '' ) =~ m{/postgres(?: \(deleted\))?$} }

@@ -37,7 +37,7 @@ sub consider {
 }
 
 # The startup process begins when every process has ended that could write WAL.
-sub is_recovering { return !-e $STANDBY_SIGNAL && grep { read_title($_) =~ /: startup\b/ } list_children( find_postmaster() ) }
+sub is_recovering { return !-e $STANDBY_SIGNAL && scalar Postmaster::list_named('startup') }
 
 sub wait_for_recovery {
     my $deadline = read_clock() + $BEGIN_S;

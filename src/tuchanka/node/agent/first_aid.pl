@@ -174,18 +174,34 @@ sub is_managed {
 
 # --- Symptoms
 
-sub ping_server { return system( "$BINDIR/pg_isready", '--quiet', '-h', $SOCKETS, '-p', $PORT, '-t', $_[0] ) >> 8 }
+sub make_ping_command { return ( "$BINDIR/pg_isready", '--quiet', '-h', $SOCKETS, '-p', $PORT, '-t', $_[0] ) }
+sub ping_server       { return system( make_ping_command(@_) ) >> 8 }
 
-# Whether a silent server is busy rather than hung: the postmaster or a login waits for a CPU, a disk or another session's lock.
+# Whether a silent server is busy rather than hung. The slow login may have ended just now, so a new login is observed. On an idle
+# machine, that login has reached its answer or its obstacle before the first look.
 sub is_busy {
     my ($postmaster) = @_;
-    for ( 1 .. 10 ) {
-        return 1 if read_state($postmaster) =~ /^[RD]$/;
-        for my $pid ( list_children($postmaster) ) {
-            my ($waits) = read_title($pid) =~ / (?:initializing|authentication|startup)( waiting)?$/ or next;
-            return 1 if $waits || read_state($pid) =~ /^[RD]$/;
-        }
+    my $ping = fork // return 1;
+    if ( !$ping ) { exec make_ping_command($HANG_S) or CORE::exit $NO_ANSWER }
+    pause(0.1);
+    my $is_working = 0;
+    for ( 1 .. 5 ) {
+        last if $is_working = is_working($postmaster);
         pause(0.02);
+    }
+    kill 'KILL', $ping;
+    waitpid $ping, 0;
+    return $is_working || is_among( $?, $ACCEPTS << 8, $REJECTS << 8 );
+}
+
+# Whether the postmaster or a login waits for a CPU, a disk or another session's lock. A new process has the postmaster's title.
+sub is_working {
+    my ($postmaster) = @_;
+    my $untitled = read_title($postmaster);
+    for my $pid ( $postmaster, list_children($postmaster) ) {
+        my $title = read_title($pid);
+        next     if $title ne $untitled && $title !~ / (?:initializing|authentication|startup)(?: waiting)?$/;
+        return 1 if $title =~ / waiting$/ || read_state($pid) =~ /^[RD]$/;
     }
     return 0;
 }

@@ -2,7 +2,8 @@
 # SPDX-License-Identifier: MIT
 # Copyright (c) 2026 The tuchanka authors
 #
-# Watches the cluster daemons of this node: kills those that hang, wakes the sleeping controller, and keeps space in /dev/shm.
+# Watches the cluster daemons of this node: kills those that hang, wakes the sleeping controller, raises their priority, and keeps
+# space in /dev/shm.
 #
 # A hung pacemakerd or pacemaker-based is killed, so that it is restarted before sbd resets the node. A hung corosync is killed,
 # so that sbd notices the loss at once. A daemon hangs if it has been suspended, or has waited for a lock, for WATCH_PATIENCE_S.
@@ -11,6 +12,10 @@
 # The DC's controller sleeps for a second whenever it needs the CIB while updates are pending, which take only milliseconds
 # (controld_schedulerd.c, do_pe_invoke_callback). That happens twice before it requests fencing. SIGCHLD ends the sleep after
 # 0.03 to 0.13 s, and has no other effect.
+#
+# A switchover or a failover passes through the daemons dozens of times, and on a busy machine would wait for a CPU each time.
+# Linux first shares the CPUs between sessions (sched(7), "The autogroup feature"). Each daemon leads its own session, and
+# the agents run in that of pacemaker-execd.
 #
 # Each request to a daemon needs space in /dev/shm. Without space, pacemakerd would kill its daemons, and a lost node might never
 # be fenced. So a full /dev/shm is enlarged, at most four times, until the space is free again.
@@ -23,9 +28,11 @@ use Time::HiRes qw(clock_gettime CLOCK_MONOTONIC sleep);
 my $PATIENCE_S = $ENV{WATCH_PATIENCE_S} // 0.8;                          # a sixth of SBD_WATCHDOG_TIMEOUT
 my $DAEMONS    = $ENV{WATCH_PACEMAKER}  // '/usr/lib/pacemaker';         # where the distribution has Pacemaker's daemons
 my $PARENT     = '/usr/sbin/pacemakerd';
-my @MAY_HANG   = ( "$DAEMONS/pacemaker-based", $PARENT, '/usr/sbin/corosync' );
+my $COROSYNC   = '/usr/sbin/corosync';
+my @MAY_HANG   = ( "$DAEMONS/pacemaker-based", $PARENT, $COROSYNC );
 my $CONTROLLER = "$DAEMONS/pacemaker-controld";
 my $PROC       = $ENV{WATCH_PROC} // '/proc';
+my $NICE       = -10;
 my $REST_S     = 10;    # after a kill: a daemon that hangs again so soon is left to sbd
 my $SEARCH_S   = 1;     # between searches for a daemon that does not run; less for the controller of a starting Pacemaker
 my $SHM        = $ENV{WATCH_SHM} // '/dev/shm';
@@ -37,10 +44,11 @@ my ( $FUTEX, $CLOCK_NANOSLEEP, $STATFS ) = ( POSIX::uname() )[4] eq 'x86_64' ? (
 
 $| = 1;
 my %known;    # program => its PID, its open files in /proc, when it was found, its activity and context switches, and since when
+my %raised;   # PID => whether its priority has been raised
 my $rests_until = 0;
 my $now         = clock_gettime(CLOCK_MONOTONIC);
 my $polls       = 0;
-my $limit       = do { my $mark; open( $mark, '<', $GROWN ) && readline $mark } || 0;    # of $SHM, before it was changed
+my $limit       = read_line($GROWN) || 0;    # of $SHM, before it was changed
 while (1) {
     sleep( ( $known{$CONTROLLER} && $known{$CONTROLLER}{activity} // '' ) eq 'sleeps' ? 0.025 : 0.1 );
     my $before = $now;
@@ -48,7 +56,10 @@ while (1) {
     if ( $now - $before > 0.05 + $PATIENCE_S / 2 ) {    # this process was stopped itself: no daemon is to blame
         $_->{switches} = -1 for values %known;
     }
-    keep_free_space() if $polls++ % 10 == 0;
+    if ( $polls++ % 10 == 0 ) {
+        keep_free_space();
+        %raised = map { $_ => $raised{$_} || raise_priority($_) } list_daemons();
+    }
     for my $program (@MAY_HANG) {
         last if $now < $rests_until;
         my $daemon = watch($program);
@@ -76,6 +87,22 @@ sub choose_signal {
     my $caught = reread( $_[0]{status} ) =~ /^SigCgt:\s*\w*(\w{8})$/m ? hex $1 : 0;
     return ( grep { $caught >> ( $_ - 1 ) & 1 } POSIX::SIGCHLD(), POSIX::SIGPIPE() )[0] // 'CHLD';
 }
+
+sub list_daemons {
+    my ( $corosync, $parent ) = map { $known{$_} && $known{$_}{pid} } $COROSYNC, $PARENT;
+    return grep { $_ } $corosync, $parent, $parent ? split ' ', read_line("$PROC/$parent/task/$parent/children") : ();
+}
+
+# Returns false for a daemon that has not begun its session yet. Corosync may have a higher priority already.
+sub raise_priority {
+    my ($pid) = @_;
+    return 0 if read_line("$PROC/$pid/stat") !~ /\)(?: [^ )]+){3} $pid [^)]*\z/;
+    setpriority 0, $pid, $NICE if getpriority( 0, $pid ) > $NICE;
+    if ( open my $session, '>', "$PROC/$pid/autogroup" ) { syswrite $session, $NICE }
+    return 1;
+}
+
+sub read_line { open my $file, '<', $_[0] or return ''; return readline($file) // '' }
 
 sub keep_free_space {
     my $answer = "\0" x 256;

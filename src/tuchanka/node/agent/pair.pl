@@ -25,30 +25,26 @@ sub ask {
     return ( readline($keeper) // '' ) =~ s/\n//r;
 }
 
+# Returns the first true result of a function, or its last result after so many seconds.
+sub poll {
+    my ( $seconds, $every_s, $find ) = @_;
+    my ( $deadline, $found ) = read_clock() + $seconds;
+    pause($every_s) until ( $found = $find->() ) || read_clock() > $deadline;
+    return $found;
+}
+
 sub is_sole { return -e $SOLE_MARK }
 
 # Returns when commits wait for the standby again, or after $START_S.
-sub await_standby {
-    my $deadline = time + $START_S;
-    pause(0.2) while is_sole() && time < $deadline;
-    return;
-}
+sub await_standby { return poll( $START_S, 0.2, sub { !is_sole() } ) }
 
 # Returns when the other copy of an instance is sole or the primary, or after $TELL_S.
-sub await_primary {
-    my $deadline = read_clock() + $TELL_S;
-    pause(0.05) until is_replaced( $_[0] ) || read_clock() > $deadline;
-    return;
-}
+sub await_primary { my ($name) = @_; return poll( $TELL_S, 0.05, sub { is_replaced($name) } ) }
 
 sub is_replaced { return ask( $_[0] // $INSTANCE, 'replaced', $TELL_S ) eq 'yes' }
 
 # Returns the keeper's answer. A keeper that systemd is starting is awaited for so many seconds.
-sub ask_for_promotion {
-    my ( $deadline, $answer ) = ( time + $_[0], '' );
-    pause(0.02) until ( $answer = ask( $INSTANCE, 'promote', $PROMOTE_S ) ) || time > $deadline;
-    return $answer;
-}
+sub ask_for_promotion { return poll( $_[0], 0.02, sub { ask( $INSTANCE, 'promote', $PROMOTE_S ) } ) }
 
 # The argument is called if the keeper refuses.
 sub allow_promotion {

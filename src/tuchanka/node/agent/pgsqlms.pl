@@ -355,6 +355,7 @@ sub run_action {
     my %actions = ( start => \&start, stop => \&stop, promote => \&promote, demote => \&demote, notify => \&notify );
     @actions{qw(monitor validate-all)} = ( $RECURS ? \&monitor : \&probe, \&validate );
     my $action = $actions{$ACTION} // return report_failure( $ERR_UNIMPLEMENTED, "there is no action '$ACTION': run '$0 methods'" );
+    raise_priority(0);    # Pacemaker starts every agent with the normal priority
     ($NODE) = qx{crm_node --name 2>/dev/null || uname -n} =~ /(\S*)/ if !$NODE;    # in a call by hand
 
     # Perl would exit with the last errno, which Pacemaker could take for "not running".

@@ -70,6 +70,7 @@ sub clear_remains {
 sub stop {
     my ($hands_over) = @_;
     my $postmaster = find_postmaster() or return kill_all();
+    raise_priority( list_named(qr/checkpointer|walsender/) ) if is_in_state($IN_PRODUCTION);    # the next primary waits for them
     kill 'INT', $postmaster;
     for ( my $polls = 1; find_postmaster(); $polls++ ) {
         return 1            if $hands_over  && has_sent_all_wal();
@@ -112,12 +113,15 @@ sub kill_all {
     return 1;
 }
 
+sub list_named { my ($name) = @_; return grep { read_title($_) =~ /: (?:$name)\b/ } list_children( find_postmaster() ) }
+
 sub list_processes { return grep { is_postgres($_) || is_exiting($_) } list_server_processes() }
 
 # --- Promotion
 
 # Returns the OCF status. No login is needed: a standby may reject logins until a transaction of its lost primary has ended.
 sub promote {
+    raise_priority( list_named('startup') );    # that process ends with the promotion
     pause(0.05) while find_postmaster() && !is_in_state( $ARCHIVE_RECOVERY, is_serving() ? $IN_PRODUCTION : () );
     my $refusal = Server::run_program( 30, qw(pg_ctl promote --silent --no-wait --pgdata), $DATA );
     return report_failure( $ERR_GENERIC, $1 ) if $refusal =~ /^(pg_ctl: .*|was killed)$/m;
@@ -133,7 +137,7 @@ sub promote {
 # wal_retrieve_retry_interval (xlogrecovery.c, WaitForWALToBecomeAvailable). The argument counts the caller's polls.
 sub wake_startup_process {
     return if !is_among( $_[0], 3, 10, 30, 60 );
-    return kill 'HUP', grep { read_title($_) =~ /: startup\b/ } list_children( find_postmaster() );
+    return kill 'HUP', list_named('startup');
 }
 
 1;

@@ -183,7 +183,7 @@ sub free_bytes { return disk_bytes('%a') }
 
 sub disk_bytes {
     my ($blocks) = @_;
-    open my $stat, '-|', 'stat', '-f', '-c', "$blocks %S", 'pg_wal' or return 0;
+    open my $stat, '-|', 'stat', '-f', '-c', "$blocks %S", ( $stopped_data // '.' ) . '/pg_wal' or return 0;
     my ( $count, $size ) = split ' ', readline($stat) // '0 0';
     return $count * $size;
 }

@@ -16,6 +16,7 @@ from contextlib import suppress
 from dataclasses import asdict, replace
 from pathlib import Path
 
+from tuchanka.base.priority import raise_priority
 from tuchanka.node.corosync import Corosync, CorosyncUnavailable
 from tuchanka.node.pair.commits import Commits
 from tuchanka.node.pair.election import Election, Role
@@ -29,6 +30,7 @@ from tuchanka.node.pair.wal_tail import WalTail
 from tuchanka.node.systemd import notify_systemd
 
 LOG = logging.getLogger(__name__)
+NICE = -10
 TICK_S = 0.2
 CANCEL_TICK_S = 0.02
 """The tick while every commit waits until the keeper cancels its wait."""
@@ -246,6 +248,7 @@ class Keeper:
 
 def run_keeper(settings: Settings, copy: LocalCopy) -> None:
     """Run the keeper until Corosync ends."""
+    raise_priority(NICE)
     copy.note_unwatched_run()
     keeper = Keeper(settings, copy, Corosync(f"pair-{settings.instance}"), LocalServer(settings))
     with socket.socket(socket.AF_UNIX) as requests:

@@ -16,6 +16,7 @@ from tuchanka.node.pair.host import Host
 from tuchanka.node.pair.local_copy import SEGMENT
 from tuchanka.node.pair.local_server import LocalServer
 from tuchanka.node.pair.settings import Settings
+from tuchanka.node.postgres.wal import Segment, segment_name
 from tuchanka.node.session import as_postgres
 
 LOG = logging.getLogger(__name__)
@@ -27,9 +28,9 @@ def _list_pieces(wal: Path, timeline: int, start: int, end: int) -> Iterator[tup
     """Yield the file, the offset and the size of each piece of the WAL between two LSNs."""
     segment_bytes = _measure_segment(wal)
     while start < end:
-        number, offset = divmod(start & 0xFFFFFFFF, segment_bytes)
+        number, offset = divmod(start, segment_bytes)
         size = min(end - start, segment_bytes - offset, PIECE_BYTES)
-        yield wal / f"{timeline:08X}{start >> 32:08X}{number:08X}", offset, size
+        yield wal / segment_name(Segment(timeline, number), segment_bytes), offset, size
         start += size
 
 

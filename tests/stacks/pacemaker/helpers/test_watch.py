@@ -1,7 +1,6 @@
 """The watch over the cluster's daemons, on processes that tick, wait, hang and work; no root."""
 
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -155,7 +154,3 @@ def test_the_unit_starts_with_pacemaker():
     assert f"ExecStart={WATCH}\n" in unit
     assert files[WATCH].mode == 0o755
     assert "Wants=pacemaker-watch.service" in files["/etc/systemd/system/pacemaker.service.d/tuchanka.conf"].content
-
-
-def test_a_corosync_that_hangs_is_one_of_those_that_are_killed():
-    assert re.search(r"@MAY_HANG\s*=.*'/usr/sbin/corosync'", text("pacemaker_watch.pl"))

@@ -32,7 +32,8 @@ push @INC, $SOURCES;
 my ( $file, $package, %common, %given, %acts, %files, @outcome, $row );
 my $leave = \&POSIX::_exit;
 my ( $rows, $failures, $calls, $passed_s, $MOST_CALLS ) = ( 0, 0, 0, 0, 20_000 );
-my %BUILT_IN = ( fork => 77, waitpid => 77, flock => 1, kill => 1, system => 0, output => '', map { $_ => undef } qw(chdir readlink alarm setpgrp pause exec) );
+my %BUILT_IN = ( fork => 77, waitpid => 77, flock => 1, kill => 1, system => 0, output => '', getpriority => 0,
+    map { $_ => undef } qw(chdir readlink alarm setpgrp setpriority pause exec) );
 
 # Names the file under test, its package, and what all of its tables are given.
 sub subject { ( $file, $package, %common ) = @_; return }
@@ -54,7 +55,7 @@ sub call {
 sub pause { $passed_s += $_[0]; return call( 'pause', @_ ) }
 
 sub replace_built_ins {
-    for my $name ( qw(waitpid flock kill system chdir readlink alarm setpgrp), exists $given{syswrite} ? 'syswrite' : () ) {
+    for my $name ( qw(waitpid flock kill system chdir readlink alarm setpgrp getpriority setpriority), exists $given{syswrite} ? 'syswrite' : () ) {
         *{"CORE::GLOBAL::$name"} = sub { call( $name, @_ ) };
     }
     *CORE::GLOBAL::fork         = sub () { call('fork') };

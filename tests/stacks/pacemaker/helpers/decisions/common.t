@@ -13,6 +13,10 @@ table sub { open my $file, '>', 'file' or die $!; Common::sync_file( $file, 'dat
     [ 'a file that is not flushed is a failure',  '= 0, +file', 'IO::Handle::sync' => [ 0, 1 ] ],
     [ 'a directory that is not flushed fails too', '= 0, +file', 'IO::Handle::sync' => [ 1, 0 ] ];
 
+table raise_priority => { args => [9], acts => 'setpriority()' },
+    [ 'a leader takes its session along', 'setpriority(0 9 -10), =, +proc/9/autogroup', 'proc/9/stat' => '9 (a) b) S 1 9 9 0' ],
+    [ 'another process does not',         'setpriority(0 9 -10), =',                    'proc/9/stat' => '9 (a) b) S 1 9 8 0' ];
+
 table is_exiting => { args => [9] },
     [ 'a process that frees its memory is exiting', '= 4', 'proc/9/stat' => '9 (a) b) R 1 9 9 0 -1 4195404 7' ],
     [ 'a running process is not',                   '= 0', 'proc/9/stat' => '9 (a) b) R 1 9 9 0 -1 4194368 7' ],

@@ -70,10 +70,21 @@ table examine_server => { %healthy, acts => 'wait_for_lock log_aid prepare_start
     [ 'a busy server is not killed',      'wait_for_lock, = 102',                ping_server => after( 5, 2 ), is_busy => 1 ],
     [ 'a restarted server is not killed', 'wait_for_lock, = 0',                  ping_server => after( 5, 2 ), find_postmaster => [ 9, 10 ] ];
 
-table is_busy => { args => [9], read_state => 'S', list_children => 10, read_title => 'postgres: x startup' },
+sub ending { my ($status) = @_; return waitpid => sub { $? = $status; 77 } }
+table is_busy => { args => [9], is_working => 0, ending(9), acts => 'kill()' },
+    [ 'a silent and idle server hangs',   'kill(KILL 77), = 0' ],
+    [ 'so does a server without a socket', '*, = 0', ending( 2 << 8 ) ],
+    [ 'a server that answers now is busy', '*, = 1', ending(0) ],
+    [ 'so is a server that works',        '*, = 1', is_working => [ 0, 0, 1, 0 ] ],
+    [ 'a child logs in',                  'exec(*/pg_isready *)', fork => 0 ];
+
+sub child { my ( $title, $state ) = @_; return read_title => sub { $_[0] == 9 ? 'postgres -D' : $title }, read_state => sub { $_[0] == 9 ? 'S' : $state } }
+table is_working => { args => [9], list_children => 10, child( 'postgres: x startup', 'S' ) },
     [ 'sleeping processes hang',          '= 0' ],
-    [ 'the postmaster waits for a disk',  '= 1', read_state => [qw(D S)], list_children => list() ],
-    [ 'a login waits for a lock',         '= 1', read_title => 'postgres: x startup waiting' ];
+    [ 'the postmaster waits for a disk',  '= 1', read_state => [qw(D S)] ],
+    [ 'a login waits for a lock',         '= 1', child( 'postgres: x startup waiting', 'S' ) ],
+    [ 'a new process waits for a CPU',    '= 1', child( 'postgres -D',                 'R' ) ],
+    [ 'a query says nothing of logins',   '= 0', child( 'postgres: x SELECT',          'R' ) ];
 
 table has_successor => { before => \&begin, 'run/db.successors' => '' },
     [ 'a streaming standby can succeed',  '= 1' ],

@@ -40,6 +40,16 @@ table $watch => { readlink => 'lib/pacemaker-controld', WATCH_JOINING_S => 0, ro
     [ 'then it is woken',                         'kill(CHLD 5), exit 0', process( 5, 'S', $NANOSLEEP ), 'proc/net/unix' => "\@cib_rw\@\n\@attrd\n" ],
     [ 'a controller that waits for input stays', 'exit 0',               process( 5, 'S', $POLL ) ];
 
+sub leader { my ( $pid, $session ) = @_; return ( "proc/$pid/stat" => "$pid (daemon) S 1 $pid $session 0" ) }
+table $watch => { acts => 'setpriority()', readlink => '/usr/sbin/pacemakerd', process( 5, 'S', $POLL ), leader( 5, 5 ), 'proc/5/task/5/children' => '6 ' },
+    [ 'each daemon and its session go first, once', 'setpriority(0 5 -10), setpriority(0 6 -10), exit 0, +proc/5/autogroup, +proc/6/autogroup', leader( 6, 6 ) ],
+    [ 'a daemon without a session is tried again',  'setpriority(0 5 -10), setpriority(0 6 -10), exit 0, *, *, +proc/6/stat', leader( 6, 5 ),
+        round => sub { Table::write_file( leader( 6, 6 ) ) if $_[0] == 30 } ],
+    [ 'a higher priority stays',                    'exit 0, +proc/5/autogroup', readlink => '/usr/sbin/corosync', getpriority => -20 ];
+
+table $watch => { readlink => '/usr/sbin/corosync' },
+    [ 'a suspended corosync is killed', 'kill(KILL 5), exit 0, says */corosync hangs*', process( 5, 'T', $POLL ) ];
+
 table $watch => { rounds => 10 },
     [ 'a full /dev/shm grows', 'system(mount -o remount;size=134217728 shm), exit 0, +run/full, says shm is full*', shm( 64, 1 ) ],
     [ 'it does not grow without limit',      'exit 0', shm( 320, 1 ),  'run/full' => 64 * $MB ],

@@ -36,6 +36,12 @@ table stop => { find_postmaster => [ 9, 9, 0 ], control(1), has_sent_all_wal => 
     [ 'a crash during a stop is a stop',     'kill(INT 9), pause, kill_all, = 1', control(3) ],
     [ 'orphans that survive are a failure',  'kill_all, = 0', find_postmaster => 0, kill_all => 0 ];
 
+my %titles = ( 10 => 'checkpointer', 11 => 'archiver', 12 => 'walsender replicator', 13 => 'startup recovering' );
+my %family = ( list_children => list( 10 .. 13 ), read_title => sub { "postgres: db: $titles{ $_[0] }" }, acts => 'raise_priority()' );
+table stop => { find_postmaster => [ 9, 9, 0 ], kill_all => 1, %family },
+    [ "a primary's last work goes first", 'raise_priority(10 12), = 1', control(6) ],
+    [ 'no client waits for a standby',    '= 1',                        control(5) ];
+
 table has_sent_all_wal => { control(1), 'data/postmaster.pid' => 9, 'proc/9/task/9/children' => 10, read_title => 'postgres: logger' },
     [ 'all WAL is sent',                '= 1' ],
     [ 'a walsender is left',            '=',   read_title => 'postgres: walsender' ],
@@ -45,6 +51,7 @@ table has_sent_all_wal => { control(1), 'data/postmaster.pid' => 9, 'proc/9/task
 sub states { return ( read_control => [ map { +{ state => $_ } } @_ ] ) }
 table promote => { find_postmaster => 9, 'Server::run_program' => '', acts => 'Server::run_program pause', states( 5, 5, 6 ) },
     [ 'a promotion ends in production',      'Server::run_program, pause, = 0' ],
+    [ 'only the replay goes first',          'raise_priority(13), = 0', %family ],
     [ 'crash recovery comes first',          'pause, pause, Server::run_program, = 0', states( 6, 4, 5, 6 ) ],
     [ 'a refusal is reported',               'Server::run_program, = 1, says *cannot', 'Server::run_program' => 'pg_ctl: cannot' ],
     [ 'a standby that exits has failed',     'Server::run_program, = 1, says *ended*', find_postmaster => [ 9, 0 ] ],
