@@ -111,6 +111,7 @@ def test_patroni_needs_the_permit_for_its_pushes_before_a_rewind(bench: Bench, p
     (segment := bench.data / "pg_wal" / NAME).touch()
     bench.data = Path("/")
     assert (bench.call("push", str(segment)), len(bench.calls)) == (status, 1 - status)
+    assert "stat:" not in bench.complaint
 
 
 def test_an_unverified_recovery_archives_nothing_under_any_stack(bench: Bench):
