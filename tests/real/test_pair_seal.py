@@ -69,8 +69,10 @@ def wait_for_health(lab: RealLab) -> None:
 def test_both_servers_continue_after_the_reboot_of_a_switch(pair: RealLab) -> None:
     primary, starts = pair.primary, [pair.sql(node, STARTED) for node in NODES]
     pair.sql(primary, "create unlogged table unlogged as select 'no crash recovery'")
+    sender = pair.sql(primary, "select pid from pg_stat_replication")
+    fills_socket = "insert into kept select 2 from pg_logical_emit_message(true, '', repeat('x', 20000000))"
     with cut_off(pair, *NODES):
-        insert = pair.argv_on(primary, *AS_POSTGRES, "psql", "-Xc", "insert into kept values (2)")
+        insert = pair.argv_on(primary, *AS_POSTGRES, "psql", "-Xc", fills_socket)
         waiting = subprocess.run(insert, capture_output=True, text=True, timeout=HANGS_S, check=False)
         assert (waiting.returncode, waiting.stdout) == (2, ""), "a waiting commit is not acknowledged"
         for node in NODES:
@@ -83,6 +85,9 @@ def test_both_servers_continue_after_the_reboot_of_a_switch(pair: RealLab) -> No
     wait_for_health(pair)
     assert (pair.primary, [pair.sql(node, STARTED) for node in NODES]) == (primary, starts)
     assert pair.sql(primary, "table unlogged") == "no crash recovery"
+    last_words = pair.execute(primary, "journalctl", "--boot", f"_PID={sender}")
+    assert "terminating" in last_words
+    assert "reset by peer" not in last_words, "the old WAL sender has outlasted the seal"
 
 
 def change_service(lab: RealLab, node: str, name: str, settings: str) -> None:

@@ -60,6 +60,22 @@ def test_a_copy_on_a_missing_disk_is_not_taken_for_lost():
 
 
 @pytest.mark.parametrize(
+    ("is_sealed", "verdict", "start"),
+    [(False, "end 0/7000028 0/7000048", 4), (True, "end 0/7000028 0/7000048", 7), (True, "end 0/0 0/7000000", 4)],
+    ids=["crashed", "sealed", "sealed, with an unfinished record"],
+)
+def test_only_the_end_of_a_sealed_servers_wal_is_read(
+    is_sealed: bool, verdict: str, start: int, monkeypatch: pytest.MonkeyPatch
+):
+    copy = CopySeen(replace(DATA, redo="0/4000028"), tuple(Segment(1, number) for number in range(4, 8)))
+    monkeypatch.setattr(copy_facts, "inspect_files", AsyncMock(return_value=copy))
+    machine = answer_with(f"read_wal: {verdict}\n")
+    seen = clock.run(copy_facts.inspect_copy(machine, PATHS, is_sealed=is_sealed))
+    assert re.findall(r"0/(\d)0+ --rmgr", " ".join(machine.provider.commands())) == [str(start)]
+    assert (seen.data, seen.log.end) == (copy.data, verdict.rsplit(maxsplit=1)[-1])
+
+
+@pytest.mark.parametrize(
     ("own", "earlier", "checkpoints", "scans"),
     [
         ((2, 5, 6), (3, 4), 2, [(2, 5)]),

@@ -4,6 +4,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -13,7 +14,7 @@ from tuchanka.base.runner import Completed
 from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres.controldata import ControlData, position_text
 from tuchanka.node.postgres.wal import Log
-from tuchanka.node.rejoin import files, state
+from tuchanka.node.rejoin import files, observer, state
 from tuchanka.node.rejoin.decision import (
     GIVEN_UP_S,
     GRACE_S,
@@ -433,6 +434,17 @@ def test_a_sealed_primary_that_goes_first_resumes_before_either_pacemaker_starts
     meet_after_an_outage(node, is_primary=is_primary, lag=lag)
     assert node.heal() == 0
     assert node.effects[: len(steps) + 3] == ["start corosync", "start pair-keeper", *steps, "start pacemaker"]
+
+
+def test_all_wal_is_read_when_a_sealed_server_has_ended(node: FakeNode, monkeypatch: pytest.MonkeyPatch):
+    meet_after_an_outage(node, is_primary=True)
+    monkeypatch.setattr(observer, "inspect_copy", inspect := AsyncMock(wraps=observer.inspect_copy))
+    node.answers |= {"stat -Lc": Completed(0, "unchanged", ""), "pwdx.*then echo yes": Completed(0, "yes", "")}
+    node.peer = "off"
+    node.when(3, partial(node.answers.pop, "pwdx.*then echo yes"))
+    node.when(6, peer="waiting")
+    assert node.heal() == 0
+    assert [call.kwargs["is_sealed"] for call in inspect.call_args_list] == [True, False]
 
 
 def test_a_resumed_primary_does_not_outlast_a_failed_start_of_pacemaker(node: FakeNode):

@@ -30,7 +30,8 @@ BEGIN {
 use Common;
 require "$_.pl" for qw(postmaster pair);
 
-my ( $SESSIONS_S, $FREE_MEMORY_S, $KEEPER_S ) = ( 0.3, 600, 5 );
+my @SESSIONS_S = ( 0.2, 0.1 );
+my ( $FREE_MEMORY_S, $KEEPER_S ) = ( 600, 5 );
 my $SESSION = qr/^postgres: .*(?: \S+\(\d+\)| \[local\]|\bwalreceiver\b)/;
 my $TABLE   = "table inet tuchanka-seal-$PORT";
 
@@ -49,11 +50,13 @@ sub suspend_server {
 
 # PostgreSQL sends nothing but a warning to a terminated session whose commit was waiting (SyncRepWaitForLSN). Each session
 # has its signal before any continues, so none reads such a commit. A session that is late ends when the server resumes.
+# A WAL sender blocks in its last message while its socket is full, and only a second signal ends that wait.
 sub end_sessions {
     my @sessions = grep { read_title($_) =~ $SESSION } @_;
-    my $deadline = read_clock() + $SESSIONS_S;
-    kill $_, @sessions for qw(TERM CONT);
-    pause(0.01) while read_clock() < $deadline && grep { !is_still($_) } @sessions;
+    for my $seconds (@SESSIONS_S) {
+        kill $_, @sessions for qw(TERM CONT);
+        Pair::poll( $seconds, 0.01, sub { !( @sessions = grep { !is_still($_) } @sessions ) } );
+    }
     return;
 }
 

@@ -50,7 +50,7 @@ class Observer:
         self.copies: dict[str, CopySeen] = {}
         self.exchange: Exchange | None = None
         self.progressed_at = time.monotonic()
-        self._stamps: dict[str, str] = {}
+        self._stamps: dict[str, tuple[str, bool]] = {}
         self._meter = Meter(machine, servers=[kept.paths.data for kept in settings.instances])
         self._least: dict[str, int] = {}
         self._heard: dict[str, dict[str, Announcement]] = {}
@@ -124,12 +124,11 @@ class Observer:
                 self._primaries.add((kept.name, peer))
                 self.progressed_at = time.monotonic()
         unsealed = [kept.paths.data for kept in instances if kept.name not in own.sealed]
-        runs = " || ".join(f"{{ {pg_ctl.runs(data)}; }}" for data in unsealed) or "false"
         own = replace(
             own,
             damage=damage,
             idle_s=time.monotonic() - self.progressed_at,
-            has_server=bool((await machine.run(["sh", "-c", f"if {runs}; then echo yes; fi"])).stdout),
+            has_server=await self._has_server(*unsealed),
             is_copying=any([await find_work(machine, kept.paths) for kept in instances]),
             full_disk=full_disk,
         )
@@ -143,6 +142,10 @@ class Observer:
         if own.copies.keys() != own.homes.keys() or own.units.isdisjoint({"corosync", "shown"}):
             return own, peers
         return await (self._match_shown if "shown" in own.units else self._exchange_copies)(own, peers)
+
+    async def _has_server(self, *directories: str) -> bool:
+        runs = " || ".join(f"{{ {pg_ctl.runs(data)}; }}" for data in directories) or "false"
+        return bool((await self.machine.run(["sh", "-c", f"if {runs}; then echo yes; fi"])).stdout)
 
     async def _probe_server(self, kept: KeptInstance, peer: str) -> Server:
         """A peer that announces its copies has no server. A connection would notice the network's return later."""
@@ -165,17 +168,21 @@ class Observer:
         return next((server for words, server in NO_SERVER.items() if re.search(words, done.stderr)), "unknown")
 
     async def _inspect_copies(self, own: NodeFacts) -> NodeFacts:
-        """Any server, rewind or restore changes pg_control. A shown server changes nothing that is ranked."""
+        """Any server, rewind or restore changes pg_control. A shown server changes nothing that is ranked.
+
+        The end of a sealed server changes no file, but its copy then depends on all WAL since its checkpoint.
+        """
         for kept in self.settings.instances:
             data = kept.paths.data
             witnesses = [f"{data}/global/pg_control", f"{data}/pg_wal", data, kept.paths.rewinding, MARKS]
             stamp = (await self.machine.run(["stat", "-Lc", "%i %z", *witnesses], check=False)).stdout
+            is_sealed = kept.name in own.sealed and await self._has_server(data)
             is_kept = kept.name in self.copies and (
-                "shown" in own.units or (stamp and stamp == self._stamps[kept.name])
+                "shown" in own.units or (stamp and (stamp, is_sealed) == self._stamps[kept.name])
             )
             if not is_kept:
-                self.copies[kept.name] = await inspect_copy(self.machine, kept.paths)
-                self._stamps[kept.name] = stamp
+                self.copies[kept.name] = await inspect_copy(self.machine, kept.paths, is_sealed=is_sealed)
+                self._stamps[kept.name] = (stamp, is_sealed)
             if self.copies[kept.name].log.is_unread:
                 del self.copies[kept.name]
                 raise TuchankaError(f"the WAL of {kept.name} can't be read")

@@ -117,10 +117,16 @@ def _read_history(text: str, timeline: int) -> dict[int, str]:
     return parse_history(own.partition(".history\n")[0])
 
 
-async def inspect_copy(machine: Runner, paths: InstancePaths) -> CopySeen:
-    """Return the result of ``inspect_files``, with what the copy's WAL shows."""
+async def inspect_copy(machine: Runner, paths: InstancePaths, *, is_sealed: bool = False) -> CopySeen:
+    """Return the result of ``inspect_files``, with what the copy's WAL shows.
+
+    A sealed server continues without a recovery, so the WAL before its last record is not read.
+    """
     seen = await inspect_files(machine, paths)
-    return replace(seen, log=await scan_wal(machine, paths, seen))
+    data = seen.data
+    if data and is_sealed and (last := (await read_wal(machine, paths, data.timeline, None, "--quiet")).last):
+        data = replace(data, redo=position_text(last))
+    return replace(seen, log=await scan_wal(machine, paths, replace(seen, data=data)))
 
 
 async def inspect_files(machine: Runner, paths: InstancePaths) -> CopySeen:
