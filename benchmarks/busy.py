@@ -1,7 +1,7 @@
 """Ordinary events under load, beside Patroni: ``sudo .venv/bin/python benchmarks/busy.py --out DIR``.
 
 ``docs/reference/figures.md`` describes the method. The labs run in turn, for up to four hours, and are removed.
-A run goes on with the series that ``DIR`` has, and records each table whose series are there. The exit status is 1
+A run goes on with the series that ``DIR`` has, and records each table that it completes. The exit status is 1
 if a goal is missed. A lost commit, or a pair that needs a command, ends the program.
 """
 
@@ -205,14 +205,14 @@ def describe(event: str, median: Trial, trials: Sequence[Trial]) -> str:
     )
 
 
-def report(found: Mapping[str, Trials]) -> int:
-    """Record the medians and the ranges, print each goal, and return the exit status."""
+def report(found: Mapping[str, Trials], played: Collection[str]) -> int:
+    """Record the tables that the series ``played`` now have completed, print each goal, and return the exit status."""
     medians = {
         name: {event: Trial(*map(statistics.median, zip(*trials[event], strict=True))) for event in trials}
         for name, trials in found.items()
     }
     for table, names in TABLES.items():
-        if not found.keys() >= {*names}:
+        if not found.keys() >= {*names} or {*names}.isdisjoint(played):
             continue
         rows = {
             event: {
@@ -276,7 +276,7 @@ def main() -> int:
                 trials = asyncio.run(play_series(lab, SERIES[name], folder))
                 files[name].write_text(json.dumps(trials), encoding="utf-8")
     stored = {name: json.loads(file.read_bytes()) for name, file in files.items() if file.exists()}
-    return report({name: {e: [Trial(*t) for t in of[e]] for e in of} for name, of in stored.items()})
+    return report({name: {e: [Trial(*t) for t in of[e]] for e in of} for name, of in stored.items()}, missing)
 
 
 if __name__ == "__main__":
