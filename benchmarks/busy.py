@@ -206,7 +206,7 @@ def describe(event: str, median: Trial, trials: Sequence[Trial]) -> str:
 
 
 def report(found: Mapping[str, Trials], played: Collection[str]) -> int:
-    """Record the tables that the series ``played`` now have completed, print each goal, and return the exit status."""
+    """Record each complete table that has a series ``played`` now, print each goal, and return the exit status."""
     medians = {
         name: {event: Trial(*map(statistics.median, zip(*trials[event], strict=True))) for event in trials}
         for name, trials in found.items()
