@@ -1,7 +1,7 @@
 """Ordinary events under load, beside Patroni: ``sudo .venv/bin/python benchmarks/busy.py --out DIR``.
 
 ``docs/reference/figures.md`` describes the method. The labs run in turn, for up to four hours, and are removed.
-A run goes on with the series that ``DIR`` has, and records each table that it completes. The exit status is 1
+A run goes on with the series that ``DIR`` has, and records each table whose series are there. The exit status is 1
 if a goal is missed. A lost commit, or a pair that needs a command, ends the program.
 """
 
@@ -18,7 +18,7 @@ from random import Random
 from typing import NamedTuple
 
 import shop
-from results import LOAD, record, watch_host
+from results import LOAD, read, record, watch_host
 from unattended import FAST, POWER_LOSS, TOPOLOGIES, Client, create_lab, find_roles, run_client
 
 from tuchanka.base.waiting import truth, wait_until
@@ -205,14 +205,14 @@ def describe(event: str, median: Trial, trials: Sequence[Trial]) -> str:
     )
 
 
-def report(found: Mapping[str, Trials], played: Collection[str]) -> int:
-    """Record each complete table that has a series ``played`` now, print each goal, and return the exit status."""
+def report(found: Mapping[str, Trials]) -> int:
+    """Record the medians and the ranges, print each goal, and return the exit status."""
     medians = {
         name: {event: Trial(*map(statistics.median, zip(*trials[event], strict=True))) for event in trials}
         for name, trials in found.items()
     }
     for table, names in TABLES.items():
-        if not found.keys() >= {*names} or {*names}.isdisjoint(played):
+        if not found.keys() >= {*names}:
             continue
         rows = {
             event: {
@@ -222,7 +222,8 @@ def report(found: Mapping[str, Trials], played: Collection[str]) -> int:
             }
             for event in medians[names[0]]
         }
-        record(table, "benchmarks/busy.py", rows)
+        if rows != {one.row: one.figures for one in read() if one.table == table}:  # or it keeps its version
+            record(table, "benchmarks/busy.py", rows)
 
     def compare(other: str, figure: str, events: Sequence[str], own: str = OURS) -> float:
         ours, others = (sum(getattr(medians[name][event], figure) for event in events) for name in (own, other))
@@ -276,7 +277,7 @@ def main() -> int:
                 trials = asyncio.run(play_series(lab, SERIES[name], folder))
                 files[name].write_text(json.dumps(trials), encoding="utf-8")
     stored = {name: json.loads(file.read_bytes()) for name, file in files.items() if file.exists()}
-    return report({name: {e: [Trial(*t) for t in of[e]] for e in of} for name, of in stored.items()}, missing)
+    return report({name: {e: [Trial(*t) for t in of[e]] for e in of} for name, of in stored.items()})
 
 
 if __name__ == "__main__":
