@@ -152,7 +152,7 @@ def test_the_pair_starts_after_an_outage_during_a_batch_job(pair: RealLab, fault
     pair.run("fault", "inject", fault, CLUSTER)
     for node in NODES if fault == "network-outage" else ():
         wait_for_state(pair, node, "awaiting-peers")
-        assert not pair.execute(node, "pgrep", "-x", "postgres", status=None)
+        assert "no response" in pair.execute(node, "pg_isready", status=2)
     pair.run("fault", "heal", seconds=UP_S)
     assert pair.sql(wait_for_redundancy(pair), "table batch") == "0"
 
