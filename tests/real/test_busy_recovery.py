@@ -13,7 +13,7 @@ from tests.real.pairs import LARGE_AND_DISTANT, PATRONI, read_pair, start_pair
 from tests.real.test_busy_pair import FLOOD, IS_BEHIND, keep_session, wait_until_synchronous
 from tests.real.test_healing import ask, read_journal
 
-pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long, pytest.mark.alone]
+pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
 IS_PRIMARY = "select not pg_is_in_recovery()"
 NARROW = """add table ip narrow; add chain ip narrow wal { type filter hook input priority 0; }
@@ -36,6 +36,7 @@ def read_log(lab: RealLab, node: str) -> str:
     return lab.execute(node, "journalctl", "--boot", "--output=cat", f"--identifier=postgres-{INSTANCE}")
 
 
+@pytest.mark.alone
 class TestPacemaker:
     def test_a_blackout_replays_the_predicted_wal_once(self, pair: RealLab):
         pair.sql(pair.primary, "create table kept as select generate_series(1, 1000000)")

@@ -9,16 +9,21 @@ import pytest
 from tests.real.conftest import Watched
 from tests.real.many import ManyLab, many_lab
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.alone]
+pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 SETTLED_S = 8.0
+SMALL = {"three-sites"}
+"""These examples leave room for another lab on the host."""
 
 
 @pytest.fixture(
     scope="module",
-    params=[file for file in sorted(EXAMPLES.glob("*.toml")) if "[witness]" not in file.read_text()],
-    ids=lambda path: path.stem,
+    params=[
+        pytest.param(file, id=file.stem, marks=[] if file.stem in SMALL else pytest.mark.alone)
+        for file in sorted(EXAMPLES.glob("*.toml"))
+        if "[witness]" not in file.read_text()
+    ],
 )
 def example(request: pytest.FixtureRequest, watched: Watched) -> Iterator[ManyLab]:
     assert watched

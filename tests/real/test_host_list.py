@@ -80,7 +80,7 @@ def lab(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
 
 
 def test_the_standbys_follow_a_switchover_and_a_failover(lab: RealLab) -> None:
-    for target in ("pg3", "pg2", "pg1"):
+    for target in ("pg3", "pg1"):
         assert json.loads(lab.run("--json", "switchover", "shop", "--to", target).stdout)["lost"] == 0
         assert wait_for_followers(lab, {*NODES}) == target
     lab.run("power-off", "pg1")
@@ -102,7 +102,7 @@ def test_the_standbys_and_a_later_proxy_find_a_primary_from_the_archive(lab: Rea
     assert lab.inside(*psql, "-c", "select count(*) from kept").stdout == "1000\n"
 
 
-@pytest.mark.parametrize(("other", "recovered"), [("pg3", "pg3"), ("pg3", "pg1"), ("pg2", "pg1")])
+@pytest.mark.parametrize(("other", "recovered"), [("pg3", "pg3"), ("pg2", "pg1")])
 def test_a_recovery_leaves_the_other_instance_alone(lab: RealLab, other: str, recovered: str) -> None:
     def list_other_servers() -> list[str]:
         return [

@@ -16,7 +16,17 @@ from tests.real.lab import UP_S, RealLab, new_lab, wait_for
 from tests.real.pairs import CRASH_FAILOVER, HEALING, MAX_WAIT, remove_keys
 from tests.real.test_old_labs import install
 from tests.real.test_pair_upgrade import RELEASED, TOO_NEW
-from tests.real.test_routed import EXAMPLE, NODES, PATRONI, PROXIES, as_client, ask, find_primary, run_clients
+from tests.real.test_routed import (
+    EXAMPLE,
+    NODES,
+    PATRONI,
+    PROXIES,
+    as_client,
+    ask,
+    assert_nothing_lost,
+    find_primary,
+    run_clients,
+)
 from tests.services.drivers import list_commands
 from tuchanka.cluster.deployment.folder import StateFolder
 
@@ -27,6 +37,8 @@ WHERE = "select host(inet_server_addr())"
 ARCHIVE = '[archive]\nhost = "witness"\n'
 LEFTOVERS = """find /etc/tuchanka /etc/systemd/system /usr/lib/tuchanka /run -maxdepth 2 -name 'proxy*'
 nft list tables | grep proxy; ss -Hltn 'sport = 5532 or sport = 5632'"""
+ONE_STACK = pytest.mark.parametrize("lab", [FENCING], ids=["pacemaker"], indirect=True)
+"""For what the proxies do in the same way under both stacks."""
 
 
 @pytest.fixture(scope="module", params=[FENCING, PATRONI], ids=["pacemaker", "patroni"])
@@ -119,6 +131,7 @@ def test_sessions_survive_maintenance_of_the_cluster_software(lab: RealLab) -> N
 
 
 @pytest.mark.parametrize(("primary", "fault"), [("pg1", "power"), ("pg2", "split"), ("pg2", "proxy")])
+@ONE_STACK
 def test_every_driver_comes_back(lab: RealLab, primary: str, fault: str, tmp_path: Path) -> None:
     if find_primary(lab) != primary:
         with run_clients(lab, tmp_path):
@@ -141,6 +154,7 @@ def test_every_driver_comes_back(lab: RealLab, primary: str, fault: str, tmp_pat
     lab.run("up", seconds=UP_S)
 
 
+@ONE_STACK
 def test_apply_changes_pooling(lab: RealLab, tmp_path: Path) -> None:
     for pooling, answer in (("none", "1"), ("transaction", "")):  # PgBouncer refuses the option
         apply(lab, EXAMPLE.replace('"transaction"', f'"{pooling}"'), tmp_path)
@@ -153,6 +167,7 @@ def test_three_machines_get_the_proxies_and_the_repository(lab: RealLab, tmp_pat
     apply(lab, THREE_MACHINES, tmp_path)
     apply(lab, HOSTED + ARCHIVE, tmp_path)
     lab.run("test", "--fault", "power-off", "--target", "primary", "--out", str(tmp_path / "run"), seconds=UP_S)
+    assert_nothing_lost(tmp_path / "run")
     wait_for_drivers(lab, find_primary(lab))
     wait_for(lambda: not lab.run("status", status=None).returncode, "a healthy archive", every=3)
 

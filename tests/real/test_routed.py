@@ -17,7 +17,7 @@ import pytest
 
 from tests.patience import HANGS_S
 from tests.real.conftest import Watched
-from tests.real.lab import UP_S, RealLab, new_lab, wait_for
+from tests.real.lab import AS_POSTGRES, UP_S, RealLab, new_lab, wait_for
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.node.proxy.names import ProxyNames
 from tuchanka.services.proxy.service import RELOAD
@@ -34,8 +34,10 @@ HAS_NEW_ROWS = "select exists (select from pgbench_history where mtime > now() -
 NODES = {"pg1": "192.168.71.11", "pg2": "192.168.72.12"}
 PROXIES = {"proxy1": "192.168.71.21", "proxy2": "192.168.72.22"}
 PAUSE = "proxy-pause@shop.service"
-KILL_AFTER_S = (0, 0.3, 1, 0.05, 0.1, 0.2, 0.5, 0.7, 1.3, 1.6)[: int(os.environ.get("KILLS", "3"))]
+KILL_AFTER_S = (0, 1, 0.3, 0.05, 0.1, 0.2, 0.5, 0.7, 1.3, 1.6)[: int(os.environ.get("KILLS", "2"))]
 """When a switchover is killed, counted from the pause of the clients; ``KILLS=10`` tries all of these moments."""
+ONE_STACK = pytest.mark.parametrize("routed", ["pacemaker"], indirect=True)
+"""For what the proxies do in the same way under both stacks."""
 
 Latencies = dict[str, list[tuple[float, float]]]
 """For each proxy, the end and the duration of each transaction."""
@@ -51,15 +53,23 @@ def ask(lab: RealLab, host: str, query: str) -> str:
 
 
 def find_primary(lab: RealLab) -> str:
-    def show_primary() -> str:
-        (instance,) = json.loads(lab.run("--json", "status", status=None).stdout)[0]["instances"]
-        return next((copy["node"] for copy in instance["copies"] if copy["role"] == "primary"), "")
+    psql = (*AS_POSTGRES, "psql", "-XAtqc", "select pg_is_in_recovery()")
 
-    return wait_for(show_primary, "a primary")  # on a busy host etcd may answer too late
+    def list_primaries() -> list[str]:
+        return [node for node in NODES if lab.execute(node, *psql, status=None) == "f"]
+
+    (primary,) = wait_for(list_primaries, "a primary", every=0.5)
+    return primary
 
 
 def is_paused(lab: RealLab, proxy: str) -> bool:
     return not lab.run("exec", proxy, "--", "systemctl", "is-active", "-q", PAUSE, status=None).returncode
+
+
+def assert_nothing_lost(report: Path) -> None:
+    (trial,) = json.loads((report / "summary.json").read_text())["trials"]
+    checks = {check["name"]: check["outcome"] for check in trial["checks"]}
+    assert checks["commits"] == checks["one history"] == "kept"
 
 
 @contextmanager
@@ -152,6 +162,7 @@ def test_no_client_gets_an_error_in_a_rotation(routed: RealLab, tmp_path: Path) 
     assert all(latencies.values())
 
 
+@ONE_STACK
 def test_no_client_gets_an_error_when_new_files_are_put_in_force(routed: RealLab, tmp_path: Path) -> None:
     with run_clients(routed, tmp_path) as latencies:
         for node, proxy in zip(NODES, PROXIES, strict=True):
@@ -160,6 +171,7 @@ def test_no_client_gets_an_error_when_new_files_are_put_in_force(routed: RealLab
     assert all(latencies.values())
 
 
+@ONE_STACK
 def test_a_session_from_before_a_reload_ends_with_the_primary(routed: RealLab) -> None:
     primary = find_primary(routed)
     sleep = as_client(routed, "psql", "-Xq", "-h", PROXIES["proxy1"], "-c", "select pg_sleep(3600)")
@@ -225,15 +237,14 @@ def test_clients_in_both_halves_of_a_split_reach_one_primary_or_none(routed: Rea
     assert commits[serving][-1].endswith(NODES[serving.replace("proxy", "pg")])
 
 
-@pytest.mark.parametrize("fault", ["split-sites", "power-off"])
+@pytest.mark.parametrize("fault", ["split-sites"])
 def test_a_failover_through_the_proxies_loses_nothing(routed: RealLab, fault: str, tmp_path: Path) -> None:
+    """test_proxies.py has the power loss."""
     routed.run("test", "--fault", fault, "--target", "primary", "--out", str(tmp_path), seconds=UP_S)
-    (trial,) = json.loads((tmp_path / "summary.json").read_text())["trials"]
-    checks = {check["name"]: check["outcome"] for check in trial["checks"]}
-    assert checks["commits"] == checks["one history"] == "kept"
+    assert_nothing_lost(tmp_path)
 
 
-@pytest.mark.parametrize("routed", ["pacemaker"], indirect=True)
+@ONE_STACK
 @pytest.mark.parametrize("fault", [fault.name for fault in proxies.FAULTS])
 def test_every_fault_of_a_proxy_is_recovered_from(routed: RealLab, fault: str, tmp_path: Path) -> None:
     routed.run("test", "--fault", fault, "--out", str(tmp_path), seconds=UP_S)

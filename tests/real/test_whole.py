@@ -11,7 +11,6 @@ from tests.real.many import READ, ManyLab, many_lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.alone]
 
-SITES = ("dc1", "dc2")
 SETTLED_S = 8.0
 # The node hears no primary any more, and none hears it; who asks it locally notices nothing.
 CUT_OFF = (
@@ -143,7 +142,7 @@ def test_the_most_advanced_of_three_standbys_is_promoted_at_once(shaken: ManyLab
 
     shaken.wait(lambda: scores() == [1001, 980, 990, 1000], "scores in the order of the positions")
     shaken.run("power-off", "tuchanka4a")
-    shaken.wait(lambda: shaken.primaries()["krogan4"] == "tuchanka4d", "the promotion of tuchanka4d")
+    shaken.wait(lambda: shaken.sql("tuchanka4d", "select pg_is_in_recovery()") == "f", "the promotion of tuchanka4d")
     for node in ("tuchanka4b", "tuchanka4c"):
         shaken.execute(node, "nft", "delete", "table", "inet", "cut")
     shaken.wait(lambda: shaken.write("krogan4") == "krogan4", "a write")
@@ -172,8 +171,9 @@ def test_a_lost_copy_is_restored_beside_the_primary_of_another_instance(shaken: 
         shaken.run("switchover", instance, "--to", home)
 
 
-@pytest.mark.parametrize("site", SITES)
+@pytest.mark.parametrize("site", ["dc2"])
 def test_after_the_loss_of_a_site_the_other_serves_everything(shaken: ManyLab, site: str) -> None:
+    """The sites mirror each other; after the earlier tests, this one has the primary of the four nodes."""
     lost = set(shaken.in_site(site))
     shaken.run("fault", "inject", "power-off", site)
 
@@ -193,21 +193,20 @@ def test_after_the_loss_of_a_site_the_other_serves_everything(shaken: ManyLab, s
     assert timelines(shaken) == before
     assert all_vips()
 
-    primaries = shaken.primaries()
+    primaries, vips = shaken.primaries(), shaken.vips()
     assert primaries["krogan1a"] == primaries["krogan1b"]
-    assert shaken.vips()["krogan1a"] == shaken.vips()["krogan1b"] == [primaries["krogan1a"]]
+    assert vips["krogan1a"] == vips["krogan1b"] == [primaries["krogan1a"]]
     left = {copy["node"]: copy for copy in shaken.instance_state("krogan4")["copies"] if copy["node"] not in lost}
     assert sorted(str(copy["sync_state"]) for copy in left.values()) == ["None", "sync"]
     (standby,) = (node for node, copy in left.items() if copy["role"] == "standby")
-    crowd = {name: nodes for name, nodes in shaken.vips().items() if name.startswith("krogan4s")}
+    crowd = {name: nodes for name, nodes in vips.items() if name.startswith("krogan4s")}
     assert crowd == {vip.name: [standby] for vip in shaken.instances["krogan4"].standby_vips}
 
-    if site == SITES[-1]:
-        # One more loss: commits stop rather than be lost.
-        shaken.run("power-off", standby)
-        assert shaken.write("krogan4").startswith("refused")
-        time.sleep(SETTLED_S)
-        assert shaken.write("krogan4").startswith("refused")
+    # One more loss: commits stop rather than be lost.
+    shaken.run("power-off", standby)
+    assert shaken.write("krogan4").startswith("refused")
+    time.sleep(SETTLED_S)
+    assert shaken.write("krogan4").startswith("refused")
     shaken.up()
     assert shaken.all_healthy()
     assert shaken.all_write()

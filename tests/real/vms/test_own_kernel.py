@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 
@@ -10,6 +10,7 @@ from tests.real.conftest import Watched
 from tests.real.lab import RealLab, new_lab
 from tests.real.vms.lab import WATCHDOG_S, on_one_machine
 from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.files import File
 from tuchanka.base.waiting import truth, wait_until
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.machines.base import Machine, Pause
@@ -51,16 +52,26 @@ def place(watched: Watched) -> Iterator[RealLab]:
         yield made
 
 
-@pytest.mark.parametrize("part", ["clock", "disk", "frozen", "power cut", "panic"])
-def test_what_containers_cannot_show(place: RealLab, part: str):
-    parts: dict[str, Callable[[Lab, Machine], Awaitable[None]]] = {
-        "clock": clocks,
-        "disk": disks,
-        "frozen": frozen,
-        "power cut": power_cut,
-        "panic": panic,
-    }
-    on_one_machine(place, NAME, parts[part])
+def test_what_containers_cannot_show(place: RealLab):
+    on_one_machine(place, NAME, use)
+
+
+async def use(lab: Lab, machine: Machine) -> None:
+    """The panic has to be the machine's first stop, and the power cut needs a disk without the files of ``disks``."""
+    await copies_and_commands(machine)
+    await frozen(machine)
+    await panic(lab, machine)
+    await power_cut(machine)
+    await clocks(lab, machine)
+    await disks(lab, machine)
+
+
+async def copies_and_commands(machine: Machine) -> None:
+    assert (await machine.run(["hostname"])).stdout == f"{NAME}\n"
+    assert (await machine.run(["sh", "-c", "cat; exit 3"], stdin=b"said", check=False)).status == 3
+    await machine.put({"/srv/kept": File("kept\n", mode=0o600, owner="postgres")})
+    assert await machine.get("/srv/kept") == b"kept\n"
+    assert (await machine.run(["stat", "-c", "%U %a", "/srv/kept"])).stdout == "postgres 600\n"
 
 
 async def inject(lab: Lab, machine: Machine, fault: str) -> float:
@@ -109,9 +120,8 @@ async def disks(lab: Lab, machine: Machine) -> None:
     assert await write_s() > 0
 
 
-async def frozen(lab: Lab, machine: Machine) -> None:
+async def frozen(machine: Machine) -> None:
     """Pause the machine while a command runs there: that ends in time, and nothing of it is left afterwards."""
-    del lab
     assert isinstance(machine, Pause)
     command = asyncio.create_task(machine.run(["sleep", "1234"], timeout=COMMAND_S))
     await asyncio.sleep(COMMAND_S / 2)
@@ -123,10 +133,13 @@ async def frozen(lab: Lab, machine: Machine) -> None:
     assert (await machine.run(["pgrep", "--full", "[s]leep 1234"], check=False)).status == 1
 
 
-async def power_cut(lab: Lab, machine: Machine) -> None:
-    del lab
-    await machine.run(["sh", "-ec", f"cd {DATA}; echo kept > synced; sync; echo lost > unsynced"])
+async def power_cut(machine: Machine) -> None:
+    await machine.run(["sh", "-ec", f"cd {DATA}; rm synced; sync; echo kept > synced; sync; echo lost > unsynced"])
     await machine.power_off()
+    assert await machine.power_state() == "off"
+    assert machine.stops()[-1].reason == "power-off"
+    with pytest.raises(MachineError):
+        await machine.run(["true"])
     await machine.power_on()
     await machine.wait_ready()
     assert (await machine.run(["ls", DATA])).stdout.split() == ["lost+found", "synced"]
@@ -134,6 +147,7 @@ async def power_cut(lab: Lab, machine: Machine) -> None:
 
 async def panic(lab: Lab, machine: Machine) -> None:
     await machine.run(["sh", "-ec", f"cd {DATA}; echo kept > synced; sync"])
+    assert await machine.watchdog() == "disarmed"
     await machine.run(["systemd-run", "--quiet", "--expand-environment=no", "python3", "-c", FEED])
     await wait_until(lambda: armed(machine), deadline_s=10, what="a watchdog that is fed")
     began = await inject(lab, machine, "kernel-panic")
