@@ -19,6 +19,7 @@ FILE = f"/etc/postgresql/17/{INSTANCE}/postgresql.conf"
 IN_MAINTENANCE = "//node_state//nvpair[@name='maintenance']"
 TOKEN = ("corosync-cmapctl", "-g", "runtime.config.totem.token")
 WATCH = ("systemctl", "is-active", "postgres-watch")
+FEWER_CONNECTIONS = "settings = { max_connections = 80 }"
 
 
 @pytest.fixture(scope="module")
@@ -61,18 +62,6 @@ def reset_after_s(lab: RealLab, node: str) -> float:
     wait_for(lambda: "booted" in lab.supervisor_said(node)[before:], "the reset")
     events = map(json.loads, lab.supervisor_log(node).splitlines()[before:])
     return next(float(event["silence_s"]) for event in events if event["what"] == "watchdog expired")
-
-
-def test_another_profile_is_in_force_and_goes_again(own: RealLab, tmp_path: Path) -> None:
-    apply(own, *applying(tmp_path, profile="steady"))
-    assert [own.execute(node, *TOKEN).split()[-1] for node in NODES] == 2 * ["3000"]
-    assert all("wal_sender_timeout=10000 " in login for login in on_both(own, "show primary_conninfo"))
-    lost = own.primary
-    assert reset_after_s(own, lost) >= 5
-    wait_for(lambda: own.sql(*{*NODES} - {lost}, "select pg_is_in_recovery()") == "f", "the failover", every=0.5)
-    own.run("restore", lost)
-    apply(own, *applying(tmp_path))
-    assert [own.execute(node, *TOKEN).split()[-1] for node in NODES] == 2 * ["400"]
 
 
 @pytest.mark.parametrize("helpers", ["first_aid = false", "stock = true"])
@@ -129,7 +118,7 @@ def test_one_that_is_killed_in_a_restart_is_ended_by_the_next(own: RealLab, tmp_
 
 
 def test_a_primary_that_is_lost_in_its_restart_is_replaced(own: RealLab, tmp_path: Path) -> None:
-    words, primary = applying(tmp_path, "settings = { max_connections = 80 }"), own.primary
+    words, primary = applying(tmp_path, FEWER_CONNECTIONS), own.primary
     (standby,) = {*NODES} - {primary}
     running = own.start(*words)
     running.wait_for(lambda: running.says("configure") and restarts(own, primary), "the primary's restart")
@@ -139,3 +128,13 @@ def test_a_primary_that_is_lost_in_its_restart_is_replaced(own: RealLab, tmp_pat
     own.run("restore", primary)
     apply(own, *words)
     assert on_both(own, "show max_connections") == 2 * ["80"]
+
+
+def test_another_profile_is_in_force(own: RealLab, tmp_path: Path) -> None:
+    """This test is the last, because it leaves a node stopped. test_apply_examples.py shortens the timeouts."""
+    apply(own, *applying(tmp_path, FEWER_CONNECTIONS, profile="steady"))
+    assert [own.execute(node, *TOKEN).split()[-1] for node in NODES] == 2 * ["3000"]
+    assert all("wal_sender_timeout=10000 " in login for login in on_both(own, "show primary_conninfo"))
+    lost = own.primary
+    assert reset_after_s(own, lost) >= 5
+    wait_for(lambda: own.sql(*{*NODES} - {lost}, "select pg_is_in_recovery()") == "f", "the failover", every=0.5)

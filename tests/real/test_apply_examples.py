@@ -6,7 +6,8 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.real.conftest import Watched
-from tests.real.lab import CLUSTER, UP_S, new_lab
+from tests.real.lab import CLUSTER, NODES, UP_S, new_lab
+from tests.real.test_apply import TOKEN
 from tests.real.test_apply_members import SYNCHRONOUS, Changing
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
@@ -16,16 +17,17 @@ def test_fencing_devices_come_get_other_timeouts_and_go(watched: Watched, tmp_pa
     assert watched
     devices = (ROOT / "examples/fencing.toml").read_text()
     without = devices.replace('\nfencing.levels = ["device", "watchdog"]', '\nfencing.levels = ["watchdog"]', 1)
+    to_steady = ('profile = "fast"', 'profile = "steady"')
     with new_lab() as lab:
         pair = Changing(lab, tmp_path / "my.toml", CLUSTER)
-        pair.up(without)
-        pair.apply(devices)
+        pair.up(without.replace(*to_steady))
+        pair.apply(devices.replace(*to_steady))
         assert len(pair.state()["devices"]) == 2
         lab.run("fence", "tuchanka2b", "--yes", seconds=UP_S)
         lab.run("restore", "tuchanka2b", seconds=UP_S)
-        for text in (devices.replace('profile = "fast"', 'profile = "steady"'), devices):
-            pair.apply(text)
-            pair.wait_for_replication(is_synchronous=False)
+        pair.apply(devices)
+        pair.wait_for_replication(is_synchronous=False)
+        assert [lab.execute(node, *TOKEN).split()[-1] for node in NODES] == 2 * ["400"]
         pair.apply(without)
         assert not pair.state()["devices"]
 

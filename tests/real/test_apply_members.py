@@ -210,11 +210,11 @@ def test_new_passwords_meet_a_kill_a_failover_and_earlier_times(watched: Watched
         lab.run("archive", "backup", "shop", seconds=UP_S)
         lab.run("archive", "restore", "shop", "--at", then, "--yes", seconds=UP_S)
         lab.run("switchover", "shop", seconds=UP_S)
-        for stage in ("setup", "install"):
-            lab.run("rollback", stage, "--yes", seconds=UP_S)
-            lab.run("up", seconds=UP_S)
-            lab.run("switchover", "shop", seconds=UP_S)
-            lab.run("plan")
+        # Both stacks share the code that renews the secrets after a rollback, so each stack takes one stage.
+        lab.run("rollback", "setup" if stack == "patroni" else "install", "--yes", seconds=UP_S)
+        lab.run("up", seconds=UP_S)
+        lab.run("switchover", "shop", seconds=UP_S)
+        lab.run("plan")
 
 
 @pytest.fixture(scope="module")

@@ -29,21 +29,23 @@ def cluster(watched: Watched, tmp_path_factory: pytest.TempPathFactory) -> Itera
     assert watched
     with new_lab() as lab:
         four = Changing(lab, tmp_path_factory.mktemp("year") / "my.toml")
-        four.up(FOUR + BY_PRIORITY)
+        four.up(FOUR + BY_PRIORITY + RAISED)
         lab.sql("pga", "create table kept as select 42 as n")
         yield four
 
 
 def test_a_dead_node_goes(cluster: Changing) -> None:
     cluster.lab.run("power-off", "pgd")
-    cluster.apply(THREE + BY_PRIORITY, "--prune")
+    cluster.apply(THREE + BY_PRIORITY + RAISED, "--prune")
     cluster.lab.run("forget", "--yes")
 
 
-def test_settings_that_need_a_restart_are_raised_and_lowered(cluster: Changing) -> None:
-    for settings, connections in ((RAISED, "150"), ("", "100")):
-        cluster.apply(THREE + BY_PRIORITY + settings)
-        assert {cluster.lab.sql(node, "show max_connections") for node in cluster.roles()} == {connections}
+def test_settings_that_need_a_restart_are_lowered(cluster: Changing) -> None:
+    """test_apply.py raises such a setting."""
+    nodes = cluster.roles()
+    assert {cluster.lab.sql(node, "show max_connections") for node in nodes} == {"150"}
+    cluster.apply(THREE + BY_PRIORITY)
+    assert {cluster.lab.sql(node, "show max_connections") for node in nodes} == {"100"}
 
 
 def test_timeouts_helpers_and_replication_change_without_a_witness(cluster: Changing) -> None:

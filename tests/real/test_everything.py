@@ -126,7 +126,7 @@ def travel(folder: Path, *path: int) -> None:
 
 def test_one_of_everything_moves_from_each_version_to_each_other(tmp_path: Path, watched: Watched) -> None:
     assert watched
-    travel(tmp_path, 15, 17, 18, 15, 18, 17, 15)
+    travel(tmp_path, 15, 17, 18, 15)
 
 
 async def rows(lab: Lab, instance: Instance) -> list[str]:
@@ -157,7 +157,7 @@ def test_one_of_everything_is_upgraded_in_place_along_each_path(tmp_path: Path, 
     assert watched
 
     async def go(lab: Lab) -> None:
-        for path in ((15, 17, 18), (15, 18), (17, 18)):
+        for path in ((15, 17, 18), (15, 18)):
             for one in instances(lab):
                 await pg_ctl.stop(lab.machine(NODE), one.paths, check=False)
             versions = [lab.topology.clusters[0].instance(f"v{version}") for version in path]

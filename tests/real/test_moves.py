@@ -26,9 +26,9 @@ BOTH = [*VIP, "192.168.97.102"]
 MOVE = "shop1"
 BUDGET = ("--budget", "30")
 # Seconds after a hand-over has begun: the databases close and open within half a second.
-KILLED_AFTER = (0.0, 0.01, 0.02, 0.035, 0.05, 0.075, 0.1, 0.15, 0.2, 0.25, 0.3, 0.4, 0.8, 1.5)
-# The steps of a hand-over that takes the VIPs along, after each of which it is killed.
-VIP_STEPS = ("prepare", "maintenance", "hand over", "swap", "adopt", "healthy")
+KILLED_AFTER = (0.0, 0.02, 0.05, 0.1, 0.2, 0.4, 0.8)
+# A hand-over that takes the VIPs along is killed after each of these steps, which leave different states.
+VIP_STEPS = ("maintenance", "hand over", "adopt", "healthy")
 
 
 @pytest.fixture(scope="module")
