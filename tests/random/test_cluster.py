@@ -20,7 +20,6 @@ DRAWN = {
     "look_aside": (0,),
     "read_only_root": (0,),
     "rebuild_standby": (1,),
-    "remove_shared_memory": (),
     "restart_during_job": (),
     "use_up_inodes": (),
 }

@@ -13,8 +13,10 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="real servers need roo
 FOUND = (72, 217)
 """With 0.3.0, a foreign timeline keeps the pair down, and a failed read of the WAL discards the sole copy."""
 ONCE_WRONG = (85, 130, 147, 236, 289, 1005)
+SAMPLE = (3, 4, 5, 7, 8, 14, 15)
+"""These seeds add faults, reactions and mishaps that the seeds above lack."""
 IN_LAB = (2, *FOUND)
-SEEDS = [*FOUND, *(pytest.param(seed, marks=pytest.mark.long) for seed in (*range(1, 16), *ONCE_WRONG))]
+SEEDS = [*FOUND, *(pytest.param(seed, marks=pytest.mark.long) for seed in (*SAMPLE, *ONCE_WRONG))]
 Search = Callable[[int], Result]
 
 

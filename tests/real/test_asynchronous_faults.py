@@ -1,4 +1,7 @@
-"""One fault of each family on the built-in cluster, which is asynchronous and needs a command after a failover."""
+"""Faults of the built-in cluster, which is asynchronous and needs a command after a failover.
+
+Each fault leaves another state to restore. test_every_fault has the remaining faults.
+"""
 
 from pathlib import Path
 
@@ -12,13 +15,10 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 FAULTS = {
     "power": "blackout",
     "network": "isolate-site",
-    "processes": "kill-corosync",
     "resources": "data-disk-full",
     "storage": "pgdata-lost",
-    "machine": "stall-machine",
     "fencing": "sbd-hangs-then-primary",
     "double": "primary-during-restore",
-    "operations": "switchover",
     "people": "replay-paused-then-primary",
 }
 

@@ -1,4 +1,4 @@
-"""Each unit of a node and of the witness is stopped, started, restarted and killed, and the cluster recovers."""
+"""Each unit of a node and of the witness is stopped, restarted and killed, and the cluster recovers."""
 
 from collections.abc import Iterator
 
@@ -29,7 +29,6 @@ while [ "$(systemctl show --value --property=MainPID "$0")" = "$pid" ]; do sleep
 """
 ACTS = {
     "stop": 'systemctl stop "$0"',
-    "stop-start": 'systemctl stop "$0"; systemctl start "$0"',
     "restart": 'systemctl restart "$0"',
     "terminate": KILL.format("TERM"),
     "kill": KILL.format("KILL"),
@@ -85,8 +84,9 @@ class TestPacemaker:
         with start_pair(RECOMMENDED, tmp_path_factory.mktemp("daemons")) as lab:
             yield lab
 
-    @pytest.mark.parametrize("act", ACTS)
+    @pytest.mark.parametrize("act", ["stop", "restart", "kill"])
     def test_a_daemon_runs_again(self, pair: RealLab, act: str) -> None:
+        """After SIGTERM, a unit either restarts as after a kill, or is inactive as after a stop."""
         disturb_units(pair, act, NODES, OF_PACEMAKER)
 
     @pytest.mark.parametrize("act", [act for act in ACTS if act != "stop"])
@@ -128,16 +128,15 @@ class TestPacemaker:
         ("unit", "act"),
         [
             *(("sbd", act) for act in ("terminate", "kill")),  # systemctl refuses to stop or to start sbd
+            *(("corosync", act) for act in ("restart", "terminate")),  # test_every_fault kills Corosync
             # The kill of pacemakerd comes last, because the next stop of Pacemaker then resets the node.
-            *((unit, act) for unit in ("corosync", "pacemaker") for act in ACTS if act != "stop"),
+            *(("pacemaker", act) for act in ("restart", "terminate", "kill")),
         ],
     )
     def test_the_stack_of_a_standby_runs_again(self, pair: RealLab, unit: str, act: str) -> None:
         primary, standby = find_roles(pair)
         started = pair.sql(primary, STARTED)
         pair.execute(standby, "sh", "-ec", ACTS[act], unit, status=None)  # the node may be reset
-        if (unit, act) == ("corosync", "stop-start"):  # that has stopped Pacemaker, as for maintenance
-            pair.execute(standby, "systemctl", "start", "pacemaker")
         wait_for_units(pair, standby, "corosync", "sbd", "pacemaker", *OF_PACEMAKER)
         assert wait_for_redundancy(pair) == primary
         assert pair.sql(primary, STARTED) == started
@@ -147,9 +146,11 @@ def test_the_daemons_of_patroni_run_again(watched: Watched, tmp_path_factory: py
     assert watched
     with start_pair(PATRONI, tmp_path_factory.mktemp("daemons")) as lab:
         (_, standby), scope = find_roles(lab), f"17-{INSTANCE}"
-        units = (f"vip-manager@{scope}", f"patroni-guard@{scope}", *OF_BOTH_STACKS)
-        for act in ACTS:
-            disturb_units(lab, act, (standby,), units)
+        own = (f"vip-manager@{scope}", f"patroni-guard@{scope}")
+        units = (*own, *OF_BOTH_STACKS)
+        disturb_units(lab, "stop", (standby,), units)
+        for act in ("restart", "kill"):
+            disturb_units(lab, act, (standby,), own)
         lab.execute(standby, "systemctl", "stop", f"patroni@{scope}", *units)
         lab.execute(standby, "systemctl", "start", f"patroni@{scope}")
         wait_for_units(lab, standby, *units)

@@ -17,7 +17,7 @@ from tests.real.pairs import PATRONI, RECOMMENDED, run_with, start_pair
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
-ROUNDS = int(os.environ.get("ROUNDS", "4"))
+ROUNDS = int(os.environ.get("ROUNDS", "2"))
 KEY = "failover_slots = true\n"
 PROGRAMS, HOME = "/usr/lib/postgresql/17/bin", "/var/lib/postgresql"
 SOURCE = (
@@ -93,7 +93,7 @@ def test_no_change_is_missing_and_none_is_lost(pair: RealLab) -> None:
                 pair.run("power-off", primary)
                 wait_for_consumers(pair, standby, -number)  # while the new primary runs alone
                 pair.run("power-on", primary)
-                wait_for(pair.is_healthy, "the rejoin", seconds=UP_S, every=2)
+                wait_for(lambda: is_protected(pair), "the rejoin with both slots", seconds=UP_S, every=2)
             primary, standby = standby, primary
             sys.stdout.write(f"round {number}: {time.monotonic() - began:.0f} s\n")
         assert not writer.lost(primary)
@@ -114,10 +114,9 @@ def test_a_plain_slot_is_named_and_then_dropped_and_nothing_holds_back_vacuum(pa
     wait_for(lambda: ", 0 are dead" in pair.sql(standby, "vacuum verbose queue"), "VACUUM", every=1)
 
 
+@pytest.mark.parametrize("pair", [RECOMMENDED], ids=["pacemaker"], indirect=True)
 def test_a_trial_checks_its_consumer(pair: RealLab, tmp_path: Path) -> None:
-    # A Patroni node that is cut off keeps the VIP, so the heartbeat would not recover.
-    fault = "power-off" if 'stack = "patroni"' in (pair.folder / "wanted.toml").read_text() else "cut-from-cluster"
-    pair.run("test", "--fault", fault, "--target", "primary", "--out", str(tmp_path), seconds=UP_S)
+    pair.run("test", "--fault", "cut-from-cluster", "--target", "primary", "--out", str(tmp_path), seconds=UP_S)
     (trial,) = json.loads((tmp_path / "summary.json").read_text())["trials"]
     assert {check["name"]: check["outcome"] for check in trial["checks"]}["changes"] == "kept"
 

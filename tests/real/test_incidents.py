@@ -15,6 +15,8 @@ from tests.real.pairs import PATRONI, RECOMMENDED, start_pair
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
 
+on_pacemaker = pytest.mark.parametrize("made", [RECOMMENDED], ids=["pacemaker"], indirect=True)
+
 
 @pytest.fixture(scope="module", params=[RECOMMENDED, PATRONI], ids=["pacemaker", "patroni"])
 def made(
@@ -97,6 +99,7 @@ def test_a_blackout_with_one_dead_node_names_that_node(pair: RealLab) -> None:
     assert wait_until_settled(pair, began)[-1]["state"] == "closed"
 
 
+@on_pacemaker
 def test_only_wal_that_waits_makes_the_archive_late(pair: RealLab) -> None:
     """cloudnative-pg/grafana-dashboards#56: an idle database counted as not archived."""
 
@@ -119,8 +122,7 @@ def test_only_wal_that_waits_makes_the_archive_late(pair: RealLab) -> None:
     wait_for(lambda: not list_reasons(), "the end of the alarm", every=3)
 
 
-@pytest.mark.parametrize("line", ["work_mem = absurd", "shared_preload_libraries = absurd"], ids=["early", "logged"])
-def test_a_failed_start_has_the_reason_that_postgresql_gives(pair: RealLab, line: str) -> None:
+def check_failed_start(pair: RealLab, line: str) -> None:
     standby, began, file = pair.standby, time.time(), f"{DATA}/postgresql.auto.conf"
     pair.execute(standby, "sh", "-c", f"echo '{line}' >> {file}; kill -KILL $(head -n1 {DATA}/postmaster.pid)")
     try:
@@ -132,6 +134,16 @@ def test_a_failed_start_has_the_reason_that_postgresql_gives(pair: RealLab, line
         pair.execute(standby, "sed", "-i", "/absurd/d", file)
         pair.repair()
     assert wait_until_settled(pair, began)[-1]["state"] == "closed"
+
+
+def test_a_failed_start_has_the_reason_that_postgresql_gives(pair: RealLab) -> None:
+    """PostgreSQL rejects this setting before it opens its log, so each stack has a rule for the error."""
+    check_failed_start(pair, "work_mem = absurd")
+
+
+@on_pacemaker
+def test_a_failed_start_has_the_reason_that_postgresql_logs(pair: RealLab) -> None:
+    check_failed_start(pair, "shared_preload_libraries = absurd")
 
 
 def test_a_primary_that_cannot_start_again_is_reported(pair: RealLab) -> None:

@@ -20,6 +20,9 @@ FETCHING = ("sh", "-c", "pgrep -f 'tuchanka[.]fetch 0000.*[0-9A-F] '")
 STARTED = "select pg_postmaster_start_time()"
 ORDERS = "select string_agg(id::text, ' ' order by id) from orders"
 
+# The stacks differ only in the swap, which follows the replay.
+on_pacemaker = pytest.mark.parametrize("pair", ["pacemaker"], indirect=True)
+
 
 @pytest.fixture(scope="module", params=EXAMPLES)
 def pair(
@@ -53,6 +56,7 @@ def assert_recovered(lab: RealLab) -> None:
         assert lab.sql(node, "select 1", database="ledger") == "1"
 
 
+@on_pacemaker
 def test_a_recovery_outlasts_an_outage_of_the_repository_during_its_replay(pair: RealLab) -> None:
     restore = pair.start(*RESTORE, have_accident(pair))
     restore.wait_for(lambda: pair.execute(NODES[0], *FETCHING, status=None), "the replay")
@@ -140,6 +144,7 @@ def test_an_archive_that_can_not_be_written_is_enough_for_a_recovery(pair: RealL
     assert_recovered(pair)
 
 
+@on_pacemaker
 def test_a_killed_recovery_is_finished_after_its_replay_has_ended_unattended(pair: RealLab) -> None:
     pair.run("archive", "backup", INSTANCE)  # at a later tablespace, the replay would wait for the command
     target = have_accident(pair)

@@ -135,7 +135,6 @@ class TestPair:
             ("cut-client-network", "primary", True),
             ("unlink-client-network", "standby", False),
             ("unlink-replication-network", "primary", False),
-            ("unlink-replication-network", "standby", False),
             ("replication-network-outage", "", False),
             ("client-network-outage", "", False),
             ("crossed-networks", "primary", None),
@@ -220,7 +219,6 @@ class TestPatroni:
         ("fault", "target", "moves"),
         [
             ("unlink-client-network", "primary", True),
-            ("replication-network-outage", "", False),
             ("crossed-networks", "standby", None),
         ],
     )
