@@ -13,6 +13,7 @@ from tests.real.lab import wait_for
 
 APPLY = ("apply", "--prune", "--yes", "prod")
 VIP = "10.77.0.101"
+TIMELINE = "select substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)::int"
 
 
 def rename_node(bed: Bed, old: str, new: str) -> None:
@@ -77,8 +78,8 @@ def keep_writing(bed: Bed) -> Iterator[None]:
 def check_replaced(bed: Bed, old: str) -> None:
     """The cluster is healthy and as the topology says, and keeps no WAL for the old node."""
     wait_for(lambda: bed.json("status")[0]["healthy"], "a healthy cluster", every=1)
-    assert old not in roles(bed)
+    nodes = roles(bed)
+    assert old not in nodes
     bed.tuchanka("plan")
     slots = f"select count(*) from pg_replication_slots where slot_name ~ '{old}|successor'"  # noqa: S608
-    nodes = roles(bed)
     wait_for(lambda: {ask(bed, node, slots) for node in nodes} == {"0"}, "the end of its slots", seconds=90, every=1)

@@ -60,7 +60,8 @@ def deploy_with_archive(name: str, folder: Path, stack: str, *more: str) -> Iter
 @pytest.fixture(scope="module", params=["pacemaker", "patroni"])
 def bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bed]:
     folder = tmp_path_factory.mktemp("moves")
-    with deploy_with_archive(f"moves-{request.param}", folder, request.param, "qw2", "qw3") as made:
+    spares = ("qw2", "qw3") if request.param == "pacemaker" else ("qw2",)
+    with deploy_with_archive(f"moves-{request.param}", folder, request.param, *spares) as made:
         yield made
 
 
@@ -122,26 +123,31 @@ def test_a_live_host_is_replaced_with_its_backups_although_apply_is_killed(bed: 
     then = mark_time(bed)
     exchange(bed, "qw", "qw2")
     new = find_address(bed, "qw2")
-    moments = (
-        ("qw2", "grep -qs '^ETCD.*existing' /etc/default/etcd")
-        if bed.installed == "patroni"
-        else ("pg1", "! test -S /run/corosync-qdevice/corosync-qdevice.sock"),
-        ("qw", "! test -L /etc/systemd/system/multi-user.target.wants/archive-repository.service"),
-        ("pg1", f"grep -q {new} /etc/pgbackrest/pgbackrest.conf"),
-    )
     with keeping_commits(bed) as written:
-        for machine, condition in moments:
-            kill_apply_when(bed, machine, condition)
-            sql(bed, "select pg_switch_wal()")
-        wait_for(lambda: sql(bed, "select pg_reload_conf()") and sql(bed, WAITING) == "0", "WAL on qw2", every=1)
+        if bed.installed == "patroni":  # only the vote's move depends on the stack
+            kill_apply_when(bed, "qw2", "grep -qs '^ETCD.*existing' /etc/default/etcd")
+        else:
+            for machine, condition in (
+                ("pg1", "! test -S /run/corosync-qdevice/corosync-qdevice.sock"),
+                ("qw", "! test -L /etc/systemd/system/multi-user.target.wants/archive-repository.service"),
+                ("pg1", f"grep -q {new} /etc/pgbackrest/pgbackrest.conf"),
+            ):
+                kill_apply_when(bed, machine, condition)
+                sql(bed, "select pg_switch_wal()")
+            wait_for(lambda: sql(bed, "select pg_reload_conf()") and sql(bed, WAITING) == "0", "WAL on qw2", every=1)
         apply(bed)
     assert written.errors == 0
     assert list_witnesses(bed, "pg1") == list_witnesses(bed, "pg2") == ["qw2"]
     assert bed.on("qw", "pgrep -x 'etcd|pgbackrest'; find /etc/tuchanka -name '*.key'") == ""
     bed.run(*BED, "off", "qw")
-    check_recovery(bed, then)
+    if bed.installed == "pacemaker":
+        check_recovery(bed, then)
+    else:
+        wait_until_whole(bed)
 
 
+# test_replace_node.py replaces a dead member of etcd.
+@pytest.mark.parametrize("bed", ["pacemaker"], indirect=True)
 def test_a_dead_host_is_replaced_and_gets_no_vote_when_it_boots(bed: Bed) -> None:
     bed.run(*BED, "off", "qw2")
     exchange(bed, "qw2", "qw3")

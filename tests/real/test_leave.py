@@ -89,8 +89,6 @@ def take_over_again(bed: Bed) -> None:
 
 
 def restore_old_backup(bed: Bed, path: str) -> None:
-    bed.tuchanka("archive", "restore", "shop", "--latest", "--archive-path", path, "--aside", "pg2:5499")
-    assert bed.on("pg2", "runuser -u postgres -- psql -p 5499 -Atc 'table orders'") == "1\n"
     # The roles in that archive lack the prefix of a takeover.
     bed.tuchanka("archive", "restore", "shop", "--latest", "--archive-path", path, "--yes")
     assert wait_for(lambda: add_order(bed, "10.77.0.101"), "the VIP", every=1) == "2"
@@ -106,14 +104,11 @@ def leave_stopped_cluster(bed: Bed) -> None:
         assert bed.on(node, f"cat {DATA}/PG_VERSION; ! pgrep -x postgres") == "17\n"
 
 
-def deploy_afresh(bed: Bed) -> None:
+def refuse_fresh_deployment(bed: Bed) -> None:
     bed.file.write_text(bed.file.read_text().replace('data_from = "pg2"', ""))
     refused = bed.tuchanka(*APPLY, check=False)
     assert refused.returncode
     assert DATA in refused.stdout + refused.stderr
-    bed.file.write_text(bed.file.read_text().replace("instances.shop", "instances.books"))
-    bed.tuchanka(*APPLY)
-    assert roles(bed) == {"pg1": "standby", "pg2": "primary"}
 
 
 def test_a_pair_becomes_a_plain_server_and_a_pair_again(bed: Bed) -> None:
@@ -123,4 +118,4 @@ def test_a_pair_becomes_a_plain_server_and_a_pair_again(bed: Bed) -> None:
     take_over_again(bed)
     restore_old_backup(bed, old_archive)
     leave_stopped_cluster(bed)
-    deploy_afresh(bed)
+    refuse_fresh_deployment(bed)

@@ -128,21 +128,20 @@ def test_a_node_without_its_data_is_restored(bed: Bed) -> None:
     assert read_rows(bed, "pg1") == {"both", "pg2"}
 
 
-@pytest.mark.parametrize("witness", ["running", "lost"])
-def test_the_last_node_runs_by_hand_and_keeps_its_commits(bed: Bed, witness: str) -> None:
+def test_the_last_node_runs_by_hand_and_keeps_its_commits(bed: Bed) -> None:
+    """The witness is lost too; test_healing.py runs the last node beside its witness."""
     standalone, up = read_commands("site-loss.md", "Run the last node without Pacemaker")
     (without_majority,) = read_row("A node and the witness are lost, and writes have stopped.")
+    assert without_majority == ["--without-majority", *standalone]
     preview, force = read_commands("restore.md", "Choose between the copies of a pair")
     lose_the_sole_copy(bed)
     wait_for(
         lambda: "waiting for pg1" in bed.on("pg2", "journalctl -b -u tuchanka-rejoin"), "the node's wait", every=1
     )
-    if witness == "lost":
-        bed.run(*BED, "off", "qw")
-    assert "pg2" in run(bed, without_majority if witness == "lost" else standalone)
+    bed.run(*BED, "off", "qw")
+    assert "pg2" in run(bed, without_majority)
     as_lab(bed).sql("pg2", "insert into kept values ('pg2')")
-    if witness == "lost":
-        power_on(bed, "qw")
+    power_on(bed, "qw")
     power_on(bed, "pg1")
     assert "pg1 was running alone, but pg2" in refuse(bed, up, "start-would-lose-commits")
     assert as_lab(bed).sql("pg2", "select pg_is_in_recovery()") == "f"
@@ -195,15 +194,15 @@ def test_a_site_returns(bed: Bed) -> None:
     assert (primary(bed), read_rows(bed, "pg1")) == ("pg1", {"both", "pg2"})
 
 
-@pytest.mark.parametrize(
-    "section", [("trouble.md", "The cluster has no quorum"), ("restore.md", "Start a cluster that has no primary")]
-)
-def test_a_stopped_pair_starts_from_its_sole_copy(bed: Bed, section: tuple[str, str]) -> None:
+def test_a_stopped_pair_starts_from_its_sole_copy(bed: Bed) -> None:
+    """Here, ``up`` finds a running pair; test_pair.py starts the sole copy with it."""
+    (up,) = read_commands("trouble.md", "The cluster has no quorum")
     lose_the_sole_copy(bed)
     power_on(bed, "pg1")
-    for words in read_commands(*section):
+    for words in read_commands("restore.md", "Start a cluster that has no primary"):
         run(bed, words)
     assert (primary(bed), read_rows(bed, "pg1")) == ("pg1", {"both", "pg1"})
+    run(bed, up)
 
 
 def test_a_lost_machine_is_replaced(bed: Bed) -> None:

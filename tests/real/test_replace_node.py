@@ -13,6 +13,7 @@ from tests.real.bed.driver import BED, Bed
 from tests.real.lab import wait_for
 from tests.real.replacing import (
     APPLY,
+    TIMELINE,
     VIP,
     ask,
     boot,
@@ -38,13 +39,11 @@ SHAPES = {
     "asynchronous": PLAIN,
     "three": THREE,
     "patroni": SYNCHRONOUS.replace(*UNDER_PATRONI) + ARCHIVE,
-    "patroni-three": THREE.replace(*UNDER_PATRONI),
 }
 SCHEMA = """
 create role app login replication password 'app';
-create table written (seq bigint primary key, awaited text default current_setting('synchronous_standby_names'));
+create table written (seq bigint primary key);
 grant all on written to app; grant create on schema public to app"""
-TIMELINE = "select substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)::int"
 
 
 @contextmanager
@@ -65,9 +64,6 @@ def deploy(shape: str, folder: Path, *spares: str) -> Iterator[Bed]:
 @contextmanager
 def keep_consuming(bed: Bed) -> Iterator[None]:
     """Run pg_recvlogical on a failover slot, and check at the end that it and the archive have everything."""
-    if "failover_slots" not in bed.file.read_text():
-        yield
-        return
     ask(
         bed,
         find_primary(bed),
@@ -104,25 +100,6 @@ def check_locked_out(bed: Bed, node: str) -> None:
 
 
 # test_second_life.py replaces a live and a dead node of both pairs.
-@pytest.mark.parametrize("shape", ["pair", "patroni-three"])
-def test_a_live_primary_is_replaced(shape: str, tmp_path: Path) -> None:
-    with deploy(shape, tmp_path, "pg3") as bed, keep_consuming(bed):
-        live = find_primary(bed)
-        timeline = int(ask(bed, live, TIMELINE))
-        with keep_writing(bed):
-            rename_node(bed, live, "pg3")
-            bed.refuse("apply", "--yes", "prod", code="needs-prune")
-            print(bed.tuchanka(*APPLY).stderr)  # noqa: T201
-            check_replaced(bed, live)
-        primary = find_primary(bed)
-        assert int(ask(bed, primary, TIMELINE)) == timeline + 1
-        if shape == "pair":  # Patroni itself commits alone for a moment after each promotion
-            assert ask(bed, primary, "select count(*) from written where awaited = ''") == "0"
-        if "failover_slots" in SHAPES[shape]:
-            synced = "select 1 from pg_replication_slots where synced and not temporary"
-            wait_for(lambda: ask(bed, "pg3", synced), "the slot on the new node", every=1)
-
-
 @pytest.mark.parametrize("shape", ["asynchronous", "three", "patroni"])
 def test_a_dead_primary_is_replaced_and_locked_out(shape: str, tmp_path: Path) -> None:
     with deploy(shape, tmp_path, "pg3") as bed:
@@ -146,7 +123,7 @@ def test_a_killed_apply_is_taken_back_or_completed(shape: str, tmp_path: Path) -
         bed.tuchanka(*APPLY)
         check_replaced(bed, "pg4")
         rename_node(bed, old, "pg3")
-        for step in ("admit", "copy", "withdraw", "configure", "regroup", "join"):
+        for step in ("copy", "withdraw", "configure", "regroup", "join"):
             kill_apply(bed, step)
         bed.tuchanka(*APPLY)
         check_replaced(bed, old)

@@ -1,5 +1,6 @@
 """A pair gets a replica in another subnet and a delayed replica, and both meet the known traps."""
 
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -166,8 +167,6 @@ def rescue_dropped_table(bed: Bed) -> None:
 
 def start_by_force(bed: Bed) -> None:
     """Only Pacemaker's pair runs alone, and then waits for its last primary."""
-    if bed.installed == "patroni":
-        return
     primary, standby = wait_for_health(bed)
     bed.run(*BED, "off", standby)
     write_note(bed, primary, "acknowledged")
@@ -197,7 +196,7 @@ def wait_for_replica_after_blackout(bed: Bed) -> None:
 
 def remove_replicas(bed: Bed) -> None:
     nodes = wait_for_health(bed)
-    edit(bed, REPLICAS.replace("1h", "5s"), "")
+    bed.file.write_text(re.sub(r"(?m)^replicas\..*\n", "", bed.file.read_text()))
     bed.refuse("apply", "--yes", "prod", code="needs-prune")
     bed.tuchanka(*APPLY)
     for node in nodes:
@@ -209,4 +208,8 @@ def remove_replicas(bed: Bed) -> None:
 def test_replicas_follow_heal_and_keep_what_only_they_have(bed: Bed) -> None:
     chapters = [deploy, add_replicas, be_ahead_of_new_primary, raise_limit_while_away, outlast_slot, promote_by_hand]
     chapters += [recover_to_earlier_time, rescue_dropped_table, start_by_force, wait_for_replica_after_blackout]
-    play_chapters(bed, [*chapters, edit_by_hand, remove_replicas])
+    chapters += [edit_by_hand, remove_replicas]
+    # A replica runs no stack. Patroni matters only for the nodes' slots, their recovery, and their start at boot.
+    under_patroni = [deploy, add_replicas, outlast_slot, recover_to_earlier_time]
+    under_patroni += [wait_for_replica_after_blackout, remove_replicas]
+    play_chapters(bed, under_patroni if bed.installed == "patroni" else chapters)

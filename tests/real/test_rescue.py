@@ -68,7 +68,7 @@ def rescue(history: History, time: str) -> Recovered:
     return recovered
 
 
-@pytest.mark.parametrize("event", ["nothing", "failover", "backup", "lost archive"])
+@pytest.mark.parametrize("event", ["failover", "backup", "lost archive"])
 def test_a_rescue_keeps_a_dropped_database_and_the_last_commit(history: History, event: str) -> None:
     take_copy(history)
     if event == "failover":

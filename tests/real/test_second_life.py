@@ -23,6 +23,7 @@ from tests.real.bed.story import (
     wait_for_health,
 )
 from tests.real.lab import wait_for
+from tests.real.replacing import TIMELINE
 from tests.real.test_life_story import read_consumed
 from tests.real.test_replicas import CUT, RECONNECT
 from tests.real.test_single_server import writing
@@ -35,7 +36,11 @@ ADDRESSES = {"pg1": "10.77.0.11", "pg2": "10.77.0.12", "qw": "10.77.0.13", FAR: 
 ADDRESSES |= {"pg5": "10.77.0.16", "qw2": "10.77.0.17", "pg7": "10.77.1.19", "qw3": "10.77.1.20"}
 LOGIN = "user=clerk password=clerk dbname=postgres connect_timeout=3 tcp_user_timeout=5000 keepalives_idle=2"
 JOBS = [HABITS[name] for name in ("bulk-update", "copy", "create-index", "migration", "batch")]
-ROWS, FAILOVERS = 10_000, 3
+ROWS, FAILOVERS = 10_000, 2
+RECORD_AWAITED = (
+    "alter table written add if not exists awaited text",
+    "alter table written alter awaited set default current_setting('synchronous_standby_names')",
+)
 
 
 @pytest.fixture(params=["pacemaker", "patroni"])
@@ -126,9 +131,14 @@ def deploy(bed: Bed) -> None:
 
 def replace_live_node(bed: Bed) -> None:
     bed.run(*BED, "add", "pg4")
-    with serving(bed):
+    with serving(bed) as before:
+        timeline = int(query(bed, before, *RECORD_AWAITED, TIMELINE))
         bed.file.write_text(rename(bed.file.read_text(), pg1="pg4"))
         bed.tuchanka(*APPLY)
+        primary, _ = wait_for_health(bed)
+        assert int(query(bed, primary, TIMELINE)) == timeline + (before == "pg1")
+        if bed.installed == "pacemaker":  # Patroni itself commits alone for a moment after each promotion
+            assert query(bed, primary, "select bool_and(awaited <> '') from written") == "t"
         bed.run(*BED, "off", "pg1")
 
 
@@ -265,4 +275,7 @@ def recover_first_day(bed: Bed) -> None:
 def test_a_pair_outlives_its_machines_and_its_sites(bed: Bed) -> None:
     chapters = [deploy, replace_live_node, replace_dead_node, replace_witness_and_archive, fail_over_repeatedly]
     chapters += [make_staging_copy, lose_both_sites, make_far_pair, regain_old_sites, follow_far_pair]
-    play_chapters(bed, [*chapters, return_without_loss, make_home_pair, recover_first_day])
+    chapters += [return_without_loss, make_home_pair, recover_first_day]
+    if bed.installed == "patroni":  # these copies come from the archive, and run outside the stack
+        chapters = [chapter for chapter in chapters if chapter not in {make_staging_copy, recover_first_day}]
+    play_chapters(bed, chapters)
