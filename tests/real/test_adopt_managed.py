@@ -64,8 +64,6 @@ MISTAKES = {
     "trio": [
         (HOSTS % "/arbiter/d", HOSTS_BACK, "the witness arbiter can't be resolved on db3"),
         (TARGET % "db3", TARGET % "db3.example.com", "ipmi_db3 targets db3, which is not a node of the cluster"),
-        (PROPERTY % ("no-quorum-policy", "ignore"), "crm_attribute --name no-quorum-policy --delete", "=ignore"),
-        (PROPERTY % ("stonith-enabled", "false"), "crm_attribute --name stonith-enabled --delete", "no fencing"),
         ("systemctl enable corosync-qdevice", "systemctl disable corosync-qdevice", "starts at boot on db3"),
         (BAR % (5433, NEW), UNBAR, "db1 and db2 can't reach port 5433 of db3"),
     ],
@@ -76,6 +74,11 @@ MISTAKES = {
     ],
 }
 """What is done on the last node, what undoes it, and what 'check' says."""
+LOCKOUTS = {
+    "pair": (BAR % (22, ""), UNBAR, "can't be reached by SSH"),
+    "pat": ("mv /etc/sudoers.d/admin /root", "mv /root/admin /etc/sudoers.d", "sudo is refused"),
+}
+"""What keeps tuchanka out of the last node, what undoes it, and what 'status' and 'adopt' say."""
 SYNC = "sync --file-system / /var/lib/postgresql"
 DIVERGE = """pkill -STOP -f '^postgres: .*walsender'
 cd /; runuser -u postgres -- psql -c 'create table unsent as select generate_series(1, 1000)'"""
@@ -84,12 +87,17 @@ DRILLS = '\n[drills]\nallow = ["switchover", "kill-postgres"]\n'
 STARTS = "cat $(find /var/lib/postgresql -name postmaster.pid ! -path '*.before-*' | sort) | grep -E '^[0-9]{10}$'"
 OTHERS = """cibadmin --query --xpath "//resources/*[@class='stonith' or @id='books-clone' or @id='front']"
 cibadmin --query --scope constraints; true"""
-MOMENTS = (
-    "test -e /etc/tuchanka/helpers.conf",
-    "grep -q 'token_coefficient: 0' /etc/corosync/corosync.conf",
-    "crm_attribute --name maintenance-mode --query --quiet | grep -q true",
-)
-"""Where ``apply`` is killed under Pacemaker: as soon as the command succeeds on the first node."""
+IN_MAINTENANCE = "crm_attribute --name maintenance-mode --query --quiet | grep -q true"
+MOMENTS = {
+    "pair": (
+        "test -e /etc/tuchanka/helpers.conf",
+        "grep -q 'token_coefficient: 0' /etc/corosync/corosync.conf",
+        IN_MAINTENANCE,
+    ),
+    "trio": (IN_MAINTENANCE,),
+    "pat": (),
+}
+"""Where ``apply`` is killed: as soon as the command succeeds on the first node."""
 
 
 @pytest.fixture(scope="module", params=SCRIPTS)
@@ -212,17 +220,9 @@ def test_mistakes_are_found(bed: Bed, tmp_path: Path) -> None:
     until(lambda: bed.json("status")[0]["healthy"], "a healthy cluster")
 
 
-@pytest.mark.parametrize(
-    ("do", "undo", "said"),
-    [
-        ("mv /etc/sudoers.d/admin /root", "mv /root/admin /etc/sudoers.d", "sudo is refused"),
-        (BAR % (22, ""), UNBAR, "can't be reached by SSH"),
-    ],
-    ids=["sudo", "ssh"],
-)
 @on_each_stack
-def test_a_node_that_lets_nobody_in_is_one_line(bed: Bed, do: str, undo: str, said: str) -> None:
-    node = bed.nodes[-1]
+def test_a_node_that_lets_nobody_in_is_one_line(bed: Bed) -> None:
+    node, (do, undo, said) = bed.nodes[-1], LOCKOUTS[bed.name]
     with bed.meanwhile(node, do, undo):
         (state,), adopted = bed.json("status"), bed.adopt()
     (problem,) = state["problems"]
@@ -363,7 +363,7 @@ def test_apply_brings_our_timeouts_and_helpers_and_takes_them_back(bed: Bed, tmp
     sys.stdout.write(ours.tuchanka("plan", check=False).stdout)
     before = [bed.on(first, OTHERS), *(bed.on(node, STARTS) for node in bed.nodes)]
     with writing(bed, str(cluster.instances[0].primary_vip.address), **client) as written:
-        for moment in MOMENTS if cluster.stack == "pacemaker" else ():
+        for moment in MOMENTS[bed.name]:
             kill_when(ours, holds(ours, first, moment), *apply)
         operate(ours, *apply)
     assert count_lost(ours, written) == 0

@@ -67,7 +67,7 @@ def find_refusal(cluster: Changing, keys: str = "") -> str:
 
 
 @pytest.mark.parametrize("stack", ["pacemaker"])
-def test_postgis_and_pgvector_survive_a_failover_a_new_node_and_pitr(watched: Watched, tmp_path: Path, stack: str):
+def test_postgis_and_pgvector_survive_a_failover_and_a_new_node(watched: Watched, tmp_path: Path, stack: str):
     assert watched
     with new_lab() as lab:
         cluster = start(lab, tmp_path, stack, SPATIAL)
@@ -85,11 +85,6 @@ def test_postgis_and_pgvector_survive_a_failover_a_new_node_and_pitr(watched: Wa
         apply(cluster)
         lab.run("switchover", "shop", "--to", "pga", seconds=UP_S)
         assert lab.sql("pga", QUERY, database="shop") == ANSWER
-
-        then = lab.sql("pga", "select now()")
-        lab.sql("pga", "drop table stores", database="shop")
-        lab.run("archive", "restore", "shop", "--at", then, "--yes", seconds=UP_S)
-        assert [lab.sql(node, QUERY, database="shop") for node in ("pga", "pgb")] == [ANSWER, ANSWER]
 
 
 @pytest.mark.parametrize("stack", ["patroni"])

@@ -181,6 +181,7 @@ def test_a_reload_of_the_firewall_leaves_the_rules_for_vips(bed: Bed) -> None:
     wait_for(lambda: bed.on("pg1", tables) == before, "the same tables", every=1)
 
 
+@on_lived_in
 def test_a_drill_is_measured(bed: Bed, tmp_path: Path) -> None:
     (trial,) = bed.json("test", "--yes", "prod", "--out", str(tmp_path / "drill"))["trials"]
     sys.stdout.write(f"{trial}\n")
@@ -194,6 +195,7 @@ def test_an_empty_machine_replaces_the_witness(bed: Bed) -> None:
     assert bed.json("status")[0]["healthy"]
 
 
+@on_lived_in
 def test_an_empty_machine_replaces_the_primary(bed: Bed) -> None:
     bed.tuchanka("psql", "shop", "--", "-c", "create table kept as select 42 as n")
     wait_for(

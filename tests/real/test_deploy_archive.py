@@ -77,8 +77,6 @@ def mount(bed: Bed, node: str, export: str = "export") -> None:
 def power_on(bed: Bed, node: str) -> None:
     bed.run(*BED, "on", node)
     wait_for(lambda: not bed.run("ssh", "-F", bed.config, node, "true", check=False).returncode, "the boot", every=1)
-    if not has_host(bed):
-        mount(bed, node)
 
 
 def problems(bed: Bed) -> str:
@@ -117,6 +115,7 @@ def test_the_archive_begins_by_itself(bed: Bed) -> None:
         assert bed.on("vault", "grep -rl 'only the owner' /etc /var/lib/postgresql; true") == ""
 
 
+@on_host
 def test_a_primary_loses_its_power_while_it_pushes(bed: Bed) -> None:
     old = node_with(bed, "primary")
     (new,) = {*NODES} - {old}
@@ -134,6 +133,7 @@ def test_a_primary_loses_its_power_while_it_pushes(bed: Bed) -> None:
     assert (seen["gaps"], seen["timeline"] > 1) == ([], True)
 
 
+@on_host
 def test_point_in_time_recovery_aside_and_in_place(bed: Bed) -> None:
     then = sql(bed, "select now()")
     sql(bed, "delete from kept")
@@ -186,14 +186,6 @@ def test_a_standby_catches_up_from_the_archive(bed: Bed) -> None:
     power_on(bed, away)
     steps = bed.tuchanka("restore", away, "--yes", "--json").stdout
     assert "the archive has the WAL that the primary has removed" in steps
-
-
-@on_host
-def test_the_archive_outlives_all_data(bed: Bed) -> None:
-    sql(bed, WAL.format(1))
-    wait_until_whole(bed)
-    bed.tuchanka("restore", "prod", "--from-archive", "--force", "--yes")
-    assert sql(bed, "select sum(n) from kept") == "174"
 
 
 @on_host

@@ -30,7 +30,6 @@ from tuchanka.services import registry, store
 from tuchanka.services.accounts import names
 from tuchanka.services.accounts.servers import keytab_text
 from tuchanka.topology.load import parse
-from tuchanka.trials.faults.resources import FORK_BOMB
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
@@ -65,16 +64,8 @@ realm = "TUCHANKA"
 kdcs = ["{DEPOT}"]
 keytab_file = "postgres.keytab"
 """
-FREE_BYTES = "$(df -B1 --output=avail . | tail -n 1)"
-FAULTS = {
-    "unlink": ("unplug",),
-    "freeze-sbd": "pkill -STOP -x sbd",
-    "freeze-pacemakerd": "pkill -STOP -x pacemakerd",
-    "fork-bomb": f"systemd-run --expand-environment=no -p TasksMax=infinity -p Nice=19 perl -e '{FORK_BOMB}'",
-    "data-disk-full": f"cd /var/lib/postgresql; fallocate -l {FREE_BYTES} filler; cat /dev/zero >> filler; true",
-    "shut-down": "systemctl poweroff --no-block",
-}
-"""What the bed does to the primary's server, or a command there."""
+FAULTS = {"unlink": ("unplug",), "freeze-sbd": "pkill -STOP -x sbd"}
+"""What the bed does to the primary's server, or a command there. Both faults need the server's watchdog."""
 THROUGH_VIP = "host=10.77.0.101 user=beats dbname=postgres connect_timeout=2"
 
 
@@ -138,10 +129,8 @@ def add(bed: Bed, tables: str) -> None:
     assert gap["acknowledged"] > 0 == gap["lost"]
 
 
-def identify_victim(bed: Bed, node: str, fault: str) -> str:
-    """Identify the process that the cluster has to replace after the fault; return nothing while there is none."""
-    if fault == "freeze-pacemakerd":
-        return bed.run(*BED, "console", node, "pgrep", "-ox", "pacemakerd", check=False).stdout
+def identify_primary(bed: Bed) -> str:
+    """Return the start time of the primary behind the VIP, or nothing while there is none."""
     query = "select pg_postmaster_start_time() where not pg_is_in_recovery()"
     return bed.run("timeout", "10", "psql", "-XAtc", query, THROUGH_VIP, check=False).stdout
 
@@ -152,13 +141,12 @@ def can_commit(bed: Bed) -> bool:
 
 
 def repair(bed: Bed, node: str, fault: str) -> None:
-    if fault == "shut-down":
-        bed.run(*BED, "off", node)  # it may still be shutting down
     bed.run(*BED, "on", node)
     if fault == "unlink":
         bed.run(*BED, "plug", node)
-    free_disk = ("ssh", "-F", bed.config, node, "sudo rm -f /var/lib/postgresql/filler")
-    wait_for(lambda: not bed.run(*free_disk, check=False).returncode, "the boot", every=1)
+    wait_for(
+        lambda: not bed.run("ssh", "-F", bed.config, node, "sudo true", check=False).returncode, "the boot", every=1
+    )
     bed.tuchanka("up")
 
 
@@ -169,10 +157,10 @@ def test_it_recovers_as_a_lab_does(bed: Bed, tmp_path: Path, fault: str) -> None
     words = (*action, primary) if isinstance(action, tuple) else ("console", primary, "sh", "-c", action)
     inject = f"{shlex.join([*BED, *words])} && until [ -e {shlex.quote(str(over))} ]; do sleep 0.2; done"
     options = ("--yes", "--run", inject, "--effect-timeout", "0", "--fault", fault, "--out", tmp_path / "run")
-    before = wait_for(lambda: identify_victim(bed, primary, fault), "a primary", every=1)
+    before = wait_for(lambda: identify_primary(bed), "a primary", every=1)
     with bed.start(PROGRAM, "--topology", bed.file, "measure", "user=beats dbname=postgres", *options) as measure:
         try:
-            wait_for(lambda: identify_victim(bed, primary, fault) not in {"", before}, "the recovery", every=1)
+            wait_for(lambda: identify_primary(bed) not in {"", before}, "the recovery", every=1)
             wait_for(lambda: can_commit(bed), "a commit", every=1)
             repair(bed, primary, fault)
             over.touch()

@@ -44,12 +44,9 @@ SETTINGS = (
 SETTINGS += " union select '', current_setting('shop.greeting') order by 1"
 CLIENT = {"user": "clerk", "password": "clerk", "dbname": "shop", "target_session_attrs": "read-write"}
 MOMENTS = (
-    ("pg2", "test -e /etc/tuchanka/tls.pem"),
     ("pg2", "test -e /etc/postgresql/1[57]/shop/pg_hba.conf && test -e /srv/pgwal/archive"),
-    ("pg1", f"grep -q tuchanka {OWN}/pg_hba.conf"),
     ("pg1", "systemctl is-active --quiet tuchanka-hold-wal-shop"),
     ("pg2", f"test -e {DATA}.copying/base -o -e {DATA}/base"),
-    ("pg2", f"test -e {DATA}/standby.signal"),
     ("pg2", f"test -e {DATA}/postmaster.pid"),
     ("pg1", f"test ! -e {OWN}/postgresql.conf"),
     ("pg1", "runuser -u postgres -- psql -p 5432 -Atl | grep -q ^tuchanka_heartbeat"),

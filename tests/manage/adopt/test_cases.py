@@ -18,7 +18,14 @@ from tests.ui.cli.conftest import Tuchanka, lab, tuchanka
 __all__ = ["lab", "tuchanka"]  # fixtures
 
 FROM_FILES = [name for name, case in read_cases().items() if case.get("from_files")]
+CIB_KEYS = {"nodes", "resources", "constraints", "sections", "properties"}
 OWN_NAMESPACES = ("unshare", "--mount", "--net", "--pid", "--fork", "--mount-proc", "--kill-child")
+
+
+def is_covered_by_files(case: Case) -> bool:
+    """Say whether only the CIB is special, and only commands that judge the written topology are checked."""
+    is_offline = case.get("expect", {}).keys().isdisjoint({"adopt", "status"})
+    return is_offline and case.keys.keys() - CIB_KEYS == {"from_files", "expect"}
 
 
 def find_mistakes(case: Case, results: Mapping[str, Sequence[Any]]) -> Iterator[str]:
@@ -46,7 +53,7 @@ def find_mistakes(case: Case, results: Mapping[str, Sequence[Any]]) -> Iterator[
 @pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="the imitated servers need root")
-@pytest.mark.parametrize("name", read_cases())
+@pytest.mark.parametrize("name", [name for name, case in read_cases().items() if not is_covered_by_files(case)])
 def test_by_ssh(name: str, tmp_path: Path) -> None:
     command = [*OWN_NAMESPACES, sys.executable, "-m", "tests.manage.adopt.imitation", name, str(tmp_path)]
     done = subprocess.run(command, cwd=Path(__file__).parents[3], stdout=subprocess.PIPE, timeout=600, check=True)
