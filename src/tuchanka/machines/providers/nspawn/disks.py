@@ -230,7 +230,7 @@ async def released(folder: Path) -> None:
         deadline_s=RELEASE_S,
         interval_s=0.02,
         what=f"the release of the disks in {folder}",
-        hint="see 'losetup'",
+        hint="end the process outside the lab that has a machine's file open, and repeat the command",
     )
 
 
