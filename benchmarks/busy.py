@@ -65,10 +65,10 @@ SERIES = {
 }
 TABLES = {
     "headline": (OURS, THEIRS),
-    "other busy pairs": (SMALL, QUICK),
     "little WAL": (SHORT, THEIR_SHORT),
     "much WAL": (LONG, THEIR_LONG),
 }
+"""The manual's tables. The other series serve only the goals."""
 SERVICES = """archive.host = "witness"\nnotify.command = 'logger -t notified "$TUCHANKA_TEXT"'\n"""
 RARE_CHECKPOINTS = """alter system set max_wal_size = '6GB'; alter system set checkpoint_timeout = '1h';
 select pg_reload_conf();"""
