@@ -14,6 +14,8 @@ CODE, PAGES = ("tests/", "benchmarks/"), ("docs/", "README.md")
 """A file in these places affects only the tests that import or name it."""
 MODULE = re.compile(r"\b((?:tests|benchmarks)(?:\.\w+)*)(?: import (\([^)]*|.*))?")
 FILE_NAME = re.compile(r"[\w-]+\.(?:py|md)\b")
+OWN_VERSION = re.compile(rb'^(name = "tuchanka"\n)version = ".*"$', re.MULTILINE)
+"""A release gets its number after its tests have passed, so the number expires no pass."""
 
 
 @cache
@@ -34,12 +36,16 @@ def list_parents(path: str) -> Iterator[str]:
         yield path
 
 
+def hash_file(path: str, data: bytes) -> str:
+    return hashlib.sha256(OWN_VERSION.sub(rb"\1", data) if path in {"pyproject.toml", "uv.lock"} else data).hexdigest()
+
+
 class Sources:
     """The project's files, by their paths from its root."""
 
     def __init__(self, contents: Mapping[str, bytes]) -> None:
         self.contents = {path: data for path, data in contents.items() if find_affected_groups(path) != frozenset()}
-        self.hashes = {path: hashlib.sha256(data).hexdigest() for path, data in self.contents.items()}
+        self.hashes = {path: hash_file(path, data) for path, data in self.contents.items()}
         self.pages = [path for path in self.contents if path.startswith(PAGES)]
         self.package_data: dict[str, list[str]] = {}
         for path in self.contents:

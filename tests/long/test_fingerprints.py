@@ -2,6 +2,7 @@
 
 import re
 from fnmatch import filter as match_names
+from importlib.metadata import version
 
 import pytest
 
@@ -43,6 +44,19 @@ def test_a_change_expires_the_tests_that_depend_on_it(path: str, expired: str):
     for name in EVERY.split():
         before, after = (sources.compute_fingerprint(f"tests/real/test_{name}.py") for sources in versions)
         assert (before != after) == (name in expired)
+
+
+@pytest.mark.parametrize("path", ["pyproject.toml", "uv.lock"])
+def test_the_version_of_a_dependency_expires_a_pass_but_our_own_does_not(path: str):
+    text = (ROOT / path).read_text()
+    ours = text.replace(f'"tuchanka"\nversion = "{version("tuchanka")}"', '"tuchanka"\nversion = "99.0.0"')
+    theirs = text + '[[package]]\nname = "psycopg"\nversion = "99.0.0"\n'
+    now, released, upgraded = (
+        Sources(FILES | {path: changed.encode()}).compute_fingerprint("tests/real/test_moves.py")
+        for changed in (text, ours, theirs)
+    )
+    assert ours != text
+    assert now == released != upgraded
 
 
 def test_each_pattern_and_each_group_exists():
