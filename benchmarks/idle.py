@@ -23,7 +23,8 @@ MACHINES = {"primary": "tuchanka2a", "standby": "tuchanka2b", "witness": "witnes
 SURROUNDINGS = 'archive.host = "witness"\nnotify.command = "true"\n'
 NEW_KEYS = ", crash_failover = true"
 """What 0.3.0 refuses in the example."""
-SETTLE_S = 90
+SETTLE_S = 330
+"""Until the first backup and the monitor's first round of slow checks have ended."""
 # A slice also counts its units that have ended, such as those of timers.
 SAMPLE = """\
 import glob, json, subprocess, sys, time
