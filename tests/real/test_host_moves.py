@@ -96,6 +96,10 @@ def list_witnesses(bed: Bed, node: str) -> list[str]:
     return [name for name in ("qw", "qw2", "qw3") if f"{find_address(bed, name)}:" in shown]
 
 
+def read_starts(bed: Bed) -> list[str]:
+    return [ask(bed, node, "select pg_postmaster_start_time()", "postgres") for node in ("pg1", "pg2")]
+
+
 def mark_time(bed: Bed) -> str:
     """Return a time at which the table ``marks`` had one row."""
     wait_until_whole(bed)
@@ -122,7 +126,7 @@ def wait_until_healthy(bed: Bed) -> None:
 def test_a_live_host_is_replaced_with_its_backups_although_apply_is_killed(bed: Bed) -> None:
     then = mark_time(bed)
     exchange(bed, "qw", "qw2")
-    new = find_address(bed, "qw2")
+    new, starts = find_address(bed, "qw2"), read_starts(bed)
     with keeping_commits(bed) as written:
         if bed.installed == "patroni":  # only the vote's move depends on the stack
             kill_apply_when(bed, "qw2", "grep -qs '^ETCD.*existing' /etc/default/etcd")
@@ -136,7 +140,7 @@ def test_a_live_host_is_replaced_with_its_backups_although_apply_is_killed(bed: 
                 sql(bed, "select pg_switch_wal()")
             wait_for(lambda: sql(bed, "select pg_reload_conf()") and sql(bed, WAITING) == "0", "WAL on qw2", every=1)
         apply(bed)
-    assert written.errors == 0
+    assert (written.errors, read_starts(bed)) == (0, starts)
     assert list_witnesses(bed, "pg1") == list_witnesses(bed, "pg2") == ["qw2"]
     assert bed.on("qw", "pgrep -x 'etcd|pgbackrest'; find /etc/tuchanka -name '*.key'") == ""
     bed.run(*BED, "off", "qw")

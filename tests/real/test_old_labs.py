@@ -10,10 +10,14 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ROOT, run
+from tests.real.client import client, make_database
 from tests.real.conftest import Watched
-from tests.real.lab import CLUSTER, INSTANCE, NODES, UP_S, RealLab, new_lab, wait_for
+from tests.real.lab import AS_POSTGRES, CLUSTER, INSTANCE, NODES, UP_S, VIPS, RealLab, new_lab, wait_for
+from tests.real.pairs import CRASH_FAILOVER, RECOMMENDED, remove_keys
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
+
+COUNT_MARKS = "select count(*) from marks"
 
 
 def install(commit: str, folder: Path) -> Path:
@@ -87,3 +91,60 @@ def test_apply_brings_it_up_to_date(old_lab: RealLab) -> None:
 def test_the_oldest_lab_is_operated_and_then_taken_over(old_lab: RealLab) -> None:
     operate_with_old_files(old_lab)
     update_and_fail_over(old_lab, "--take-over")
+
+
+def mark_time(lab: RealLab) -> str:
+    """Add a row to the table ``marks``, and return a time after its commit."""
+    lab.sql(lab.primary, "create table if not exists marks (); insert into marks default values")
+    return lab.sql(lab.primary, "select clock_timestamp()")
+
+
+def read_starts(lab: RealLab) -> list[str]:
+    return [lab.sql(node, "select pg_postmaster_start_time()") for node in NODES]
+
+
+def wait_until_wal_is_removed(lab: RealLab) -> None:
+    """Wait until no slot and no archiver holds the present segment on either node."""
+    primary = lab.primary
+    segment = lab.sql(primary, "select pg_walfile_name(pg_current_wal_lsn())")
+    holds = f"select count(*) from pg_ls_waldir() where name = '{segment}'"  # noqa: S608
+
+    def is_removed() -> bool:
+        lab.sql(primary, "select pg_logical_emit_message(true, '', ''), pg_switch_wal()")
+        for node in NODES:
+            lab.sql(node, "checkpoint")
+        return all(lab.sql(node, holds) == "0" for node in NODES)
+
+    wait_for(is_removed, f"the removal of {segment}", every=5)
+
+
+def test_a_pair_of_0_3_0_is_updated_under_a_client_and_recovers_each_old_timeline(
+    watched: Watched, tmp_path: Path
+) -> None:
+    assert watched
+    (topology := tmp_path / "pair.toml").write_text(remove_keys(RECOMMENDED, CRASH_FAILOVER, reason="0.3.0 lacks it"))
+    with new_lab() as lab:
+        released = RealLab(lab.folder, install("68c5ec60", tmp_path))
+        released.run("--topology", str(topology), "up", seconds=UP_S)
+        make_database(lab, lab.primary, "select")
+        released.run("archive", "backup", INSTANCE)
+        times = []
+        with client(lab, [VIPS[INSTANCE]]) as writer:
+            for program in (released, lab):
+                times.append(mark_time(lab))
+                program.run("switchover", INSTANCE, seconds=UP_S)
+            times.append(mark_time(lab))
+            starts = read_starts(lab)
+            lab.run("apply", "--yes", CLUSTER, seconds=UP_S)
+            assert read_starts(lab) == starts
+            lab.run("plan")
+            lab.run("switchover", INSTANCE, seconds=UP_S)
+            assert not writer.lost(lab.primary)
+        wait_until_wal_is_removed(lab)
+        lab.run("archive", "verify", seconds=UP_S)
+        for count, time in enumerate(times, 1):
+            lab.run("archive", "restore", INSTANCE, "--at", time, "--aside", f"{NODES[1]}:5499", seconds=UP_S)
+            assert lab.execute(NODES[1], *AS_POSTGRES, "psql", "-XAtp5499", "-c", COUNT_MARKS) == str(count)
+            lab.run("archive", "discard", INSTANCE, NODES[1])
+        lab.run("archive", "restore", INSTANCE, "--yes", "--at", times[1], seconds=UP_S)
+        assert [lab.sql(node, COUNT_MARKS) for node in NODES] == ["2", "2"]
