@@ -6,7 +6,7 @@ two nodes have acknowledged different histories. After a single fault, the pair 
 both while the fault lasts and after it has ended. A wait or a loss leaves journals in ``DIR/seed-N/evidence``.
 
 A run goes on with what ``--out`` has, and ends after the current trial if the file ``DIR/seed-N/stop`` exists. Each
-seed has its own lab, so several seeds can run at once; ``--trials 0`` adds their results up and records them.
+seed has its own lab, so several seeds can run at once; ``--trials 0`` adds their results up.
 """
 
 import argparse
@@ -23,8 +23,6 @@ from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from random import Random
-
-from results import record, watch_host
 
 from tuchanka.api.call import Call
 from tuchanka.api.opening import lock_lab
@@ -437,7 +435,7 @@ def run_trials(wanted: argparse.Namespace) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--out", type=lambda text: Path(text).resolve(), required=True)
-    parser.add_argument("--trials", type=int, default=100, help="for this seed; 0 only shows and records the results")
+    parser.add_argument("--trials", type=int, default=100, help="for this seed; 0 only shows the results")
     parser.add_argument("--seed", type=int, default=1, help="the first pair has the commit fence if this is odd")
     parser.add_argument("--profile", choices=("fast", "steady"), default="steady")
     parser.add_argument(
@@ -461,11 +459,8 @@ def main() -> int:
         f"{sum(done.is_stranded for done in results)} single faults left no primary, "
         f"{sum(bool(done.failed) for done in results)} trials broke off before their last count of commits"
     )
-    if results and not wanted.trials:
-        record("pair trials", "benchmarks/pair_trials.py", summarize(results))
     return int(not results or any(done.is_bad for done in results))
 
 
 if __name__ == "__main__":
-    watch_host()
     sys.exit(main())

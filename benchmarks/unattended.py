@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 import pairs
 from pgbench import changed
-from results import record, watch_host
+from results import LOAD, watch_host
 
 from measure import tuchanka
 from tuchanka.api.call import Call
@@ -46,7 +46,7 @@ EVENTS = {
     POWER_LOSS: ("power-off", "primary", 35),
 }
 """The fault, its target, and its seconds. Both nodes boot in each round, so that no crash counts as repeated."""
-COLUMNS, ROUNDS = {"Pacemaker": "recommended pair", "Patroni": "Patroni"}, 3
+ROUNDS = 3
 GAP_S, SILENT_S, LASTING_S = 0.5, 2.0, 5.0
 GIVE_UP_S = 1800.0
 """On a slow host, Patroni's rewind of a busy pair alone takes over five minutes."""
@@ -180,13 +180,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--out", type=lambda text: Path(text).resolve(), required=True)
     out = parser.parse_args().out
-    rows: dict[str, dict[str, str]] = {event: {} for event in reversed(EVENTS)}
-    for name, column in COLUMNS.items():
+    for name in pairs.TOPOLOGIES:
         with create_lab(out / name, TOPOLOGIES[name]) as lab:
-            trials = asyncio.run(measure_events(lab, [*EVENTS], out / name, ROUNDS))
-        for event, row in rows.items():
-            row[column] = describe(trials[event])
-    record("idle events", "benchmarks/unattended.py", rows)
+            asyncio.run(measure_events(lab, [*EVENTS], out / name, ROUNDS))
+    if objection := LOAD.find_objection():
+        sys.exit(f"the figures are unreliable, because {objection}")
 
 
 if __name__ == "__main__":
