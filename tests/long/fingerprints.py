@@ -7,13 +7,15 @@ from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
 from functools import cache
 from pathlib import Path
-from posixpath import basename, dirname
+from posixpath import dirname
 
 TABLES = tomllib.loads(Path(__file__).with_name("dependencies.toml").read_text())
 CODE, PAGES = ("tests/", "benchmarks/"), ("docs/", "README.md")
 """A file in these places affects only the tests that import or name it."""
 MODULE = re.compile(r"\b((?:tests|benchmarks)(?:\.\w+)*)(?: import (\([^)]*|.*))?")
-FILE_NAME = re.compile(r"[\w-]+\.(?:py|md)\b")
+FILE_NAME = re.compile(r"[\w-]+\.py\b")
+PAGE = re.compile(r'"([\w/-]+\.md)"')
+"""A test reads a page by the end of its path. A comment that mentions a page does not depend on it."""
 OWN_VERSION = re.compile(rb'^(name = "tuchanka"\n)version = ".*"$', re.MULTILINE)
 """A release gets its number after its tests have passed, so the number expires no pass."""
 
@@ -37,7 +39,8 @@ def list_parents(path: str) -> Iterator[str]:
 
 
 def hash_file(path: str, data: bytes) -> str:
-    return hashlib.sha256(OWN_VERSION.sub(rb"\1", data) if path in {"pyproject.toml", "uv.lock"} else data).hexdigest()
+    has_version = path in {"pyproject.toml", "uv.lock"}
+    return hashlib.sha256(OWN_VERSION.sub(rb"\1", data) if has_version else data).hexdigest()
 
 
 class Sources:
@@ -62,8 +65,8 @@ class Sources:
             stem = dotted.replace(".", "/")
             for start in (stem, *(f"{stem}/{member}" for member in re.findall(r"\w+", members))):
                 found |= {f"{start}.py", f"{start}/__init__.py", f"{start}/__main__.py"}
-        names = set(FILE_NAME.findall(text))
-        found |= {f"{package}/{name}" for name in names} | {page for page in self.pages if basename(page) in names}
+        found |= {f"{package}/{name}" for name in FILE_NAME.findall(text)}
+        found |= {page for name in PAGE.findall(text) for page in self.pages if f"/{page}".endswith(f"/{name}")}
         for directory in set(re.findall(r'"(\w+)/\*', text)):
             found |= {path for path in self.contents if path.startswith(f"{package}/{directory}/")}
         return {path for path in (*found, *self.package_data.get(package, ())) if path in self.contents}
