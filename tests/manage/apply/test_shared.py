@@ -54,6 +54,18 @@ def test_a_vip_goes_and_comes_beside_somebodys_constraint():
     assert meaning(with_keys(after, RENDERED, keys)) == meaning(live)
 
 
+@pytest.mark.parametrize(("live", "origin"), [("1800s", "version"), ("900s", "hand")])
+def test_without_a_record_the_former_timeout_of_a_promotion_is_no_manual_change(live: str, origin: str):
+    topology = load(ROOT / "examples/pair.toml")
+    (cluster,) = topology.clusters
+    wanted, found = (
+        meaning(LIVE.replace('"promote" timeout="1800s"', f'"promote" timeout="{value}"')) for value in ("24h", live)
+    )
+    record = configuration_of(cluster).infer_record(topology, cluster, wanted)
+    differences = compare_shared_keys("c", wanted, [wanted], found, lambda _: ChangeImpact("nothing"), "hand", record)
+    assert [difference.origin for difference in differences] == [origin]
+
+
 def test_a_copy_that_goes_is_known_by_its_new_ban():
     banned = LIVE.replace("<constraints>", BAN)
     assert Patch(LIVE, banned).bans == ["location node=tuchanka2b rsc=krogan2-clone score=-INFINITY"]

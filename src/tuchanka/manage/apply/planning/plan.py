@@ -324,5 +324,7 @@ async def _compare_shared(
         return [], [(cluster.name, f"{what}: {error}")]
     otherwise: Origin = "hand" if seen[member].record else "unknown"
     usage_of = partial(configuration.find_key_impact, cluster)
-    record = read_shared_record(deployment.path, cluster.name)
+    record: Mapping[str, str] | None = read_shared_record(deployment.path, cluster.name)
+    if record is None and list_cluster_versions(cluster.name, earlier[:1]):
+        record = configuration.infer_record(earlier[0], earlier[0].cluster(cluster.name), before[0])
     return list(compare_shared_keys(cluster.name, wanted, before, live, usage_of, otherwise, record)), []
