@@ -18,6 +18,7 @@ systemctl() {
         *Job*) if [ "$rounds" -lt "$stops_in" ]; then echo ActiveState=activating; else echo "ActiveState=$own"; fi ;;
         *LoadState*) echo "$load" ;;
         *ConditionResult*) echo "$condition" ;;
+        *ConditionTimestamp*) echo "$checked_at" ;;
         *WantedBy*) echo "$users" ;;
         *ExecMainCode*) echo "$code" ;;
         *ExecMainStatus*) echo "$status" ;;
@@ -30,6 +31,7 @@ systemctl() {
 FACTS = {"stack_state": "active", "stack_job": "", "own": "inactive", "stops_in": "0", "load": "loaded"}
 FACTS |= {
     "condition": "yes",
+    "checked_at": "7",
     "users": "stack.service",
     "enabled": "static",
     "keys": "quorum.device.model (str) = net",
@@ -48,6 +50,7 @@ FACTS |= {
         ("a", {"stack_job": "7"}, False),
         ("a", {"load": "masked"}, False),
         ("a", {"condition": "no"}, False),
+        ("a", {"condition": "no", "checked_at": "0"}, True),
         ("a", {"users": "timers.target stopped.service"}, False),
         ("a", {"users": "", "enabled": "enabled"}, True),
         ("sbd.service", {"code": "1", "status": "0"}, True),

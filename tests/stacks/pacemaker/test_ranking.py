@@ -8,6 +8,7 @@ from tests.refusals import raises_code
 from tuchanka.base.errors import RestoreRefused
 from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres.controldata import ControlData
+from tuchanka.node.postgres.wal import Log
 from tuchanka.node.restore.facts import CopySeen
 from tuchanka.node.restore.ranking import Found, rank_copies
 
@@ -62,3 +63,12 @@ def test_a_refusal_names_the_copy_of_a_pair_that_has_to_come_back(first: Found, 
 )
 def test_no_loss_is_feared_without_a_reason(first: Found, second: Found):
     assert not rank_copies("shop", {"a": first, "b": second}, "a", is_pair=True).loss
+
+
+@pytest.mark.parametrize(("is_sealed", "best"), [(True, "b"), (False, "a")])
+def test_only_a_sealed_primary_is_ahead_of_a_standby_with_all_its_written_wal(is_sealed: bool, best: str):
+    log = Log("0/5000010", end="0/5000040")
+    standby = CopySeen(ControlData("shut down in recovery", 1, log.end), log=log, marks=COMPLETE)
+    primary = replace(standby, data=ControlData("in production", 1, "0/4000000"))
+    copies = {"a": Found.from_files(standby), "b": Found.from_files(primary, is_sealed=is_sealed)}
+    assert rank_copies("shop", copies, "a", is_pair=True).best == best
