@@ -93,7 +93,8 @@ def list_witnesses(bed: Bed, node: str) -> list[str]:
     """Return the witnesses whose votes count on a node."""
     etcd = ". /etc/tuchanka/etcdctl.env; etcdctl member list"
     shown = bed.on(node, etcd if bed.installed == "patroni" else "corosync-qdevice-tool -s")
-    return [name for name in ("qw", "qw2", "qw3") if f"{find_address(bed, name)}:" in shown]
+    hosts = re.findall(r"^Host (qw\d?)$", bed.config.read_text(), flags=re.MULTILINE)
+    return [name for name in hosts if f"{find_address(bed, name)}:" in shown]
 
 
 def read_starts(bed: Bed) -> list[str]:
