@@ -35,7 +35,7 @@ def fail_over(lab: RealLab, nodes: tuple[str, ...], primary: str) -> str:
         lambda: "f" in [ask(lab, node, "select pg_is_in_recovery()") for node in others], "the failover", every=1
     )
     lab.run("power-on", primary)
-    return wait_for_redundancy(lab, nodes)
+    return wait_for_redundancy(lab, nodes, despite="change-unfinished")
 
 
 def update_next_node(lab: RealLab, cluster: str) -> None:

@@ -29,15 +29,19 @@ def ask(lab: RealLab, node: str, query: str) -> str:
     return lab.execute(node, "runuser", "-u", "postgres", "--", "psql", "-p5432", "-XAtqc", query, status=None)
 
 
-def wait_for_redundancy(lab: RealLab, nodes: tuple[str, ...] = NODES) -> str:
-    """Return the primary once all other nodes follow it, and the cluster is healthy."""
+def wait_for_redundancy(lab: RealLab, nodes: tuple[str, ...] = NODES, *, despite: str = "") -> str:
+    """Return the primary once all other nodes follow it, and there is no finding other than ``despite``."""
+
+    def is_healthy() -> bool:
+        state = json.loads(lab.run("status", "--json", status=None).stdout)[0]
+        return state["healthy"] or [finding["code"] for finding in state["findings"]] == [despite]
 
     def find_primaries() -> list[str]:
         return [node for node in nodes if ask(lab, node, STREAMING) == str(len(nodes) - 1)]
 
     try:
         (primary,) = wait_for(find_primaries, "the rejoin", every=2)
-        wait_for(lambda: json.loads(lab.run("status", "--json", status=None).stdout)[0]["healthy"], "health", every=2)
+        wait_for(is_healthy, "health", every=2)
     except AssertionError as error:
         error.add_note("\n".join([lab.output[-2], *(read_journal(lab, node) for node in nodes)]))
         raise
