@@ -1,6 +1,7 @@
 """Nodes whose agent is a patched PAF get tuchanka's own agent one by one, and fail over in each mixed state."""
 
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -44,6 +45,11 @@ def update_next_node(lab: RealLab, cluster: str) -> None:
     applying.kill()
 
 
+def list_resources(lab: RealLab, node: str) -> list[str]:
+    """Return the resources and their parameters. A change of these, unlike that of a timeout, restarts a server."""
+    return re.findall(r"<(?:clone|primitive|nvpair) .*", lab.execute(node, "cibadmin", "-Q", "--scope=resources"))
+
+
 @pytest.mark.parametrize("size", TOPOLOGIES)
 def test_mixed_nodes_fail_over_and_lose_no_commit(watched: Watched, released: Path, size: str, tmp_path: Path):
     assert watched
@@ -55,7 +61,7 @@ def test_mixed_nodes_fail_over_and_lose_no_commit(watched: Watched, released: Pa
     with new_lab() as lab:
         RealLab(lab.folder, released).run("--topology", str(file), "up", seconds=UP_S)
         client.make_database(lab, primary, "select")
-        resources = lab.execute(primary, "cibadmin", "--query", "--scope=resources")
+        resources = list_resources(lab, primary)
         with client.client(lab, [vip]) as writer:
             for left in range(len(nodes) - 1, 0, -1):
                 update_next_node(lab, cluster.name)
@@ -64,6 +70,6 @@ def test_mixed_nodes_fail_over_and_lose_no_commit(watched: Watched, released: Pa
             lab.run("apply", "--yes", cluster.name, seconds=UP_S)
             assert not writer.lost(primary)
         assert not any("paf" in lab.execute(node, "ls", FOLDER, "/etc/systemd/system") for node in nodes)
-        assert lab.execute(primary, "cibadmin", "--query", "--scope=resources") == resources
+        assert list_resources(lab, primary) == resources
         assert f"host={vip} " in lab.sql(primary, "show primary_conninfo")
         assert json.loads(lab.run("plan", "--json").stdout)["differences"] == []
