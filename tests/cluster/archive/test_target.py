@@ -165,3 +165,15 @@ def test_a_time_at_a_change_of_the_clocks_needs_its_offset(time: str):
 @pytest.mark.parametrize("time", ["2026-11-27 14:05:07 UTC", "2026-10-25 02:30:07.10165 UTC"])
 def test_a_time_is_accepted_as_tuchanka_prints_it(time: str):
     assert str(make_target(at=time, position=None, latest=False, timezone="Europe/Berlin")) == time
+
+
+@pytest.mark.parametrize(
+    ("named", "options"),
+    [
+        (LATEST, "--latest"),
+        (replace(target(position="0/4000100"), timeline=2), "--lsn 0/4000100 --timeline 2"),
+        (replace(target("2026-11-27 20:11"), backup="b"), "--at 2026-11-27T19:11:00+00:00 --backup b"),
+    ],
+)
+def test_a_hint_names_the_target_by_its_options(named: Target, options: str):
+    assert named.format_options() == options.split()

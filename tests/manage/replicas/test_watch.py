@@ -22,7 +22,7 @@ BOOTS = {"is-active": FAILS}
 
 
 @pytest.fixture(autouse=True)
-def state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def own_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("SUPERSEDED", "WATCH_SETTINGS", "FINDINGS"):
         monkeypatch.setattr(files, name, str(tmp_path / name))
     monkeypatch.setattr(watch, "HELD", tmp_path / "held")
