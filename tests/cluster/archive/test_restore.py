@@ -7,6 +7,7 @@ import pytest
 
 from tests import clock
 from tests.cluster.archive.recoveries import COPY, EFFECTS, FORGET, IS_RESTORED, PATHS, POINT, RECOVERS, REPLAY, STOP
+from tests.cluster.archive.test_apart import LOG
 from tests.postgres.recording import FAILS, RecordingNode
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, MachineError
@@ -53,3 +54,10 @@ def test_a_lost_connection_leaves_the_replay_to_the_next_run():
     with pytest.raises(MachineError):
         clock.run(refill(node, PATHS, 5432, POINT, node.note))
     assert node.list_effects(EFFECTS) == ["await unit", *REPLAY, "verify"]
+
+
+def test_a_tablespace_that_stops_the_replay_twice_is_a_failure():
+    node = RecordingNode({" wait_for_replay ": [FAILS, FAILS, ""], "^tail": LOG}, IS_RESTORED, RECOVERS)
+    with pytest.raises(DeploymentError):
+        clock.run(refill(node, PATHS, 5432, POINT, node.note))
+    assert len(node.find_all("^sh -s tablespace ")) == 1

@@ -42,4 +42,4 @@ def test_an_administrators_server_that_has_changed_is_refused_and_left_alone(cha
     node = make_node(**change)
     with pytest.raises(DeploymentError, match="has changed meanwhile"):
         build(node)
-    assert node.list_effects(EFFECTS) == []
+    assert node.list_effects(EFFECTS | {"stop": "systemctl stop"}) == []
