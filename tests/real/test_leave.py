@@ -21,7 +21,7 @@ SCHEMA = (
     "select from pg_create_logical_replication_slot('cdc', 'pgoutput')",
 )
 LEFTOVERS = """\
-find /etc /usr/lib /usr/local /var/lib /root -name '*tuchanka*' ! -name tuchanka-archive \
+find /etc /usr/lib /usr/local /var/lib /root -name '*tuchanka*' ! -name tuchanka-archive ! -name tuchanka.timelines \
     ! -path '/etc/postgresql-common/*' ! -path '/var/lib/postgresql/17/*' -print -prune
 find /etc/systemd/system -xtype l
 ls -d /etc/postgresql/17/shop /etc/corosync/authkey /etc/pgbackrest/conf.d/* /var/lib/postgresql/.pgpass 2> /dev/null

@@ -181,7 +181,8 @@ def add_archive(bed: Bed) -> str:
 def look_after_outside_replica(bed: Bed) -> str:
     for statement in (f"alter system set primary_conninfo = '{FOLLOW_ALL}'", "select pg_reload_conf()"):
         ask(bed, "pg2", statement, port=REPORTS)
-    wait_for(lambda: ask(bed, "pg2", "select state from pg_stat_replication") == "streaming", "the cascade")
+    sender = "select sender_host from pg_stat_wal_receiver where conninfo ~ 'target_session_attrs=primary'"
+    wait_for(lambda: ask(bed, "pg2", sender, port=REPORTS) == ADDRESSES["pg1"], "the replica's new connection")
     text = bed.file.read_text()
     bed.file.write_text(text.replace("data_from =", "settings.max_connections = 200\ndata_from ="))
     assert "would stop the replay of the replica 17/reports" in bed.refuse(*APPLY, code="obstacle")
