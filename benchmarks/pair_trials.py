@@ -387,7 +387,7 @@ async def try_pair(
 
 
 def summarize(results: list[Result]) -> dict[str, dict[str, str]]:
-    """Return the rows of the table in Figures."""
+    """Return the counts for each kind of trial."""
     groups = {kind: [done for done in results if done.kind == kind] for kind in (SINGLE, DOUBLE, BLACKOUT)}
     return {
         name: {

@@ -1,4 +1,4 @@
-"""Which data a replica's unit starts, and what the replica's program does for each verb."""
+"""Which data a replica's unit starts."""
 
 import json
 from dataclasses import asdict, replace
