@@ -10,7 +10,7 @@ import pytest
 from tests import clock
 from tests.cluster.archive.recoveries import PATHS, POINT
 from tests.postgres.recording import FAILS, RecordingNode, Reply
-from tuchanka.cluster.archive.placement import Room
+from tuchanka.cluster.archive.placement import Room, add_known_timelines
 from tuchanka.cluster.archive.refill import PlannedRefill, RecoveryOptions, is_only_current_copy, order_steps
 from tuchanka.cluster.archive.refiller import Refiller
 from tuchanka.cluster.contract.restore import Refill
@@ -63,8 +63,8 @@ def test_the_timeline_that_an_interrupted_recovery_has_begun_is_still_new(is_rec
     }
     deployment: Any = SimpleNamespace(machine=nodes.get)
     instance: Any = SimpleNamespace(nodes=[*nodes], paths=PATHS)
-    refiller = Refiller(deployment, instance, PLANNED)
-    assert clock.run(refiller._add_known_timelines(replace(POINT, newest_timeline=1))).newest_timeline == newest
+    point = clock.run(add_known_timelines(deployment, instance, replace(POINT, newest_timeline=1)))
+    assert point.newest_timeline == newest
 
 
 @pytest.mark.parametrize(
@@ -91,11 +91,13 @@ def test_a_second_copy_needs_a_reserve_on_every_disk():
     assert [room.holds_both(100 << 30) for room in rooms] == [True, False, False]
 
 
-def test_a_copy_is_built_again_if_a_failover_has_taken_its_timeline(monkeypatch: pytest.MonkeyPatch):
+@pytest.mark.parametrize("alone", [False, True])
+def test_a_copy_is_built_again_if_a_failover_has_taken_its_timeline(monkeypatch: pytest.MonkeyPatch, alone: bool):
     async def build(_machine, _place, point, _note, **_):
         return Recovered(point, way=Lineage(point.newest_timeline + 1))
 
     monkeypatch.setattr("tuchanka.cluster.archive.refiller.build_successor", build)
     node = RecordingNode({"histories /": ["00000003.history", "00000004.history"], "": FAILS})
-    refiller = Refiller(SimpleNamespace(machine=lambda _: node), SimpleNamespace(nodes=["a"], paths=PATHS), PLANNED)
+    planned = replace(PLANNED, refill=replace(PLANNED.refill, alone=alone))
+    refiller = Refiller(SimpleNamespace(machine=lambda _: node), SimpleNamespace(nodes=["a"], paths=PATHS), planned)
     assert clock.run(refiller.build(print)).way.timeline == 5

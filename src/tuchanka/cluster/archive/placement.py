@@ -1,16 +1,18 @@
 """Decides on which node an instance is recovered, and whether the new copy fits beside the old data."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Runner
 from tuchanka.base.sizes import size
+from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.node.archive.aside import Aside, Kind
-from tuchanka.node.archive.recovery import BEGUN
+from tuchanka.node.archive.recovery import BEGUN, RESTORED
 from tuchanka.node.archive.restore import RESERVE_BYTES, measure_reserve
 from tuchanka.node.archive.seal import read_sealed
 from tuchanka.node.archive.target import RecoveryPoint
+from tuchanka.node.archive.timelines import list_histories
 from tuchanka.node.postgres import storage, trial_start
 from tuchanka.node.postgres.long_work import run_long
 from tuchanka.topology.types import Instance
@@ -54,11 +56,28 @@ def describe_place(instance: Instance, node: str, kind: Kind = "recovered") -> A
     return Aside(instance.name, instance.postgresql, node, instance.port, instance.paths.found, kind)
 
 
+async def add_known_timelines(deployment: Deployment, instance: Instance, point: RecoveryPoint) -> RecoveryPoint:
+    """Return a point whose recovery takes no number of a timeline that the nodes know and the archive lacks.
+
+    This also holds for copies that are given up: the agent and the followers remember their timelines.
+    """
+    data = instance.paths.data
+
+    async def list_known(machine: Runner) -> list[int]:
+        # An interrupted recovery may have ended its replay unattended, and its own timeline is still new.
+        is_recovering = (await machine.run(["test", "-e", f"{data}/{RESTORED}"], check=False)).status == 0
+        return [] if is_recovering else await list_histories(machine, data)
+
+    histories = await together(*(list_known(deployment.machine(node)) for node in instance.nodes))
+    return replace(point, newest_timeline=max([point.newest_timeline, *(n for own in histories for n in own)]))
+
+
 async def choose_place(
     deployment: Deployment, instance: Instance, point: RecoveryPoint | None, backup_bytes: int
 ) -> Aside | None:
     """Return an unchanged temporary server that is at the point, or else a place with room, at home if possible."""
     nodes = sorted(instance.nodes, key=lambda node: node != instance.home)
+    point = point and await add_known_timelines(deployment, instance, point)
     for place in (describe_place(instance, node, "aside") for node in nodes):
         if point and await read_sealed(deployment.machine(place.node), place.paths, point):
             return place

@@ -4,22 +4,18 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError
-from tuchanka.base.runner import Runner
-from tuchanka.base.waiting import together
 from tuchanka.cluster.archive import ownership
-from tuchanka.cluster.archive.placement import describe_place
+from tuchanka.cluster.archive.placement import add_known_timelines, describe_place
 from tuchanka.cluster.archive.refill import PlannedRefill, put_others_aside
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
 from tuchanka.node.archive.aside import discard_aside
 from tuchanka.node.archive.attempts import check_files, try_backups
-from tuchanka.node.archive.recovery import RESTORED
 from tuchanka.node.archive.resolve import resolve_target
 from tuchanka.node.archive.restore import Recovered, publish_recovery, put_old_data_back, refill
 from tuchanka.node.archive.successor import build_successor, swap_in
 from tuchanka.node.archive.target import RecoveryPoint
-from tuchanka.node.archive.timelines import list_histories
 from tuchanka.node.postgres.data_files import handle
 from tuchanka.topology.types import Instance
 
@@ -56,7 +52,8 @@ class Refiller:
         if place.kind == "aside":
             await discard_aside(self._machine, describe_place(self.instance, place.node))
         while True:
-            point = await self._add_known_timelines(self._built.point if self._built else self._point)
+            point = self._built.point if self._built else self._point
+            point = await add_known_timelines(self.deployment, self.instance, point)
             if self._built and self._built.way.timeline > point.newest_timeline:
                 return self._built
             self._built = await build_successor(self._machine, place, point, note, is_foreign=is_foreign)
@@ -89,7 +86,8 @@ class Refiller:
         await discard_aside(machine, describe_place(self.instance, machine.name))
         attempt = partial(refill, machine, paths, self.instance.port, note=note, is_foreign=bool(self.planned.source))
         try:
-            return await try_backups(machine, paths, await self._add_known_timelines(self._point), attempt, note)
+            point = await add_known_timelines(self.deployment, self.instance, self._point)
+            return await try_backups(machine, paths, point, attempt, note)
         except (DeploymentError, CommandFailed, DeadlineExceeded):
             await put_old_data_back(machine, paths)  # an interrupted run may have set that data aside
             raise
@@ -99,16 +97,3 @@ class Refiller:
         await handle(self._machine, self.instance.paths, "drop-old")
         if self.planned.place:
             await discard_aside(self._machine, self.planned.place)
-
-    async def _add_known_timelines(self, point: RecoveryPoint) -> RecoveryPoint:
-        """The nodes may know a timeline that the archive lacks, unless their copies are given up."""
-        data = self.instance.paths.data
-
-        async def list_known(machine: Runner) -> list[int]:
-            # An interrupted recovery may have ended its replay unattended, and its own timeline is still new.
-            is_recovering = (await machine.run(["test", "-e", f"{data}/{RESTORED}"], check=False)).status == 0
-            return [] if is_recovering else await list_histories(machine, data)
-
-        nodes = () if self.planned.refill.alone else self.instance.nodes
-        histories = await together(*(list_known(self.deployment.machine(node)) for node in nodes))
-        return replace(point, newest_timeline=max([point.newest_timeline, *(n for own in histories for n in own)]))
