@@ -42,7 +42,7 @@ from tuchanka.topology.links import (
 )
 from tuchanka.topology.types import Topology, Vip
 
-LOOK_S, KNOCK_S = 60, 10
+LOOK_S, KNOCK_S, TRIAL_S = 60, 10, 300
 # One corosync-qnetd serves the clusters of several deployments.
 LISTENING = "ss --no-header --listening --tcp --numeric --processes | awk '!/\"corosync-qnetd\"/ { print $4 }'"
 HIDES_PROCESSES = """\
@@ -284,7 +284,7 @@ async def try_ports(
     async def listen(name: str) -> None:
         wanted, host = dict.fromkeys(f"{port.protocol}:{port.number}" for port in ports[name]), topology.machine(name)
         local = ",".join(map(str, filter(None, (find_local_address(host), find_second_address(host)))))
-        await deployment.machine(name).run(["perl", "-e", LISTEN, local, *wanted], timeout=LOOK_S + KNOCK_S)
+        await deployment.machine(name).run(["perl", "-e", LISTEN, local, *wanted], timeout=TRIAL_S + KNOCK_S)
 
     async def knock(name: str) -> list[str]:
         own = {
@@ -296,7 +296,7 @@ async def try_ports(
         }
         ways.update(own)
         done = await deployment.machine(name).run(
-            ["perl", "-e", KNOCK, f"{paced(KNOCK_S):.0f}", *own], timeout=LOOK_S
+            ["perl", "-e", KNOCK, f"{paced(KNOCK_S):.0f}", *own], timeout=TRIAL_S
         )
         return sorted(done.stdout.split())
 
