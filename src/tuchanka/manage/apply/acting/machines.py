@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Sequence
 
-from tuchanka.base.directories import line_for
+from tuchanka.base.directories import line_for, parent_of
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.configuration import configuration_of
@@ -16,6 +16,7 @@ from tuchanka.cluster.deployment.secrets import certificate_files, forget_certif
 from tuchanka.cluster.deployment.servers import Bare, Servers
 from tuchanka.cluster.deployment.system import SECOND_LINK, system_files
 from tuchanka.machines.base import Node, Power, TwoLinks, make_ready
+from tuchanka.machines.systems.system import UNITS
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import copies
 from tuchanka.manage.apply.acting.files import write_files
@@ -254,6 +255,8 @@ async def remove_installation(deployment: Deployment, name: str) -> None:
     own = machine_files(topology, name).keys() - system_files(topology, topology.machine(name)).keys()
     own |= {*machines.all_secrets(deployment, name), RECORD}
     removals = "".join(f"{line_for(path, 'rm', '-f', path)}\n" for path in sorted(own))
+    for drop_ins in sorted(parent for parent in {*map(parent_of, own)} if parent.startswith(f"{UNITS}/")):
+        removals += f"[ ! -d {drop_ins} ] || rmdir --ignore-fail-on-non-empty {drop_ins}\n"
     if own & render_package().keys():
         removals += REMOVE_PACKAGE
     if any(map(links.is_routes_file, own)):
