@@ -171,8 +171,12 @@ def fail_over_repeatedly(bed: Bed) -> None:
             wait_for_answer(bed, FAR, "table diary", mark)
 
 
-def make_staging_copy(bed: Bed) -> None:
+def add_staging_server(bed: Bed) -> None:
+    """The servers get their addresses in the order of their addition."""
     bed.run(*BED, "add", STAGING)
+
+
+def make_staging_copy(bed: Bed) -> None:
     with serving(bed):
         bed.tuchanka(
             "staging", "refresh", "shop", STAGING, "--at", bed.file.with_name("first-day").read_text(), "--yes"
@@ -274,7 +278,7 @@ def recover_first_day(bed: Bed) -> None:
 
 def test_a_pair_outlives_its_machines_and_its_sites(bed: Bed) -> None:
     chapters = [deploy, replace_live_node, replace_dead_node, replace_witness_and_archive, fail_over_repeatedly]
-    chapters += [make_staging_copy, lose_both_sites, make_far_pair, regain_old_sites, follow_far_pair]
+    chapters += [add_staging_server, make_staging_copy, lose_both_sites, make_far_pair, regain_old_sites, follow_far_pair]
     chapters += [return_without_loss, make_home_pair, recover_first_day]
     if bed.installed == "patroni":  # these copies come from the archive, and run outside the stack
         chapters = [chapter for chapter in chapters if chapter not in {make_staging_copy, recover_first_day}]
