@@ -1,12 +1,14 @@
 """A lab's router, in a network namespace without machines."""
 
+import asyncio
 import os
 import subprocess
+from ipaddress import IPv4Address, IPv4Network
 
 import pytest
 
 from tests.topology.test_endpoint import ROUTED
-from tuchanka.machines.providers.bridge import BRIDGE
+from tuchanka.machines.providers.bridge import BRIDGE, make_network, remove_network
 from tuchanka.machines.providers.router import render_router
 from tuchanka.topology.load import parse
 
@@ -22,4 +24,15 @@ def test_the_router_keeps_its_mac_address_when_a_machine_is_lost(is_running: boo
     setup = (PLUG, SHOW, router) if is_running else (router, PLUG, SHOW)
     script = "\n".join((f"ip link add {BRIDGE} type bridge", *setup, "ip link delete port", SHOW))
     before, after = subprocess.check_output(["unshare", "--net", "sh", "-ec", script], text=True).splitlines()
+    assert before.split()[2] == after.split()[2]
+
+
+def test_a_new_bridge_keeps_its_mac_address_when_a_machine_is_plugged_in() -> None:
+    name = f"test-bridge-{os.getpid()}"
+    try:
+        asyncio.run(make_network(name, IPv4Network("10.77.0.0/24"), IPv4Address("10.77.0.254")))
+        show = ["ip", "netns", "exec", name, "sh", "-ec", f"{SHOW}\n{PLUG}\n{SHOW}"]
+        before, after = subprocess.check_output(show, text=True).splitlines()
+    finally:
+        asyncio.run(remove_network(name))
     assert before.split()[2] == after.split()[2]

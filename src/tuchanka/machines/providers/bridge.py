@@ -49,6 +49,11 @@ def namespace_file(namespace: str) -> Path:
     return NAMESPACES / namespace
 
 
+def _derive_mac(host: IPv4Address) -> str:
+    """Without its own MAC address, a bridge has the lowest of its ports, and each change stalls open connections."""
+    return f"02:00:{host.packed.hex(':')}"
+
+
 async def make_network(name: str, subnet: IPv4Network, host: IPv4Address) -> None:
     """Make the namespace called ``name`` and its bridge, which has the host side's address; safe to repeat."""
     # A namespace without its bridge is left by an interrupted call; so is a file that isn't a mount.
@@ -56,7 +61,9 @@ async def make_network(name: str, subnet: IPv4Network, host: IPv4Address) -> Non
         await remove_network(name)
         await _ip("netns", "add", name)
         await _ip("-n", name, "link", "set", "lo", "up")
-        await _ip("-n", name, "link", "add", BRIDGE, "type", "bridge", "forward_delay", "0")
+        await _ip(
+            "-n", name, "link", "add", BRIDGE, "address", _derive_mac(host), "type", "bridge", "forward_delay", "0"
+        )
     await _ip("-n", name, "addr", "replace", f"{host}/{subnet.prefixlen}", "dev", BRIDGE)
     await _ip("-n", name, "link", "set", BRIDGE, "up")
 
@@ -69,9 +76,9 @@ async def make_bridge(name: str, bridge: str) -> None:
 
 
 async def make_client_network(name: str, subnet: IPv4Network, host: IPv4Address) -> None:
-    """Make the client network's bridge in the namespace; safe to repeat. Its MAC address is no port's."""
+    """Make the client network's bridge in the namespace; safe to repeat."""
     await make_bridge(name, CLIENT_BRIDGE)
-    await _ip("-n", name, "link", "set", CLIENT_BRIDGE, "address", f"02:00:{host.packed.hex(':')}")
+    await _ip("-n", name, "link", "set", CLIENT_BRIDGE, "address", _derive_mac(host))
     await _ip("-n", name, "addr", "replace", f"{host}/{subnet.prefixlen}", "dev", CLIENT_BRIDGE)
 
 

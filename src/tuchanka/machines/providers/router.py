@@ -12,7 +12,7 @@ echo 1 > ip_forward
 for device in conf/*; do echo 0 > $device/send_redirects; echo 0 > $device/rp_filter; done
 """
 KEEP_MAC = f"ip -brief link show {BRIDGE} | {{ read -r _ _ mac _; ip link set {BRIDGE} address $mac; }}\n"
-"""Otherwise a bridge has the lowest MAC address of its ports, and the loss of that machine cuts off all sites."""
+"""The bridge of an earlier version has the MAC address of a port, whose loss would cut off all sites."""
 REMOVE_OLD_DELAY = "! ip link show wan0 > /dev/null 2>&1 || ip link delete wan0\n"
 """The router of an earlier version has delayed packets itself, which ``distance`` does now."""
 
