@@ -369,11 +369,8 @@ def test_apply_brings_our_timeouts_and_helpers_and_takes_them_back(bed: Bed, tmp
     assert count_lost(ours, written) == 0
     assert [bed.on(first, OTHERS), *(bed.on(node, STARTS) for node in bed.nodes)] == before
     assert "nothing differs" in ours.tuchanka(*apply).stdout
-    kept = bed.on(first, "find /var/lib/tuchanka/replaced -type f")
-    assert re.search(
-        "patroni.dynamic.json" if bed.name == "pat" else r"(?s)corosync\.conf.*cib\.xml",
-        "".join(sorted(kept.split())),
-    )
+    kept = {*bed.on(first, "find /var/lib/tuchanka/replaced -type f -printf '%f '").split()}
+    assert kept >= ({"patroni.dynamic.json"} if bed.name == "pat" else {"corosync.conf", "cib.xml"})
 
     anew = Bed(bed.name, tmp_path / "anew.toml")
     anew.file.write_text(f"managed = true\n{anew.adopt().stdout}")
