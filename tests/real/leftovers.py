@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import subprocess
 import time
 from collections.abc import Iterator
@@ -12,6 +11,7 @@ from tuchanka.cluster.deployment.folder import lock_file
 from tuchanka.machines.providers.paths import LabPaths
 
 PROC = Path("/proc")
+PF_EXITING = 4
 
 
 def leftovers(folder: Path) -> list[str]:
@@ -74,10 +74,14 @@ def _processes(paths: LabPaths, marks: tuple[str, ...]) -> Iterator[str]:
 
 
 def _was_only_waiting_to_be_reaped(process: Path) -> bool:
-    """Give the host's init a moment for what is dead and needs nothing but its notice."""
+    """Give the host's init a moment to reap a dead process.
+
+    A machine's first process has left its control group, but becomes a zombie only when all others have been reaped.
+    """
     end = time.monotonic() + 5
     while process.exists() and time.monotonic() < end:
-        if not re.search(r"^State:\s+Z", read(process / "status"), re.MULTILINE):
+        flags = read(process / "stat").rpartition(") ")[2].split()[6:7]
+        if not (flags and int(flags[0]) & PF_EXITING):
             return not process.exists()
         time.sleep(0.05)
     return not process.exists()
