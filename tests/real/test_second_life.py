@@ -278,8 +278,8 @@ def recover_first_day(bed: Bed) -> None:
 
 def test_a_pair_outlives_its_machines_and_its_sites(bed: Bed) -> None:
     chapters = [deploy, replace_live_node, replace_dead_node, replace_witness_and_archive, fail_over_repeatedly]
-    chapters += [add_staging_server, make_staging_copy, lose_both_sites, make_far_pair, regain_old_sites, follow_far_pair]
-    chapters += [return_without_loss, make_home_pair, recover_first_day]
+    chapters += [add_staging_server, make_staging_copy, lose_both_sites, make_far_pair, regain_old_sites]
+    chapters += [follow_far_pair, return_without_loss, make_home_pair, recover_first_day]
     if bed.installed == "patroni":  # these copies come from the archive, and run outside the stack
         chapters = [chapter for chapter in chapters if chapter not in {make_staging_copy, recover_first_day}]
     play_chapters(bed, chapters)
