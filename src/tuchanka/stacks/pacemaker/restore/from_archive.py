@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
+from tuchanka.base.directories import parent_of
 from tuchanka.base.errors import DeploymentError, RestoreRefused
 from tuchanka.base.waiting import together
 from tuchanka.cluster.archive.refill import leave_nodes_out
@@ -99,6 +100,9 @@ class PacemakerSwap:
         """Pacemaker waits without end for the stop of a server whose data is gone, and nothing could be lost."""
         if switched := [node for node in self._nodes if isinstance(node, Power)]:
             with progress.step("power cycle", self.cluster.name):
+                for copy in self.refills:  # the cut must not bring back a directory that was just moved away
+                    flush = storage.flush_command(parent_of(self.cluster.instance(copy.instance).paths.data))
+                    await together(*(node.run(flush, user="postgres", check=False) for node in self._nodes))
                 await together(*(node.power_off() for node in switched))
                 await together(*map(make_ready, self._nodes))
         elif running := [
