@@ -42,7 +42,7 @@ from tuchanka.topology.links import (
 )
 from tuchanka.topology.types import Topology, Vip
 
-LOOK_S, KNOCK_S, TRIAL_S = 60, 10, 300
+LOOK_S, KNOCK_S, TRIAL_S = 60, 10, 180
 # One corosync-qnetd serves the clusters of several deployments.
 LISTENING = "ss --no-header --listening --tcp --numeric --processes | awk '!/\"corosync-qnetd\"/ { print $4 }'"
 HIDES_PROCESSES = """\
