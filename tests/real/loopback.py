@@ -3,7 +3,6 @@
 They start in a fraction of a second and have no cluster. The account is ``admin``, with sudo. Needs root.
 """
 
-import socket
 import subprocess
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
@@ -11,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.patience import HANGS_S, until
+from tests.ports import reserve_port
 
 START = Path(__file__).with_name("loopback.sh")
 EXAMPLE = Path(__file__).parents[2] / "tests/servers.toml"
@@ -47,9 +47,7 @@ def sshd(folder: Path, name: str, setup: str = "", port: int = 0) -> Iterator[Ss
             subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
     (own / "known_hosts").write_text("* " + (own / "host.pub").read_text())
     (own / "setup").write_text(setup)
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = port or probe.getsockname()[1]
+    port = port or reserve_port()
     way = f"  HostName 127.0.0.1\n  Port {port}\n  User admin\n  IdentityFile {own}/user\n  IdentitiesOnly yes\n"
     spaces = ["unshare", "--mount", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"]
     argv = ["setpriv", "--pdeathsig", "KILL", *spaces, "sh", START, own, name, str(port)]

@@ -16,6 +16,7 @@ import pytest
 
 from tests.measure.heartbeat.server import Server, binaries
 from tests.patience import HANGS_S, until
+from tests.ports import reserve_port
 from tuchanka.base.files import File
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.contract.stack import machine_files
@@ -51,9 +52,7 @@ class Archived:
         self.folder = folder
         self.repository_server: subprocess.Popen[bytes] | None = None
         self.server = Server(folder, binaries() or Path())
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.host_port = probe.getsockname()[1]
+        self.host_port = reserve_port()
         place = f'{HOST}[archive]\nhost = "vault:{self.host_port}"' if on_host else "[archive]"
         text = f'{SERVERS}{place}\ndirectory = "/mnt/archive"\npassphrase_file = "none"\n{keys}'
         self.topology = parse(text, "plain.toml")

@@ -5,7 +5,6 @@ import os
 import pwd
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import time
@@ -17,6 +16,7 @@ import psycopg
 from psycopg.types.string import TextLoader
 
 from tests.patience import HANGS_S, state_of, until
+from tests.ports import reserve_port
 from tuchanka.measure.heartbeat.config import ranges_query
 from tuchanka.services.heartbeat import CREATE_TABLE, DATABASE, grants
 
@@ -51,9 +51,7 @@ class Server:
         self.data = folder / "data"
         self.folder = folder
         self.programs = programs
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.port: int = probe.getsockname()[1]
+        self.port = reserve_port()
         self.process: subprocess.Popen[bytes] | None = None
         self.account: dict[str, Any] = {}
         if os.geteuid() == 0:

@@ -6,7 +6,6 @@ import os
 import pwd
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import urllib.error
@@ -19,6 +18,7 @@ import psycopg
 
 from tests.measure.heartbeat.server import binaries
 from tests.measure.session.replicated import wait
+from tests.ports import reserve_port
 
 PASSWORD = "not-for-the-log-91c3"
 PROGRAMS = ("patroni", "etcd", "haproxy")
@@ -30,21 +30,12 @@ def missing() -> str:
     return ", ".join([*lacking, *([] if binaries() else ["PostgreSQL"])])
 
 
-def ports(number: int) -> list[int]:
-    """Free ports of loopback, all different."""
-    with contextlib.ExitStack() as held:
-        sockets = [held.enter_context(socket.socket()) for _ in range(number)]
-        for one in sockets:
-            one.bind(("127.0.0.1", 0))
-        return [one.getsockname()[1] for one in sockets]
-
-
 class Patroni:
     """Two nodes, one etcd, and HAProxy, which leads to the primary."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.etcd, self.peer, self.front, self.without_retries, *rest = ports(8)
+        self.etcd, self.peer, self.front, self.without_retries, *rest = (reserve_port() for _ in range(8))
         self.nodes = {"pg1": (rest[0], rest[1]), "pg2": (rest[2], rest[3])}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         entry = pwd.getpwnam("postgres")
@@ -84,12 +75,17 @@ class Patroni:
         return "\n".join(f"{what}: {log[-2000:]}" for what, log in zip(self.processes, logs, strict=True))
 
     def serves(self) -> bool:
-        """Whether HAProxy leads to the primary: until it has checked them, it takes each server for one."""
+        """Whether HAProxy leads to the primary, and the standby streams.
+
+        HAProxy takes each server for the primary until it has checked them. A standby that has started before its
+        slot existed streams only after 5 s, and Patroni would switch over to it meanwhile.
+        """
+        streaming = "SELECT FROM pg_stat_replication WHERE state = 'streaming' AND NOT pg_is_in_recovery()"
         conninfo = f"host=127.0.0.1 port={self.front} user=postgres password={PASSWORD} connect_timeout=2"
         try:
             for _ in self.nodes:
                 with psycopg.connect(conninfo) as connection:
-                    if connection.execute("SELECT pg_is_in_recovery()").fetchone() != (False,):
+                    if not connection.execute(streaming).fetchall():
                         return False
         except psycopg.Error:
             return False

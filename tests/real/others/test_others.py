@@ -17,8 +17,9 @@ import pytest
 from tests.measure.heartbeat.server import PASSWORD as SERVERS_PASSWORD
 from tests.measure.heartbeat.server import USER, Server, binaries, created
 from tests.measure.session.replicated import SECONDS, Measurement, wait
+from tests.ports import reserve_port
 from tests.real.others import patroni as other
-from tests.real.others.patroni import Patroni, missing, patroni, ports
+from tests.real.others.patroni import Patroni, missing, patroni
 
 pytestmark = [pytest.mark.slow, pytest.mark.apart]
 OUTAGE = re.compile(r"^\d\d:\d\d:\d\d-\d\d:\d\d:\d\d  .*$", re.MULTILINE)
@@ -113,7 +114,7 @@ def test_a_killed_leader_of_patroni(cluster: Patroni, tmp_path: Path):
 @contextlib.contextmanager
 def pgbouncer(server: Server, mode: str, folder: Path) -> Iterator[int]:
     """PgBouncer in front of a server."""
-    (port,) = ports(1)
+    port = reserve_port()
     config = folder / "pgbouncer.ini"
     users = folder / "users"
     users.write_text(f'"{USER}" "{SERVERS_PASSWORD}"\n')

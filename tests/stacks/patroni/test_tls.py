@@ -22,7 +22,7 @@ from typing import Any
 import pytest
 
 from tests.patience import until
-from tests.real.others.patroni import ports
+from tests.ports import reserve_port
 from tests.refusals import raises_code
 from tests.stacks.patroni.clusters import changed, example
 from tuchanka.base.errors import DeploymentError
@@ -142,9 +142,8 @@ class Etcd:
     """The cluster's three members as processes on loopback, with the rendered files."""
 
     def __init__(self, folder: Path) -> None:
-        free = ports(6)
         self.folder = folder
-        self.ports = {member: (free.pop(), free.pop()) for member in VOTERS}
+        self.ports = {member: (reserve_port(), reserve_port()) for member in VOTERS}
         self.processes: dict[Member, subprocess.Popen[bytes]] = {}
 
     def start(self, member: Member, phase: render.Phase) -> None:

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import os
-import socket
 import subprocess
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -15,6 +14,7 @@ import pytest
 from tests.measure.heartbeat.server import USER, binaries, created
 from tests.measure.heartbeat.server import Server as PlainServer
 from tests.patience import HANGS_S
+from tests.ports import reserve_port
 from tuchanka.base.runner import Completed
 from tuchanka.measure.events.habits import AmcheckRun, InvariantChecked
 from tuchanka.measure.load import schema
@@ -62,7 +62,7 @@ def list_findings(events: Sequence[InvariantChecked | AmcheckRun]) -> dict[str, 
 @contextlib.contextmanager
 def plain_site() -> Iterator[PlainSite]:
     assert PROGRAMS
-    with created(PROGRAMS) as primary, socket.socket() as probe:
+    with created(PROGRAMS) as primary:
         with (primary.data / "postgresql.conf").open("a") as conf:
             conf.write(SETTINGS + "allow_in_place_tablespaces = on\n")
         primary.stop()
@@ -72,9 +72,7 @@ def plain_site() -> Iterator[PlainSite]:
         standby = PlainServer(folder, PROGRAMS)
         copy = ["-h", primary.folder, "-p", str(primary.port), "-D", standby.data, "-R", "-N", "-c", "fast"]
         subprocess.run([PROGRAMS / "pg_basebackup", *copy], check=True, cwd="/", timeout=HANGS_S, **primary.account)
-        probe.bind(("127.0.0.1", 0))
-        outside = Server(ThisMachine("witness"), probe.getsockname()[1], str(PROGRAMS), str(folder / "publisher"))
-        probe.close()
+        outside = Server(ThisMachine("witness"), reserve_port(), str(PROGRAMS), str(folder / "publisher"))
         plain = {"pg1": primary, "pg2": standby}
         servers = {
             node: Server(SharedHost(node), server.port, str(PROGRAMS), str(server.folder))
