@@ -95,6 +95,8 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
             yield Nodes(tmp_path, primary, standby)
         finally:
             standby.stop()
+            for lock in tmp_path.glob("run-*/db.lock"):  # a demotion goes on in the background, and writes files
+                subprocess.run(["flock", lock, "true"], check=True, timeout=HANGS_S)
 
 
 def test_the_target_is_promoted_and_no_election_is_held(nodes: Nodes):
