@@ -21,6 +21,7 @@ from tuchanka.node.archive import contents, keeper
 from tuchanka.node.archive.outcomes import Outcome, read_outcomes, store_outcome
 from tuchanka.node.archive.paths import KeptInstance
 from tuchanka.node.archive.pgbackrest import Unavailable, push_command
+from tuchanka.node.archive.status import archive_status
 from tuchanka.node.archive.target import Target, check_target
 from tuchanka.services.archive.service import LEAST_VERSION_WITH_HOST
 
@@ -223,7 +224,7 @@ def test_the_keeper_makes_a_backup_from_which_a_point_in_time_is_recovered(
         node.wait_for_archive()
         next(node.path.glob(f"archive/**/{lost}-*")).unlink()
         asyncio.run(keeper.maintain_archive(node, kept))
-        assert asyncio.run(contents.archive_status(node, node.name, STANZA, kept.port)).findings == ()
+        assert asyncio.run(archive_status(node, node.name, STANZA, kept.port)).findings == ()
         assert lost in node.archived()
         target = Target("lsn", position=str(position))
         backup = check_target(target, asyncio.run(contents.info(node, STANZA)), time.time(), STANZA)
