@@ -5,9 +5,10 @@ the firewall's rules and the manual's table of ports all follow from this module
 """
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import PurePosixPath
 
+from tuchanka.base.directories import parent_of
 from tuchanka.base.instance_paths import HELPERS_RUN, SPARE_PGPASS
 from tuchanka.cluster import open_changes
 from tuchanka.cluster.contract.blueprint import blueprint_of
@@ -17,6 +18,7 @@ from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.cluster.deployment.record import RECORD
 from tuchanka.cluster.deployment.secrets import list_certificate_paths
 from tuchanka.cluster.deployment.system import list_system_paths, list_system_ports
+from tuchanka.machines.systems.system import UNITS
 from tuchanka.manage.install.needs import instances_on, needs_authority
 from tuchanka.manage.moves.side import PASSWORD_FILE
 from tuchanka.node.postgres.data_files import KEPT
@@ -77,6 +79,11 @@ def list_paths(topology: Topology, machine: str) -> tuple[OwnedPath, ...]:
 def list_installed_files(topology: Topology, machine: str) -> list[str]:
     """Return the paths of the rendered files and of the secrets that ``apply`` gives a machine."""
     return [*dict.fromkeys(owned.path for owned in list_paths(topology, machine) if owned.kind == "installed")]
+
+
+def list_drop_in_directories(files: Iterable[str]) -> list[str]:
+    """Return the directories below systemd's units that hold these files, and that are removed with the last file."""
+    return sorted({parent for parent in map(parent_of, files) if parent.startswith(f"{UNITS}/")})
 
 
 def list_required_files(topology: Topology, machine: str) -> Iterator[tuple[str, str, str]]:

@@ -22,7 +22,7 @@ from tuchanka.machines.ssh import ENDED
 from tuchanka.machines.systems import system_of
 from tuchanka.machines.systems.system import UNITS
 from tuchanka.manage.install.firewall import open_ports
-from tuchanka.manage.install.inventory import SETTINGS, list_installed_files, list_paths
+from tuchanka.manage.install.inventory import SETTINGS, list_drop_in_directories, list_installed_files, list_paths
 from tuchanka.manage.leave.plain_server import runs_plain_server
 from tuchanka.node.archive.aside import KINDS, Aside, discard_aside
 from tuchanka.node.postgres import pg_ctl
@@ -79,9 +79,8 @@ def describe_installation(topology: Topology, machine: str) -> Installation:
     state = [owned.path for owned in list_paths(topology, machine) if owned.kind == "state" and not owned.key]
     own_units = (found[1].replace("@.", "@*.") for found in map(UNIT_FILE.fullmatch, installed) if found)
     configs = [instance.paths.config for instance in list_copies(topology, machine)]
-    parents = {
-        parent for parent in map(parent_of, installed) if parent.startswith(f"{UNITS}/") or "/tuchanka" in parent
-    }
+    parents = {parent for parent in map(parent_of, installed) if "/tuchanka" in parent}
+    parents.update(list_drop_in_directories(installed))
     return Installation(
         units=(*dict.fromkeys((*own_units, *registry.units(topology, machine), "tuchanka-*")),),
         files=tuple(path for path in installed if not belongs_to_postgres(path)),

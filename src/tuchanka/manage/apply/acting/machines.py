@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Sequence
 
-from tuchanka.base.directories import line_for, parent_of
+from tuchanka.base.directories import line_for
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.configuration import configuration_of
@@ -16,7 +16,6 @@ from tuchanka.cluster.deployment.secrets import certificate_files, forget_certif
 from tuchanka.cluster.deployment.servers import Bare, Servers
 from tuchanka.cluster.deployment.system import SECOND_LINK, system_files
 from tuchanka.machines.base import Node, Power, TwoLinks, make_ready
-from tuchanka.machines.systems.system import UNITS
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import copies
 from tuchanka.manage.apply.acting.files import write_files
@@ -25,6 +24,7 @@ from tuchanka.manage.apply.planning.wanted import find_impact
 from tuchanka.manage.apply.single_server import hand_over
 from tuchanka.manage.install import machines, pipeline
 from tuchanka.manage.install.firewall import open_ports
+from tuchanka.manage.install.inventory import list_drop_in_directories
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.manage.install.supplies import carry_hosting_packages
 from tuchanka.manage.operations import up
@@ -255,7 +255,7 @@ async def remove_installation(deployment: Deployment, name: str) -> None:
     own = machine_files(topology, name).keys() - system_files(topology, topology.machine(name)).keys()
     own |= {*machines.all_secrets(deployment, name), RECORD}
     removals = "".join(f"{line_for(path, 'rm', '-f', path)}\n" for path in sorted(own))
-    for drop_ins in sorted(parent for parent in {*map(parent_of, own)} if parent.startswith(f"{UNITS}/")):
+    for drop_ins in list_drop_in_directories(own):
         removals += f"[ ! -d {drop_ins} ] || rmdir --ignore-fail-on-non-empty {drop_ins}\n"
     if own & render_package().keys():
         removals += REMOVE_PACKAGE

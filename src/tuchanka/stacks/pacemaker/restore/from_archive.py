@@ -100,9 +100,9 @@ class PacemakerSwap:
         """Pacemaker waits without end for the stop of a server whose data is gone, and nothing could be lost."""
         if switched := [node for node in self._nodes if isinstance(node, Power)]:
             with progress.step("power cycle", self.cluster.name):
-                for copy in self.refills:  # the cut must not bring back a directory that was just moved away
-                    flush = storage.flush_command(parent_of(self.cluster.instance(copy.instance).paths.data))
-                    await together(*(node.run(flush, user="postgres", check=False) for node in self._nodes))
+                parents = (parent_of(self.cluster.instance(copy.instance).paths.data) for copy in self.refills)
+                flush = storage.flush_command(*parents)  # the cut must not bring back a directory that was moved away
+                await together(*(node.run(flush, user="postgres", check=False) for node in self._nodes))
                 await together(*(node.power_off() for node in switched))
                 await together(*map(make_ready, self._nodes))
         elif running := [
