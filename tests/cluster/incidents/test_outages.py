@@ -150,6 +150,11 @@ def test_another_nodes_proxy_serves_until_the_handover(machine: str, duration: s
     assert list_durations(events, replace(PAIR, proxy=SimpleNamespace(machines=(machine,)))) == [duration]
 
 
+def test_a_proxy_serves_before_the_vip_has_moved():
+    events = read_story(f"1 a serving; {STORIES['a late VIP'][0]}")
+    assert list_durations(events, replace(PAIR, proxy=SimpleNamespace(machines=("witness",)))) == ["6 to 11 s"]
+
+
 @pytest.mark.parametrize(
     ("sign", "verdict"), [("booted", "no"), ("change", "unknown"), ("storage-failed", "unknown")]
 )

@@ -202,7 +202,8 @@ class _Course:
         gap.is_confirmed = True
         if event.time > gap.end.latest + OPENING_S:  # the monitor was not running
             return
-        gap.end, gap.last_commit = Bounds(max(gap.end.earliest, event.since), event.time), event.last_commit
+        awaited = 0.0 if self.instance.proxy else event.since  # a proxy does not wait for the VIP
+        gap.end, gap.last_commit = Bounds(max(gap.end.earliest, awaited), event.time), event.last_commit
         while len(self.gaps) > 1:
             earlier = self.gaps[-2]
             if earlier.is_confirmed or gap.signs[0].time > earlier.end.latest + OPENING_S:
