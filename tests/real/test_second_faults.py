@@ -107,7 +107,7 @@ class OnEitherStack:
         target, before = pair.sql(home, "select clock_timestamp()"), list_archived(pair)
         write(pair, home, 4)
         restore = pair.start("archive", "restore", INSTANCE, "--yes", "--in-place", "--at", target)
-        restore.wait_for(Path(f"/proc/{pair.leader(home)}/root/{DATA}/tuchanka.fetch").exists, "the replay")
+        restore.wait_for(pair.on_disk(home, f"{DATA}/tuchanka.fetch").exists, "the replay")
         restore.kill()
         as_postgres(pair, home, f"until psql -c ''; do sleep 1; done; ls /{DATA}.old/tuchanka.set-aside")
         pair.execute(home, "systemctl", "start", f"archive-keeper-{INSTANCE}.service")
