@@ -11,8 +11,8 @@ from tests.fake_machines import FakeProvider
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.stacks.pacemaker.restore import from_archive
+from tuchanka.cluster.deployment.progress import Silent, ignore_note
+from tuchanka.stacks.pacemaker.restore import bans, from_archive
 from tuchanka.topology.load import load
 
 TOPOLOGY = load(None)
@@ -56,3 +56,18 @@ def test_a_running_cluster_only_bans_the_instance(
     for step in (swap.stop, swap.promote, swap.rebuild):
         asyncio.run(step(Silent()))
     assert done == expected
+
+
+@pytest.mark.parametrize(
+    ("differences", "is_stopped"),
+    [({}, True), ({"stack_running": True}, False), ({"silent": True}, False), ({"power": "off"}, False)],
+)
+def test_a_ban_stops_a_server_that_runs_without_pacemaker(tmp_path: Path, monkeypatch, differences, is_stopped):
+    node = SimpleNamespace(name="tuchanka2b", power="on", silent=False, stack_running=False)
+    vars(node).update(differences)
+    monkeypatch.setattr(bans, "observe", AsyncMock(return_value=SimpleNamespace(node=lambda _: node)))
+    monkeypatch.setattr(bans, "control", AsyncMock())
+    monkeypatch.setattr(bans, "pg_ctl", pg_ctl := AsyncMock())
+    lab = Lab(StateFolder(tmp_path), TOPOLOGY, FakeProvider())
+    asyncio.run(bans.ban_copies(lab, PAIR, "krogan2", [node.name], ignore_note))
+    assert [call.args[0].name for call in pg_ctl.stop.await_args_list] == [node.name] * is_stopped

@@ -10,6 +10,8 @@ from tuchanka.base.runner import Runner
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.node.crm import CIB
+from tuchanka.node.postgres import pg_ctl
+from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.topology.types import Cluster
@@ -38,10 +40,16 @@ async def read_bans(deployment: Deployment, state: PacemakerState) -> set[tuple[
 async def ban_copies(
     deployment: Deployment, cluster: Cluster, instance: str, nodes: Collection[str], note: Note
 ) -> None:
-    """Ban the copies in one change, so that none is promoted meanwhile, and wait until they have stopped."""
+    """Ban the copies in one change, so that none is promoted meanwhile, and wait until they have stopped.
+
+    A server on a node without a running Pacemaker is stopped directly.
+    """
     bans = "".join(_render_ban(instance, node) for node in nodes)
     command = ["cibadmin", "--modify", "--scope=constraints", "--xml-text", f"<constraints>{bans}</constraints>"]
     await (await control.find_contact(deployment, cluster)).machine.run(command)
+    for node in map((await observe(deployment, cluster)).node, nodes):
+        if node.power == "on" and not (node.silent or node.stack_running):  # a rejoin starts its standby first
+            await pg_ctl.stop(deployment.machine(node.name), cluster.instance(instance).paths, check=False)
 
     def find_running(state: PacemakerState) -> str:
         copies = (copy for copy in state.instance(instance).copies if copy.node in nodes)
