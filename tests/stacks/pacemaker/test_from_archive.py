@@ -11,7 +11,7 @@ from tests.fake_machines import FakeProvider
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.cluster.deployment.progress import Silent, ignore_note
+from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.stacks.pacemaker.restore import bans, from_archive
 from tuchanka.topology.load import load
 
@@ -59,15 +59,22 @@ def test_a_running_cluster_only_bans_the_instance(
 
 
 @pytest.mark.parametrize(
-    ("differences", "is_stopped"),
-    [({}, True), ({"stack_running": True}, False), ({"silent": True}, False), ({"power": "off"}, False)],
+    ("corosync", "differences", "starts"),
+    [
+        ("active", {}, 1),
+        ("activating", {}, 1),
+        ("inactive", {}, 0),
+        ("active", {"stack_running": True}, 0),
+        ("active", {"silent": True}, 0),
+        ("active", {"power": "off"}, 0),
+        ("active", {"work": ("a rewind",)}, 0),
+    ],
 )
-def test_a_ban_stops_a_server_that_runs_without_pacemaker(tmp_path: Path, monkeypatch, differences, is_stopped):
-    node = SimpleNamespace(name="tuchanka2b", power="on", silent=False, stack_running=False)
+def test_a_ban_completes_the_start_of_a_node_that_runs_only_corosync(monkeypatch, corosync, differences, starts):
+    node = SimpleNamespace(name="tuchanka2b", power="on", silent=False, stack_running=False, work=())
     vars(node).update(differences)
     monkeypatch.setattr(bans, "observe", AsyncMock(return_value=SimpleNamespace(node=lambda _: node)))
-    monkeypatch.setattr(bans, "control", AsyncMock())
-    monkeypatch.setattr(bans, "pg_ctl", pg_ctl := AsyncMock())
-    lab = Lab(StateFolder(tmp_path), TOPOLOGY, FakeProvider())
-    asyncio.run(bans.ban_copies(lab, PAIR, "krogan2", [node.name], ignore_note))
-    assert [call.args[0].name for call in pg_ctl.stop.await_args_list] == [node.name] * is_stopped
+    monkeypatch.setattr(bans, "control", control := AsyncMock())
+    machine = SimpleNamespace(run=AsyncMock(return_value=SimpleNamespace(stdout=f"{corosync}\n")))
+    asyncio.run(bans.ban_copies(SimpleNamespace(machine=lambda _: machine), PAIR, "krogan2", [node.name], print))
+    assert control.start_units.await_count == starts

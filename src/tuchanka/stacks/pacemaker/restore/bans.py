@@ -9,11 +9,12 @@ from collections.abc import Collection
 from tuchanka.base.runner import Runner
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
+from tuchanka.machines.base import Node
 from tuchanka.node.crm import CIB
-from tuchanka.node.postgres import pg_ctl
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control
+from tuchanka.stacks.pacemaker.render.files import services
 from tuchanka.topology.types import Cluster
 
 PREFIX = "tuchanka-recovery."
@@ -40,16 +41,13 @@ async def read_bans(deployment: Deployment, state: PacemakerState) -> set[tuple[
 async def ban_copies(
     deployment: Deployment, cluster: Cluster, instance: str, nodes: Collection[str], note: Note
 ) -> None:
-    """Ban the copies in one change, so that none is promoted meanwhile, and wait until they have stopped.
-
-    A server on a node without a running Pacemaker is stopped directly.
-    """
+    """Ban the copies in one change, so that none is promoted meanwhile, and wait until they have stopped."""
     bans = "".join(_render_ban(instance, node) for node in nodes)
     command = ["cibadmin", "--modify", "--scope=constraints", "--xml-text", f"<constraints>{bans}</constraints>"]
     await (await control.find_contact(deployment, cluster)).machine.run(command)
     for node in map((await observe(deployment, cluster)).node, nodes):
-        if node.power == "on" and not (node.silent or node.stack_running):  # a rejoin starts its standby first
-            await pg_ctl.stop(deployment.machine(node.name), cluster.instance(instance).paths, check=False)
+        if node.power == "on" and not (node.silent or node.stack_running or node.work):
+            await _complete_start(cluster, deployment.machine(node.name))
 
     def find_running(state: PacemakerState) -> str:
         copies = (copy for copy in state.instance(instance).copies if copy.node in nodes)
@@ -57,6 +55,16 @@ async def ban_copies(
         return next((f"{instance} still runs on {node}" for node in running), "")
 
     await control.wait_for(deployment, cluster, find_running, f"the stop of {instance}", note)
+
+
+async def _complete_start(cluster: Cluster, node: Node) -> None:
+    """Start Pacemaker where a command has ended a rejoin after the start of Corosync.
+
+    Until then, nothing stops that node's standby, and the other nodes start no resource before they can probe there.
+    """
+    shown = await node.run(["systemctl", "is-active", "corosync"], check=False)
+    if shown.stdout.strip() in {"active", "activating"}:
+        await control.start_units(node, *services(cluster))
 
 
 async def lift_ban(contact: Runner, instance: str, node: str) -> None:
