@@ -191,6 +191,25 @@ class TestPacemaker(OnEitherStack):
         assert_rows(pair, "1 2 3 4")
         assert "copy the data" in pair.execute(primary, "journalctl", "-b", "-t", "restore")
 
+    def test_a_recovery_ends_a_rejoin_that_has_started_all_but_pacemaker(self, pair: RealLab) -> None:
+        primary, standby = begin(pair)
+        unit = "/etc/systemd/system/pacemaker.service.d"
+        hold = f"mkdir -p {unit}; printf '[Unit]\\nConditionPathExists=/run/go\\n' > {unit}/hold.conf; sync -f {unit}"
+        pair.execute(standby, "sh", "-ec", hold)
+        pair.run("power-off", standby)
+        write(pair, primary, 2)
+        target = pair.sql(primary, "select clock_timestamp()")
+        write(pair, primary, 3)
+        pair.run("power-on", standby)
+        units = ("systemctl", "is-active", "corosync", f"tuchanka-standby-{INSTANCE}")
+        wait_for(lambda: pair.execute(standby, *units, status=None) == "active\nactive", "the head start", every=0.2)
+        release = f"systemctl stop tuchanka-rejoin.service; rm {unit}/hold.conf; systemctl daemon-reload"
+        pair.execute(
+            standby, "sh", "-ec", f"{release}; systemctl is-active corosync; ! systemctl is-active pacemaker"
+        )
+        pair.run("archive", "restore", INSTANCE, "--yes", "--stop-clients", "--at", target, seconds=UP_S)
+        assert_rows(pair, "1 2")
+
     def test_a_recovery_crosses_a_raised_max_connections(self, pair: RealLab) -> None:
         begin(pair)
         for node in NODES:
