@@ -16,7 +16,7 @@ from tuchanka.trials.faults.inside import signals
 PROGRAM = Path(signals.__file__)
 SLEEP = Path("/bin/sleep").resolve().as_posix()
 # A parent that starts another child whenever one has died, as a supervisor does.
-RESTLESS = "while :; do /bin/sleep 100 & wait; done"
+RESTLESS = "while :; do /bin/sleep infinity & wait; done"
 
 
 def choice(program: str, folder: Path, title: str = "") -> str:
@@ -72,7 +72,8 @@ def test_all_are_frozen_also_those_that_are_forked_meanwhile(tmp_path: Path):
             assert {signals.state(pid) for pid in found} == {"T"}
             assert run("kill", what).returncode == 0
             assert parent.wait(HANGS_S) == -signal.SIGKILL
-            assert {signals.state(pid) for pid in signals.find(json.loads(what))} <= {"Z"}
+            # A process takes a moment to die. A process that the program missed would stay for ever.
+            until(lambda: not signals.find(json.loads(what)))
         finally:
             if parent.poll() is None:
                 os.killpg(parent.pid, signal.SIGKILL)
