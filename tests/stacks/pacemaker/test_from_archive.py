@@ -73,8 +73,8 @@ def test_a_running_cluster_only_bans_the_instance(
 def test_a_ban_completes_the_start_of_a_node_that_runs_only_corosync(monkeypatch, corosync, differences, starts):
     node = SimpleNamespace(name="tuchanka2b", power="on", silent=False, stack_running=False, work=())
     vars(node).update(differences)
-    monkeypatch.setattr(bans, "observe", AsyncMock(return_value=SimpleNamespace(node=lambda _: node)))
     monkeypatch.setattr(bans, "control", control := AsyncMock())
+    control.find_contact.return_value.state = SimpleNamespace(node=lambda _: node)
     machine = SimpleNamespace(run=AsyncMock(return_value=SimpleNamespace(stdout=f"{corosync}\n")))
     asyncio.run(bans.ban_copies(SimpleNamespace(machine=lambda _: machine), PAIR, "krogan2", [node.name], print))
     assert control.start_units.await_count == starts

@@ -11,7 +11,6 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
 from tuchanka.node.crm import CIB
-from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.render.files import services
@@ -44,8 +43,9 @@ async def ban_copies(
     """Ban the copies in one change, so that none is promoted meanwhile, and wait until they have stopped."""
     bans = "".join(_render_ban(instance, node) for node in nodes)
     command = ["cibadmin", "--modify", "--scope=constraints", "--xml-text", f"<constraints>{bans}</constraints>"]
-    await (await control.find_contact(deployment, cluster)).machine.run(command)
-    for node in map((await observe(deployment, cluster)).node, nodes):
+    contact = await control.find_contact(deployment, cluster)
+    await contact.machine.run(command)
+    for node in map(contact.state.node, nodes):
         if node.power == "on" and not (node.silent or node.stack_running or node.work):
             await _complete_start(cluster, deployment.machine(node.name))
 
@@ -61,6 +61,7 @@ async def _complete_start(cluster: Cluster, node: Node) -> None:
     """Start Pacemaker where a command has ended a rejoin after the start of Corosync.
 
     Until then, nothing stops that node's standby, and the other nodes start no resource before they can probe there.
+    The ban comes first, so that this start cannot lead to a promotion.
     """
     shown = await node.run(["systemctl", "is-active", "corosync"], check=False)
     if shown.stdout.strip() in {"active", "activating"}:
