@@ -1,5 +1,6 @@
 """The test of ports waits while a pair's keeper blocks Corosync, and only then."""
 
+import itertools
 import os
 import re
 import socket
@@ -13,6 +14,8 @@ from tuchanka.manage.apply.planning.bare import KNOCK
 from tuchanka.node.pair.firewall import RULES
 
 (BLOCKED_PORTS,) = re.findall(r"^add element (.*) \{\{", RULES, re.MULTILINE)
+CLOCK = "BEGIN { my $now = 0; *CORE::GLOBAL::time = sub () { $now++ } }\n"
+"""A second passes with each look at the clock, however slow the machine is."""
 
 
 def knock(folder: Path, way: str, listing: str) -> list[str]:
@@ -21,7 +24,7 @@ def knock(folder: Path, way: str, listing: str) -> list[str]:
     nft.write_text(f'#!/bin/sh\n[ "$*" = "list set {BLOCKED_PORTS}" ] && echo "{listing}"\n')
     nft.chmod(0o755)
     environment = {**os.environ, "PATH": f"{folder}:{os.environ['PATH']}"}
-    argv = ["perl", "-e", KNOCK, "2", way]
+    argv = ["perl", "-e", CLOCK + KNOCK, "2", way]
     return subprocess.check_output(argv, env=environment, text=True, timeout=HANGS_S).split()
 
 
@@ -31,11 +34,18 @@ def test_a_silent_port_is_reported_without_a_block(tmp_path: Path):
 
 
 def test_the_time_of_a_block_does_not_count(tmp_path: Path):
-    def answer_third_knock() -> None:
-        *_, (word, caller) = (listener.recvfrom(9) for _ in range(3))  # each knock waits for a second
-        listener.sendto(word, caller)
+    def answer_from_third_knock() -> None:
+        for number in itertools.count(1):
+            word, caller = listener.recvfrom(9)
+            if not word:
+                return
+            if number >= 3:
+                listener.sendto(word, caller)
 
     with socket.socket(type=socket.SOCK_DGRAM) as listener:
         listener.bind(("127.0.0.1", 0))
-        threading.Thread(target=answer_third_knock, daemon=True).start()
-        assert knock(tmp_path, f"udp:127.0.0.1:{listener.getsockname()[1]}", "5405 timeout 9s expires 8s") == []
+        (answerer := threading.Thread(target=answer_from_third_knock, daemon=True)).start()
+        silent = knock(tmp_path, f"udp:127.0.0.1:{listener.getsockname()[1]}", "5405 timeout 9s expires 8s")
+        listener.sendto(b"", listener.getsockname())
+        answerer.join(HANGS_S)
+    assert silent == []
