@@ -87,6 +87,22 @@ def test_a_power_loss_takes_at_most_three_messages_and_its_duration_is_recorded(
     assert 0 < outage["seconds"] < time.time() - began
 
 
+@on_pacemaker
+def test_a_cause_that_only_the_journal_has_at_a_reset_is_reported(pair: RealLab) -> None:
+    standby, began = pair.standby, time.time()
+    cause = "echo 'the last words [event: daemon-failed]' | systemd-cat -t withdraw"
+    pair.execute(standby, "sh", "-ec", f"systemctl kill --signal=STOP tuchanka-events; {cause}")
+    wait_for(
+        lambda: pair.execute(standby, "journalctl", "-qt", "withdraw", "-g", "last words", status=None), "the line"
+    )
+    pair.execute(standby, "journalctl", "--sync")
+    pair.run("power-off", standby)
+    wait_for(lambda: read_service(pair, began, (pair.primary,)), "a message", every=2)
+    pair.run("power-on", standby)
+    wait_for(pair.is_healthy, "the rejoin", seconds=UP_S, every=3)
+    assert wait_until_settled(pair, began)[-1]["text"].count("the last words") == 1
+
+
 def test_a_blackout_with_one_dead_node_names_that_node(pair: RealLab) -> None:
     primary, standby, began = pair.primary, pair.standby, time.time()
     pair.run("power-off")

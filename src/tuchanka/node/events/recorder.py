@@ -137,6 +137,18 @@ def follow_journal(recorder: Recorder, rules: list[EventRule], descriptor: int, 
             recorder.add_own(time.time(), "command-ended", "the command has ended")
 
 
+def read_journal(recorder: Recorder, rules: list[EventRule], since: float, *options: str) -> None:
+    """Run journalctl, and record its events."""
+    reading, writing = os.pipe()
+    with subprocess.Popen([*make_journal_command(rules, since), *options], stdout=writing) as journal:
+        try:
+            os.close(writing)
+            follow_journal(recorder, rules, reading, str(pwd.getpwnam("postgres").pw_uid))
+        finally:
+            journal.kill()
+            os.close(reading)
+
+
 def main() -> int:
     """Run as root until systemd stops the unit, which also ends journalctl."""
     if Path(link_settings.SETTINGS).exists():
@@ -149,13 +161,10 @@ def main() -> int:
     since = min(recorder.alive.stat().st_mtime, now) if recorder.alive.exists() else now
     recorder.note_boot(now)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-    command = [*make_journal_command(rules, max(since - OVERLAP_S, now - CATCH_UP_S)), "--follow", "--no-tail"]
-    reading, writing = os.pipe()
-    with subprocess.Popen(command, stdout=writing) as journal:
-        try:
-            os.close(writing)
-            follow_journal(recorder, rules, reading, str(pwd.getpwnam("postgres").pw_uid))
-        finally:
-            journal.kill()
-            recorder.save("stopped")
+    try:
+        # With --follow, journalctl 251 and later omits earlier boots, whose last lines may name the cause of a reset.
+        read_journal(recorder, rules, max(since - OVERLAP_S, now - CATCH_UP_S))
+        read_journal(recorder, rules, now - OVERLAP_S, "--follow", "--no-tail")
+    finally:
+        recorder.save("stopped")
     return 1
