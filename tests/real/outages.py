@@ -31,7 +31,13 @@ def compare_outages(told: list[dict[str, Any]], gaps: list[tuple[float, float]])
 def check_outages(lab: RealLab, out: Path) -> None:
     """Also leave the events beside the trial's history."""
     (trial,), offset = trial_records(load(out / "history.jsonl")), time.time() - time.monotonic()
-    gaps = [(gap.began + offset, (gap.over or gap.known) + offset) for gap in outages(trial.writes)]
+    # A server whose files are gone rejects logins, which is no outage in the events: open sessions still commit.
+    rejected = [write.t for write in trial.writes if "FATAL:  could not open file" in (write.error or "")]
+    gaps = [
+        (max([gap.began, *(moment for moment in rejected if moment < end)]) + offset, end + offset)
+        for gap in outages(trial.writes)
+        for end in [gap.over or gap.known]
+    ]
     text = lab.run("events", CLUSTER, "--since", f"{time.monotonic() - trial.started.t:.0f}s", "--json").stdout
     (out / "events.json").write_text(text)
     (timeline,) = json.loads(text)
