@@ -83,7 +83,10 @@ LogLevelMax=notice
 }
 CHECK = f"""\
 [ -e /etc/systemd/system/{UNIT} ] || exit 0
-systemctl is-active --quiet {UNIT} || echo "the monitor is not running: see 'journalctl -u {UNIT}'"
+# After a change of its settings, the monitor exits with success, and systemd starts it again.
+systemctl is-active --quiet {UNIT} ||
+    [ "$(systemctl show --value -p ActiveState -p Result {UNIT} | sort | xargs)" = "activating success" ] ||
+    echo "the monitor is not running: see 'journalctl -u {UNIT}'"
 [ "$(systemctl is-active {RECORDER_UNIT})" != activating ] ||
     echo "no events are recorded: see 'journalctl -u {RECORDER_UNIT}'"
 [ ! -e {UNDELIVERED} ] || runuser -u postgres -- cat {UNDELIVERED}
