@@ -9,7 +9,7 @@ pytestmark = pytest.mark.lab
 
 def processes(lab: RealLab, node: str, name: str) -> dict[str, str]:
     """PID → state of the node's processes of this name (proc(5) keeps 15 characters of it)."""
-    listed = lab.execute(node, "ps", "-C", name[:15], "-o", "pid=,stat=", status=None)
+    listed = lab.execute(node, "ps", "-C", name[:15], "-o", "pid=,state=", status=None)
     # While a node is reset there is an error's line instead.
     found = (line.split() for line in listed.splitlines())
     return {words[0]: words[1] for words in found if len(words) == 2 and words[0].isdigit()}
@@ -48,10 +48,10 @@ def test_first_aid_starts_the_primary_again_where_it_was(disturbed: RealLab, fau
 def test_a_frozen_standby_of_one_daemon_is_woken(disturbed: RealLab):
     node = disturbed.standby
     disturbed.run("fault", "inject", "freeze-pacemaker-attrd", node)
-    assert set(processes(disturbed, node, "pacemaker-attrd").values()) == {"Ts"}
+    assert set(processes(disturbed, node, "pacemaker-attrd").values()) == {"T"}
     disturbed.run("fault", "heal", node)
     # A process that has just been woken may run for a moment.
-    wait_for(lambda: set(processes(disturbed, node, "pacemaker-attrd").values()) == {"Ss"}, "its waking")
+    wait_for(lambda: set(processes(disturbed, node, "pacemaker-attrd").values()) == {"S"}, "its waking")
 
 
 # Not in each run: without its configuration the node is fenced, which the next test would have to wait for.
