@@ -65,12 +65,12 @@ def test_a_test_restore_runs_when_it_is_due_and_becomes_a_metric(pair: RealLab) 
 
 
 def test_a_damaged_archive_fails_both_checks(pair: RealLab) -> None:
-    newest = back_up(pair)[-1]
-    pair.execute("vault", "sh", "-c", f"cp {newest}/bundle/1 /root; truncate --size=-99 {newest}/bundle/1")
     for node, words in ((PRIMARY, "verification"), (STANDBY, "test restore")):
+        newest = back_up(pair)[-1]  # a test restore passes over a backup whose damage is known
+        pair.execute("vault", "sh", "-c", f"cp {newest}/bundle/1 /root; truncate --size=-99 {newest}/bundle/1")
         assert "passed" not in check(pair, node, "--now")
         expect(pair, "BackupFaulty", words)
-    pair.execute("vault", "cp", "/root/1", f"{newest}/bundle/1")
+        pair.execute("vault", "cp", "/root/1", f"{newest}/bundle/1")
     assert all("passed" in check(pair, node, "--now") for node in NODES)
 
 
