@@ -24,6 +24,7 @@ DROP = """\
 nft 'table inet silence {{ chain in {{ type filter hook input priority 0; tcp dport 5403 drop; }}; }}'
 sleep {}; nft delete table inet silence
 """
+HOLD = "pkill -STOP -x corosync-qnetd; sleep {}; pkill -CONT -x corosync-qnetd"
 
 
 @pytest.fixture(scope="module")
@@ -61,16 +62,21 @@ def test_a_lone_primary_survives_the_promised_silence(steady: RealLab, silence: 
     wait_for(lambda: "Nodes: 1 " in " ".join(steady.execute(primary, "corosync-quorumtool").split()), "one member")
     started = read_start_time(steady, primary)
 
-    async def pause(name: str) -> None:
-        paused = machine(steady, name)
+    pause_s, cut_s = (
+        limit(STEADY) / 1000 - SLACK_S for limit in (qdevice.tolerated_pause_ms, qdevice.tolerated_cut_ms)
+    )
+
+    async def pause_primary() -> None:
+        paused = machine(steady, primary)
         await paused.pause()
-        await asyncio.sleep(qdevice.tolerated_pause_ms(STEADY) / 1000 - SLACK_S)
+        await asyncio.sleep(min(pause_s, cut_s))  # a lab's paused machine also loses its packets
         await paused.resume()
 
     for third in range(3):  # of a heartbeat: the silences begin at different times after an echo request
-        if silence == "packets lost":
-            steady.execute("witness", "sh", "-ec", DROP.format(qdevice.tolerated_cut_ms(STEADY) / 1000 - SLACK_S))
+        if silence == "primary paused":
+            asyncio.run(pause_primary())
         else:
-            asyncio.run(pause("witness" if silence == "witness paused" else primary))
+            script = DROP.format(cut_s) if silence == "packets lost" else HOLD.format(pause_s)
+            steady.execute("witness", "sh", "-ec", script)
         time.sleep(HEARTBEAT_S * (1 + third / 3))
         assert read_start_time(steady, primary) == started

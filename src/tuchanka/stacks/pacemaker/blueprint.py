@@ -118,7 +118,8 @@ def _margins(timing: Timing) -> tuple[str, ...]:
         pause_s = min(qdevice.tolerated_pause_ms(timing) / 1000, fenced_when_paused_s(timing))
         lines.append(
             f"with half of the nodes away, the others survive a pause of {pause_s:.1f} s (theirs or the witness's) "
-            f"and {qdevice.tolerated_cut_ms(timing) / 1000:.1f} s of lost packets to the witness"
+            f"and {qdevice.tolerated_cut_ms(timing) / 1000:.1f} s of lost packets to the witness; "
+            "a pause in which packets are lost has both limits"
         )
     return tuple(lines)
 

@@ -73,7 +73,7 @@ def mean_vote_delay_ms(timing: Timing) -> float:
 
 
 def tolerated_pause_ms(timing: Timing) -> float:
-    """Return how long a node or the witness can be paused at any moment without the node losing the vote."""
+    """Return how long a node or the witness can be paused without the node losing the vote, if no packet is lost."""
     heartbeat = heartbeat_ms(timing)
     return min(heartbeat, dead_peer_ms(timing) - heartbeat, timing.qdevice_timeout_ms / 2)
 
