@@ -26,6 +26,10 @@ IS_READY = f"""test -e /run/tuchanka/{INSTANCE}.permit && test ! -e {KEEPER.sole
     grep -q '"complete": true, "ticket": true' {KEEPER.report} && echo ready"""
 """Pacemaker monitors the copy, and its keeper could take over."""
 NOWAYOUT = "echo options i6300esb nowayout=1 > /etc/modprobe.d/nowayout.conf; sync"
+SYSRQ = "/proc/sysrq-trigger"
+HOLD_SYSRQ = f"mkfifo /run/sysrq && mount --bind /run/sysrq {SYSRQ}"
+"""sbd's processes look for their parent every second, and an emulated systemd needs much of that to end them. They now
+block until it has. After a failed withdrawal, systemd still reboots the node."""
 
 
 def run_on(lab: RealLab, node: str, *command: str) -> str:
@@ -83,21 +87,24 @@ def test_a_withdrawal_resets_only_the_node_with_nowayout(pair: RealLab):
     def read(path: str) -> list[str]:
         return [run_on(pair, node, "cat", path) for node in NODES]
 
-    def has_logged(node: str, words: str) -> bool:
-        return words in run_on(pair, node, "journalctl", "--output=cat", "--unit=pair-withdraw")
+    def has_logged(node: str, words: str, unit: str = "pair-withdraw") -> bool:
+        return words in run_on(pair, node, "journalctl", "--output=cat", f"--unit={unit}")
 
     assert read("/sys/class/watchdog/watchdog0/nowayout") == ["1", "0"]
     commit(pair, "before_outage")
     boots = read("/proc/sys/kernel/random/boot_id")
+    pair.run("exec", NODES[1], "--", "sh", "-c", HOLD_SYSRQ)
     pair.inside("sh", "-c", "ip link set br0 down; sleep 30; ip link set br0 up")
     assert_healed(pair, "before_outage")
     assert [boot in boots for boot in read("/proc/sys/kernel/random/boot_id")] == [False, True]
     assert [has_logged(node, "in place of a reset") for node in NODES] == [False, True]
+    print("sbd was faster than systemd:", has_logged(NODES[1], "Our parent is dead", "sbd"))
+    pair.run("exec", NODES[1], "--", "umount", "--lazy", SYSRQ)
 
 
 def test_a_kernel_panic(pair: RealLab):
     primary, standby = commit(pair, "before_panic")
-    crash = "echo 0 > /proc/sys/kernel/panic; sleep 2; echo c > /proc/sysrq-trigger"  # only the watchdog reboots
+    crash = f"echo 0 > /proc/sys/kernel/panic; sleep 2; echo c > {SYSRQ}"  # only the watchdog reboots
     pair.run("exec", primary, "--", "systemd-run", "sh", "-c", crash)
     wait_for_promotion(pair, standby)
     assert assert_healed(pair, "before_panic") == standby
