@@ -28,7 +28,7 @@ IS_READY = f"""test -e /run/tuchanka/{INSTANCE}.permit && test ! -e {KEEPER.sole
 NOWAYOUT = "echo options i6300esb nowayout=1 > /etc/modprobe.d/nowayout.conf; sync"
 SYSRQ = "/proc/sysrq-trigger"
 HOLD_SYSRQ = f"mkfifo /run/sysrq && mount --bind /run/sysrq {SYSRQ}"
-"""sbd's processes look for their parent every second, and an emulated systemd needs much of that to end them. They now
+"""sbd's processes look for their parent every second, and an emulated systemd needs much of that to end them. They
 block until it has. After a failed withdrawal, systemd still reboots the node."""
 
 
@@ -87,8 +87,8 @@ def test_a_withdrawal_resets_only_the_node_with_nowayout(pair: RealLab):
     def read(path: str) -> list[str]:
         return [run_on(pair, node, "cat", path) for node in NODES]
 
-    def has_logged(node: str, words: str, unit: str = "pair-withdraw") -> bool:
-        return words in run_on(pair, node, "journalctl", "--output=cat", f"--unit={unit}")
+    def has_logged(node: str, words: str) -> bool:
+        return words in run_on(pair, node, "journalctl", "--output=cat", "--unit=pair-withdraw")
 
     assert read("/sys/class/watchdog/watchdog0/nowayout") == ["1", "0"]
     commit(pair, "before_outage")
@@ -98,7 +98,6 @@ def test_a_withdrawal_resets_only_the_node_with_nowayout(pair: RealLab):
     assert_healed(pair, "before_outage")
     assert [boot in boots for boot in read("/proc/sys/kernel/random/boot_id")] == [False, True]
     assert [has_logged(node, "in place of a reset") for node in NODES] == [False, True]
-    print("sbd was faster than systemd:", has_logged(NODES[1], "Our parent is dead", "sbd"))
     pair.run("exec", NODES[1], "--", "umount", "--lazy", SYSRQ)
 
 
