@@ -72,7 +72,7 @@ def test_all_are_frozen_also_those_that_are_forked_meanwhile(tmp_path: Path):
             assert {signals.state(pid) for pid in found} == {"T"}
             assert run("kill", what).returncode == 0
             assert parent.wait(HANGS_S) == -signal.SIGKILL
-            # A process takes a moment to die. A process that the program missed would stay for ever.
+            # A process takes a moment to die. A process that the program missed would never end.
             until(lambda: not signals.find(json.loads(what)))
         finally:
             if parent.poll() is None:
