@@ -133,7 +133,7 @@ def test_a_boot_tells_a_power_loss_from_a_shutdown(tmp_path: Path, ending: str, 
     Recorder("pg1", str(tmp_path / "log"), "first").save(ending)
     os.utime(tmp_path / "alive", (100, 100))
     recorder = Recorder("pg1", str(tmp_path / "log"), boot)
-    recorder.note_boot(900)
+    assert recorder.note_boot(900) == bool(events)
     assert [(event.kind, event.time) for event in recorder.recent] == events
 
 
@@ -178,7 +178,7 @@ def test_the_monitor_adds_only_what_no_program_has_recorded(tmp_path: Path):
         ("synchronous", monitor),
         ("promoted", monitor),
     )
-    for time, (kind, program) in enumerate(lines):
+    for time, (kind, program) in 2 * [*enumerate(lines)]:  # a restart reads the last lines again
         recorder.add(make_event(time, kind)._replace(program=program))
     assert [event.time for event in recorder.recent] == [0, 2, 3]
 

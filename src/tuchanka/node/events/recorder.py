@@ -57,17 +57,18 @@ class Recorder:
         self.unsaved: deque[NodeEvent] = deque(maxlen=REMEMBERED)
         self.has_failed = False
 
-    def note_boot(self, booted_at: float) -> None:
-        """Record a boot since the last run, and whether that run has ended without a shutdown."""
+    def note_boot(self, booted_at: float) -> bool:
+        """Return whether the node has booted since the last run. Record that boot, and a missing shutdown."""
         last_boot, _, ending = read_text(str(self.alive)).partition(" ")
         if last_boot in {"", self.boot}:
-            return
+            return False
         if not ending:
             text = f"{self.node} has stopped without a shutdown: a power loss, a reset or a kernel crash"
             since = min(self.alive.stat().st_mtime, booted_at - 0.001)
             moment = min(since + ALIVE_S, booted_at - 0.001)
             self.add(NodeEvent(moment, self.node, "node-down", self.node, "", text, since=since))
         self.add_own(booted_at, "booted", f"{self.node} has booted")
+        return True
 
     def add_own(self, moment: float, kind: str, text: str) -> None:
         """Add an event that is not in the journal."""
@@ -90,7 +91,8 @@ class Recorder:
         kinds = MODES if event.kind in MODES else {"promoted"}
         if event.program != "tuchanka-monitor" or event.kind not in kinds:
             return False
-        earlier = [known for known in self.recent if known.instance == event.instance and known.kind in kinds]
+        own = (known for known in self.recent if known.instance == event.instance and known.kind in kinds)
+        earlier = [known for known in own if known.time <= event.time]  # a start reads the last lines again
         return any(
             (known.kind, known.timeline) == (event.kind, event.timeline) and known.program != event.program
             for known in earlier[-1:]
@@ -159,12 +161,14 @@ def main() -> int:
     rules = [EventRule(*rule) for rule in settings["rules"]]
     recorder = Recorder(settings["node"], LOG, read_text("/proc/sys/kernel/random/boot_id").strip())
     since = min(recorder.alive.stat().st_mtime, now) if recorder.alive.exists() else now
-    recorder.note_boot(now)
+    since, has_booted = max(since - OVERLAP_S, now - CATCH_UP_S), recorder.note_boot(now)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     try:
-        # With --follow, journalctl 251 and later omits earlier boots, whose last lines may name the cause of a reset.
-        read_journal(recorder, rules, max(since - OVERLAP_S, now - CATCH_UP_S))
-        read_journal(recorder, rules, now - OVERLAP_S, "--follow", "--no-tail")
+        if has_booted:
+            # With --follow, journalctl 251 and later omits earlier boots, which may name the cause of a reset.
+            read_journal(recorder, rules, since)
+            since = now - OVERLAP_S
+        read_journal(recorder, rules, since, "--follow", "--no-tail")
     finally:
         recorder.save("stopped")
     return 1
