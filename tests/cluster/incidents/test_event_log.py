@@ -180,7 +180,9 @@ def test_the_monitor_adds_only_what_no_program_has_recorded(tmp_path: Path):
     )
     for time, (kind, program) in 2 * [*enumerate(lines)]:  # a restart reads the last lines again
         recorder.add(make_event(time, kind)._replace(program=program))
-    assert [event.time for event in recorder.recent] == [0, 2, 3]
+    for time, program in ((5, "pair-keeper"), (4.9, monitor)):
+        recorder.add(make_event(time, "running-alone")._replace(program=program))
+    assert [event.time for event in recorder.recent] == [0, 2, 3, 5]
 
 
 def test_the_news_follow_the_log_and_have_no_steps(tmp_path: Path):

@@ -91,11 +91,12 @@ class Recorder:
         kinds = MODES if event.kind in MODES else {"promoted"}
         if event.program != "tuchanka-monitor" or event.kind not in kinds:
             return False
-        own = (known for known in self.recent if known.instance == event.instance and known.kind in kinds)
-        earlier = [known for known in own if known.time <= event.time]  # a start reads the last lines again
+        changes = [known for known in self.recent if known.instance == event.instance and known.kind in kinds]
+        # A start reads lines again, so later changes may be known. The monitor dates an event before its query.
+        earlier = [known for known in changes if known.time <= event.time]
         return any(
             (known.kind, known.timeline) == (event.kind, event.timeline) and known.program != event.program
-            for known in earlier[-1:]
+            for known in earlier[-1:] + [known for known in changes if known.time > event.time]
         )
 
     def _is_repeated(self, event: NodeEvent) -> bool:
