@@ -211,6 +211,18 @@ def test_what_an_old_primary_had_not_pushed_is_pushed(node: Node):
     assert node.keep() == []
 
 
+@pytest.mark.parametrize("is_local", [True, False])
+def test_wal_before_the_last_backup_is_pushed_if_possible_and_needs_no_new_backup(node: Node, is_local: bool):
+    node.current, node.histories = "000000020000000000000007", {"00000002.history"}
+    (node.wal / "00000002.history").write_text("1\t0/7000000\tx\n")
+    node.info[0]["backup"][-1]["archive"] = {"start": node.current, "stop": node.current}
+    node.archived -= {NAMES[2]}
+    expired = "000000010000000000000001"
+    for name in (expired, NAMES[1], *NAMES[2:3] * is_local):
+        (node.wal / name).touch()
+    assert node.keep() == [f"archive-push {node.wal}/{NAMES[2]}"] * is_local
+
+
 def test_what_waits_for_the_archiver_is_its(node: Node):
     node.archived -= {NAMES[3]}
     (node.wal / NAMES[3]).touch()

@@ -81,6 +81,28 @@ def test_a_clone_writes_only_to_its_own_archive(node: Archived):
     assert (list_base_files(node), (own / "checks/shop/verify").exists(), node.probe()) == (before, True, "")
 
 
+def test_a_backup_just_after_a_failover_does_not_hide_the_last_wal_of_the_old_primary(node: Archived):
+    keep(node)
+    (command,) = node.sql("show archive_command")[0]
+    # A standby marks the WAL that it receives as archived, as this command does.
+    node.sql("alter system set archive_command = 'true'", "alter system set wal_keep_size = '1GB'")
+    node.server.stop()
+    node.server.start()
+    inherited = {*node.write_files(2)}
+    node.wait_for_archive()
+    node.server.stop()
+    with (node.server.data / "postgresql.auto.conf").open("a") as file:
+        file.write("archive_command = '{}'\n".format(str(command).replace("'", "''")))
+    (node.server.data / "standby.signal").touch()
+    node.server.start()
+    node.sql("select pg_promote()")
+    node.write_files(1)
+    node.pgbackrest("--type=diff", "backup")
+    assert not inherited & node.archived()
+    keep(node)
+    assert (inherited - node.archived(), len(list_backups(node))) == (set(), 2)
+
+
 def test_an_empty_instance_does_not_begin_an_archive_beside_that_of_another_deployment(node: Archived):
     before = become_another_deployment(node)
     shutil.rmtree(node.server.data)

@@ -285,6 +285,17 @@ class WrittenLog:
         return Lineage(self.current.timeline, self.history)
 
 
+def list_inherited_segments(local: Iterable[Segment], found: Info, log: WrittenLog) -> list[Segment]:
+    """Return the ``local`` segments of earlier timelines that a recovery from any backup may need.
+
+    A predecessor may not have archived them, even if they precede the last backup: an administrator's backup can end
+    before the keeper's first run after a failover.
+    """
+    firsts = segments((backup.first for backup in found.backups if log.way.has(backup)), log.segment_bytes)
+    oldest = min((first.number for first in firsts), default=log.current.number)
+    return [segment for segment in local if segment.timeline in log.history and segment.number >= oldest]
+
+
 async def read_written_wal(machine: Runner, port: int) -> WrittenLog:
     """Query the machine's primary; raise ``DeploymentError`` if its timeline history is missing."""
     found = json.loads((await psql(machine, port, WRITTEN)).stdout)

@@ -19,7 +19,7 @@ from tuchanka.base.errors import CommandFailed, DeploymentError, TuchankaError
 from tuchanka.base.instance_paths import PG_SOCKETS as SOCKETS
 from tuchanka.base.runner import Runner
 from tuchanka.node.archive import pgbackrest
-from tuchanka.node.archive.contents import WrittenLog, find_missing_wal, read_written_wal
+from tuchanka.node.archive.contents import WrittenLog, find_missing_wal, list_inherited_segments, read_written_wal
 from tuchanka.node.archive.damage import find_unreplaced, read_marked_info
 from tuchanka.node.archive.expiry import can_expire, expire, plan_expiry
 from tuchanka.node.archive.lineage import Lineage, since_set_back
@@ -37,7 +37,7 @@ from tuchanka.node.postgres.long_work import psql_long, run_long
 from tuchanka.node.postgres.psql import NOT_CONNECTED, psql
 from tuchanka.node.postgres.supervisor import add_descendants, list_processes
 from tuchanka.node.postgres.this_machine import ThisMachine
-from tuchanka.node.postgres.wal import Segment, parse_segment, segment_name
+from tuchanka.node.postgres.wal import Segment, parse_segment, segment_name, segments
 from tuchanka.node.timers import MISUSED, read_entry, report_exit
 
 CLOCKS_S = 60
@@ -226,7 +226,7 @@ async def wake_archiver(machine: Runner, kept: KeptInstance) -> None:
 async def push_missing_wal(
     machine: Runner, kept: KeptInstance, found: Info, log: WrittenLog, way: Lineage
 ) -> tuple[str, bool]:
-    """Push the WAL that the archive lacks since its last backup.
+    """Push the WAL that the archive lacks since its last backup, and earlier WAL of a predecessor.
 
     Return the first segment that is lost, and whether the archive lacked nothing. A new primary's slots retain its
     predecessor's WAL until the timeline is published here.
@@ -236,8 +236,11 @@ async def push_missing_wal(
         _publish(kept.name, "timeline", str(way.timeline))
         return "", False
     wal = Path(kept.paths.data, "pg_wal")
-    begin = _find_first_unchecked(kept.name, last, log)
-    missing, whole = await find_missing_wal(machine, kept.instance, found.archive_id, log, begin)
+    unchecked = _find_first_unchecked(kept.name, last, log)
+    local = {*segments((file.name for file in wal.iterdir()), log.segment_bytes)}
+    begin = min((unchecked, *list_inherited_segments(local, found, log)), key=lambda segment: segment.number)
+    absent, whole = await find_missing_wal(machine, kept.instance, found.archive_id, log, begin)
+    missing = [segment for segment in absent if segment.number >= unchecked.number or segment in local]
     lost = ""
     others = {*await list_repositories(machine)} - {get_repository(machine)} if missing else ()
     for segment in missing:
