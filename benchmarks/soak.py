@@ -28,6 +28,7 @@ from results import LOAD, record, watch_host
 from soak_copies import (
     Moment,
     Recovery,
+    check_archive,
     check_recovery,
     check_replica,
     list_transfers,
@@ -215,6 +216,7 @@ async def run_soak(lab: Lab, wanted: argparse.Namespace, totals: Totals) -> None
     totals.findings += [f"{machine} has no recent sample of its daemons" for machine in unsampled]
     totals.acknowledged += sum(len(writer.acknowledged) for writer in writers)
     totals.lost += await count_lost(writers)
+    totals.add_check(await check_archive(lab))
     # A late target makes the recovery cross many timelines.
     target, events = Random(wanted.seed).choice(soak.targets[len(soak.targets) // 2 :])  # noqa: S311 - repeatable
     print(time.strftime("%T"), f"recovery to {target.wall}", flush=True)

@@ -104,6 +104,13 @@ async def check_replica(lab: Lab, writers: Sequence[Writer]) -> list[str]:
     return []
 
 
+async def check_archive(lab: Lab) -> list[str]:
+    """Return a finding for each gap since the first backup, since a recovery reads only the WAL before its target."""
+    (cluster,) = lab.topology.clusters
+    (status,) = await read_status(lab, cluster, cluster.instances[0], whole=True)
+    return [*status.findings, *(f"the archive lacks the WAL from {gap.first} on" for gap in status.gaps if gap.known)]
+
+
 async def check_recovery(
     lab: Lab, node: str, target: Moment, writers: Sequence[Writer], load_events: Sequence[Event]
 ) -> Recovery:
