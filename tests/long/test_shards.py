@@ -57,7 +57,7 @@ def test_tests_are_due_by_their_standing_and_then_by_age_and_danger():
         "tests/repaired": {"outcome": Outcome.UNSAFE},
         "tests/new": None,
         "tests/ancient": {"ended": "2026-01-01", "fingerprint": ""},
-        "tests/real/test_healing.py": {"ended": "2026-01-29"},
+        "tests/real/test_pair.py": {"ended": "2026-01-29"},
         "tests/real/test_restore.py": {"ended": "2026-01-28"},
         "tests/harmless": {"ended": "2026-01-27"},
         "tests/broken": {"outcome": Outcome.FAILED, "fingerprint": "now"},
