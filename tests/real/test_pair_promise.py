@@ -1,6 +1,7 @@
 """A synchronous pair keeps its commits and its service despite what administrators do to it."""
 
 import asyncio
+import time
 from collections.abc import Iterator
 from functools import partial
 
@@ -130,3 +131,28 @@ def test_the_loss_of_a_site_can_be_practised(pair: RealLab) -> None:
     for words in read_commands("site-loss.md", "Practise in a lab"):
         pair.run(*words, seconds=UP_S)
     wait_for_words(pair, "is synchronous")
+
+
+def test_a_restored_node_that_is_cut_off_at_first_does_not_fence_the_primary(pair: RealLab) -> None:
+    """A primary that runs alone leaves the witness's vote to any node that asks for it."""
+    primary, standby = pair.primary, pair.standby
+    boot = pair.execute(primary, "cat", "/proc/1/stat").split()[21]
+    for unit in reversed(START[2:]):
+        pair.execute(standby, "systemctl", "stop", unit)
+
+    def is_active(node: str, unit: str) -> bool:
+        return pair.execute(node, "systemctl", "is-active", unit, status=None).strip() == "active"
+
+    wait_for(lambda: not is_active(primary, "corosync-qdevice"), "the keeper's own vote", every=0.5)
+    cut = "table inet cut { chain in { type filter hook input priority 0; iif != lo udp dport 5405 drop; }; }"
+    pair.execute(standby, "nft", cut)
+    try:
+        restore = pair.start("restore", standby, "--yes")
+        wait_for(lambda: is_active(standby, "corosync"), "the start of Corosync", every=0.2)
+        time.sleep(6)  # Pacemaker would have begun to fence by now
+        has_started_alone = is_active(standby, "pacemaker")
+    finally:
+        pair.execute(standby, "nft", "delete table inet cut")
+    assert (restore.process.wait(UP_S), has_started_alone) == (0, False), restore.lines
+    wait_for_words(pair, "is synchronous")
+    assert (pair.primary, pair.execute(primary, "cat", "/proc/1/stat").split()[21]) == (primary, boot)

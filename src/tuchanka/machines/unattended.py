@@ -9,7 +9,8 @@ from tuchanka.base.runner import Runner
 AS_A_UNIT = """\
 script=$(mktemp /run/tuchanka-restart.XXXXXX); trap 'rm -f "$script" "$script.out"' EXIT
 { echo 'exec > "$0.out" 2>&1'; cat; } > "$script"
-systemd-run --quiet --collect -p Type=oneshot -p KillMode=process -p TasksMax=infinity -p OOMPolicy=continue \\
+systemd-run --quiet --collect --property=Type=oneshot --property=KillMode=process \\
+    --property=TasksMax=infinity --property=OOMPolicy=continue \\
     flock --close /run/tuchanka-restart.lock sh -e "$script" "$@" || { cat "$script.out" >&2; exit 1; }
 """
 

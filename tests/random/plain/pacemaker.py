@@ -361,7 +361,7 @@ class Pacemaker:
         numbers = {name: self.instance.nodes.index(name) + 1 for name in self.ring}
         lines = {
             "corosync-quorumtool": [
-                f"Quorate: Yes\nExpected votes: 3\nTotal votes: {len(numbers) + 1}\nQuorum: 2",
+                f"Nodes: {len(numbers)}\nQuorate: Yes\nExpected votes: 3\nTotal votes: {len(numbers) + 1}\nQuorum: 2",
                 *(f"  {number}  1  A,V,NMW {name}" for name, number in numbers.items()),
                 "  0  1  Qdevice",
             ],

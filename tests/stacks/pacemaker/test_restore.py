@@ -141,11 +141,11 @@ def test_a_pacemaker_that_was_not_let_in_is_started_again(
     async def observe(*_: Any) -> ClusterState:
         return standing(**next(left))
 
-    async def start_node(_cluster: Any, node: Any) -> None:
+    async def join_node(_cluster: Any, node: Any) -> None:
         started.append(node.name)
 
     monkeypatch.setattr(restore, "observe", observe)
-    monkeypatch.setattr(restore, "start_node", start_node)
+    monkeypatch.setattr(restore, "join_node", join_node)
     provider = FakeProvider()
     lab: Any = SimpleNamespace(machine=provider.machine, topology=load(None))
     assert clock.run(restore.RemoteRestorer(lab, CLUSTER, NODE).wait_for_standbys(["krogan2"])) == []

@@ -57,7 +57,7 @@ class Firewall:
 
     def __init__(self, settings: Settings, corosync: Corosync, host: Host) -> None:
         self.settings, self.corosync, self.host = settings, corosync, host
-        self._coming_members, self._is_quorate, self._blocked_until = 0, False, 0.0
+        self._coming_members, self._is_quorate, self.blocked_until = 0, False, 0.0
 
     def shut_out_peer(self) -> None:
         """Keep a fenced peer out until its reset. A peer that came back would be taken for a second primary."""
@@ -115,8 +115,8 @@ class Firewall:
     def _block(self, rules: str, seconds: float) -> None:
         """Replace the block, but never by a shorter block."""
         now = self.host.read_clock()
-        seconds = max(seconds, self._blocked_until - now)
-        self._blocked_until = now + seconds
+        seconds = max(seconds, self.blocked_until - now)
+        self.blocked_until = now + seconds
         ms = round(1000 * seconds)
         links = ", ".join(f"{port} timeout {ms}ms" for port in list_link_ports(self.host.read_corosync_conf()))
         script = rules.format(links=links, port=QNETD_PORT, ms=ms)

@@ -108,7 +108,7 @@ class Keeper:
         else:
             self.keep_standby()
         role = self.election.announce_role()
-        self.own_vote.keep_quorum()
+        self.own_vote.keep_quorum(self.firewall.blocked_until)
         self.election.renew_ticket()
         self.election.mark_preference()
         has_ticket = self.election.has_ticket()

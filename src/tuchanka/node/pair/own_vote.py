@@ -30,13 +30,15 @@ class OwnVote:
         self.corosync, self.host, self._mark = corosync, host, files.own_vote
         is_first = settings.all_instances[:1] == (settings.instance,)
         self._sole_marks = [replace(files, instance=name).sole for name in settings.all_instances if is_first]
-        # A peer that starts while it is still shut out must not get the witness's vote.
-        self._delay_s = settings.reset_s + SETTLE_S
+        self._reset_s = settings.reset_s
         self._qdevice, self._members, self._is_giving_back = 0, 0, False
         self._lone_since = self._voted_at = self.host.read_clock()
 
-    def keep_quorum(self) -> None:
-        """Cast the vote while the node is sole and needs it, and then give the task back to corosync-qdevice."""
+    def keep_quorum(self, shut_out_until: float) -> None:
+        """Cast the vote while the node is sole and needs it, and then give the task back to corosync-qdevice.
+
+        A peer that starts while it is shut out must not get the witness's vote, with which it would fence this node.
+        """
         now, members, qdevice = self.host.read_clock(), self.corosync.coming_members, self.host.find_qdevice()
         is_sole = bool(self._sole_marks) and all(map(self.host.exists, self._sole_marks))
         is_restarted = bool(qdevice) and qdevice != self._qdevice
@@ -46,9 +48,10 @@ class OwnVote:
             self._lone_since = now
         if is_restarted or members != 2 or self.corosync.has_vote():
             self._voted_at = now
+        can_meet_at = max(self._lone_since + self._reset_s, shut_out_until)
         if not is_sole or has_peer_joined or (self._is_giving_back and members != 1):
             self._give_back()
-        elif qdevice and (now > self._lone_since + self._delay_s or now > self._voted_at + SETTLE_S):
+        elif qdevice and now > min(can_meet_at, self._voted_at) + SETTLE_S:
             self.host.replace_file(self._mark, "")
             self.host.send_signal(qdevice, STEP_ASIDE)
             self._lone_since = self._voted_at = now

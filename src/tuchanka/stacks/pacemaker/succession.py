@@ -17,7 +17,6 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
 from tuchanka.machines.base import Node
-from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.base_backup import base_backup
@@ -25,7 +24,7 @@ from tuchanka.node.postgres.psql import psql
 from tuchanka.node.rejoin.files import HEAD_START
 from tuchanka.stacks.common import slot_guard
 from tuchanka.stacks.pacemaker.observe.nodes import observe
-from tuchanka.stacks.pacemaker.operate.control import START_S, start_node, start_units, stop_node, stop_units
+from tuchanka.stacks.pacemaker.operate.control import START_S, join_node, start_units, stop_node, stop_units
 from tuchanka.stacks.pacemaker.operate.members import QDEVICE, RELOAD
 from tuchanka.stacks.pacemaker.operate.reconfigure import flush_configuration
 from tuchanka.stacks.pacemaker.operate.setup import enroll_nodes, revoke_earlier_certificates
@@ -44,18 +43,6 @@ select pg_create_physical_replication_slot('{SLOT}', true) where current_setting
 POSITIONS = "select pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn();\n"
 STREAMS = "select 1 from pg_stat_replication where application_name = {} and state = 'streaming';\n"
 IS_LISTED = 'corosync-cmapctl nodelist.node | grep -q "[.]name (str) = $1$"'
-# Without the quorum device, a quorum proves that the node has met the others. A member without Pacemaker would block
-# every start of a resource, so the node completes this by itself.
-JOIN = f"""\
-! systemctl is-active --quiet pacemaker || exit 0
-systemctl start corosync
-if ! timeout {START_S:g} sh -c 'until corosync-quorumtool -s | grep -q "^Quorate: *Yes"; do sleep 0.2; done'; then
-    systemctl stop corosync
-    echo "Corosync does not reach the other nodes on UDP port 5405" >&2
-    exit 1
-fi
-systemctl start pacemaker
-"""
 VOTES_ITSELF = f'test -e "$1" && ! systemctl is-active --quiet {QDEVICE}'
 
 
@@ -179,8 +166,7 @@ async def admit_candidate(
             await _ask(by, pair, DROP_SLOT)
             await by.run(["sh", "-c", 'grep -qsx "$1" "$0" || rm -f "$0"', PairFiles(pair.name).successor, new])
         await by.run(["crm_attribute", "--node", new, "--name", "standby", "--delete"], check=False)
-        await run_to_its_end(machine, "the start of the cluster", JOIN, [], 2 * START_S)
-        await start_node(cluster, machine)
+        await join_node(cluster, machine)
         for node in nodes if cluster.witness else ():  # it reads its certificate only at its start
             await node.run(["systemctl", "stop", QDEVICE], timeout=START_S, check=False)  # a keeper may start it
             await start_units(node, QDEVICE)

@@ -275,6 +275,15 @@ def test_the_wait_for_the_own_vote_begins_anew_with_each_loss_and_each_qdevice(
         primary.corosync.start_qdevice()
 
 
+def test_the_witness_is_not_left_to_a_peer_that_a_late_fencing_shuts_out(world: World, primary: Node, standby: Node):
+    inject("power cut", standby)
+    world.run(primary.settings.reset_s)
+    assert ask(primary, "fence") == "yes"
+    world.run(primary.settings.reset_s + SETTLE_S - 0.5)
+    assert primary.corosync.qdevice
+    world.wait_until(lambda: not primary.corosync.qdevice, 2)
+
+
 @pytest.mark.parametrize(
     ("instances", "is_other_sole", "votes"),
     [("", True, False), ("krogan2 b", False, False), ("krogan2 b", True, True), ("b krogan2", True, False)],

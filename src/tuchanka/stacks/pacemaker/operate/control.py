@@ -3,6 +3,7 @@
 import contextlib
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Literal
 
 from tuchanka.base.errors import DeploymentError, MachineError, SwitchoverRefused
@@ -14,6 +15,7 @@ from tuchanka.cluster.deployment.system import ENABLE
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.logical_slots import wait_for_node_slots
 from tuchanka.machines.base import Node, make_ready
+from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.node.postgres.long_work import wait_for_servers
 from tuchanka.node.rejoin import files as rejoin
 from tuchanka.node.rejoin.files import ON_BOOT, SHOWN
@@ -26,6 +28,7 @@ from tuchanka.topology.types import Cluster
 
 HEALTHY_S = 120.0
 START_S = 90.0
+JOIN = Path(__file__).with_name("join.sh").read_text(encoding="utf-8")
 
 
 async def start_units(node: Node, *units: str) -> None:
@@ -48,6 +51,16 @@ async def start_node(cluster: Cluster, node: Node) -> None:
     if has_boot_unit(cluster):
         await node.run(["sh", "-c", f"{ENABLE} {ON_BOOT}"])
     await clear_attempts(cluster, node)
+
+
+async def join_node(cluster: Cluster, node: Node) -> None:
+    """Start the cluster stack beside nodes that run, but only Corosync until the node has met another node.
+
+    With its quorum device and Pacemaker, a node that is cut off could get the witness's vote, and fence the primary.
+    A member without Pacemaker would block every start of a resource, so the node completes this by itself.
+    """
+    await run_to_its_end(node, "the start of the cluster", JOIN, services(cluster), 2 * START_S)
+    await start_node(cluster, node)
 
 
 async def clear_attempts(cluster: Cluster, node: Node) -> None:
@@ -109,7 +122,12 @@ async def _stop_service(cluster: Cluster, node: Node, service: str) -> None:
 async def start(deployment: Deployment, cluster: Cluster) -> None:
     """Switch the machines on and start the cluster stack on every node at once."""
     await together(*map(make_ready, deployment.machines_of((cluster,))))
-    await together(*(start_node(cluster, node) for node in deployment.nodes(cluster)))
+    nodes = deployment.nodes(cluster)
+    shown = await together(
+        *(node.run(["systemctl", "is-active", "--quiet", "pacemaker"], check=False) for node in nodes)
+    )
+    begin = join_node if any(done.status == 0 for done in shown) else start_node
+    await together(*(begin(cluster, node) for node in nodes))
 
 
 async def wait_healthy(

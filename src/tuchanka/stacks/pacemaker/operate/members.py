@@ -22,7 +22,7 @@ from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
-from tuchanka.stacks.pacemaker.operate.control import START_S, start_node, stop_node, wait_healthy
+from tuchanka.stacks.pacemaker.operate.control import START_S, join_node, stop_node, wait_healthy
 from tuchanka.stacks.pacemaker.operate.setup import (
     CLIENT,
     SERVER,
@@ -167,7 +167,7 @@ async def regroup(deployment: Deployment, cluster: Cluster, coming: Sequence[str
     for name in coming:
         # Of a node that was to go.
         await by.run(["crm_attribute", "--node", name, "--name", "standby", "--delete"], check=False)
-        await start_node(cluster, deployment.machine(name))
+        await join_node(cluster, deployment.machine(name))
 
     async def have_joined() -> bool:
         state = await observe(deployment, cluster)

@@ -77,7 +77,7 @@ async def plan_absence(deployment: Deployment, cluster: Cluster, node: str) -> A
     async def rejoin(note: Note) -> PacemakerState:
         # Before it joins: a node that has just been started isn't known to be in standby yet.
         await (await control.find_contact(deployment, cluster)).machine.run(["pcs", "node", "unstandby", node])
-        await control.start_node(cluster, deployment.machine(node))
+        await control.join_node(cluster, deployment.machine(node))
         return await control.wait_healthy(deployment, cluster, note=note)
 
     return Absence(leave, rejoin)

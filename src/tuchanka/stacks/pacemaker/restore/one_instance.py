@@ -34,7 +34,7 @@ async def promote_copy(
     await together(*map(contact.run, scores))
     if name in state.node(best).failures:
         await contact.run(["crm_resource", "--cleanup", "--resource", name, "--node", best])
-    await control.start_node(cluster, machine)
+    await control.join_node(cluster, machine)
     await bans.lift_ban(contact, name, best)
 
     def find_missing(state: PacemakerState) -> str:

@@ -31,7 +31,7 @@ from tuchanka.stacks.pacemaker.operate.control import (
     HEALTHY_S,
     clear_attempts,
     end_wait,
-    start_node,
+    join_node,
     stop_node,
     wait_healthy,
 )
@@ -158,8 +158,8 @@ class RemoteRestorer(Restorer):
                 raise explain_unreadable_file(source.name, kept.name, file)
 
     async def start_cluster(self) -> None:
-        """Start the stack's units."""
-        await start_node(self.cluster, self.machine)
+        """Join the nodes that serve."""
+        await join_node(self.cluster, self.machine)
 
     async def stop_cluster(self) -> None:
         """Stop the stack's units."""
