@@ -18,6 +18,7 @@ from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.state import ClusterState
 from tuchanka.node.restore.ranking import Ranking
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
+from tuchanka.stacks.pacemaker.operate import control
 from tuchanka.stacks.pacemaker.restore import bring_up as module
 from tuchanka.stacks.pacemaker.restore import offers
 from tuchanka.stacks.pacemaker.restore.cold_start import ColdPlan
@@ -248,3 +249,23 @@ def test_restore_takes_no_refused_promotion_for_a_primary(
     lab = World(tmp_path, promoting).lab
     state = clock.run(offers._observe_outcome(lab, CLUSTER))
     assert clock.run(offers._gets_primary(lab, CLUSTER, state, "restore", Silent())) != is_refused
+
+
+@pytest.mark.parametrize(("changes", "waits"), [({}, True), ({"maintenance": True}, False)])
+def test_restore_waits_for_the_score_of_a_standby_that_has_started_by_itself(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, changes: dict[str, bool], *, waits: bool
+):
+    scored = join_reports(CLUSTER, healthy())
+    (instance,) = scored.instances
+    copies = tuple(replace(copy, score=-1) if copy.node == B else copy for copy in instance.copies)
+    unscored = replace(scored, instances=(replace(instance, copies=copies),), **changes)
+    answers = [unscored] * 9 + [scored]
+
+    async def observe(*_: object, **__: object) -> ClusterState:
+        return answers.pop(0)
+
+    for observer in (module, offers, control):
+        monkeypatch.setattr(observer, "observe", observe)
+    lab = World(tmp_path, unscored).lab
+    assert clock.run(offers.restore_all(lab, CLUSTER, Silent(), force=False, away=())) == ()
+    assert (not answers) == waits

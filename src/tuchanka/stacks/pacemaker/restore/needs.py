@@ -5,6 +5,7 @@ from typing import Literal
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.restore import Purpose
 from tuchanka.cluster.state import ClusterState
+from tuchanka.stacks.pacemaker.observe.state import NO_SCORE, PacemakerState
 
 Need = Literal["nothing", "time", "cold start"]
 
@@ -45,6 +46,14 @@ def to_restore(state: ClusterState) -> list[str]:
             for copy in instance.copies
         )
     ]
+
+
+def awaits_scores(state: PacemakerState) -> bool:
+    """Say whether a streaming standby lacks the promotion score that the primary's next monitor operation gives."""
+    copies = (copy for instance in state.instances if instance.primary for copy in instance.copies)
+    return not (state.maintenance or state.unmanaged) and any(
+        copy.role == "standby" and copy.state == "streaming" and copy.unelectable == NO_SCORE for copy in copies
+    )
 
 
 def nodes_down(state: ClusterState) -> list[str]:

@@ -15,9 +15,10 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
 from tuchanka.stacks.pacemaker.observe.nodes import observe
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
+from tuchanka.stacks.pacemaker.operate.control import wait_healthy
 from tuchanka.stacks.pacemaker.render.files import noticed_ms
 from tuchanka.stacks.pacemaker.restore import bans, bring_up, cold_start, one_instance, repair
-from tuchanka.stacks.pacemaker.restore.needs import has_primaries, need_of, refuse_forbidden
+from tuchanka.stacks.pacemaker.restore.needs import awaits_scores, has_primaries, need_of, refuse_forbidden
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.topology.types import Cluster, Instance
 
@@ -115,7 +116,13 @@ async def plan_all(deployment: Deployment, cluster: Cluster, *, force: bool) -> 
 async def restore_all(
     deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Collection[str]
 ) -> tuple[PlannedStep, ...]:
-    """Let the cluster settle, restore what doesn't stream then, and return the steps."""
+    """Let the cluster settle, restore what doesn't stream then, and return the steps.
+
+    A standby that has started by itself needs no steps, but can't take over before it has a promotion score.
+    """
     state = await bring_up.settle(deployment, cluster, progress)
     done = await bring_up.restore_all(deployment, cluster, state, progress, force=force, away=away)
+    if awaits_scores(await observe(deployment, cluster)):
+        with progress.step("healthy", cluster.name) as note:
+            await wait_healthy(deployment, cluster, note=note, unless=lambda seen: not awaits_scores(seen))
     return tuple(step for steps in done.values() for step in steps)
