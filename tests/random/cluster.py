@@ -12,7 +12,7 @@ from tests.random.administrator import Room
 from tests.random.mortal import Done, Story, Wrong, tuchanka
 from tests.random.steps import load
 from tests.real.client import PASSWORD
-from tests.real.lab import AS_POSTGRES, CLUSTER, INSTANCE, UP_S, RealLab
+from tests.real.lab import AS_POSTGRES, CLUSTER, INSTANCE, UP_S, RealLab, wait_for
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.topology.load import load as read_topology
 
@@ -158,11 +158,17 @@ def judge(world: Cluster, said: str) -> None:
     world.write()
 
 
+def has_archive(topology: Path) -> bool:
+    return "[archive]" in topology.read_text(encoding="utf-8")
+
+
 def start_lab(lab: RealLab, topology: Path) -> None:
     """Go on with a healthy cluster; where the last episode has left none, begin with a new lab."""
     if not lab.is_healthy():
         lab.run("destroy", "--yes", status=None, seconds=UP_S)
         lab.run("--topology", str(topology), "up", CLUSTER, seconds=UP_S * 2)
+        if has_archive(topology):
+            wait_for(lambda: not lab.run("archive", "status", status=None).returncode, "the first backup", every=1)
 
 
 @contextmanager
@@ -175,7 +181,7 @@ def episode(lab: RealLab, topology: Path) -> Iterator[Cluster]:
 def room(folder: Path, topology: Path, without: Collection[str] = ()) -> Iterator[Room]:
     """Make a lab in the folder; it is destroyed at the end."""
     lab = RealLab(folder)
-    archived = "[archive]" in topology.read_text(encoding="utf-8")
+    archived = has_archive(topology)
     found = load("tests.random.cluster_steps").items()
     chosen = {
         name: step
