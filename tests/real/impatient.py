@@ -22,8 +22,8 @@ IDS, LATEST = itertools.count(time.time_ns() // 1000), [0]
 Connection = psycopg.Connection[tuple[bool, ...]]
 
 
-def report(kind: str, connection: Connection, number: int) -> None:
-    os.write(1, f"{kind} {connection.info.host} {number}\n".encode())
+def report(kind: str, number: int) -> None:
+    os.write(1, f"{kind} {threading.current_thread().name} {number}\n".encode())
 
 
 def write(connection: Connection, statement: str, number: int) -> None:
@@ -31,7 +31,7 @@ def write(connection: Connection, statement: str, number: int) -> None:
     connection.add_notice_handler(notices.append)
     connection.execute(statement.encode())
     connection.remove_notice_handler(notices.append)
-    report("warned" if notices else "committed", connection, number)
+    report("warned" if notices else "committed", number)
     if not notices:
         LATEST[0] = number
 
@@ -73,7 +73,7 @@ def read(connection: Connection, _seconds: float) -> None:
     question = "select pg_is_in_recovery(), exists (select from impatient where id = %s)"
     for is_standby, has_row in connection.execute(question, [number]):
         if number and not is_standby:
-            report("read" if has_row else "stale", connection, number)
+            report("read" if has_row else "stale", number)
 
 
 def repeat(job: Callable[[Connection, float], None], address: str, seconds: float) -> None:
@@ -92,6 +92,6 @@ if __name__ == "__main__":
     cancel_s = float(sys.argv[1])
     jobs = (read, write_and_cancel, *((write_in_procedure, write_and_retry) if cancel_s else ()))
     for job, address in itertools.product(jobs, sys.argv[2:]):
-        threading.Thread(target=repeat, args=(job, address, cancel_s), daemon=True).start()
+        threading.Thread(target=repeat, args=(job, address, cancel_s), name=address.split()[0], daemon=True).start()
     sys.stdin.read()
     os._exit(0)

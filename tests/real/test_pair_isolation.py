@@ -124,9 +124,10 @@ def test_no_read_is_stale_on_either_network_nor_through_a_vip_a_proxy_or_a_host_
         old, new = wait_for_redundancy(lab), lab.standby
         lab.sql(old, CREATE_CLIENT)
         own, other = (ADDRESSES[name].replace("192.168.89", CLIENTS) for name in (old, new))
-        routes, host_list = (own, f"{CLIENTS}.103", f"{CLIENTS}.21"), f"{own},{other} target_session_attrs=primary"
-        with run_clients(lab, tmp_path, 0, *routes, host_list) as clients:
-            wait_for(lambda: clients.list_read_hosts() >= {*routes}, "reads on each route", every=0.5, seconds=60)
+        addresses, host_list = (own, f"{CLIENTS}.103", f"{CLIENTS}.21"), f"{own},{other}"
+        with run_clients(lab, tmp_path, 0, *addresses, f"{host_list} target_session_attrs=primary") as clients:
+            routes = {*addresses, host_list}
+            wait_for(lambda: clients.list_read_hosts() >= routes, "reads on each route", every=0.5, seconds=60)
             lab.execute(old, "pkill", "-STOP", "-x", ALL_DAEMONS)
             clients.wait_for_commits(new, 10)
             assert lab.sql(old, "select pg_is_in_recovery()") == "f"
