@@ -7,7 +7,7 @@ import sys
 from collections.abc import Sequence
 
 from tuchanka.base.errors import DeploymentBusy, DeploymentError, TuchankaError
-from tuchanka.node.common.files import CLEAR, SHOWN, UNIT
+from tuchanka.node.common.files import CLEAR, UNIT
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.work_unit import limit_rate, parse_rate
 from tuchanka.node.rejoin.healer import Healer
@@ -20,7 +20,7 @@ async def restore(restorer: LocalRestorer, *, dry_run: bool) -> None:
     """Plan the restore, and print the steps or carry them out."""
     takes_over = restorer.settings.rejoins and not dry_run
     if takes_over:
-        await restorer.stop_services([SHOWN, UNIT])
+        await restorer.stop_services([UNIT])
         if not take_lock():
             raise DeploymentBusy("another restore is running", where=restorer.node, hint="wait for its end")
     steps = await restorer.plan()

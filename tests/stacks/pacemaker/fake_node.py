@@ -221,9 +221,8 @@ class FakeNode:
 
     ``effects`` are the commands that have changed something, and ``times`` has the second at which each was first
     run. The standby streams under Pacemaker once it has had the effect ``cure``, if there is one. ``peer`` is
-    "primary", "standby", "off", "booting", "waiting" with ``peer_copy``, or the value of the setting with which a
-    peer of an earlier release shows its copy. ``answers`` maps patterns for commands and their input to answers that
-    precede the simulation.
+    "primary", "standby", "off", "booting", or "waiting" with ``peer_copy``. ``answers`` maps patterns for commands
+    and their input to answers that precede the simulation.
     """
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -349,7 +348,6 @@ class FakeNode:
             if unit in self.units:
                 return
             self.units |= {unit, "corosync"} if unit == "pacemaker" else {unit}
-            self.units -= {"shown": {"corosync"}, "corosync": {"shown"}}.get(unit, set())  # the units conflict
         elif verb == "stop":
             if unit not in self.units:
                 return
@@ -364,17 +362,15 @@ class FakeNode:
             return Completed(2, "", "psql: error: No route to host")
         if self.peer in {"booting", "waiting"}:
             return Completed(2, "", "psql: error: Connection refused")
-        is_showing = self.peer not in {"primary", "standby"}
         values = {
             "port": "5432",
             "transaction_read_only": "off" if self.peer == "primary" else "on",
             "synchronous_standby_names": "" if self.peer == "primary" else NODE,
-            "tuchanka.reached": self.peer if is_showing else "",
         }
         if names := re.findall(r"-c SHOW (\S+)", command):
             return Completed(0, "\n".join(values.get(name, "") for name in names), "")
         question = command.rpartition(" -c ")[2]
-        return Completed(0, "" if "sleep" in question else self.copy.over_replication(question), "")
+        return Completed(0, self.copy.over_replication(question), "")
 
     def _print(self, command: str) -> str:
         """Return the output of a command that only looks."""
@@ -389,7 +385,7 @@ class FakeNode:
         is_member = self.is_member and self.peer not in {"off", "booting"}
         outputs = {
             "list-units": " ".join(files.UNITS[unit].replace("*", "x") for unit in self.units & files.UNITS.keys()),
-            "then echo yes": "yes" * (not self.units.isdisjoint({"pacemaker", "server", "shown", "standby"})),
+            "then echo yes": "yes" * (not self.units.isdisjoint({"pacemaker", "server", "standby"})),
             "quorumtool -": f"Quorum: 2\n 2 1 NR {NODE} (local)\n" + is_member * f" 1 1 {self.flags} {PRIMARY}\n",
             "cpgtool": "sbd:cluster\\x00,5,1\n" + (self.peer in {"primary", "standby"}) * "crmd\\x00,7,1\n",
             "pg_receivewal": "same\n",

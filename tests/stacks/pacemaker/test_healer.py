@@ -227,8 +227,8 @@ def test_a_server_that_was_started_by_hand_is_left_alone(node: FakeNode):
 
 
 def test_the_servers_of_an_interrupted_attempt_are_stopped(node: FakeNode):
-    node.units = {"shown", "standby"}
-    assert (node.heal(), node.effects) == (0, ["stop standby", "stop shown", *JOIN])
+    node.units = {"standby"}
+    assert (node.heal(), node.effects) == (0, ["stop standby", *JOIN])
 
 
 def test_commits_that_may_have_been_acknowledged_are_not_discarded(node: FakeNode):

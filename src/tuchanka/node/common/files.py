@@ -2,10 +2,10 @@
 
 UNIT, TIMER = "tuchanka-rejoin.service", "tuchanka-rejoin.timer"
 ON_BOOT = "tuchanka-on-boot.service"
-SHOWN, HEAD_START, STANDALONE = (f"tuchanka-{name}-*.service" for name in ("shown", "standby", "standalone"))
+HEAD_START, STANDALONE = "tuchanka-standby-*.service", "tuchanka-standalone-*.service"
 """The units of servers that run outside Pacemaker; the asterisk stands for an instance."""
 UNITS = {"corosync": "corosync.service", "pacemaker": "pacemaker.service"}
-UNITS |= {"shown": SHOWN, "standby": HEAD_START, "standalone": STANDALONE}
+UNITS |= {"standby": HEAD_START, "standalone": STANDALONE}
 KEPT, RUNTIME = "/var/lib/tuchanka/rejoin", "/run/tuchanka-rejoin"
 WANTED = f"{KEPT}/wanted"
 """Exists from Pacemaker's start until an administrator stops Pacemaker. Its time is when the node last worked."""

@@ -15,8 +15,8 @@ from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres.recover import make_standby, recover
 from tuchanka.node.postgres.work_state import Note
 from tuchanka.node.postgres.work_unit import wait_for_work
-from tuchanka.node.rejoin import head_start, older_peers, state
-from tuchanka.node.rejoin.decision import STARTS, Decision, NodeFacts, State
+from tuchanka.node.rejoin import head_start, state
+from tuchanka.node.rejoin.decision import STARTS, Decision, State
 from tuchanka.node.replica.gate import check_start
 from tuchanka.node.restore.facts import CopySeen, Seen, ServerSeen
 from tuchanka.node.restore.local import START_S, LocalRestorer
@@ -27,8 +27,10 @@ from tuchanka.node.restore.ranking import is_started_first
 from tuchanka.node.restore.restorer import Steps
 from tuchanka.node.restore.scores import keep_scores
 
-PREPARATIONS = frozenset({State.COPYING, State.CLEANING, State.ANNOUNCING, State.STEPPING_ASIDE, State.SHOWING})
+PREPARATIONS = frozenset({State.COPYING, State.CLEANING, State.ANNOUNCING, State.STEPPING_ASIDE})
 ACTIONS = PREPARATIONS | STARTS | {State.RESTORING}
+FOLLOWERS_S = 16.0
+"""The node with the newest copies waits this long for the nodes that start the cluster with it."""
 
 
 class Actor(LocalRestorer):
@@ -40,39 +42,30 @@ class Actor(LocalRestorer):
         super().__init__(machine, settings, say)
         self.fenced_at, self.has_begun = fenced_at, False
 
-    async def act(self, decision: Decision, own: NodeFacts, copies: Mapping[str, CopySeen]) -> None:
+    async def act(self, decision: Decision, copies: Mapping[str, CopySeen]) -> None:
         """Carry out a decision of ``ACTIONS``."""
         match decision.state:
             case State.COPYING:
                 await together(*(wait_for_work(self.machine, kept.paths, self.say) for kept in self.instances))
             case State.CLEANING:
-                await self.stop_services([files.SHOWN, files.HEAD_START])
+                await self.stop_services([files.HEAD_START])
             case State.ANNOUNCING:
                 await self.machine.run(["systemctl", "start", "corosync"], timeout=START_S)
             case State.STEPPING_ASIDE:
                 await self.machine.run(["sh", "-c", files.LEAVE], timeout=START_S)
-            case State.SHOWING:
-                await self._record_runs_by_hand(copies)
-                await together(
-                    *(older_peers.show_copy(self.machine, kept, copies[kept.name]) for kept in self.instances)
-                )
             case State.RESTORING:
-                await self.stop_services([files.SHOWN] if "shown" in own.units else [])
                 await self.carry_out(await self.plan())
             case _:
                 await check_start(self.machine)
-                await self._start(decision, own, copies)
+                await self._start(decision, copies)
 
-    async def _start(self, decision: Decision, own: NodeFacts, copies: Mapping[str, CopySeen]) -> None:
+    async def _start(self, decision: Decision, copies: Mapping[str, CopySeen]) -> None:
         """Start Pacemaker. With the commit fence, the servers replay their WAL meanwhile, and only this once."""
-        if "shown" in own.units:
-            await older_peers.wait_until_seen(self.machine, self.instances)
-            await self.stop_services([files.SHOWN])
         self.begin_attempt()
         await self._record_runs_by_hand(copies)
         for kept in self.instances:
             data = copies[kept.name].data
-            needs_recovery = data and data.crashed and not (self.settings.has_commit_fence or "shown" in own.units)
+            needs_recovery = data and data.crashed and not self.settings.has_commit_fence
             await (recover if needs_recovery else make_standby)(self.machine, kept.paths)
         best = {ranking.instance: ranking.best for ranking in decision.rankings}
         peers = {peer for kept in self.instances for peer in kept.others}
@@ -80,9 +73,8 @@ class Actor(LocalRestorer):
             await self.join_membership(leaders)
         elif followers := {peer for peer in peers if best and is_started_first(peer, [*decision.rankings])}:
             with suppress(DeadlineExceeded):  # Pacemaker fences a follower that is later than this
-                await self.wait_for_members(followers, 2 * older_peers.SEEN_S)
-        if "shown" not in own.units:
-            await self._give_head_start()
+                await self.wait_for_members(followers, FOLLOWERS_S)
+        await self._give_head_start()
         if best:
             await keep_scores(self.machine, {kept.name: (self.node, *kept.others) for kept in self.instances}, best)
         resumable = (ranking for ranking in decision.rankings if ranking.can_resume)

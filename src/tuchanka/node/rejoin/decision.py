@@ -26,8 +26,8 @@ UNKNOWN_S, SEALED_S = 120.0, 600.0
 LONGEST_START_PAUSE_S = 60.0
 
 Owner = Literal["Pacemaker", "the rejoin", "a command", "an administrator"]
-Server = Literal["primary", "standby", "shown", "closed", "unreachable", "unknown"]
-"""What answers on a peer's port. A ``shown`` server describes its copy, as earlier releases do."""
+Server = Literal["primary", "standby", "closed", "unreachable", "unknown"]
+"""What answers on a peer's port."""
 RESTORE_NODE, RESTORE_CLUSTER = ("tuchanka", "restore", "{node}"), ("tuchanka", "restore", "{cluster}")
 
 
@@ -100,7 +100,6 @@ class State(Enum):
     STEPPING_ASIDE = Meaning(
         "the rejoin", "stopping Corosync, so that Pacemaker can start resources without this node"
     )
-    SHOWING = Meaning("the rejoin", "showing the copies to a node of an earlier release")
     RESTORING = Meaning("the rejoin", "restoring the copies as standbys")
     STARTING = Meaning("the rejoin", "starting the cluster with the newest copies")
     STARTING_ALONE = Meaning("the rejoin", "starting the cluster, because this node was running alone")
@@ -251,7 +250,7 @@ def _step_aside(own: NodeFacts, decision: Decision) -> Decision | None:
 
 
 def _choose_work(own: NodeFacts, peers: Mapping[str, PeerFacts], record: Record) -> Decision:
-    if decision := _find_other_owner(own, record) or _find_unfinished_work(own, peers):
+    if decision := _find_other_owner(own, record) or _find_unfinished_work(own):
         return decision
     serving = {name: [node for node in peers if peers[node].servers.get(name) == "primary"] for name in own.homes}
     for name, nodes in serving.items():
@@ -273,7 +272,7 @@ def keeps_seals(state: State, sealed_s: float) -> bool:
 
 
 def _find_other_owner(own: NodeFacts, record: Record) -> Decision | None:
-    is_managed = "pacemaker" in own.units or ("corosync" in own.units and own.has_server and "shown" not in own.units)
+    is_managed = "pacemaker" in own.units or ("corosync" in own.units and own.has_server)
     grace_s = GIVEN_UP_S if own.has_failed and not own.has_server else GRACE_S
     owners = (
         (own.is_working, Decision(State.WORKING)),
@@ -290,14 +289,14 @@ def _find_other_owner(own: NodeFacts, record: Record) -> Decision | None:
     return next((decision for applies, decision in owners if applies), None)
 
 
-def _find_unfinished_work(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision | None:
+def _find_unfinished_work(own: NodeFacts) -> Decision | None:
     if own.is_copying:
         return Decision(State.COPYING)
     if "pacemaker" in own.units:
         return None
-    if ("standby" in own.units and not own.sealed) or ("shown" in own.units and not _has_server(peers, "shown")):
+    if "standby" in own.units and not own.sealed:
         return Decision(State.CLEANING)
-    return Decision(State.UNMANAGED) if own.has_server and "shown" not in own.units else None
+    return Decision(State.UNMANAGED) if own.has_server else None
 
 
 def _decide_restore(own: NodeFacts, record: Record) -> Decision:
@@ -318,8 +317,6 @@ def _pause(record: Record) -> Decision:
 def _prepare_start(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision | None:
     """Return what has to happen until the node and its peers can learn each other's facts."""
     has_data = own.copies.keys() == own.homes.keys()
-    if has_data and _has_server(peers, "shown"):
-        return None if "shown" in own.units else Decision(State.SHOWING)
     if "corosync" not in own.units and (has_data or own.rebuilding):
         if own.aside_s < (STALLED_S if _has_server(peers, "unknown") else ASIDE_S):  # that server may be recovering
             return Decision(State.AWAITING_PRIMARY)

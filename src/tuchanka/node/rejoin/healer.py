@@ -17,7 +17,7 @@ from tuchanka.node.pair.corosync import CorosyncUnavailable
 from tuchanka.node.postgres.data_files import handle
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.work_unit import UNATTENDED_RATE, limit_rate
-from tuchanka.node.rejoin import older_peers, state
+from tuchanka.node.rejoin import state
 from tuchanka.node.rejoin.actor import ACTIONS, PREPARATIONS, Actor
 from tuchanka.node.rejoin.decision import (
     FOR_PRIMARY,
@@ -89,11 +89,9 @@ class Healer:
             needs_person = decision.state.value.owner == "an administrator"
             if decision.state in ACTIONS:
                 needs_person = not await self._attempt(decision, own)
-            elif "shown" in own.units and decision.rankings:
-                await older_peers.wait_until_seen(self.machine, settings.instances)
             # A peer that boots later must still learn of the copy that contradicts it, or that yields to it.
             has_news = decision.is_final or bool(own.rebuilding)
-            is_telling = has_news and bool(self.observer.exchange or "shown" in own.units)
+            is_telling = has_news and self.observer.exchange is not None
             may_resume = decision.state is State.SUSPENDED and "pacemaker" in own.units  # or the report would be late
             if needs_person and not (is_telling or may_resume):
                 await self._leave_corosync()
@@ -105,7 +103,7 @@ class Healer:
             await self._pause(own)
 
     async def _observe(self, settings: NodeSettings, *, seems_healthy: bool) -> tuple[NodeFacts, Peers]:
-        """Return the facts. A silent peer does not prolong the wait for the fencing."""
+        """Probe this node and its peers. While fencing is awaited, stop asking peers at its deadline."""
         now, homes = time.monotonic(), {kept.name: kept.home for kept in settings.instances}
         own = NodeFacts(settings.node, settings.cluster, homes, rested_s=now - self.attempted_at)
         own = self.course.describe(own, now)
@@ -148,7 +146,7 @@ class Healer:
             self.has_started_corosync = decision.state is State.ANNOUNCING
         actor = Actor(self.machine, settings, self._report, self.began + settings.fenced_s)
         try:
-            await actor.act(decision, own, self.observer.copies)
+            await actor.act(decision, self.observer.copies)
         except TuchankaError as error:
             if own.sealed:
                 await self.machine.run(["sh", "-c", files.DROP_RESUMED], timeout=SEALED_S)

@@ -22,7 +22,7 @@ from tuchanka.node.pair.settings import KEPT as MARKS
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.long_work import Meter
 from tuchanka.node.postgres.work_unit import find_work
-from tuchanka.node.rejoin import holds, older_peers, state
+from tuchanka.node.rejoin import holds, state
 from tuchanka.node.rejoin.decision import NodeFacts, PeerFacts, Server
 from tuchanka.node.rejoin.exchange import Announcement, Exchange, match_copies
 from tuchanka.node.rejoin.membership import Membership, read_membership
@@ -144,17 +144,16 @@ class Observer:
         )
         peers = {peer: PeerFacts(found) for peer, found in servers.items()}
         served = {kept.name for (kept, _), server in zip(places, answers, strict=True) if server == "primary"}
-        has_other_server = own.has_server and "shown" not in own.units
-        if "pacemaker" in own.units or has_other_server or own.is_copying or served == own.homes.keys():
+        if "pacemaker" in own.units or own.has_server or own.is_copying or served == own.homes.keys():
             self.leave_exchange()
             return own, peers
         own = await self._inspect_copies(own)
         if own.rebuilding and "corosync" in own.units:
             self._join_exchange(own).announce_rebuild(own.rebuilding)
             return own, self._add_members(own, peers)
-        if own.copies.keys() != own.homes.keys() or own.units.isdisjoint({"corosync", "shown"}):
+        if own.copies.keys() != own.homes.keys() or "corosync" not in own.units:
             return own, peers
-        return await (self._match_shown if "shown" in own.units else self._exchange_copies)(own, peers)
+        return await self._exchange_copies(own, peers)
 
     async def _has_server(self, *directories: str) -> bool:
         runs = " || ".join(f"{{ {pg_ctl.runs(data)}; }}" for data in directories) or "false"
@@ -175,13 +174,13 @@ class Observer:
     async def _ask_server(self, kept: KeptInstance, peer: str) -> Server:
         done = await run_psql(self.machine, kept, peer, "SHOW transaction_read_only")
         if done.stdout.strip() == "on":
-            return "shown" if await older_peers.read_shown(self.machine, kept, peer) else "standby"
+            return "standby"
         if done.stdout.strip() == "off":
             return "primary"
         return next((server for words, server in NO_SERVER.items() if re.search(words, done.stderr)), "unknown")
 
     async def _inspect_copies(self, own: NodeFacts) -> NodeFacts:
-        """Any server, rewind or restore changes pg_control. A shown server changes nothing that is ranked.
+        """Any server, rewind or restore changes pg_control.
 
         The end of a sealed server changes no file, but its copy then depends on all WAL since its checkpoint.
         """
@@ -190,9 +189,7 @@ class Observer:
             witnesses = [f"{data}/global/pg_control", f"{data}/pg_wal", data, kept.paths.rewinding, MARKS]
             stamp = (await self.machine.run(["stat", "-Lc", "%i %z", *witnesses], check=False)).stdout
             is_sealed = kept.name in own.sealed and await self._has_server(data)
-            is_kept = kept.name in self.copies and (
-                "shown" in own.units or (stamp and (stamp, is_sealed) == self._stamps[kept.name])
-            )
+            is_kept = kept.name in self.copies and stamp and (stamp, is_sealed) == self._stamps[kept.name]
             if not is_kept:
                 self.copies[kept.name] = await inspect_candidate(self.machine, kept.paths, is_sealed=is_sealed)
                 self._stamps[kept.name] = (stamp, is_sealed)
@@ -253,14 +250,6 @@ class Observer:
     def _has_news(self) -> bool:
         """Say whether a peer is announcing something, which makes an answer of the archive needless."""
         return self.exchange is not None and bool(self.exchange.receive(JUST_NOW_S))
-
-    async def _match_shown(self, own: NodeFacts, peers: Peers) -> tuple[NodeFacts, Peers]:
-        matched: dict[str, dict[str, Found]] = {}
-        for kept in self.settings.instances:
-            shown = {peer: await older_peers.read_shown(self.machine, kept, peer) for peer in kept.others}
-            if all(shown.values()):
-                matched[kept.name] = await older_peers.match_shown(self.machine, kept, self.copies[kept.name], shown)
-        return _add_copies(own, {node: replace(peer, has_announced=True) for node, peer in peers.items()}, matched)
 
 
 async def _await_unless(work: Coroutine[None, None, T], is_needless: Callable[[], bool]) -> T | None:

@@ -215,16 +215,15 @@ async def inspect_peer(machine: Runner, kept: KeptInstance, primary: str) -> Pri
     )
 
 
-async def ask(machine: Runner, kept: KeptInstance, node: str, *questions: str, name: str = "") -> str:
+async def ask(machine: Runner, kept: KeptInstance, node: str, *questions: str) -> str:
     """Ask another node's server over its replication protocol; empty where it doesn't answer."""
-    return (await run_psql(machine, kept, node, *questions, name=name)).stdout.strip()
+    return (await run_psql(machine, kept, node, *questions)).stdout.strip()
 
 
-async def run_psql(machine: Runner, kept: KeptInstance, node: str, *questions: str, name: str = "") -> Completed:
+async def run_psql(machine: Runner, kept: KeptInstance, node: str, *questions: str) -> Completed:
     """Return all that ``ask`` learns; libpq's messages are in English."""
     server = await locate_server(machine, kept.paths, kept.others[node], kept.port)
     server += " dbname=replication replication=true"
-    server += name and f" application_name={name}"
     argv = [f"{kept.paths.programs}/psql", "-XAtqw", "-d", f"{server} passfile={kept.paths.pgpass} connect_timeout=3"]
     argv += [word for question in questions for word in ("-c", question)]
     try:

@@ -45,7 +45,7 @@ def test_a_copy_serves_in_time_after_a_blackout_in_any_boot_order(count: int | N
 def test_the_blackouts_begin_in_each_state_that_leads_to_a_rejoin():
     states = {state for state in decision.State if state.value.owner != "an administrator"}
     # These leave the same files as working, restoring, awaiting-primary and announcing do.
-    alike = {"working", "copying", "cleaning", "stalled", "showing"}
+    alike = {"working", "copying", "cleaning", "stalled"}
     assert {state.label for state in states} - prepare_starts().keys() == alike
 
 

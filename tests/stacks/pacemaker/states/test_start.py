@@ -20,7 +20,7 @@ from tuchanka.node.pair.marks import Marks
 from tuchanka.node.postgres.controldata import ControlData, position_text
 from tuchanka.node.postgres.pages import WAL_LOST
 from tuchanka.node.postgres.wal import Log
-from tuchanka.node.rejoin import exchange, older_peers, state, successors
+from tuchanka.node.rejoin import exchange, state, successors
 from tuchanka.node.rejoin.decision import (
     ASIDE_S,
     BOOTING_S,
@@ -35,11 +35,9 @@ from tuchanka.node.rejoin.decision import (
 )
 from tuchanka.node.rejoin.exchange import Announcement, match_copies, parse_announcement
 from tuchanka.node.rejoin.limits import Record
-from tuchanka.node.rejoin.older_peers import REACHED, decode_copy, encode_copy
 from tuchanka.node.restore.pair_marks import KEEPER
 from tuchanka.node.restore.ranking import Found
 
-SHOW = ["start shown", "stop shown"]
 RECOVER = ["start server", "stop server"]
 JOIN = ["start corosync", "start pacemaker"]
 ASIDE = ["start corosync", "stop corosync"]
@@ -47,7 +45,6 @@ RESTART = [*JOIN, "forget-score", "clean-up"]
 CRASHED = Copy(timeline=2)
 STANDBY = Marks(complete=True, known=True)
 SOLE = replace(STANDBY, sole=True)
-BEHIND, AHEAD, NEWER_TIMELINE = "2:1:7", f"2:{1 << 30}:7", "3:1:7"
 """What a peer of the first release shows."""
 Output = pytest.CaptureFixture[str]
 
@@ -363,62 +360,3 @@ def test_an_announcement_of_a_later_release_is_read():
     assert parse_announcement(values) == replace(
         announcement, copy=replace(announcement.copy, log=Log(announcement.copy.log.last, []))
     )
-
-
-# Peers of earlier releases
-
-
-def show_copy(node: FakeNode, shown: str) -> None:
-    """Let the peer show a copy, and hold the session which says that it has ranked this node's copy."""
-    node.peer, node.answers["pg_stat_activity where usename"] = shown, Completed(0, f"ranked-{PRIMARY}", "")
-
-
-@pytest.mark.parametrize(
-    ("shown", "is_member", "effects", "seconds"),
-    [
-        (BEHIND, True, JOIN, 0),
-        (BEHIND, False, JOIN, 2 * older_peers.SEEN_S),
-        (AHEAD, True, JOIN, 0),
-        ("1:1:7", False, ["start pacemaker"], 0),
-    ],
-    ids=["a follower", "a late follower", "a leader", "a stale peer"],
-)
-def test_a_copy_is_shown_to_a_peer_that_shows_its_own(
-    node: FakeNode, shown: str, is_member: bool, effects: list[str], seconds: float
-):
-    show_copy(node, shown)
-    node.is_member = is_member
-    assert (boot(node), node.effects) == (0, [*SHOW, *effects, "start-agreed"])
-    assert (node.now, find_best(node)) == (pytest.approx(seconds, abs=0.5), PRIMARY if shown == AHEAD else NODE)
-
-
-def test_a_stale_copy_is_shown_until_the_peer_has_started(node: FakeNode):
-    show_copy(node, NEWER_TIMELINE)
-    node.when(5, peer="primary")
-    assert (boot(node), node.effects) == (0, [*SHOW, *RESTART])
-    assert node.count_commands("pg_stat_activity where usename"), "the peer waits until its copy has been ranked"
-
-
-def test_a_copy_is_shown_with_the_limits_that_its_wal_needs(node: FakeNode):
-    show_copy(node, BEHIND)
-    node.answers["max_connections=500"] = Completed(0, "", "")
-    node.answers["systemd-run"] = Completed(1, "", "insufficient parameter settings")
-    node.answers["^env .*pg_controldata"] = Completed(0, "max_connections setting:   500\n", "")
-    assert (boot(node), node.effects[-1]) == (0, "start-agreed")
-
-
-@pytest.mark.parametrize(("ends_s", "shown_s"), [(1, 1), (100, older_peers.SEEN_S)])
-def test_a_copy_is_shown_until_a_peer_without_a_session_has_stopped_showing(
-    node: FakeNode, ends_s: float, shown_s: float
-):
-    node.peer = BEHIND
-    node.when(ends_s, answers={f"-c SHOW {REACHED}$": Completed(2, "", "")})
-    assert boot(node) == 0
-    assert node.times["stop shown"] == pytest.approx(shown_s, abs=0.5)
-
-
-def test_a_shown_sole_copy_ranks_first_for_the_first_releases():
-    copy = replace(make_copy(common=""), marks=SOLE)
-    values = encode_copy(copy)
-    assert (decode_copy(values).rank, decode_copy(values).marks) == (copy.rank, SOLE)
-    assert decode_copy(values[:1]).reached == (2, 2**64 - 1)

@@ -16,7 +16,7 @@ from tuchanka.cluster.logical_slots import wait_for_node_slots
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.node.common import files as rejoin
-from tuchanka.node.common.files import ON_BOOT, SHOWN
+from tuchanka.node.common.files import ON_BOOT
 from tuchanka.node.postgres.long_work import wait_for_servers
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.pacemaker.observe.nodes import observe
@@ -28,6 +28,8 @@ from tuchanka.topology.types import Cluster
 
 HEALTHY_S = 120.0
 START_S = 90.0
+SHOWN = "tuchanka-shown-*.service"
+"""The units in which the previous release may run standbys while it waits for its peers."""
 START = 'systemctl start "$@" || { sleep 1; systemctl start "$@"; }'
 """On a busy node, corosync-qdevice can give up on its first heuristics. systemd restarts it, but reports that."""
 JOIN = f"systemctl start corosync\nsh -s {START_S:g} <<'END'\n{start_guard.SCRIPT}END\n{START}\n"
