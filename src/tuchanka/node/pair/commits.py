@@ -277,7 +277,7 @@ class Commits:
         The peer's keeper announces the port of its own WAL receiver. Without that, only a second replica is noticed.
         """
         role = self.election.last_peer
-        if role is None or role.receiver_port is None:
+        if role is None:
             strangers = list(look.replicas[1:])
         else:
             strangers = [replica for replica in look.replicas if replica.port != role.receiver_port]

@@ -36,8 +36,8 @@ RETRY_S = (0.05, 0.3)
 class Role:
     """What a keeper announces of its copy; see ``LocalCopy``. ``data`` identifies the data directory.
 
-    ``lease_ms`` is 0 unless the copy's clients depend on a lease. A keeper of an earlier release announces only the
-    first fields, and ignores the others.
+    ``lease_ms`` is 0 unless the copy's clients depend on a lease. The previous release neither announces nor reads
+    that field.
     """
 
     sole: bool
@@ -46,17 +46,18 @@ class Role:
     complete: bool
     known: bool
     data: int
-    epoch: int | None = None
-    receiver_port: int | None = None
-    lease_ms: int | None = None
+    epoch: int
+    receiver_port: int
+    lease_ms: int = 0
 
     def __str__(self) -> str:
-        values = (getattr(self, field.name) for field in fields(self))
-        return " ".join(str(int(value)) for value in values if value is not None)
+        return " ".join(str(int(getattr(self, field.name))) for field in fields(self))
 
     @classmethod
-    def parse(cls, words: list[str]) -> "Role":
-        """Read what ``str`` wrote."""
+    def parse(cls, words: list[str]) -> "Role | None":
+        """Read what ``str`` wrote; return ``None`` if a field is missing."""
+        if len(words) < 8:
+            return None
         sole, primary, timeline, complete, known, data, *later = map(int, words[:9])
         return cls(bool(sole), bool(primary), timeline, bool(complete), bool(known), data, *later)
 
@@ -107,21 +108,21 @@ class Election:
         return Marks(epoch=self.copy.read_epoch()).is_outdated_by(Marks(complete=peer.complete, epoch=peer.epoch))
 
     def begin_epoch(self) -> None:
-        """Outdate every snapshot of this copy's mark. The count begins when both keepers record epochs."""
+        """Outdate every snapshot of this copy's mark. That needs a recent announcement of the peer."""
         peer, epoch = self.peer, self.copy.read_epoch()
-        if peer and peer.epoch is not None:
+        if peer:
             self.copy.begin_epoch(max(epoch, peer.epoch) + 1)
             self._send_role(self._read_role())
 
     def listen(self) -> None:
-        """Take in Corosync's events, and answer the peer's questions."""
+        """Take in Corosync's events, and answer the peer's questions. Any other message gets a no."""
         for message in self.corosync.receive():
             kind, name, *words = message.split()
-            if kind == "role":
-                self.last_peer, self._heard_at = Role.parse([name, *words]), self.host.read_clock()
-                self._adopt_epoch(self.last_peer.epoch or 0)
-            elif kind in {"yes", "no"}:
-                self._adopt_epoch(int(words[0]) if words else 0)
+            if kind == "role" and (role := Role.parse([name, *words])):
+                self.last_peer, self._heard_at = role, self.host.read_clock()
+                self._adopt_epoch(role.epoch)
+            elif kind in {"yes", "no"} and words:
+                self._adopt_epoch(int(words[0]))
                 if name == self._question:
                     self._answer, self.details = kind, words[1:]
             elif kind in self.other_questions:

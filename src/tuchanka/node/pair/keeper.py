@@ -338,7 +338,7 @@ def main() -> int:
     os.umask(0o022)
     try:
         settings = read_settings(Path(find_settings_file(arguments.instance)).read_text(encoding="utf-8"))
-        # An inspection may ask about the data that a recovery has set aside. Older keepers would reject an argument.
+        # An inspection may ask about the data that a recovery has set aside.
         old = f"{settings.data}.old"
         data = old if arguments.verb == "show" and os.environ.get("INSPECTED_DATA") == old else settings.data
         copy = LocalCopy(data, PairFiles(settings.instance), has_failover_slots=settings.failover_slots)

@@ -88,7 +88,7 @@ class Exchange:
         self._group.send(self._sent)
 
     def announce_rebuild(self, marks: Mapping[str, Marks]) -> None:
-        """Send the marks of half restored copies. Without a sender, release 0.4.0 ignores the message."""
+        """Send the marks of half restored copies. Without a sender, the previous release ignores the message."""
         rebuilding = {self._node: {name: asdict(marks[name]) for name in marks}}
         self._sent = json.dumps({"node": "", "copies": {}, "rebuilding": rebuilding})
         self._group.send(self._sent)
@@ -103,7 +103,8 @@ class Exchange:
         now = time.monotonic()
         for name, keeper in self._keepers.items():
             for kind, *words in map(str.split, keeper.receive()):
-                self._roles |= {name: (now, Role.parse(words))} if kind == "role" else {}
+                if kind == "role" and (role := Role.parse(words)):
+                    self._roles[name] = now, role
         roles = [role for heard_at, role in self._roles.values() if now < heard_at + FRESH_S]
         return all(role.sole or role.primary for role in roles) if len(roles) == len(self._keepers) > 0 else None
 

@@ -195,23 +195,26 @@ def test_a_namesake_confirms_nothing_for_a_primary_that_cannot_become_sole(
     world.wait_until(world.is_synchronous, 10)
 
 
-def test_a_pair_works_with_a_keeper_that_announces_neither_epoch_nor_port(
-    world: World, primary: Node, standby: Node, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("role", ["primary", "standby"])
+def test_a_keeper_whose_messages_lack_the_epoch_is_not_relied_on(
+    world: World, primary: Node, standby: Node, monkeypatch: pytest.MonkeyPatch, role: str
 ):
-    send = Client.send
+    send, sender = Client.send, {"primary": primary, "standby": standby}[role]
 
-    def send_as_released(client: Client, text: str) -> None:
+    def send_without_epoch(client: Client, text: str) -> None:
         words = text.split()
-        kept = {"role": 7, "yes": 2, "no": 2}.get(words[0]) if client.daemon.node is standby else None
-        send(client, " ".join(words[:kept]))
+        length = {"role": 7, "yes": 2, "no": 2}.get(words[0]) if client.daemon.node is sender else None
+        send(client, " ".join(words[:length]))
 
-    monkeypatch.setattr(Client, "send", send_as_released)
-    world.run(2)
+    monkeypatch.setattr(Client, "send", send_without_epoch)
+    world.run(5)
     assert world.is_synchronous()
-    inject("namesake", primary, 1)
-    world.wait_until(lambda: primary.is_sole, 0.3)
-    world.wait_until(world.is_synchronous, 3)
-    assert primary.read_marks().epoch == 1
+    epochs = [node.read_marks().epoch for node in (primary, standby)]
+    inject("no replication", primary, 20)
+    world.run(40)
+    assert (standby.is_sole, primary.read_marks().epoch >= standby.read_marks().epoch >= epochs[1]) == (False, True)
+    monkeypatch.setattr(Client, "send", send)
+    world.wait_until(world.is_synchronous, 30)
 
 
 def test_a_flapping_standby_blocks_commits_only_twice(world: World, primary: Node, standby: Node):

@@ -180,7 +180,7 @@ def test_a_primary_that_may_have_been_replaced_does_not_take_the_vote(
 
 def test_a_late_answer_is_not_taken_for_the_next_question(pair: tuple[Election, Election]):
     a, _ = pair
-    a.corosync.send = lambda text: a.corosync.mail.extend((f"no {text.split()[1]}", "yes earlier"))
+    a.corosync.send = lambda text: a.corosync.mail.extend((f"no {text.split()[1]} 0", "yes earlier 0"))
     assert not a.become_sole("test")
 
 

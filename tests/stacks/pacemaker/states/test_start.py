@@ -82,7 +82,7 @@ def make_copy(ahead: int = 0, *, timeline: int = 2, system: str = "7", common: s
 
 
 def make_role(*, sole: bool = False, primary: bool = False) -> Role:
-    return Role(sole, primary, 2, complete=True, known=True, data=1)
+    return Role(sole, primary, 2, complete=True, known=True, data=1, epoch=0, receiver_port=0)
 
 
 def find_best(node: FakeNode) -> str:
