@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, fields
+from dataclasses import asdict, dataclass
 from typing import Literal
 
 from tuchanka.base.instance_paths import InstancePaths
@@ -145,8 +145,5 @@ class KeptInstance:
 
 
 def keeper_json(kept: Sequence[KeptInstance]) -> str:
-    """Return what the keeper reads: instance → what it has to know."""
-    # The keeper of an earlier version takes no key that it doesn't know.
-    defaults = {field.name: field.default for field in fields(KeptInstance)}
-    told = {one.name: {key: value for key, value in asdict(one).items() if value != defaults[key]} for one in kept}
-    return json.dumps(told, indent=2) + "\n"
+    """Return the text of the archive keeper's settings: a ``KeptInstance`` for each unit's name."""
+    return json.dumps({instance.name: asdict(instance) for instance in kept}, indent=2) + "\n"

@@ -107,9 +107,8 @@ def find_settings_file(instance: str) -> str:
 def write_settings(settings: Settings) -> str:
     """Return the text of the settings file."""
     fields = asdict(settings)
-    for key in ("failover_slots", "max_wait_s", "lease_ms"):
-        if not fields[key]:  # an earlier keeper does not know the key
-            del fields[key]
+    if not settings.lease_ms:  # the previous release rejects that key
+        del fields["lease_ms"]
     return json.dumps(fields, indent=2) + "\n"
 
 
