@@ -90,7 +90,7 @@ def test_a_lease_ends_when_its_file_is_removed(proxy: FakeProxy):
 
 def test_prepare_only_creates_the_route_and_watch_goes_on(proxy: FakeProxy):
     Path(proxy.names.route).unlink()
-    assert (run_verb("prepare"), haproxy.read_route(proxy.names), proxy.refused) == (0, "pg1", [])
+    assert (run_verb("prepare"), haproxy.read_route(proxy.names), proxy.refused) == (0, "-", [{5432, 5532}])
     assert proxy.time.run_rounds(lambda: run_verb("watch")) == [CHECK_EVERY_S]
 
 

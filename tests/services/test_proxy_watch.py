@@ -171,8 +171,8 @@ def test_a_pause_keeps_the_pooled_port_as_it_was_and_keeps_its_clients(
 
 @pytest.mark.parametrize(
     ("checks", "has_file", "route", "refused"),
-    [({}, False, "-", [BOTH]), ({"pg2": PRIMARY}, False, "pg2", []), ({}, True, "pg1", [])],
-    ids=["after a boot", "earlier version", "restart"],
+    [({}, False, "-", [BOTH]), ({}, True, "pg1", [])],
+    ids=["after a boot", "restart"],
 )
 def test_the_ports_are_closed_before_the_first_start_of_haproxy(
     proxy: FakeProxy, checks: dict[str, str], has_file: bool, route: str, refused: list[set[int]]

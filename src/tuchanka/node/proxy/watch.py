@@ -64,12 +64,10 @@ def refuse_ports(names: ProxyNames, address: str, ports: Collection[int]) -> Non
 
 
 def prepare_route(names: ProxyNames, settings: Settings) -> None:
-    """Create the route unless it exists. An HAProxy of an earlier version, which has none, keeps its primary."""
+    """After a boot, refuse connections and create a route to no node, until a primary is found."""
     if not Path(names.route).exists():
-        worker = find_worker(names)
-        if not worker:
-            refuse_ports(names, settings.address, (settings.port, settings.unpooled_port))
-        write_route(names, decide_route(worker, NO_NODE) if worker else NO_NODE)
+        refuse_ports(names, settings.address, (settings.port, settings.unpooled_port))
+        write_route(names, NO_NODE)
 
 
 class PortProbe:

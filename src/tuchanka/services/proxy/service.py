@@ -84,9 +84,8 @@ def locate_tls_file(instance: Instance, key: str) -> str:
 
 
 def render_check(topology: Topology, instance: Instance) -> str:
-    """Return the command that prints a proxy's problems; only earlier versions tell the two verbs apart."""
-    verb = "check-pooled" if is_pooled(instance) else "check"
-    return f"python3 -IB {CONTROL} {instance.name} {find_endpoint(topology, instance).port} {verb}"
+    """Return the command that prints a proxy's problems."""
+    return f"python3 -IB {CONTROL} {instance.name} {find_endpoint(topology, instance).port} check"
 
 
 class ProxyService(Service):
