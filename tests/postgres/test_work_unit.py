@@ -145,22 +145,6 @@ def test_a_program_without_a_limit_of_its_own_is_paused(directory: Path):
     assert any(isinstance(note, Measurement) and note.state.done_bytes and note.state.max_rate for note in notes)
 
 
-@slow
-def test_work_of_an_earlier_version_is_followed_and_stopped_without_python(
-    directory: Path, monkeypatch: pytest.MonkeyPatch
-):
-    monkeypatch.setattr(long_work, "PYTHON", ["false"])
-    work, folder = gated(directory), directory / "work/17-shop"
-    folder.mkdir(parents=True)
-    state = f"done=1048576 id=1 instance=shop key={work.key} kind=copy pid=$$ total=4194304"
-    script = f"exec 9> running; flock 9; printf '%s\\n' {state} > new; mv new state; exec sleep {HANGS_S}"
-    with subprocess.Popen(["sh", "-c", script], cwd=folder) as earlier:
-        until((folder / "state").exists, "the state")
-        assert "1.0 MiB of 4.0 MiB" in interrupt(lambda note: run_work(HERE, work, note))
-        asyncio.run(stop_work(HERE, PATHS))
-    assert earlier.returncode == -signal.SIGTERM
-
-
 def test_the_supervisor_has_the_syntax_of_python_3_6():
     ast.parse(long_work.SUPERVISOR, feature_version=(3, 6))
 

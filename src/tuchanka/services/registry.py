@@ -36,7 +36,7 @@ if ! openssl x509 -noout -checkend {EXPIRY_S} -in {TLS_CERTIFICATE} > /dev/null;
     echo "its certificate is valid until $(openssl x509 -noout -enddate -in {TLS_CERTIFICATE} | cut -d = -f 2)"
 fi
 """
-"""Tells of a certificate that expires soon; a machine of an earlier version may have none."""
+"""Tells of a certificate that expires soon. A missing certificate is for ``plan`` to report."""
 
 
 def must_be_provided(topology: Topology) -> None:

@@ -15,6 +15,7 @@ from tuchanka.base.errors import DeploymentError, SwitchoverRefused
 from tuchanka.cluster.alarms import figures, figures_of, judged
 from tuchanka.cluster.health import against, list_reported_problems, problems, restarts, with_findings_of
 from tuchanka.cluster.state import ClusterState
+from tuchanka.postgres.dependencies import parse_inventory
 from tuchanka.postgres.readiness import read_facts
 from tuchanka.stacks.common.copies import read_answers
 from tuchanka.stacks.common.readiness import last_words
@@ -285,6 +286,9 @@ def test_the_last_words_of_a_server_are_those_that_ended_it():
     assert last_words("") == ""
 
 
+UNPROBED = Inspected(inventory=parse_inventory(""))
+
+
 def test_answers_that_were_cut_short_are_none():
     shown = {
         "disk krogan2": "5 100 0 0 /data",
@@ -292,8 +296,8 @@ def test_answers_that_were_cut_short_are_none():
         f"login krogan2 {A}": "psql: error: connection failed: fe_sendauth: no password supplied",
     }
     refusal = {A: "fe_sendauth: no password supplied"}
-    assert read_inspected(shown) == {"krogan2": Inspected(logins=refusal, free=5, disk=100)}
-    assert read_inspected({"disk krogan2": ""}) == {"krogan2": Inspected()}
+    assert read_inspected(shown) == {"krogan2": replace(UNPROBED, logins=refusal, free=5, disk=100)}
+    assert read_inspected({"disk krogan2": ""}) == {"krogan2": UNPROBED}
 
 
 def test_a_standby_without_a_stream_quotes_what_its_primary_answered():
@@ -333,7 +337,7 @@ def test_the_fullest_disk_counts_and_a_server_that_starts_refuses_nobody():
         f"login krogan2 {A}": "psql: error: connection failed: FATAL:  the database system is starting up",
         f"login krogan2 {B}": "",
     }
-    assert read_inspected(shown) == {"krogan2": Inspected(free=1, disk=10, mount="/wal", wal_room=40)}
+    assert read_inspected(shown) == {"krogan2": replace(UNPROBED, free=1, disk=10, mount="/wal", wal_room=40)}
 
 
 @pytest.mark.parametrize(

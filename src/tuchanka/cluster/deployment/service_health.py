@@ -12,7 +12,6 @@ from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node, Power, PowerState, make_ready
 from tuchanka.services import registry
 from tuchanka.services.archive.repository import is_repository_host
-from tuchanka.services.observer import ObserverService
 from tuchanka.services.proxy.service import ProxyService, render_check
 from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.services import ServiceMachine
@@ -86,12 +85,8 @@ async def serve(lab: Lab, name: str, clusters: tuple[Cluster, ...], note: Note) 
     """
     machine = lab.machine(name)
     await make_ready(machine)
-    units = registry.units(lab.topology, name)
-    observing = [unit for unit in ObserverService().units(lab.topology, name) if unit in units]
-    if others := [unit for unit in units if unit not in observing]:
-        await machine.run(["systemctl", "start", "--no-block", *others])
-    if observing:
-        await machine.run(["systemctl", "start", "--no-block", *observing], check=False)  # an older lab has none
+    if units := registry.units(lab.topology, name):
+        await machine.run(["systemctl", "start", "--no-block", *units], check=False)  # the checks name what fails
     await _wait_for_checks(lab, name, registry.checks(_narrow_proxies(lab.topology, clusters), name), note)
 
 

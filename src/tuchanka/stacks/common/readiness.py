@@ -169,11 +169,10 @@ def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
         if kind == "disk" and name:
             free, disk, mount = _fullest(text)
             inodes = (line.split(maxsplit=4) for line in text.splitlines())
-            probed = shown.get(f"dependencies {name}")  # the Zabbix agent of an older node does not tell
             found[name] = Inspected(
                 facts=_facts(shown.get(f"facts {name}", "")),
                 timed_out=TIMED_OUT in shown.get(f"facts {name}", ""),
-                inventory=None if probed is None else parse_inventory(probed),
+                inventory=parse_inventory(shown.get(f"dependencies {name}", "")),
                 reaches=dict(_read_reaches(shown, name)),
                 free=free,
                 disk=disk,
