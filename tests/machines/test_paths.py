@@ -1,10 +1,6 @@
-import json
 from pathlib import Path
 
-import pytest
-
-from tuchanka.machines.providers import paths
-from tuchanka.machines.providers.paths import LabPaths, folders_of
+from tuchanka.machines.providers.paths import LabPaths
 from tuchanka.machines.systems.debian_image import NOT_ON_BOOT, mmdebstrap_command, recipe
 
 
@@ -22,50 +18,6 @@ def test_two_folders_never_share_a_name_even_if_they_read_alike():
 
 def test_the_same_folder_has_the_same_names_again():
     assert LabPaths(Path("/srv/lab")).label == LabPaths(Path("/srv/lab")).label
-
-
-@pytest.fixture
-def link(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A lab's folder by another path than its real one, ``tmp_path/real/lab``."""
-    monkeypatch.setattr(paths, "RUN", tmp_path / "run")
-    (tmp_path / "real" / "lab").mkdir(parents=True)
-    (tmp_path / "link").symlink_to(tmp_path / "real")
-    return tmp_path / "link" / "lab"
-
-
-def started(folder: Path, *, runs: bool) -> None:
-    """Leave what an earlier version's supervisor leaves of a machine that it started for the folder."""
-    machine = LabPaths(folder).machine("a")
-    machine.run.mkdir(parents=True)
-    (machine.run / "spec.json").write_text(json.dumps({"name": "a", "log": str(machine.log)}))
-    if runs:
-        machine.control.touch()
-
-
-def test_a_lab_is_known_by_its_real_path_whatever_leads_there(link: Path, monkeypatch: pytest.MonkeyPatch):
-    real = link.resolve()
-    monkeypatch.chdir(real)
-    for asked in (real, link, Path(), Path("../lab"), real / ".." / "lab"):
-        assert folders_of(asked) == (real,)
-
-
-@pytest.mark.parametrize("asked", ["link", "real"])
-def test_what_was_started_under_another_path_keeps_its_names(link: Path, asked: str):
-    started(link, runs=True)
-    started(link.parent.parent / "elsewhere", runs=True)
-    assert folders_of(link if asked == "link" else link.resolve()) == (link, link.resolve())
-
-
-def test_of_two_names_that_one_counts_under_which_machines_run(link: Path):
-    started(link, runs=False)
-    started(link.resolve(), runs=True)
-    assert folders_of(link) == (link.resolve(), link)
-
-
-def test_a_file_that_is_half_written_says_nothing(link: Path):
-    started(link, runs=True)
-    (LabPaths(link).machine("a").run / "spec.json").write_text('{"na')
-    assert folders_of(link) == (link.resolve(),)
 
 
 def test_names_stay_short_and_plain_whatever_the_folder_is_called():

@@ -8,7 +8,6 @@ from tuchanka.api.call import Call
 from tuchanka.api.checking import refuse_errors
 from tuchanka.api.opening import (
     is_built_from,
-    list_lab_paths,
     load_topology,
     locate_lab,
     lock_deployment,
@@ -68,15 +67,14 @@ def destroy_lab(call: Call, *, dry_run: bool = False) -> tuple[Path, tuple[str, 
 
     Return the directory, and what a ``dry_run`` would delete; ``None`` if there is no lab.
     """
-    paths = list_lab_paths(call)
-    folder = StateFolder(paths[0].resolve())
+    folder = StateFolder(locate_lab(call))
     require_root(call, folder.provider if folder.exists else load_topology(call)[0].provider, "destroying a lab")
     folder.must_be_a_lab()
-    if not folder.path.exists() and not any(LabPaths(path).run.exists() for path in paths):
+    if not folder.path.exists() and not LabPaths(folder.path).run.exists():
         return folder.path, None
     provider = registry.kind(folder.provider)
     if dry_run:
-        return folder.path, (*(trace for path in paths for trace in provider.traces(path)), str(folder.path))
+        return folder.path, (*provider.traces(folder.path), str(folder.path))
     if folder.exists:
         call.frontend.confirm(f"destroy the lab in {folder.path} with all its data")
     with (
@@ -84,7 +82,6 @@ def destroy_lab(call: Call, *, dry_run: bool = False) -> tuple[Path, tuple[str, 
         call.frontend.show_progress() as progress,
         progress.step("destroy", folder.path.name),
     ):
-        for path in paths:
-            run(provider.destroy(path))
+        run(provider.destroy(folder.path))
         folder.remove()
     return folder.path, ()

@@ -37,7 +37,6 @@ from tuchanka.cluster.rejoin import pause_rejoin, resume_rejoin
 from tuchanka.machines import logbook
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.machine import track_machines
-from tuchanka.machines.providers.paths import folders_of
 from tuchanka.manage.install.own_files import missing_files
 from tuchanka.manage.procedure.owed import collect_owed
 from tuchanka.manage.procedure.record import abandon_changes
@@ -73,19 +72,14 @@ _CHANGING: dict[str, threading.Lock] = {}
 
 
 def locate_lab(call: Call) -> Path:
-    """Return the lab's state directory: the call's ``lab``, or the directory named after the topology."""
-    return list_lab_paths(call)[0]
-
-
-def list_lab_paths(call: Call) -> tuple[Path, ...]:
-    """Return every path of the lab's state directory under which its processes may run; see ``folders_of``."""
+    """Return the real path of the call's ``lab``, or of the state directory that is named after the topology."""
     if call.lab is not None:
-        return folders_of(call.lab)
+        return call.lab.resolve()
     try:
         topology = _parse_file(call)
     except TopologyError:
         topology = _parse_file(call, existing=True)
-    return folders_of(labs_root(topology.provider) / topology.name)
+    return (labs_root(topology.provider) / topology.name).resolve()
 
 
 def load_topology(call: Call) -> tuple[Topology, str]:

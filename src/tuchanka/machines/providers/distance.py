@@ -131,10 +131,10 @@ class ShapedTraffic(BridgeTraffic):
         return time.monotonic()
 
     async def undelay(self, machine: str) -> None:
-        """Remove the added delay, also that of an earlier version, which has put netem at the port's root."""
+        """Remove the added delay."""
         if not self.namespace.exists():
             return
-        if self._locate_mark(machine).exists() or (await self._read_queues()).get(interface(machine)) == "netem":
+        if self._locate_mark(machine).exists():
             self.folder.mkdir(exist_ok=True)
             await self._shape(machine, 0)
             for device in (port_name(SLOWED.format(kind), machine) for kind in (NEAR, FAR)):

@@ -4,16 +4,12 @@ All names follow from the lab's state folder alone: two labs never share one, an
 its topology file is gone.
 """
 
-import contextlib
 import hashlib
-import json
 import os
 import re
-from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from tuchanka.base.files import find_paths
 from tuchanka.base.system_paths import PATHS
 from tuchanka.machines.providers.bridge import namespace_file
 
@@ -142,31 +138,3 @@ class LabPaths:
     def machine(self, name: str) -> MachinePaths:
         """Return the paths of the machine called ``name``."""
         return MachinePaths(self.folder / "machines" / name, self.run / name)
-
-
-def folders_of(asked: Path) -> tuple[Path, ...]:
-    """Return the folders that a lab may have its names from, the one that it has them from first.
-
-    A lab is known by the real path of its folder, whatever path is typed. Earlier versions took the path as it was
-    typed: what they have started keeps its names until it is destroyed, or the host restarts.
-    """
-    real = asked.resolve()
-    others = {other for other in _started_for() if other != real and other.resolve() == real}
-    return tuple(sorted((real, *others), key=lambda folder: (*_idle(folder), folder != real, folder)))
-
-
-def _started_for() -> Iterator[Path]:
-    """Yield the folders of labs with machines on this host, as the program that started them wrote them."""
-    for file in find_paths(RUN, "*/*/spec.json"):
-        with contextlib.suppress(OSError, ValueError):  # it is just being written, or taken away
-            spec = json.loads(file.read_text())
-            if "lab" in spec:  # of the lab's libvirt
-                yield Path(spec["lab"])
-            elif "log" in spec:
-                yield Path(spec["log"]).parents[2]
-
-
-def _idle(folder: Path) -> tuple[bool, bool]:
-    """Say whether no machine runs under the folder's names, and whether nothing is there under them."""
-    run = LabPaths(folder).run
-    return not any(find_paths(run, "*/control")), not run.exists()

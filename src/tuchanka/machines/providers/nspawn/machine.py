@@ -312,7 +312,7 @@ class NspawnMachine(LabMachine, Executor):
         """Have the supervisor add or remove the second veth; a machine that is off gets it at its start."""
         answer = await ask_supervisor(self.paths, "rewire", has_second_link=len(self.ports) > 1)
         if answer and "error" in answer:
-            what = "was started by an earlier version, which can't add an interface"
+            what = f"can't change its interfaces: {answer['error']}"
             raise MachineError(what, where=self.name, hint="run 'tuchanka shut-down' and 'tuchanka up' first")
 
     async def _set_links(self) -> float:

@@ -11,8 +11,7 @@ printf '127.0.0.1 localhost\\n127.0.1.1 %s\\n' "$(hostname)" > /etc/hosts
 systemctl restart corosync-qdevice
 sleep 5
 """
-# Earlier versions kept the file in /run.
-GIVE_BACK_HOSTS = "for kept in /etc/hosts.people /run/tuchanka-hosts; do [ ! -e $kept ] || mv $kept /etc/hosts; done"
+GIVE_BACK_HOSTS = "[ ! -e /etc/hosts.people ] || mv /etc/hosts.people /etc/hosts"
 
 # Another program's cache, in a memory of a size that is filled in a moment.
 FILL = """\
