@@ -108,7 +108,8 @@ class Healer:
         own = NodeFacts(settings.node, settings.cluster, homes, rested_s=now - self.attempted_at)
         own = self.course.describe(own, now)
         fenced_at = self.began + settings.fenced_s
-        self.observer.asks_until = fenced_at if self.state is State.AWAITING_FENCING and now < fenced_at else math.inf
+        awaits_fencing = self.state is State.AWAITING_FENCING and now < fenced_at
+        self.observer.probe_deadline = fenced_at if awaits_fencing else math.inf
         own, peers = await self.observer.observe(own, seems_healthy=seems_healthy)
         return replace(own, is_fenced=time.monotonic() >= fenced_at), peers
 

@@ -34,229 +34,316 @@ from tuchanka.node.restore.ranking import Found, find_common_ends
 
 Peers = dict[str, PeerFacts]
 T = TypeVar("T")
-LISTEN_S, JUST_NOW_S = 0.04, 1.0
-NO_SERVER: Mapping[str, Server] = {
+POLL_S = 0.04
+"""How often a wait looks for a peer's announcement."""
+RECENT_S = 1.0
+"""A peer whose last announcement is no older than this is still waiting."""
+SERVER_BY_ERROR: Mapping[str, Server] = {
     "Connection refused": "closed",
     "No route|unreachable|timeout expired": "unreachable",
 }
+"""Patterns of libpq's errors, and what each says of a peer's server."""
 
 
 class Observer:
-    """Remembers the servers' progress, and the inspection of each copy for as long as its files are unchanged."""
+    """Collects the facts for each round of the rejoin.
+
+    Between rounds it remembers the ``copies`` that it has inspected, when a server last made progress
+    (``progressed_at``), and the ``exchange`` in which the node announces its copies to its peers.
+    """
 
     def __init__(self, machine: Runner, settings: NodeSettings) -> None:
         self.machine, self.settings = machine, settings
         self.copies: dict[str, CopySeen] = {}
         self.exchange: Exchange | None = None
         self.progressed_at = time.monotonic()
-        self._stamps: dict[str, tuple[str, bool]] = {}
-        self._meter = Meter(machine, servers=[kept.paths.data for kept in settings.instances])
-        self._least: dict[str, int] = {}
-        self._heard: dict[str, dict[str, Announcement]] = {}
-        self._primaries: set[tuple[str, str]] = set()
+        self.probe_deadline = math.inf
+        """A peer's server that has not answered by this monotonic time is unknown."""
+        self._fingerprints: dict[str, tuple[str, bool]] = {}
+        self._meter = Meter(machine, servers=[instance.paths.data for instance in settings.instances])
+        self._least_remaining: dict[str, int] = {}
+        self._announcements: dict[str, dict[str, Announcement]] = {}
+        self._known_primaries: set[tuple[str, str]] = set()
         self._membership, self._pending_since = Membership(), math.inf
-        self.asks_until = math.inf
-        """A peer's server that has not answered by this time is unknown."""
 
-    async def observe(self, own: NodeFacts, *, seems_healthy: bool) -> tuple[NodeFacts, Peers]:
-        """Add the facts to what the caller knows of the time. A command's node is left alone unless it works."""
+    async def observe(self, facts: NodeFacts, *, seems_healthy: bool) -> tuple[NodeFacts, Peers]:
+        """Return the node's ``facts`` with this round's findings, and the facts of its peers.
+
+        Peers are probed only if the node neither works nor is held back. An error of a probe becomes ``failure``.
+        """
         if self.settings.rejoins:
-            suspension = holds.find_suspension(read_text(CIB), own.node, own.homes)
-            is_stopped = not Path(files.WANTED).exists()
-            own = replace(own, is_paused=state.is_paused(), is_stopped=is_stopped, suspension=suspension)
-            own = replace(own, sealed=frozenset(name for name in own.homes if Path(files.SEALED + name).exists()))
+            facts = _read_holds(facts)
         try:
-            own = own if own.is_paused and not seems_healthy else await self._observe_own(own)
-            if own.is_working or own.is_paused or own.is_stopped or own.suspension:
+            if seems_healthy or not facts.is_paused:  # probes must not disturb a command that works on the node
+                facts = await self._probe_cluster_stack(facts)
+            if facts.is_working or facts.is_paused or facts.is_stopped or facts.suspension:
                 self.leave_exchange()
-                return own, {}
-            own = await self._observe_members(own)
-            return await self._observe_all(own)
+                return facts, {}
+            facts = await self._probe_membership(facts)
+            return await self._probe_servers_and_copies(facts)
         except (TuchankaError, CorosyncUnavailable) as error:
             self.leave_exchange()
-            return replace(own, failure=str(error).removeprefix(f"{own.node}: ")), {}
+            return replace(facts, failure=str(error).removeprefix(f"{facts.node}: ")), {}
 
     async def wait_for_news(self, seconds: float) -> None:
-        """Pause, but only until a peer announces something that the last round has not seen."""
-        await asyncio.sleep(LISTEN_S)
+        """Sleep for ``seconds``, or until a peer announces something that the last round has not seen."""
+
+        def has_news() -> bool:
+            return self.exchange is not None and self.exchange.receive() != self._announcements
+
+        await asyncio.sleep(POLL_S)
         with suppress(CorosyncUnavailable):  # the next round reports that
-            await _await_unless(
-                asyncio.sleep(seconds - LISTEN_S),
-                lambda: self.exchange is not None and self.exchange.receive() != self._heard,
-            )
+            await _await_unless(asyncio.sleep(seconds - POLL_S), has_news)
 
     def leave_exchange(self) -> None:
-        """Stop announcing the copies."""
+        """Stop announcing this node's copies to its peers."""
         if self.exchange:
             self.exchange.close()
         self.exchange = None
 
-    async def _observe_own(self, own: NodeFacts) -> NodeFacts:
+    async def _probe_cluster_stack(self, facts: NodeFacts) -> NodeFacts:
+        """Add the units that run to the facts, and if Pacemaker runs, the state of the node's servers.
+
+        Raises:
+            TuchankaError: the node does not work, and a probe has timed out.
+        """
         command = ["systemctl", "list-units", "--plain", "--no-legend", "--state=active,activating,deactivating"]
         active = (await self.machine.run([*command, *files.UNITS.values()])).stdout.split()
-        own = replace(own, units=frozenset(name for name, unit in files.UNITS.items() if filter_names(active, unit)))
-        if "pacemaker" not in own.units:
-            return own
+        units = frozenset(name for name, pattern in files.UNITS.items() if filter_names(active, pattern))
+        if "pacemaker" not in units:
+            return replace(facts, units=units)
         node = await observe_node(self.machine, self.settings)
-        await self._meter.measure()
-        for part, left in {**self._meter.remaining, **node.backlog}.items():
-            if left < self._least.setdefault(part, left):
-                self._least[part], self.progressed_at = left, time.monotonic()
-        works = all(server.streams or server.primary == own.node for server in node.servers.values())
-        own = replace(own, is_working=node.stack_running and works and not own.sealed)
-        own = replace(own, primaries=frozenset(node.primaries))
-        own = replace(own, has_failed=all(name in node.failed for name in node.servers))
-        if not own.is_working and any(server.is_unknown for server in node.servers.values()):
+        await self._record_progress(node.backlog)
+        servers = node.servers.values()
+        do_all_serve = all(server.streams or server.primary == facts.node for server in servers)
+        is_working = node.stack_running and do_all_serve and not facts.sealed
+        if not is_working and any(server.is_unknown for server in servers):
             raise TuchankaError("Pacemaker or PostgreSQL did not answer in time")
-        return own
+        has_failed = all(name in node.failed for name in node.servers)
+        primaries = frozenset(node.primaries)
+        return replace(facts, units=units, is_working=is_working, primaries=primaries, has_failed=has_failed)
 
-    async def _observe_members(self, own: NodeFacts) -> NodeFacts:
-        is_alone = "corosync" in own.units and "pacemaker" not in own.units
-        self._membership = await read_membership(self.machine, own.node) if is_alone else Membership()
+    async def _record_progress(self, backlog: Mapping[str, int]) -> None:
+        """Set ``progressed_at`` if any measure of the servers' remaining work is lower than ever before."""
+        await self._meter.measure()
+        for measure, remaining in {**self._meter.remaining, **backlog}.items():
+            if remaining < self._least_remaining.setdefault(measure, remaining):
+                self._least_remaining[measure], self.progressed_at = remaining, time.monotonic()
+
+    async def _probe_membership(self, facts: NodeFacts) -> NodeFacts:
+        """Add to the facts how long this node has run only Corosync beside a peer that runs Pacemaker."""
+        self._membership = Membership()
+        if "corosync" in facts.units and "pacemaker" not in facts.units:
+            self._membership = await read_membership(self.machine, facts.node)
         if not self._membership.running:
             self._pending_since = math.inf
-            return replace(own, pending_s=None, is_spared=False)
-        self._pending_since = min(self._pending_since, now := time.monotonic())
-        return replace(own, pending_s=now - self._pending_since, is_spared=self._membership.is_spared)
+            return replace(facts, pending_s=None, is_spared=False)
+        now = time.monotonic()
+        self._pending_since = min(self._pending_since, now)
+        return replace(facts, pending_s=now - self._pending_since, is_spared=self._membership.is_spared)
 
-    async def _observe_all(self, own: NodeFacts) -> tuple[NodeFacts, Peers]:
-        machine, instances = self.machine, self.settings.instances
-        full_disk = await holds.find_full_disk(machine, self.settings)
-        if full_disk:  # that explains a failed write, and is no damage
-            Path(files.STORAGE_FAILED).unlink(missing_ok=True)
-        damage = await holds.find_damage(machine, self.settings) if self.settings.rejoins else ""
-        places = [(kept, peer) for kept in instances for peer in kept.others]
-        answers = await together(*(self._probe_server(*place) for place in places))
-        servers: dict[str, dict[str, Server]] = {}
-        for (kept, peer), server in zip(places, answers, strict=True):
-            servers.setdefault(peer, {})[kept.name] = server
-            if server == "primary" and (kept.name, peer) not in self._primaries:
-                self._primaries.add((kept.name, peer))
-                self.progressed_at = time.monotonic()
-        unsealed = [kept.paths.data for kept in instances if kept.name not in own.sealed]
-        own = replace(
-            own,
-            damage=damage,
+    async def _probe_servers_and_copies(self, facts: NodeFacts) -> tuple[NodeFacts, Peers]:
+        """Probe the disks and all servers. If the node may have to start the cluster, also compare the copies."""
+        facts = await self._probe_storage(facts)
+        peers = await self._probe_peers()
+        instances = self.settings.instances
+        unsealed = [instance.paths.data for instance in instances if instance.name not in facts.sealed]
+        facts = replace(
+            facts,
             idle_s=time.monotonic() - self.progressed_at,
             has_server=await self._has_server(*unsealed),
-            is_copying=any([await find_work(machine, kept.paths) for kept in instances]),
-            full_disk=full_disk,
+            is_copying=any([await find_work(self.machine, instance.paths) for instance in instances]),
         )
-        peers = {peer: PeerFacts(found) for peer, found in servers.items()}
-        served = {kept.name for (kept, _), server in zip(places, answers, strict=True) if server == "primary"}
-        if "pacemaker" in own.units or own.has_server or own.is_copying or served == own.homes.keys():
+        served = {name for peer in peers.values() for name, server in peer.servers.items() if server == "primary"}
+        if "pacemaker" in facts.units or facts.has_server or facts.is_copying or served == facts.homes.keys():
             self.leave_exchange()
-            return own, peers
-        own = await self._inspect_copies(own)
-        if own.rebuilding and "corosync" in own.units:
-            self._join_exchange(own).announce_rebuild(own.rebuilding)
-            return own, self._add_members(own, peers)
-        if own.copies.keys() != own.homes.keys() or "corosync" not in own.units:
-            return own, peers
-        return await self._exchange_copies(own, peers)
+            return facts, peers
+        facts = await self._inspect_copies(facts)
+        if "corosync" not in facts.units:
+            return facts, peers
+        if facts.rebuilding:
+            self._join_exchange(facts).announce_rebuild(facts.rebuilding)
+            return facts, self._add_membership(facts, peers)
+        if facts.copies.keys() != facts.homes.keys():
+            return facts, peers
+        return await self._exchange_copies(facts, peers)
 
-    async def _has_server(self, *directories: str) -> bool:
-        runs = " || ".join(f"{{ {pg_ctl.runs(data)}; }}" for data in directories) or "false"
+    async def _probe_storage(self, facts: NodeFacts) -> NodeFacts:
+        """Add a full disk, and the evidence of damage, to the facts."""
+        full_disk = await holds.find_full_disk(self.machine, self.settings)
+        if full_disk:  # that explains a failed write, and is no damage
+            Path(files.STORAGE_FAILED).unlink(missing_ok=True)
+        damage = await holds.find_damage(self.machine, self.settings) if self.settings.rejoins else ""
+        return replace(facts, full_disk=full_disk, damage=damage)
+
+    async def _probe_peers(self) -> Peers:
+        """Return each peer's servers. A primary that is seen for the first time counts as progress."""
+        copies = [(instance, peer) for instance in self.settings.instances for peer in instance.others]
+        answers = await together(*(self._probe_server(instance, peer) for instance, peer in copies))
+        servers: dict[str, dict[str, Server]] = {}
+        for (instance, peer), server in zip(copies, answers, strict=True):
+            servers.setdefault(peer, {})[instance.name] = server
+            if server == "primary" and (instance.name, peer) not in self._known_primaries:
+                self._known_primaries.add((instance.name, peer))
+                self.progressed_at = time.monotonic()
+        return {peer: PeerFacts(servers[peer]) for peer in servers}
+
+    async def _has_server(self, *data_directories: str) -> bool:
+        """Say whether PostgreSQL runs in any of these directories."""
+        runs = " || ".join(f"{{ {pg_ctl.runs(data)}; }}" for data in data_directories) or "false"
         return bool((await self.machine.run(["sh", "-c", f"if {runs}; then echo yes; fi"])).stdout)
 
-    async def _probe_server(self, kept: KeptInstance, peer: str) -> Server:
-        """A peer that announces its copies has no server. A connection would notice the network's return later."""
+    async def _probe_server(self, instance: KeptInstance, peer: str) -> Server:
+        """Return what answers on a peer's port, or ``unknown`` at ``probe_deadline``.
 
-        def is_waiting() -> bool:
-            return self.exchange is not None and peer in self.exchange.receive(JUST_NOW_S)
+        A peer that announces its copies runs no server, so its announcement ends the probe. After a network outage,
+        that is sooner than the next attempt to connect.
+        """
+
+        def is_announcing() -> bool:
+            return self.exchange is not None and peer in self.exchange.receive(RECENT_S)
 
         def is_late() -> bool:
-            return time.monotonic() > self.asks_until
+            return time.monotonic() > self.probe_deadline
 
-        answer = await _await_unless(self._ask_server(kept, peer), lambda: is_waiting() or is_late())
-        return answer or ("unknown" if is_late() else "closed")
+        if server := await _await_unless(self._query_role(instance, peer), lambda: is_announcing() or is_late()):
+            return server
+        return "unknown" if is_late() else "closed"
 
-    async def _ask_server(self, kept: KeptInstance, peer: str) -> Server:
-        done = await run_psql(self.machine, kept, peer, "SHOW transaction_read_only")
-        if done.stdout.strip() == "on":
+    async def _query_role(self, instance: KeptInstance, peer: str) -> Server:
+        """Connect to a peer's server, and return its role, or the kind of failure."""
+        result = await run_psql(self.machine, instance, peer, "SHOW transaction_read_only")
+        if result.stdout.strip() == "on":
             return "standby"
-        if done.stdout.strip() == "off":
+        if result.stdout.strip() == "off":
             return "primary"
-        return next((server for words, server in NO_SERVER.items() if re.search(words, done.stderr)), "unknown")
+        failures = (server for pattern, server in SERVER_BY_ERROR.items() if re.search(pattern, result.stderr))
+        return next(failures, "unknown")
 
-    async def _inspect_copies(self, own: NodeFacts) -> NodeFacts:
-        """Any server, rewind or restore changes pg_control.
-
-        The end of a sealed server changes no file, but its copy then depends on all WAL since its checkpoint.
-        """
-        for kept in self.settings.instances:
-            data = kept.paths.data
-            witnesses = [f"{data}/global/pg_control", f"{data}/pg_wal", data, kept.paths.rewinding, MARKS]
-            stamp = (await self.machine.run(["stat", "-Lc", "%i %z", *witnesses], check=False)).stdout
-            is_sealed = kept.name in own.sealed and await self._has_server(data)
-            is_kept = kept.name in self.copies and stamp and (stamp, is_sealed) == self._stamps[kept.name]
-            if not is_kept:
-                self.copies[kept.name] = await inspect_candidate(self.machine, kept.paths, is_sealed=is_sealed)
-                self._stamps[kept.name] = (stamp, is_sealed)
-            if self.copies[kept.name].log.is_unread:
-                del self.copies[kept.name]
-                raise TuchankaError(f"the WAL of {kept.name} can't be read")
+    async def _inspect_copies(self, facts: NodeFacts) -> NodeFacts:
+        """Add the node's usable copies to the facts, and the pairs' marks if a restore was interrupted."""
+        for instance in self.settings.instances:
+            is_sealed = instance.name in facts.sealed and await self._has_server(instance.paths.data)
+            await self._refresh_copy(instance, is_sealed=is_sealed)
         usable = {
-            name: copy for name, copy in self.copies.items() if copy.data and not (copy.half_rewound or copy.stray)
+            name: Found.from_files(copy, is_sealed=name in facts.sealed)
+            for name, copy in self.copies.items()
+            if copy.data and not (copy.half_rewound or copy.stray)
         }
-        pairs = frozenset(name for name, copy in self.copies.items() if copy.marks)
-        copies = {name: Found.from_files(copy, is_sealed=name in own.sealed) for name, copy in usable.items()}
-        rebuilding = {name: copy.marks for name, copy in self.copies.items() if copy.half_rewound and copy.marks}
-        if rebuilding and pairs == own.homes.keys():  # the node's other copies cannot start either
-            own = replace(own, rebuilding={name: copy.marks for name, copy in self.copies.items() if copy.marks})
-        return replace(own, copies=copies, pairs=pairs)
+        marks = {name: copy.marks for name, copy in self.copies.items() if copy.marks}
+        is_half_rewound = any(copy.half_rewound for copy in self.copies.values())
+        if is_half_rewound and marks.keys() == facts.homes.keys():  # the node's other copies cannot start either
+            facts = replace(facts, rebuilding=marks)
+        return replace(facts, copies=usable, pairs=frozenset(marks))
 
-    def _join_exchange(self, own: NodeFacts) -> Exchange:
-        self.exchange = self.exchange or Exchange(own.node, own.pairs)
-        self._heard = self.exchange.receive()
+    async def _refresh_copy(self, instance: KeptInstance, *, is_sealed: bool) -> None:
+        """Inspect an instance's copy into ``copies``, unless it is unchanged since the last inspection.
+
+        Any server, rewind or restore changes pg_control. The end of a sealed server changes no file, but its copy
+        then depends on all WAL since its checkpoint.
+
+        Raises:
+            TuchankaError: the copy's WAL can't be read.
+        """
+        name, data = instance.name, instance.paths.data
+        watched = [f"{data}/global/pg_control", f"{data}/pg_wal", data, instance.paths.rewinding, MARKS]
+        change_times = (await self.machine.run(["stat", "-Lc", "%i %z", *watched], check=False)).stdout
+        fingerprint = change_times, is_sealed
+        if name not in self.copies or not change_times or fingerprint != self._fingerprints[name]:
+            self.copies[name] = await inspect_candidate(self.machine, instance.paths, is_sealed=is_sealed)
+            self._fingerprints[name] = fingerprint
+        if self.copies[name].log.is_unread:
+            del self.copies[name]
+            raise TuchankaError(f"the WAL of {name} can't be read")
+
+    def _join_exchange(self, facts: NodeFacts) -> Exchange:
+        """Return the exchange, which is joined if necessary, and take in the peers' announcements."""
+        self.exchange = self.exchange or Exchange(facts.node, facts.pairs)
+        self._announcements = self.exchange.receive()
         return self.exchange
 
-    def _add_members(self, own: NodeFacts, peers: Peers) -> Peers:
-        exchange, (members, running, _) = self._join_exchange(own), self._membership
+    def _add_membership(self, facts: NodeFacts, peers: Peers) -> Peers:
+        """Return the peers with what Corosync's membership and the exchange tell of each."""
+        exchange, (members, running, _) = self._join_exchange(facts), self._membership
         is_taking_over, waiting = exchange.is_peer_taking_over(), members - running
         return {
             node: PeerFacts(
                 peer.servers,
                 is_member=node in members,
                 has_pacemaker=node in running,
-                has_announced=node in waiting and node in self._heard,
+                has_announced=node in waiting and node in self._announcements,
                 is_taking_over=is_taking_over,
                 rebuilding=exchange.find_rebuild(node) if node in waiting else {},
             )
             for node, peer in peers.items()
         }
 
-    async def _exchange_copies(self, own: NodeFacts, peers: Peers) -> tuple[NodeFacts, Peers]:
-        exchange, announced, instances = self._join_exchange(own), {}, self.settings.instances
-        if own.needs_archive and not self._has_news():
-            archived = {kept.name: own.copies[kept.name].reached[0] for kept in instances if kept.is_archived}
-            superseded = await _await_unless(find_superseded(self.machine, archived), self._has_news)
-            own = replace(own, superseded=superseded)
-        own = await self._observe_members(own)  # the probes may have taken long
-        peers = self._add_members(own, peers)
-        heard = {peer: self._heard[peer] for peer in peers if peers[peer].has_announced}
-        matched: dict[str, dict[str, Found]] = {}
-        for kept in instances:
-            seen, name = self.copies[kept.name], kept.name
-            copies = {peer: heard[peer][name] for peer in kept.others if name in heard.get(peer, ())}
-            copy, history = own.copies[name], {str(timeline): fork for timeline, fork in seen.history.items()}
-            end = find_common_ends({own.node: copy} | {peer: copies[peer].copy for peer in copies}).get(own.node, 0)
-            common = await hash_wal(self.machine, kept.paths, seen.data, end) if end and seen.data else ""
-            announced[name] = copies[own.node] = Announcement(replace(copy, common=common), history, end)
-            matched[name] = match_copies(copies) if len(copies) > len(kept.others) else {}
+    async def _exchange_copies(self, facts: NodeFacts, peers: Peers) -> tuple[NodeFacts, Peers]:
+        """Announce this node's copies, and add the copies of each instance that all its nodes have announced."""
+        exchange = self._join_exchange(facts)
+        facts = await self._probe_archive(facts)
+        facts = await self._probe_membership(facts)  # the probes may have taken long
+        peers = self._add_membership(facts, peers)
+        by_peer = {peer: self._announcements[peer] for peer in peers if peers[peer].has_announced}
+        announced: dict[str, Announcement] = {}
+        comparable: dict[str, dict[str, Found]] = {}
+        for instance in self.settings.instances:
+            name = instance.name
+            of_peers = {peer: by_peer[peer][name] for peer in instance.others if name in by_peer.get(peer, ())}
+            announced[name] = await self._describe_copy(instance, facts, of_peers)
+            if len(of_peers) == len(instance.others):
+                comparable[name] = match_copies({**of_peers, facts.node: announced[name]})
         exchange.announce(announced)
-        return _add_copies(own, peers, matched)
+        facts = replace(facts, copies={**facts.copies, **_select_copies(comparable, facts.node)})
+        return facts, {node: replace(peer, copies=_select_copies(comparable, node)) for node, peer in peers.items()}
 
-    def _has_news(self) -> bool:
-        """Say whether a peer is announcing something, which makes an answer of the archive needless."""
-        return self.exchange is not None and bool(self.exchange.receive(JUST_NOW_S))
+    async def _probe_archive(self, facts: NodeFacts) -> NodeFacts:
+        """Before a node starts alone, add to the facts whether the archive has a later timeline than its copies.
+
+        An announcement of a peer makes that answer needless, and ends the wait for it.
+        """
+
+        def is_peer_announcing() -> bool:
+            return self.exchange is not None and bool(self.exchange.receive(RECENT_S))
+
+        if not facts.needs_archive or is_peer_announcing():
+            return facts
+        archived = (instance.name for instance in self.settings.instances if instance.is_archived)
+        timelines = {name: facts.copies[name].reached[0] for name in archived}
+        superseded = await _await_unless(find_superseded(self.machine, timelines), is_peer_announcing)
+        return replace(facts, superseded=superseded)
+
+    async def _describe_copy(
+        self, instance: KeptInstance, facts: NodeFacts, of_peers: Mapping[str, Announcement]
+    ) -> Announcement:
+        """Return the announcement of this node's copy, with a hash of the WAL that its peers must have, too."""
+        inspected, copy = self.copies[instance.name], facts.copies[instance.name]
+        copies = {facts.node: copy} | {peer: announcement.copy for peer, announcement in of_peers.items()}
+        common_end, wal_hash = find_common_ends(copies).get(facts.node, 0), ""
+        if common_end and inspected.data:
+            wal_hash = await hash_wal(self.machine, instance.paths, inspected.data, common_end)
+        history = {str(timeline): fork for timeline, fork in inspected.history.items()}
+        return Announcement(replace(copy, common=wal_hash), history, common_end)
+
+
+def _read_holds(facts: NodeFacts) -> NodeFacts:
+    """Add to the facts what holds the rejoin back: a command, a stop, a rule in the CIB, and sealed servers."""
+    return replace(
+        facts,
+        suspension=holds.find_suspension(read_text(CIB), facts.node, facts.homes),
+        is_stopped=not Path(files.WANTED).exists(),
+        is_paused=state.is_paused(),
+        sealed=frozenset(name for name in facts.homes if Path(files.SEALED + name).exists()),
+    )
 
 
 async def _await_unless(work: Coroutine[None, None, T], is_needless: Callable[[], bool]) -> T | None:
+    """Return the result of ``work``, or cancel it and return ``None`` as soon as ``is_needless`` is true."""
     task = asyncio.create_task(work)
     try:
         while not is_needless():
-            if (await asyncio.wait([task], timeout=LISTEN_S))[0]:
+            finished, _ = await asyncio.wait([task], timeout=POLL_S)
+            if finished:
                 return task.result()
         return None
     finally:
@@ -264,9 +351,6 @@ async def _await_unless(work: Coroutine[None, None, T], is_needless: Callable[[]
         await asyncio.gather(task, return_exceptions=True)
 
 
-def _add_copies(own: NodeFacts, peers: Peers, matched: Mapping[str, Mapping[str, Found]]) -> tuple[NodeFacts, Peers]:
-    def select(node: str) -> dict[str, Found]:
-        return {name: copies[node] for name, copies in matched.items() if node in copies}
-
-    own = replace(own, copies={**own.copies, **select(own.node)})
-    return own, {node: replace(peer, copies=select(node)) for node, peer in peers.items()}
+def _select_copies(copies: Mapping[str, Mapping[str, Found]], node: str) -> dict[str, Found]:
+    """Return instance → one node's copy, out of instance → node → copy."""
+    return {instance: by_node[node] for instance, by_node in copies.items() if node in by_node}

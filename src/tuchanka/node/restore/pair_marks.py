@@ -11,7 +11,7 @@ KEEPER = ("python3", "-IB", PROGRAM)
 
 
 def choose_epoch(marks: Mapping[str, Marks], best: str, *, is_forced: bool) -> int:
-    """Return the epoch in which ``best`` is declared the sole copy; 0 until both keepers record epochs. Pure."""
+    """Return the epoch in which ``best`` is declared the sole copy; 0 if its keeper reports no epoch. Pure."""
     newest = max(found.epoch or 0 for found in marks.values())
     if marks[best].epoch is None or not newest:
         return 0
