@@ -4,7 +4,7 @@ import asyncio
 import math
 import re
 import time
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Collection, Coroutine, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from fnmatch import filter as filter_names
@@ -38,6 +38,8 @@ POLL_S = 0.04
 """How often a wait looks for a peer's announcement."""
 RECENT_S = 1.0
 """A peer whose last announcement is no older than this is still waiting."""
+HASH_S = 0.25
+"""A round waits so long for a peer's hash of the common WAL, since a further round would prolong the outage."""
 SERVER_BY_ERROR: Mapping[str, Server] = {
     "Connection refused": "closed",
     "No route|unreachable|timeout expired": "unreachable",
@@ -284,16 +286,24 @@ class Observer:
         facts = await self._probe_archive(facts)
         facts = await self._probe_membership(facts)  # the probes may have taken long
         peers = self._add_membership(facts, peers)
-        by_peer = {peer: self._announcements[peer] for peer in peers if peers[peer].has_announced}
+        waiting = [peer for peer in peers if peers[peer].has_announced]
         announced: dict[str, Announcement] = {}
-        comparable: dict[str, dict[str, Found]] = {}
         for instance in self.settings.instances:
-            name = instance.name
-            of_peers = {peer: by_peer[peer][name] for peer in instance.others if name in by_peer.get(peer, ())}
-            announced[name] = await self._describe_copy(instance, facts, of_peers)
-            if len(of_peers) == len(instance.others):
-                comparable[name] = match_copies({**of_peers, facts.node: announced[name]})
+            of_peers = _select_announcements(self._announcements, instance, waiting)
+            announced[instance.name] = await self._describe_copy(instance, facts, of_peers)
         exchange.announce(announced)
+
+        def match_instances() -> dict[str, dict[str, Found]]:
+            """Return instance → node → copy. An instance has no copies while a hash is missing."""
+            announcements, matched = exchange.receive(), {}
+            for instance in self.settings.instances:
+                of_peers = _select_announcements(announcements, instance, waiting)
+                if len(of_peers) == len(instance.others):
+                    matched[instance.name] = match_copies({**of_peers, facts.node: announced[instance.name]})
+            return matched
+
+        await _await_unless(asyncio.sleep(HASH_S), lambda: all(match_instances().values()))
+        comparable = match_instances()
         facts = replace(facts, copies={**facts.copies, **_select_copies(comparable, facts.node)})
         return facts, {node: replace(peer, copies=_select_copies(comparable, node)) for node, peer in peers.items()}
 
@@ -349,6 +359,14 @@ async def _await_unless(work: Coroutine[None, None, T], is_needless: Callable[[]
     finally:
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
+
+
+def _select_announcements(
+    announcements: Mapping[str, Mapping[str, Announcement]], instance: KeptInstance, waiting: Collection[str]
+) -> dict[str, Announcement]:
+    """Return peer → its announcement of an instance, for the ``waiting`` peers that keep this instance."""
+    peers = (peer for peer in instance.others if peer in waiting and instance.name in announcements.get(peer, ()))
+    return {peer: announcements[peer][instance.name] for peer in peers}
 
 
 def _select_copies(copies: Mapping[str, Mapping[str, Found]], node: str) -> dict[str, Found]:

@@ -45,7 +45,6 @@ RESTART = [*JOIN, "forget-score", "clean-up"]
 CRASHED = Copy(timeline=2)
 STANDBY = Marks(complete=True, known=True)
 SOLE = replace(STANDBY, sole=True)
-"""What a peer of the first release shows."""
 Output = pytest.CaptureFixture[str]
 
 
@@ -139,7 +138,8 @@ def test_a_copy_that_changes_while_the_node_waits_is_inspected_again(node: FakeN
 def test_the_nodes_start_together_with_the_newest_copy(node: FakeNode, ahead: int, best: str):
     node.peer, node.peer_copy, node.marks = "waiting", make_copy(ahead), None
     assert (boot(node), node.effects, find_best(node), node.now < 1) == (0, [*JOIN, "start-agreed"], best, True)
-    assert node.announced[-1]["krogan2"]["hashed_at"] == LAGGING.reached + min(ahead, 0)
+    (announcement,) = node.announced  # the peer's hash needs no second round
+    assert announcement["krogan2"]["hashed_at"] == LAGGING.reached + min(ahead, 0)
     assert node.closed == [exchange.GROUP]
 
 
