@@ -29,7 +29,6 @@ MORE = {
     "profile": "timing.md#profiles",
     "timing": "timing.md#profiles",
     "helpers.stock": "failover.md#helpers",
-    "helpers.fencing_at_once": "../how-to/fencing.md",
     "services": "services.md",
     "services.NAME.runs": "services.md#the-store",
     "archive": "../how-to/archive.md",

@@ -1,12 +1,11 @@
 """What the pages say in their own words of the program's figures."""
 
-from dataclasses import fields
 from pathlib import Path
 
 from tuchanka.measure.analysis.phases import PART_OF, PHASES, POINTS
 from tuchanka.stacks.pacemaker.timing.predict import predict_power_off
 from tuchanka.stacks.pacemaker.timing.timeouts import CAUTIOUS
-from tuchanka.topology.failover import Helpers
+from tuchanka.trials.campaign.evidence import HELPERS
 
 DOCS = Path(__file__).parents[2] / "docs"
 
@@ -29,8 +28,7 @@ def test_every_phase_and_point_is_in_the_documentation() -> None:
 
 
 def test_every_helper_has_its_row() -> None:
-    names = [field.name for field in fields(Helpers)]
-    assert [row[0].strip("`") for row in rows(page("reference/failover.md"), "Helpers")] == names
+    assert [row[0].strip("`") for row in rows(page("reference/failover.md"), "Helpers")] == [*HELPERS]
 
 
 def test_the_phases_of_a_prediction_are_explained() -> None:

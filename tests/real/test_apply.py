@@ -64,13 +64,12 @@ def reset_after_s(lab: RealLab, node: str) -> float:
     return next(float(event["silence_s"]) for event in events if event["what"] == "watchdog expired")
 
 
-@pytest.mark.parametrize("helpers", ["first_aid = false", "stock = true"])
-def test_helpers_go_and_come_while_the_servers_run_on(own: RealLab, tmp_path: Path, helpers: str) -> None:
+def test_helpers_go_and_come_while_the_servers_run_on(own: RealLab, tmp_path: Path) -> None:
     started = on_both(own, "select pg_postmaster_start_time()")
-    for keys, watch in ((helpers, "inactive"), ("", "active")):
+    for keys, watch in (("stock = true", "inactive"), ("", "active")):
         apply(own, *applying(tmp_path, helpers=keys))
         assert [own.execute(node, *WATCH, status=None) for node in NODES] == 2 * [watch]
-        assert ("vips-elsewhere" in own.execute(NODES[0], "nft", "list", "tables")) == (keys != "stock = true")
+        assert ("vips-elsewhere" in own.execute(NODES[0], "nft", "list", "tables")) == (not keys)
     assert on_both(own, "select pg_postmaster_start_time()") == started
 
 

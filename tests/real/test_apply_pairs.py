@@ -21,7 +21,7 @@ CHOICES: dict[str, tuple[Any, ...]] = {
     "nodes": (2, 3),
     "books": (False, True),
     "profile": ("steady", "fast"),
-    "first_aid": (True, False),
+    "has_helpers": (True, False),
     "vips": (0, 1, 2),
     "synchronous": (False, True),
     "connections": (80, 100, 140),
@@ -39,7 +39,7 @@ class Shape:
     nodes: int = 2
     books: bool = False
     profile: str = "steady"
-    first_aid: bool = True
+    has_helpers: bool = True
     vips: int = 1
     synchronous: bool = False
     connections: int = 100
@@ -57,7 +57,7 @@ class Shape:
         )
         vips = (f'{{ name = "read{n}", address = "192.168.96.11{n}" }}' for n in range(self.vips))
         lines = [
-            f'name = "pairs"\nprofile = "{self.profile}"\nhelpers.first_aid = {str(self.first_aid).lower()}',
+            f'name = "pairs"\nprofile = "{self.profile}"\nhelpers.stock = {str(not self.has_helpers).lower()}',
             'network = { subnet = "192.168.96.0/24", host = "192.168.96.254" }',
             "sites = { dc1 = {}, dc2 = {}, dc3 = {} }",
             'witness = { name = "witness", address = "192.168.96.251", site = "dc3" }',

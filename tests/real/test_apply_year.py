@@ -17,7 +17,7 @@ FOUR = THREE.replace("witness = false", "witness = true").replace("[clusters.pai
 BY_PRIORITY = 'synchronous = { method = "FIRST", count = 1, other_site_first = true }\n'
 RAISED = 'settings = { shared_buffers = "48MB", max_connections = 150 }\n'
 RELOADED = 'settings.work_mem = "8MB"\nhba = ["host all clerk 10.1.0.0/16 scram-sha-256"]\n'
-FAST = THREE.replace('profile = "steady"', 'profile = "fast"\nhelpers.first_aid = false')
+FAST = THREE.replace('profile = "steady"', 'profile = "fast"')
 FEWER = FOUR.replace('home = "pga"', 'home = "pgb"\nnodes = ["pgb", "pgc", "pgd"]')
 WITH_VIP = FOUR.replace("standby_vips = [", 'standby_vips = [{ name = "reports", address = "192.168.96.120" }, ')
 FIFTH = 'nodes.pge = { address = "192.168.96.15", site = "dc1" }\n[clusters.pair.i'
@@ -48,7 +48,7 @@ def test_settings_that_need_a_restart_are_lowered(cluster: Changing) -> None:
     assert {cluster.lab.sql(node, "show max_connections") for node in nodes} == {"100"}
 
 
-def test_timeouts_helpers_and_replication_change_without_a_witness(cluster: Changing) -> None:
+def test_timeouts_and_replication_change_without_a_witness(cluster: Changing) -> None:
     cluster.apply(FAST)
     cluster.wait_for_replication(is_synchronous=False)
     cluster.apply(THREE + SYNCHRONOUS)

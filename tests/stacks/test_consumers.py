@@ -174,7 +174,7 @@ def test_a_shutdown_ends_only_logical_consumers(title: str, is_ended: bool) -> N
     assert is_logical_consumer(f"postgres: shop: walsender {title}", ["10.0.0.1"]) == is_ended
 
 
-@pytest.mark.parametrize(("helpers", "timeout"), [("", "60000ms"), ("\n[helpers]\nfirst_aid = false\n", "10000ms")])
+@pytest.mark.parametrize(("helpers", "timeout"), [("", "60000ms"), ("\n[helpers]\nstock = true\n", "10000ms")])
 def test_a_standby_asks_for_the_timeout_that_the_server_lacks(helpers: str, timeout: str) -> None:
     files = machine_files(parse(TOPOLOGY + helpers, "pair.toml"), INSTANCE.nodes[0])
     text = files[f"{INSTANCE.paths.config}/postgresql.conf"].content

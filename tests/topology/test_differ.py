@@ -116,7 +116,7 @@ libvirt = { accelerator = "tcg" }
 heartbeat = { rate = 5 }
 ssh = { public_key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ1ruQnxzCnYXqKMs4nyfh5Y2gr8FwHp5mVtAk8pGmFC me" }
 timing = { watchdog_s = 5 }
-helpers = { first_aid = false }
+helpers = { stock = true }
 sites = { here = {}, there = {} }
 services = { depot = { address = "10.1.0.7", site = "here", runs = ["directory"] } }
 accounts = { people = { alice = [] } }

@@ -1,5 +1,5 @@
 import os
-from dataclasses import fields, is_dataclass, replace
+from dataclasses import fields, is_dataclass
 from pathlib import Path
 
 import pytest
@@ -232,19 +232,14 @@ def test_a_file_that_others_may_read(tmp_path: Path):
         load(file)
 
 
-def test_each_helper_has_a_key_and_stock_switches_all_of_them_off():
+def test_stock_is_the_only_key_of_the_helpers():
     def helpers(table: str) -> Helpers:
         return parse(default_text().replace("[helpers]\nstock = false\n", f"[helpers]\n{table}\n"), "t").helpers
 
     assert helpers("") == parse(default_text(), "t").helpers == ALL
     assert helpers("stock = true") == STOCK
-    assert helpers("stock = true\nfirst_aid = false") == STOCK
-    for field in fields(Helpers):
-        assert helpers(f"{field.name} = false") == replace(ALL, **{field.name: False})
-    with pytest.raises(
-        TopologyError, match=r"helpers\.first_aid: can't be true together with stock = true; remove one of the two"
-    ):
-        helpers("stock = true\nfirst_aid = true")
+    with pytest.raises(TopologyError, match=r"helpers\.first_aid: there is no such key; remove it, .* stock = true$"):
+        helpers("first_aid = false")
 
 
 def test_every_class_with_keys_is_a_table_and_no_key_is_declared_twice():

@@ -129,6 +129,11 @@ def _explain_unknown_key(model: type[BaseModel], parts: Sequence[str | int], val
         return what, f"use [{table}], and set the domain of all machines with the top-level key domain"
     if key in PGBOUNCER_KEYS and table.endswith(".proxy"):
         return f"is another name for {PGBOUNCER_KEYS[key]}", "remove one of the two keys"
+    if table == "helpers" and not near:
+        return (
+            "there is no such key",
+            "remove it, because the helpers are all on, or all off with stock = true",
+        )
     if "settings" in known and "pooling" not in known and controlled(key):
         return "there is no such key", advise_on_controlled(key)
     hints = near or [f"the keys here are: {', '.join(known)}"]

@@ -1,7 +1,7 @@
 """The tables of a topology that govern a failover: fencing, Patroni's settings, and the helpers."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from typing import Annotated, Literal, TypeAlias
 
 from tuchanka.topology.key import Key
@@ -118,41 +118,13 @@ class Patroni:
 
 @dataclass(frozen=True, slots=True)
 class Helpers:
-    """What is added to the stock stack, each on or off; docs/reference/failover.md says what each is for."""
+    """Whether Pacemaker runs with tuchanka's additions; docs/reference/failover.md describes them."""
 
-    first_aid: Annotated[
-        bool, Key("restart a crashed or hung PostgreSQL server on the same node, within Pacemaker's monitor action")
-    ] = True
-    postgres_watch: Annotated[
-        bool, Key("detect a crashed or suspended postmaster immediately, instead of at the next monitor action")
-    ] = True
-    pacemaker_watch: Annotated[bool, Key("kill hung cluster daemons, and speed up fencing requests")] = True
-    paf_order: Annotated[bool, Key("use tuchanka's agent, which tries the standby with the highest LSN first")] = True
-    paf_shortcuts: Annotated[bool, Key("defer the agent's work that a promotion does not need")] = True
-    forget_address: Annotated[bool, Key("flush the nodes' ARP entry for the primary's VIP when the VIP moves")] = True
-    refuse_elsewhere: Annotated[bool, Key("reject connections to a VIP that is on another node")] = True
-    caught_up: Annotated[
-        bool,
-        Key(
-            'report when the standby on the `home` node has caught up; `failback = "automatic"` requires this helper'
-        ),
-    ] = True
-    fencing_at_once: Annotated[
-        bool,
-        Key(
-            "start the wait for the watchdog when a fencing device is called, instead of after the device has failed",
-            change="fence agent",
-        ),
-    ] = True
-
-    @property
-    def has_own_agent(self) -> bool:
-        """Whether the instances have tuchanka's resource agent instead of PAF."""
-        return self.first_aid or self.paf_order or self.paf_shortcuts or self.forget_address
+    stock: Annotated[bool, Key("turn all helpers off, for stock PAF and Pacemaker", change="fence agent")] = False
 
 
 ALL = Helpers()
-STOCK = Helpers(*(False for _ in fields(Helpers)))
+STOCK = Helpers(stock=True)
 """Plain PAF and plain Pacemaker."""
 
 

@@ -19,10 +19,8 @@ from tuchanka.topology.failover import (
     BMC_USER,
     HYPERVISOR_AGENT,
     HYPERVISOR_LOGIN,
-    STOCK,
     Fencing,
     FencingDevice,
-    Helpers,
     Patroni,
 )
 from tuchanka.topology.found import SERVERS
@@ -192,12 +190,6 @@ def _contradictions(model: Table) -> Iterator[Problem]:
         yield Problem("network.subnet", what, "use a length from 8 to 29; a direct cable needs a client_subnet, too")
     if model.witness:
         yield from _site(model, model.witness.site, "witness.site")
-    if model.helpers.stock:
-        for key in sorted(model.helpers.model_fields_set - {"stock"}):
-            if getattr(model.helpers, key):
-                yield Problem(
-                    f"helpers.{key}", "can't be true together with stock = true", "remove one of the two keys"
-                )
     for machine, its_own in model.services.items():
         yield from _site(model, its_own.site, dotted(("services", machine, "site")))
     yield from check_receivers(model.notify) if model.notify else ()
@@ -393,7 +385,6 @@ def _topology(model: Table, source: str, folder: Path) -> Topology:
         network=_build(model.network, host=model.network.host or ANYWHERE.host) if model.network else ANYWHERE,
         ssh=_build(model.ssh, config=_file(folder, model.ssh.config)),
         clusters=tuple(_cluster(name, cluster, model, folder) for name, cluster in model.clusters.items()),
-        helpers=STOCK if model.helpers.stock else Helpers(**model.helpers.model_dump(exclude={"stock"})),
         archive=_archive(model, folder),
         notify=model.notify and _build_notify(model.notify, folder),
         accounts=Accounts(

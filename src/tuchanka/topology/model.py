@@ -120,9 +120,6 @@ ONLY_IN_THE_FILE: Mapping[type, Mapping[str, tuple[type, Key]]] = {
             ),
         ),
     },
-    failover.Helpers: {
-        "stock": (bool, Key("turn all helpers off, for stock PAF and Pacemaker", default=False)),
-    },
     types.Topology: {
         "postgresql": (
             int,

@@ -115,11 +115,13 @@ def test_adopt_reads_back_what_apply_has_installed(name: str) -> None:
     files = editing.render_helpers(topology.clusters[0], timing(topology))
     new = tostring(next(fromstring(change(name, topology).agents).iter("configuration")), encoding="unicode")  # noqa: S314
     again = adopt(hosts_of(name, cib=new.strip(), helpers=files[SETTINGS].content)).topology
-    assert again.helpers == replace(topology.helpers, fencing_at_once=False)
+    assert again.helpers == topology.helpers
     assert again.clusters == found(name).clusters
     for key in ("monitor_timeout_s", "promote_timeout_s", "demote_timeout_s", "busy_timeout_s", "hang_timeout_s"):
         assert getattr(timing(again), key) == getattr(timing(topology), key)
     assert adopt(hosts_of(name, cib=new.strip())).topology.clusters != again.clusters  # an agent of unknown origin
+    without_watch = files[SETTINGS].content.replace("WATCH_PATIENCE_S", "# ")
+    assert adopt(hosts_of(name, cib=new.strip(), helpers=without_watch)).topology.helpers.stock
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
 """Timeouts and helpers change in an order in which the rules between them hold all the way."""
 
-from dataclasses import fields, replace
+from dataclasses import replace
 from itertools import permutations
 from pathlib import Path
 
@@ -41,7 +41,7 @@ def timings(draw: st.DrawFn) -> Timing:
         token_ms=token,
         consensus_ms=2 * token,
         dc_deadtime_s=1 + token // 1000,
-        helpers=Helpers(pacemaker_watch=draw(st.booleans())),
+        helpers=Helpers(stock=draw(st.booleans())),
     )
     return replace(timing, stonith_watchdog_timeout_ms=least_fencing_ms(timing))
 
@@ -117,12 +117,12 @@ def test_a_watchdog_that_was_slowed_by_hand_is_not_outrun(take_over: bool):
 @given(
     st.sampled_from(["services", "fencing", "patroni", "archive"]),
     st.lists(st.sampled_from([*PROFILES]), min_size=2, max_size=2),
-    st.sets(st.sampled_from([field.name for field in fields(Helpers) if field.name != "fencing_at_once"])),
+    st.booleans(),
     st.booleans(),
 )
-def test_every_file_that_changes_is_written(example: str, profiles: list[str], off: set[str], back: bool):
+def test_every_file_that_changes_is_written(example: str, profiles: list[str], stock: bool, back: bool):
     first, second = (replace(load(EXAMPLES / f"{example}.toml"), profile=profile) for profile in profiles)
-    second = replace(second, helpers=Helpers(**dict.fromkeys(off, False)))
+    second = replace(second, helpers=Helpers(stock=stock and not second.clusters[0].fencing.device))
     assume(all(rule.holds for rule in rules(timing_of(second, second.clusters[0]))))
     was, now = (second, first) if back else (first, second)
     plan = plan_between(was, now)

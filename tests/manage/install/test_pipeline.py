@@ -122,8 +122,8 @@ def test_a_change_to_stock_requires_paf_where_it_is_missing(helpers: Helpers, st
 def test_a_node_gets_either_our_agent_or_paf(folder: StateFolder, helpers: Helpers):
     lab, provider = new_lab(folder, replace(TOPOLOGY, helpers=helpers))
     run(pipeline.install, lab)
-    assert ("-paf" in " ".join(needs_of(lab.topology, NODES[0]).packages)) is not helpers.has_own_agent
-    assert (AGENT in provider.machine(NODES[0]).files) is helpers.paf_order
+    assert ("-paf" in " ".join(needs_of(lab.topology, NODES[0]).packages)) is helpers.stock
+    assert (AGENT in provider.machine(NODES[0]).files) is not helpers.stock
 
 
 @pytest.mark.parametrize("stage", [pipeline.create, pipeline.install, pipeline.setup])

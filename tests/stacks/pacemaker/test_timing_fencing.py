@@ -6,11 +6,10 @@ import pytest
 
 from tuchanka.stacks.pacemaker.timing.predict import predict, predict_power_off
 from tuchanka.stacks.pacemaker.timing.timeouts import FAST, PROFILES, Timing
-from tuchanka.topology.failover import ALL, Fencing
+from tuchanka.topology.failover import Fencing
 from tuchanka.topology.prediction import Prediction
 
 DEVICE, BOTH = Fencing(("device",)), Fencing(("device", "watchdog"))
-IN_TURN = replace(ALL, fencing_at_once=False)
 
 
 def fenced(prediction: Prediction | None) -> float:
@@ -32,7 +31,7 @@ def test_a_device_that_is_lost_with_its_node_costs_nothing_or_its_own_deadline(t
     alone = predict(timing, "failover without device")
     assert alone == replace(predict(timing, "failover"), reaction="failover without device")
     at_once = predict(replace(timing, fencing=BOTH), "failover without device")
-    in_turn = predict(replace(timing, fencing=BOTH, helpers=IN_TURN), "failover without device")
+    in_turn = predict(replace(timing, fencing=BOTH, stock_fence_agents=True), "failover without device")
     assert fenced(at_once) == fenced(alone)
     assert fenced(in_turn) == pytest.approx(fenced(alone) + timing.device_timeout_s)
 

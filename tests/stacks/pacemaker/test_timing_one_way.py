@@ -14,7 +14,7 @@ from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.one_way import compute_link_lifetime_ms, compute_membership_skew_ms
 from tuchanka.stacks.pacemaker.timing.rules import rules, vote_outlasts_a_one_way_cut
 from tuchanka.stacks.pacemaker.timing.timeouts import FAST, KNET_ROUND_MS, PROFILES, STEADY, Timing
-from tuchanka.topology.failover import ALL, Helpers
+from tuchanka.topology.failover import ALL, STOCK, Helpers
 from tuchanka.topology.load import load
 
 PAIR = load(Path(__file__).parents[3] / "examples/pair.toml")
@@ -32,7 +32,7 @@ def test_a_link_that_stays_up_delays_a_membership_beyond_the_vote(timing: Timing
 
 
 @pytest.mark.parametrize("profile", PROFILES)
-@pytest.mark.parametrize("helpers", [ALL, Helpers(pacemaker_watch=False)])
+@pytest.mark.parametrize("helpers", [ALL, STOCK])
 @pytest.mark.parametrize("factor", [1, 2])
 def test_new_and_existing_pairs_keep_every_rule(profile: str, helpers: Helpers, factor: int):
     new, cluster = replace(PAIR, profile=profile, helpers=helpers), replace(CLUSTER, reset_factor=factor)

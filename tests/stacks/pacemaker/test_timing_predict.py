@@ -1,5 +1,4 @@
-from dataclasses import Field, fields, replace
-from itertools import product
+from dataclasses import replace
 from typing import get_args
 
 import pytest
@@ -17,11 +16,10 @@ from tuchanka.stacks.pacemaker.timing.predict import (
 )
 from tuchanka.stacks.pacemaker.timing.predict import PHASES as OF_REACTION
 from tuchanka.stacks.pacemaker.timing.timeouts import FAST, PROFILES, STEADY, STEADY_WITH_WITNESS, Timing
-from tuchanka.topology.failover import STOCK, Helpers
+from tuchanka.topology.failover import ALL, STOCK, Helpers
 from tuchanka.topology.prediction import Reaction
 from tuchanka.trials.faults.catalogue import CATALOGUE, REACTIONS
 
-HELPERS = [Helpers(*each) for each in product((False, True), repeat=len(fields(Helpers)))]
 PHASES = ["detected", "quorum decided", "fenced", "promoted", "VIP up", "first write"]
 
 
@@ -83,7 +81,7 @@ LONGER = ("token_ms", "consensus_ms", "stonith_watchdog_timeout_ms", "watchdog_s
 TIMINGS = st.sampled_from(list(PROFILES.values()))
 
 
-@given(TIMINGS, st.sampled_from(LONGER), st.integers(1, 5000), st.sampled_from(HELPERS))
+@given(TIMINGS, st.sampled_from(LONGER), st.integers(1, 5000), st.sampled_from([ALL, STOCK]))
 def test_a_longer_timeout_never_predicts_a_shorter_reaction(timing: Timing, key: str, more: int, helpers: Helpers):
     here = replace(timing, helpers=helpers)
     longer = predict_all(replace(here, **{key: getattr(here, key) + more}), REACTIONS)
@@ -93,12 +91,9 @@ def test_a_longer_timeout_never_predicts_a_shorter_reaction(timing: Timing, key:
         assert longer[fault].seconds >= prediction.seconds - 1e-9, fault
 
 
-@given(TIMINGS, st.sampled_from(HELPERS), st.sampled_from(fields(Helpers)))
-def test_a_helper_never_predicts_a_longer_reaction(timing: Timing, helpers: Helpers, one: Field[bool]):
-    off, on = (
-        predict_all(replace(timing, helpers=replace(helpers, **{one.name: value})), REACTIONS)
-        for value in (False, True)
-    )
+@given(TIMINGS)
+def test_the_helpers_never_predict_a_longer_reaction(timing: Timing):
+    off, on = (predict_all(replace(timing, helpers=helpers), REACTIONS) for helpers in (STOCK, ALL))
     for fault, prediction in off.items():
         assert on[fault].seconds <= prediction.seconds + 1e-9, fault
 

@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections.abc import Callable
-from dataclasses import asdict, replace
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -20,10 +20,10 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.measure.events.kinds import Event, EvidenceKept, RolledBack, RunStarted, TrialEnded, TrialStarted
 from tuchanka.stacks.pacemaker.stack import STACK
-from tuchanka.topology.failover import Helpers
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.campaign import runner as module
+from tuchanka.trials.campaign.evidence import HELPERS
 from tuchanka.trials.campaign.history import History
 from tuchanka.trials.campaign.plan import CampaignOptions, Planned, make_plan
 from tuchanka.trials.campaign.runner import Todo, run_campaign, side_by_side
@@ -140,7 +140,7 @@ def test_everything_is_healed_first_and_what_is_measured_is_written_down(world: 
     assert world.healed == [["witness", "tuchanka2a", "tuchanka2b"]]
     (run,) = (event for event in events if isinstance(event, RunStarted))
     assert (run.versions["pacemaker"], run.command, run.memory_bytes > 0) == ("3.0.0", "tuchanka test", True)
-    assert run.helpers == asdict(Helpers())
+    assert run.helpers == dict.fromkeys(HELPERS, True)
     assert [(trial.number, trial.target.name, trial.target_role) for trial in world.trials] == [
         (1, "tuchanka2a", "primary"),
         (2, "tuchanka2a", "primary"),

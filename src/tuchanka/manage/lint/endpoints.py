@@ -76,9 +76,9 @@ def _lint_vips(topology: Topology, cluster: Cluster, instance: Instance) -> Iter
         hint = f"remove {name}, and let clients use a proxy or the list of hosts that 'tuchanka uri' shows"
         yield Remark("error", f"{key}.{name}", f"a VIP can't move between the subnets {subnets}", hint)
     must_be_told = cluster.traits.standbys_follow_vip and not instance.has_vip and len(instance.nodes) > 2
-    if must_be_told and not topology.helpers.first_aid:
-        what = "without a VIP, the standbys learn of a new primary only from the helper first_aid"
-        yield Remark("error", key, what, "enable helpers.first_aid, or add primary_vip")
+    if must_be_told and topology.helpers.stock:
+        what = "without a VIP, the standbys learn of a new primary only from tuchanka's resource agent"
+        yield Remark("error", key, what, "remove helpers.stock, or add primary_vip")
 
 
 def proxies_fit(topology: Topology) -> Iterator[Remark]:

@@ -63,9 +63,9 @@ def _check_cluster(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
             yield Remark("error", key, what, "put all nodes in network.subnet, or remove the client addresses")
     for instance in cluster.instances:
         key = instance_key(cluster, instance)
-        if cluster.traits.standbys_follow_vip and len(instance.nodes) > 2 and not topology.helpers.first_aid:
-            what = "with two networks, the standbys learn of a new primary only from the helper first_aid"
-            yield Remark("error", key, what, "enable helpers.first_aid")
+        if cluster.traits.standbys_follow_vip and len(instance.nodes) > 2 and topology.helpers.stock:
+            what = "with two networks, the standbys learn of a new primary only from tuchanka's resource agent"
+            yield Remark("error", key, what, "remove helpers.stock")
         if cluster.traits.has_etcd and instance.has_vip and cluster.patroni.watchdog != "required":
             what = "the VIP may move late, because vip-manager can follow an etcd member that has lost a network"
             yield Remark("warning", f"{key}.primary_vip", what, 'set patroni.watchdog = "required"')

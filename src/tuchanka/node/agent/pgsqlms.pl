@@ -25,15 +25,10 @@ my $MAX_LAG   = $SETTINGS{"MAX_LAG_$INSTANCE"} || $ENV{OCF_RESKEY_maxlag};
 
 my $STREAM_FIRST = "$SOCKETS/$INSTANCE.stream-first";    # for pgbackrest-fetch
 
-my $has_first_aid   = is_enabled('FIRST_AID');
-my $has_shortcuts   = is_enabled('PAF_SHORTCUTS');
-my $has_watch       = $has_first_aid && is_enabled('POSTGRES_WATCH');
 my $names_primary   = $SETTINGS{"NO_VIP_$INSTANCE"};
 my $has_last_record = !!%COPIES;
-my $has_switchover  = $has_last_record && $has_shortcuts;
 my ( $is_pair, $lock );
 
-sub is_enabled { return ( $SETTINGS{ $_[0] } // 'yes' ) ne 'no' }
 sub load_parts { require "$_.pl" for @_; return 1 }
 
 # --- The OCF actions
@@ -84,7 +79,8 @@ sub promote {
     my $has_all_wal = begin_action();
     prepare_server(qw(postmaster election last_record));
     unlink $STREAM_FIRST;
-    my $refusal = load_first_aid() && FirstAid::check_promotion($lock);
+    load_first_aid();
+    my $refusal = FirstAid::check_promotion($lock);
     return $refusal if $refusal;
     my $status = supervise( sub { promote_server($has_all_wal) } );
     return $status if $status != $OK;
@@ -132,7 +128,7 @@ sub demote {
     LastRecord::begin_demotion();
     $status = supervise( \&demote_server );
     return $status if !$has_last_record;
-    my $limits_lag = $MAX_LAG && !( $has_switchover && Switchover::find_target() );
+    my $limits_lag = $MAX_LAG && !Switchover::find_target();
     my @record     = LastRecord::end_demotion( $limits_lag, sort values %COPIES );
     Pair::note_demotion(@record) if $is_pair;
     return $status;
@@ -154,7 +150,7 @@ sub demote_crashed {
 sub demote_server {
     return $OK if find_postmaster() && Server::is_standby();
     my $stops_next = is_among( $NODE, list_nodes('stop') );
-    my $hands_over = $has_shortcuts && $lock && !$stops_next && scalar list_nodes('promote');
+    my $hands_over = $lock && !$stops_next && scalar list_nodes('promote');
     my $failure    = stop_server($hands_over);
     return $failure if $failure || $stops_next;
     if ( $hands_over && is_in_state($SHUT_DOWN) ) {
@@ -172,16 +168,16 @@ sub notify {
     begin_action();
     my ( $kind, $promotes ) = ( read_notification(), read_meta('notify_operation') eq 'promote' );
     flush_vip_neighbour() if $promotes;
-    my $may_switch = $has_switchover && ( $promotes || $kind eq 'pre-demote' );
+    my $may_switch = $has_last_record && ( $promotes || $kind eq 'pre-demote' );
     return $OK if $may_switch && load_parts('switchover') && Switchover::handle_notification();
     return $OK if !$promotes || $kind eq 'pre-promote' && is_among( $NODE, list_nodes('promote') );
 
     # The VIP waits for this notification, and so must not wait for the start of a demoted copy.
-    my $is_demoted = $has_shortcuts && $kind eq 'post-promote' && is_among( $NODE, list_nodes('demote') );
+    my $is_demoted = $kind eq 'post-promote' && is_among( $NODE, list_nodes('demote') );
     return $OK if $is_demoted && continue_in_background(0);
     prepare_server('election');
     return Election::publish_position() if $kind eq 'pre-promote';
-    Election::clear_position() if !( $has_shortcuts && $lock && continue_in_background( $SETTINGS{PAF_ASIDE_S} // 0.5, 'with the lock' ) );
+    Election::clear_position() if !( $lock && continue_in_background( $SETTINGS{PAF_ASIDE_S} // 0.5, 'with the lock' ) );
     return $OK;
 }
 
@@ -198,7 +194,7 @@ sub probe {
 
 sub monitor {
     return $OK if -e $QUIET_MARK && load_parts('switchover') && Switchover::can_skip_monitor();
-    pause(0.3) if $has_watch && $has_shortcuts && !-e $PERMIT;    # after a change of role, the VIPs go first
+    pause(0.3) if !-e $PERMIT;    # after a change of role, the VIPs go first
     my $is_repeated = defined $ENV{TUCHANKA_BEGAN};
     begin_action();
     prepare_server();
@@ -206,8 +202,8 @@ sub monitor {
     Scores::end_wait(%COPIES) if -e $ALONE_MARK && load_parts('scores');
     Server::keep_session();
     my ( $is_done, $status, $is_left_to_pacemaker ) = give_first_aid();
-    return $status                         if $is_done;
-    FirstAid::repeat_monitor_if_it_hangs() if $has_first_aid;
+    return $status if $is_done;
+    FirstAid::repeat_monitor_if_it_hangs();
     my $is_stray = Server::is_second_primary($VIP);
     return refuse_stray() if $is_stray;
     $status = defined $is_stray ? observe_server() : $OK;    # while that is unknown, the copy counts as a standby
@@ -216,15 +212,15 @@ sub monitor {
     return $status if $is_left_to_pacemaker || !defined $is_stray;
 
     if ( $status != $OK && $status != $RUNNING_PRIMARY ) {
-        exec $^X, $0, @ARGV if $has_first_aid && !$is_repeated;    # a server that has failed just now gets first aid, too
+        exec $^X, $0, @ARGV if !$is_repeated;    # a server that has failed just now gets first aid, too
         return $status;
     }
     my $permit = join '', map { "$_=$ENV{$_}\n" } grep { /^OCF_/ && $ENV{$_} !~ /\n/ } sort keys %ENV;
-    replace_file( $PERMIT, $permit ) if $has_watch;
-    unlink $STREAM_FIRST             if -e $STREAM_FIRST && is_streaming();
-    Server::mark_standby()           if $status == $OK;
-    Server::permit_archiving()       if $status == $RUNNING_PRIMARY && is_promoted_role();
-    Server::note_successors()        if $status == $RUNNING_PRIMARY;
+    replace_file( $PERMIT, $permit );
+    unlink $STREAM_FIRST       if -e $STREAM_FIRST && is_streaming();
+    Server::mark_standby()     if $status == $OK;
+    Server::permit_archiving() if $status == $RUNNING_PRIMARY && is_promoted_role();
+    Server::note_successors()  if $status == $RUNNING_PRIMARY;
     WalSlots::maintain_in_background( $lock, %ADDRESSES{ grep { $_ ne $NODE } keys %ADDRESSES } ) if %ADDRESSES && load_parts('wal_slots');
     return $status;
 }
@@ -270,7 +266,7 @@ sub begin_action {
         load_parts(qw(server follow_primary));
         FollowPrimary::follow( $RECURS ? 'recurring monitor' : $ACTION, %ADDRESSES );
     }
-    return 0 if !$has_switchover || is_among( $ACTION, qw(monitor notify) );
+    return 0 if !$has_last_record || is_among( $ACTION, qw(monitor notify) );
     return load_parts('switchover') && Switchover::begin_action($ACTION);
 }
 
@@ -305,13 +301,15 @@ sub take_lock {
 }
 
 sub load_first_aid {
-    return 0 if !$has_first_aid;
     load_parts('first_aid');
     FirstAid::configure(%SETTINGS);
-    return 1;
+    return;
 }
 
-sub give_first_aid { return load_first_aid() ? FirstAid::run( $ACTION, $lock ) : () }
+sub give_first_aid {
+    load_first_aid();
+    return FirstAid::run( $ACTION, $lock );
+}
 
 sub supervise {
     my ($work) = @_;
@@ -345,7 +343,7 @@ sub continue_in_background {
 
 # With the old ARP entry, a standby would connect to a node that may be dead, and retry a second later. Without the entry,
 # the kernel sends the waiting packets as soon as the VIP's new node announces itself (arp(7)).
-sub flush_vip_neighbour { return defined $VIP && is_enabled('FORGET_ADDRESS') && system 'ip', 'neigh', 'flush', 'to', $VIP }
+sub flush_vip_neighbour { return defined $VIP && system 'ip', 'neigh', 'flush', 'to', $VIP }
 
 sub describe { print read_file("$FOLDER/metadata.xml") || return $ERR_INSTALLED; return $OK }
 

@@ -211,7 +211,7 @@ class PacemakerConfiguration:
 
     def switchover_s(self, topology: Topology, cluster: Cluster) -> int:
         """Source: benchmarks/results.jsonl."""
-        by_nodes = {3: 1, 4: 2} if topology.helpers.paf_shortcuts else {2: 4, 3: 6}
+        by_nodes = {2: 4, 3: 6} if topology.helpers.stock else {3: 1, 4: 2}
         return by_nodes[min(by_nodes, key=lambda nodes: abs(nodes - len(cluster.nodes)))]
 
     async def read_shared(self, deployment: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
@@ -232,7 +232,7 @@ class PacemakerConfiguration:
         """With first aid, those versions gave a promotion only ``busy_timeout_s``."""
         timing = timing_of(topology, cluster)
         former = f"interval=0s timeout={max(timing.promote_timeout_s, timing.busy_timeout_s)}s"
-        instances = cluster.instances if timing.helpers.first_aid else ()
+        instances = () if timing.helpers.stock else cluster.instances
         return {**rendered, **{f"resource {instance.name} op promote": former for instance in instances}}
 
     async def try_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
@@ -366,7 +366,7 @@ def is_foreseen(action: str, resource: str, cluster: Cluster, keys: Collection[s
 
 async def _render(deployment: Deployment, topology: Topology, cluster: Cluster, node: Node) -> str:
     """Return the CIB that the scripts make. pcs takes long, so it is kept; the setup has left the first on a node."""
-    texts, agent = scripts(topology, cluster), helpers.agent(topology.helpers)
+    texts, agent = scripts(topology, cluster), helpers.name_agent(topology.helpers)
     digest = _digest("".join(texts.values()))
     kept = deployment.path / "cibs" / f"{digest}.xml"
     if not kept.exists():
@@ -377,7 +377,7 @@ async def _render(deployment: Deployment, topology: Topology, cluster: Cluster, 
             # pcs asks an agent about itself, and the node may have only the other agent, which answers the same.
             # A fence agent or a failback's agent that it lacks adds nothing to the CIB.
             lacks_ours = (await node.run(["test", "-x", helpers.AGENT], check=False)).status
-            present = helpers.agent(STOCK if lacks_ours else ALL)
+            present = helpers.name_agent(STOCK if lacks_ours else ALL)
             files = {name: text.replace(agent, present) for name, text in texts.items()}
             files = {
                 name: re.sub(r"pcs stonith create | ocf:tuchanka:caught-up ", r"\g<0>--force ", text)

@@ -94,16 +94,16 @@ def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[
     for cluster in clusters:
         yield from _pairs(topology, cluster)
     limited = (instance_key(c, one) for c in clusters for one in c.instances if one.max_lag_bytes)
-    for key in () if topology.helpers.has_own_agent else limited:
+    for key in limited if topology.helpers.stock else ():
         yield Remark(
-            "error", f"{key}.max_lag", "requires tuchanka's resource agent", "remove max_lag, or enable a helper"
+            "error", f"{key}.max_lag", "requires tuchanka's resource agent", "remove max_lag or helpers.stock"
         )
-    if not topology.helpers.has_own_agent and topology.archive is not None:
+    if topology.helpers.stock and topology.archive is not None:
         what = (
             "PAF elects the standby that has received the most WAL by streaming, and would overlook WAL from "
             "the archive"
         )
-        yield Remark("error", "helpers.paf_order", what, "set it to true, or remove [archive]")
+        yield Remark("error", "helpers.stock", what, "remove this key or [archive]")
 
 
 def _replication(clusters: Sequence[Cluster]) -> Iterator[Remark]:
@@ -154,9 +154,9 @@ def _pairs(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
             yield Remark("error", key, what, "add a witness to two nodes; with more nodes, remove fallback")
         elif instance.synchronous and instance.synchronous.count != 1:
             yield Remark("error", key, "a pair has one standby", "remove count")
-        elif not topology.helpers.first_aid or cluster.found:
+        elif topology.helpers.stock or cluster.found:
             what = "requires tuchanka's resource agent with first aid"
-            yield Remark("error", key, what, "enable helpers.first_aid in a deployed cluster, or remove fallback")
+            yield Remark("error", key, what, "deploy the cluster without helpers.stock, or remove fallback")
         else:
             timing = timing_of(topology, cluster)
             lost_s, failover_s = predict_lost_standby_s(timing), predict_power_off(timing).seconds
@@ -183,12 +183,9 @@ def _failback(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remar
         for instance in cluster.instances:
             if instance.failback != "automatic" or len(instance.nodes) < 2:
                 continue
-            if not topology.helpers.caught_up:
-                what = (
-                    "requires the helper caught_up, which is disabled: the primary could fail back to a lagging "
-                    "standby"
-                )
-                instead = 'set failback = "wait", or enable helpers.caught_up'
+            if topology.helpers.stock:
+                what = "requires the helpers: without them, the primary could fail back to a lagging standby"
+                instead = 'set failback = "wait", or remove helpers.stock'
                 yield Remark("error", f"{instance_key(cluster, instance)}.failback", what, instead)
             if instance.synchronous is None:
                 what = (

@@ -9,7 +9,6 @@ import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
-from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +27,11 @@ from tuchanka.trials.campaign import clocks
 
 JOURNAL_S = 30.0
 MARGIN_S = 2.0
+HELPERS = (
+    *("first_aid", "postgres_watch", "pacemaker_watch", "paf_order", "paf_shortcuts", "forget_address"),
+    *("refuse_elsewhere", "caught_up", "fencing_at_once"),
+)
+"""The names under which a history records the helpers."""
 # Everything that takes part in a failover; the rest of a journal is of no use to the anatomy.
 UNITS = re.compile("|".join(("postgres-.*", *(traits_of(name).journal_units for name in NAMES))))
 
@@ -122,7 +126,7 @@ async def run_started(deployment: Deployment, clusters: tuple[Cluster, ...], com
         },
         memory_bytes=os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
         command=command,
-        helpers=asdict(deployment.topology.helpers),
+        helpers=dict.fromkeys(HELPERS, not deployment.topology.helpers.stock),
     )
 
 

@@ -29,7 +29,6 @@ def test_the_parameters_and_actions_are_those_of_paf(tmp_path: Path):
 @pytest.mark.parametrize("with_paf", ["", "abc"], ids=["own", "PAF"])
 def test_statuses_and_scores(with_paf: str):
     with start_trio(with_paf) as trio:
-        trio.configure_agent("FIRST_AID=no")
         assert [trio.monitor(node) for node in "abc"] == [8, 0, 0]
         assert sorted(trio.read_scores().values()) == [990, 1000, 1001]
         repeated = [("a", "promote"), ("b", "start"), ("b", "demote"), ("a", "validate-all"), ("a", "reload")]
@@ -49,7 +48,10 @@ def test_statuses_and_scores(with_paf: str):
 
         trio.crash("a")
         trio.crash("c")
-        assert [trio.monitor(node) for node in "abc"] == [9, 7, 1]
+        # Our monitor would restart the servers. It reports this status if first aid gives up.
+        find_status = (f"-I{trio.agent.parent}", "-MCommon", "-e", 'require "server.pl"; exit Server::find_status(1)')
+        statuses = [trio.monitor(node) if with_paf else trio.run_perl(node, *find_status) for node in "abc"]
+        assert statuses == [9, 7, 1]
         (trio.servers["b"].data / "postgresql.auto.conf").write_text("primary_conninfo = 'application_name=bb'")
         assert trio.run("b", "start") == 2
 
@@ -68,7 +70,7 @@ def test_the_standby_with_the_most_wal_wins_the_election(with_paf: str):
         until(lambda: not [*trio.home.glob("lsn_location-db@*")], "the removal of the positions")
 
 
-@pytest.mark.parametrize(("with_paf", "setting"), [("", COPIES), ("", "PAF_SHORTCUTS=no"), ("b", "")])
+@pytest.mark.parametrize(("with_paf", "setting"), [("", COPIES), ("", ""), ("b", "")])
 def test_a_switchover_and_its_reversal_keep_all_copies_streaming(with_paf: str, setting: str):
     with start_trio(with_paf) as trio:
         trio.configure_agent(setting)

@@ -24,7 +24,7 @@ WAIT = parse(default_text(), "default.toml")
 OFF = parse(
     default_text()
     .replace('failback = "wait"', 'failback = "automatic"', 1)
-    .replace("[helpers]\n", "[helpers]\ncaught_up = false\n"),
+    .replace("\nstock = false", "\nstock = true"),
     "off",
 )
 
@@ -65,7 +65,7 @@ def test_the_preference_wins_over_a_primary_and_never_over_a_score_that_forbids(
 
 def test_without_its_agent_an_automatic_failback_is_an_error_and_nothing_of_it_is_rendered():
     (found,) = [one for one in lint(OFF) if one.key.endswith("failback") and one.severity == "error"]
-    assert "caught_up" in found.instead
+    assert "helpers.stock" in found.instead
     assert not [one for one in lint(AUTOMATIC) if one.key.endswith("failback") and one.severity == "error"]
     assert "-home" not in "".join(scripts(OFF, OFF.cluster("tuchanka1")).values())
     assert CAUGHT_UP not in machine_files(OFF, "tuchanka1a")

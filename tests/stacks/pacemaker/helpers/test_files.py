@@ -1,16 +1,14 @@
-"""Which files the helpers are: those of the ones that are on, and nothing of the others."""
+"""The helpers' files."""
 
 import re
 import shutil
 import subprocess
 from collections.abc import Mapping
-from dataclasses import fields, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import RUN_SERVER
@@ -26,41 +24,19 @@ from tuchanka.stacks.pacemaker.render.helpers import (
     SETTINGS,
     WATCH,
     Settings,
-    agent,
-    helper_files,
+    name_agent,
+    render_files,
     text,
 )
 from tuchanka.stacks.pacemaker.render.helpers import PARTS as AGENT_PARTS
-from tuchanka.topology.failover import ALL, STOCK, Helpers
+from tuchanka.topology.failover import ALL, STOCK
 from tuchanka.topology.load import load
 
-NAMES = [field.name for field in fields(Helpers)]
-PARTS = {"first_aid", "postgres_watch", "paf_order", "paf_shortcuts", "forget_address"}
-WRAPPED = {"first_aid", "paf_order", "paf_shortcuts", "forget_address"}
 OF_AGENT = {RUN_SERVER, INSTANCE_UNIT, *(f"{FOLDER}/{name}" for name in AGENT_PARTS)}
-OWN = {
-    "first_aid": {AGENT},
-    "postgres_watch": {
-        POSTGRES_WATCH,
-        "/etc/systemd/system/postgres-watch.service",
-        "/etc/systemd/system/pacemaker.service.d/postgres-watch.conf",
-    },
-    "paf_order": {AGENT},
-    "paf_shortcuts": {AGENT},
-    "forget_address": {AGENT},
-    "pacemaker_watch": {
-        WATCH,
-        "/etc/systemd/system/pacemaker-watch.service",
-        "/etc/systemd/system/pacemaker.service.d/tuchanka.conf",
-    },
-    "refuse_elsewhere": {
-        RULES,
-        "/etc/systemd/system/vips-elsewhere.service",
-        "/etc/systemd/system/pacemaker.service.d/vips.conf",
-    },
-    "caught_up": {CAUGHT_UP},
-    "fencing_at_once": {"/usr/sbin/fence_ipmilan_at_once"},
-}
+UNITS = (
+    *("postgres-watch.service", "pacemaker-watch.service", "vips-elsewhere.service"),
+    *(f"pacemaker.service.d/{name}.conf" for name in ("postgres-watch", "tuchanka", "vips")),
+)
 TOLD = Settings(
     hang_s=3,
     storage_s=3,
@@ -84,29 +60,21 @@ INSTALLED = sorted(
 OF_A_PAIR = machine_files(load(Path(__file__).parents[4] / "examples/pair.toml"), "tuchanka2a")
 
 
-def files_of(helpers: Helpers = ALL, **changed: Any) -> Mapping[str, File]:
-    return helper_files(helpers, replace(TOLD, **changed))
+def files_of(**changed: Any) -> Mapping[str, File]:
+    return render_files(replace(TOLD, **changed))
 
 
-@given(st.sets(st.sampled_from(NAMES)))
-def test_there_is_exactly_what_the_helpers_that_are_on_need(chosen: set[str]):
-    helpers = replace(STOCK, **dict.fromkeys(chosen, True))
-    files = files_of(helpers)
-    # A watch that only calls first aid is nothing without it.
-    effective = chosen if "first_aid" in chosen else chosen - {"postgres_watch"}
-    expected = set().union(*(OWN[name] for name in effective), OF_AGENT if chosen & WRAPPED else [])
-    assert set(files) - {SETTINGS} == expected
-    # The agents that wait for a copy, or fence, are told by Pacemaker, not by the settings.
-    assert (SETTINGS in files) is bool(effective - {"caught_up", "fencing_at_once"})
-    assert agent(helpers) == ("ocf:tuchanka:pgsqlms" if chosen & WRAPPED else "ocf:heartbeat:pgsqlms")
-    if chosen & WRAPPED:
-        said = dict(re.findall(r"^([A-Z_]+)=(yes|no)$", files[SETTINGS].content, re.MULTILINE))
-        assert said == {part.upper(): "yes" if part in chosen else "no" for part in PARTS}
+def test_the_helpers_have_their_programs_units_and_settings():
+    programs = {AGENT, POSTGRES_WATCH, WATCH, CAUGHT_UP, "/usr/sbin/fence_ipmilan_at_once"}
+    units = {f"/etc/systemd/system/{name}" for name in UNITS}
+    assert set(files_of()) == {*programs, *OF_AGENT, *units, RULES, SETTINGS}
+    assert name_agent(ALL) == "ocf:tuchanka:pgsqlms"
 
 
 def test_stock_is_nothing_at_all():
-    assert files_of(STOCK) == {}
-    assert agent(STOCK) == "ocf:heartbeat:pgsqlms"
+    stock = replace(load(None), helpers=STOCK)
+    assert not machine_files(stock, "tuchanka2a").keys() & files_of().keys()
+    assert name_agent(STOCK) == "ocf:heartbeat:pgsqlms"
 
 
 def test_without_an_automatic_failback_nothing_waits_for_a_copy():
@@ -117,7 +85,7 @@ def test_every_setting_is_read_by_a_program_or_a_unit():
     files = files_of()
     readers = "".join(file.content for path, file in files.items() if path != SETTINGS)
     for name in re.findall(r"^([A-Z_]+)=", files[SETTINGS].content, re.MULTILINE):
-        assert name in readers or name == "PAF_ORDER", name  # adopt reads that line
+        assert name in readers, name
     assert "PRIMARY_ADDRESS_orders=192.0.2.1\n" in files[SETTINGS].content
     assert "PRIMARY_ADDRESS_$INSTANCE" in readers
 

@@ -64,13 +64,6 @@ def test_only_the_sole_copy_is_promoted_although_its_peer_has_more_wal(node: Nod
     assert (is_promoted(node), bool(requests)) == (is_sole, is_sole)
 
 
-def test_the_keeper_is_also_asked_without_the_other_parts_of_the_agent(node: Node):
-    node.write("helpers_conf", "FIRST_AID=no\nPAF_SHORTCUTS=no\nPAF_ORDER=no\n")
-    with node.run_keeper("no", "yes"):
-        assert (node.run("promote").returncode, is_promoted(node)) == (1, False)
-        assert (node.run("promote").returncode, is_promoted(node)) == (0, True)
-
-
 @pytest.mark.parametrize(("action", "status"), [("start", 1), ("promote", 4)])
 def test_data_with_another_system_identifier_is_refused(node: Node, action: str, status: int):
     node.write("identities/db", f"8\n{node.home}/data\n")

@@ -48,7 +48,7 @@ def _find_alternative(change: KeyChange, was: Topology, now: Topology) -> str:
         case "fence agent":
             has_devices = any(cluster.fencing.device for cluster in now.clusters)
             alternative = (
-                f"this helper is the agent of the fencing devices; keep it, or {ANEW}" if has_devices else ""
+                f"the fencing devices' agent is one of the helpers; keep the key, or {ANEW}" if has_devices else ""
             )
         case "directory":
             instance = change.key.split(".")[3]  # clusters.CLUSTER.instances.INSTANCE.KEY

@@ -163,7 +163,7 @@ async def _adjust_server(machine: Node, instance: Instance, timing: Timing) -> l
     wanted = {name: value for name in OF_POSTGRES if found[name] != (value := str(getattr(timing, f"{name}_ms")))}
     system = f"{paths.data}/postgresql.auto.conf"
     # With the stock agent, a hung consumer with a long timeout would make a stop fail.
-    spares_consumers = timing.helpers.first_aid and int(wanted.get("wal_sender_timeout", DEFAULT_MS)) < DEFAULT_MS
+    spares_consumers = not timing.helpers.stock and int(wanted.get("wal_sender_timeout", DEFAULT_MS)) < DEFAULT_MS
 
     async def run(kept: str) -> None:
         await keep_file_of_postgres(machine, kept, system)
@@ -275,13 +275,12 @@ async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> 
         if change.exchanged:
             of_cib[0] = replace(of_cib[0], consequence="maintenance")
 
-    stays = timing.helpers.has_own_agent
     is_in_use = any(database.primitive.get("provider") == "tuchanka" for database in was.databases)
     of_helpers = [
         adjustment
         for machine in machines
         for adjustment in _adjust_helpers(
-            Tools(machine, cluster), views[machine.name], wanted, is_in_use=is_in_use and stays
+            Tools(machine, cluster), views[machine.name], wanted, is_in_use=is_in_use and not timing.helpers.stock
         )
     ]
     servers = ((deployment.machine(node), instance) for instance in cluster.instances for node in instance.nodes)
@@ -290,5 +289,4 @@ async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> 
     waits_longer = wait_ms is not None and timing.stonith_watchdog_timeout_ms > wait_ms
     steps = [*(own for found in of_servers for own in found)]
     steps += [*of_cib, *of_corosync] if waits_longer else [*of_corosync, *of_cib]
-    are_last = not stays and (is_in_use or not timing.helpers.pacemaker_watch)
-    return Comparison((*steps, *of_helpers) if are_last else (*of_helpers, *steps), tuple(refusals))
+    return Comparison((*steps, *of_helpers) if timing.helpers.stock else (*of_helpers, *steps), tuple(refusals))

@@ -51,6 +51,8 @@ def render_helpers(cluster: Cluster, timing: Timing) -> dict[str, File]:
     The agent is told no nodes and no primary address. It would then keep replication slots, rewrite
     ``primary_conninfo``, and wait for a cold start by tuchanka, which an adopted cluster doesn't have.
     """
+    if timing.helpers.stock:
+        return {}
     settings = helpers.Settings(
         hang_s=timing.hang_timeout_s,
         storage_s=timing.storage_timeout_s,
@@ -64,10 +66,9 @@ def render_helpers(cluster: Cluster, timing: Timing) -> dict[str, File]:
         floating_addresses=[str(vip.address) for instance in cluster.instances for vip in instance.vips],
         failback=False,
     )
-    files = helpers.helper_files(timing.helpers, settings)
-    if helpers.SETTINGS in files:
-        files[helpers.SETTINGS] = File(f"{files[helpers.SETTINGS].content}{MARK}\n")
-    if timing.helpers.pacemaker_watch and cluster.witness:
+    files = helpers.render_files(settings)
+    files[helpers.SETTINGS] = File(f"{files[helpers.SETTINGS].content}{MARK}\n")
+    if cluster.witness:
         wait_s = math.ceil(noticed_ms(timing) / 1000)
         files[DIED] = File(fill("tuchanka.stacks.pacemaker.render", "corosync_died.j2", seconds=wait_s))
     return files
@@ -91,16 +92,14 @@ def find_refusals(
     if cluster.fencing.watchdog and WAIT not in asked and timing.stonith_watchdog_timeout_ms < late_ms:
         what = "the profile's wait for fencing allows two primaries if a watchdog resets its node late"
         yield what, f"set {WAIT} = {late_ms} in [timing], or {exact_ms} if you have measured exact watchdogs"
-    if timing.counts_at_once:
-        yield "apply doesn't change fence agents", "set helpers.fencing_at_once = false"
-    if timing.helpers.refuse_elsewhere and not any(instance.vips for instance in cluster.instances):
-        yield "the helper refuse_elsewhere needs a VIP", "set helpers.refuse_elsewhere = false"
-    if timing.helpers.has_own_agent and not instances:
+    if timing.helpers.stock:
+        return
+    if not instances:
         yield "the helpers need PAF, but all instances have the agent pgsql", "set helpers.stock = true"
-    for instance in instances if timing.helpers.has_own_agent else ():
-        told = pairs(cib.primitives[instance.resource])
-        if not told.get("pghost", "/").startswith("/"):
-            what = f"the helpers need a Unix socket, but {instance.resource} has pghost={told['pghost']}"
+    for instance in instances:
+        host = pairs(cib.primitives[instance.resource]).get("pghost", "/")
+        if not host.startswith("/"):
+            what = f"the helpers need a Unix socket, but {instance.resource} has pghost={host}"
             yield what, "set helpers.stock = true"
 
 
@@ -157,18 +156,18 @@ def edit_agents(configuration: Element, cluster: Cluster, timing: Timing) -> lis
     The parameters are written out, because PAF's defaults differ between distributions.
     """
     primitives, changed = {primitive.get("id"): primitive for primitive in configuration.iter("primitive")}, []
-    provider = helpers.agent(timing.helpers).split(":")[1]
+    provider = helpers.name_agent(timing.helpers).split(":")[1]
     for instance in list_paf_instances(cluster):
         primitive, paths = primitives[instance.resource], instance.paths
         if {primitive.get("provider"), provider} != {"heartbeat", "tuchanka"}:
             continue
         primitive.set("provider", provider)
         changed.append(instance.resource)
-        told = pairs(primitive)
+        parameters = pairs(primitive)
         needed = {"bindir": paths.programs, "pgdata": paths.data, "datadir": paths.data}
         needed |= {"pghost": paths.sockets, "pgport": str(instance.port)}
         for name, value in needed.items():
-            if name not in told and timing.helpers.has_own_agent:
+            if name not in parameters and not timing.helpers.stock:
                 _set_pair(primitive, "instance_attributes", name, value)
     return changed
 

@@ -12,7 +12,6 @@ from tuchanka.stacks.pacemaker.timing.timeouts import MONITOR_BUSY
 MARK = "ADOPTED=yes"
 """The line that tells these settings from those of a deployed cluster, or of helpers that were installed by hand."""
 SECTIONS = {"helpers": f"cat {SETTINGS}"}
-OF_AGENT = ("first_aid", "postgres_watch", "paf_order", "paf_shortcuts", "forget_address")
 TIMEOUTS = {
     "FIRST_AID_HANG_S": "hang_timeout_s",
     "FIRST_AID_STORAGE_S": "storage_timeout_s",
@@ -32,27 +31,24 @@ def read_installed(hosts: Iterable[Host]) -> dict[str, str]:
 
 def has_own_agent(settings: Mapping[str, str], database: Database) -> bool:
     """Say whether an instance has tuchanka's agent, with these settings."""
-    return "FIRST_AID" in settings and database.primitive.get("provider") == "tuchanka"
+    return bool(settings) and database.primitive.get("provider") == "tuchanka"
 
 
 def describe_helpers(settings: Mapping[str, str], databases: Iterable[Database]) -> Table:
-    """Return the table ``[helpers]``."""
-    is_used = any(has_own_agent(settings, database) for database in databases)
-    running = {name: is_used and settings.get(name.upper()) == "yes" for name in OF_AGENT}
-    running |= {
-        "pacemaker_watch": "WATCH_PATIENCE_S" in settings,
-        "refuse_elsewhere": "FLOATING_ADDRESSES" in settings,
-    }
-    if not any(running.values()):
-        return {"stock": True}
-    return {name: False for name, is_on in running.items() if not is_on} | {"fencing_at_once": False}
+    """Return the table ``[helpers]``. A cluster with only some of the helpers counts as stock, which is slower."""
+    has_first_aid = any(_has_first_aid(settings, database) for database in databases)
+    return {"stock": not (has_first_aid and "WATCH_PATIENCE_S" in settings)}
+
+
+def _has_first_aid(settings: Mapping[str, str], database: Database) -> bool:
+    return has_own_agent(settings, database) and "FIRST_AID_HANG_S" in settings
 
 
 def with_first_aid(timeouts: dict[str, float], settings: Mapping[str, str], database: Database) -> dict[str, float]:
     """Return an instance's timeouts as a topology has them: with first aid, the CIB has longer timeouts."""
-    if not (has_own_agent(settings, database) and settings["FIRST_AID"] == "yes"):
+    if not _has_first_aid(settings, database):
         return timeouts
-    own = {key: float(text) for name, key in TIMEOUTS.items() if (text := settings.get(name, "")).isdecimal()}
-    own["monitor_timeout_s"] = math.ceil(timeouts["monitor_timeout_s"] / MONITOR_BUSY)
-    own["busy_timeout_s"] = min(timeouts["promote_timeout_s"], timeouts["demote_timeout_s"])
-    return timeouts | own
+    installed = {key: float(text) for name, key in TIMEOUTS.items() if (text := settings.get(name, "")).isdecimal()}
+    installed["monitor_timeout_s"] = math.ceil(timeouts["monitor_timeout_s"] / MONITOR_BUSY)
+    installed["busy_timeout_s"] = min(timeouts["promote_timeout_s"], timeouts["demote_timeout_s"])
+    return timeouts | installed

@@ -63,7 +63,7 @@ def needs(topology: Topology, cluster: Cluster, machine: str) -> Needs:
     if all(node.name != machine for node in cluster.nodes):
         return Needs(known.stacks["pacemaker"].witness, WITNESS_TAKEN)
     packages = (*known.stacks["pacemaker"].node, *(known.for_fencing(topology) if cluster.fencing.devices else ()))
-    packages += () if topology.helpers.has_own_agent else (f"{PAF_PACKAGE}|{PAF}",)
+    packages += (f"{PAF_PACKAGE}|{PAF}",) if topology.helpers.stock else ()
     return Needs(packages, NODE_TAKEN, watchdog=cluster.fencing.watchdog)
 
 

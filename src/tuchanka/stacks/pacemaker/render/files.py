@@ -47,7 +47,6 @@ from tuchanka.stacks.pacemaker.render.withdrawal import render_withdrawal_files
 from tuchanka.stacks.pacemaker.timing import qdevice
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
-from tuchanka.topology.failover import STOCK
 from tuchanka.topology.links import has_two_networks, list_addresses
 from tuchanka.topology.types import Cluster, Topology
 
@@ -92,7 +91,7 @@ def archive_files(topology: Topology, cluster: Cluster, node: str, timing: Timin
         topology.archive,
         push_s=timing.archive_push_timeout_s,
         fetch_s=timing.archive_fetch_timeout_s,
-        gives_permits=topology.helpers.first_aid,
+        gives_permits=not topology.helpers.stock,
     )
     return {SETTINGS: File(text)}
 
@@ -190,7 +189,7 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
         vips = [str(vip.address) for instance in cluster.instances for vip in instance.vips]
         links = replace(derive_link_settings(topology, node, timing.token_ms / 1000), vips=vips)
         files |= render_link_files(links, ["corosync.service"])
-    if not topology.helpers.has_own_agent:
+    if topology.helpers.stock:
         files[f"{UNITS}/pacemaker.service.d/around-postgres.conf"] = File(AROUND_POSTGRESQL)
     if witness:
         bounds = {"least_ms": qdevice.HEARTBEAT_LEAST_MS, "most_ms": qdevice.longest_heartbeat_ms(timing)}
@@ -279,12 +278,9 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
         files |= render_monitor_files(
             topology, machine, "tuchanka.stacks.pacemaker.monitor", script, ["corosync.service"]
         )
-    if (
-        topology.helpers.first_aid
-        or cluster.replicas
-        or any(instance.failover_slots for instance in cluster.instances)
-    ):
-        sender_timeout_ms = timing.wal_sender_timeout_ms if topology.helpers.first_aid else None
+    has_helpers = not topology.helpers.stock
+    if has_helpers or cluster.replicas or any(instance.failover_slots for instance in cluster.instances):
+        sender_timeout_ms = timing.wal_sender_timeout_ms if has_helpers else None
         files |= guard_files(cluster, machine, "pacemaker.service", slot_name, sender_timeout_ms)
     for instance in cluster.instances:
         if machine in instance.nodes:
@@ -295,11 +291,11 @@ def files_of(topology: Topology, machine: str) -> dict[str, File]:
                 overrides=overrides,
                 following=following,
                 # With the stock agent, a hung consumer with a long timeout would make a stop fail.
-                spares_consumers=topology.helpers.first_aid,
+                spares_consumers=has_helpers,
             )
             units = ["pacemaker.service", *([ON_BOOT] if has_boot_unit(cluster) else [])]
             files |= storage_files(topology, instance, units)
-    if topology.helpers == STOCK:
+    if not has_helpers:
         return files
     device = ["corosync-qdevice.service"] if cluster.witness else []
     return files | render_daemons_files(topology, machine, "pacemaker.service", files, [*device, "sbd.service"])

@@ -4,7 +4,7 @@ The programs are put on a node as they are; what differs between clusters is in 
 Nothing here knows the stack or its timing: values come as arguments.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from importlib import resources
 
@@ -89,9 +89,9 @@ class Settings:
     crash_failover: Sequence[str] = ()
 
 
-def agent(helpers: Helpers) -> str:
+def name_agent(helpers: Helpers) -> str:
     """Return the resource agent of the instances: tuchanka's agent, or PAF."""
-    return "ocf:tuchanka:pgsqlms" if helpers.has_own_agent else "ocf:heartbeat:pgsqlms"
+    return "ocf:heartbeat:pgsqlms" if helpers.stock else "ocf:tuchanka:pgsqlms"
 
 
 def at_once(fence_agent: str) -> str:
@@ -109,74 +109,47 @@ def is_told_primary(cluster: Cluster, instance: Instance) -> bool:
     return not can_follow_vip(cluster, instance) and len(instance.nodes) > 2
 
 
-def watched(helpers: Helpers) -> bool:
-    """Say whether servers are watched; the watch only calls first aid, so it is nothing without that."""
-    return helpers.first_aid and helpers.postgres_watch
-
-
-def helper_files(helpers: Helpers, settings: Settings) -> dict[str, File]:
-    """Return path → file of the helpers that are on, the same on every node of a cluster; none: nothing."""
-    files: dict[str, File] = {}
-    if helpers.has_own_agent:
-        files |= {AGENT: _program("pgsqlms.pl"), RUN_SERVER: _program("run_server.pl")}
-        files |= _as_they_are(*(f"{FOLDER}/{name}" for name in PARTS), INSTANCE_UNIT)
-    if watched(helpers):
-        files[POSTGRES_WATCH] = _program("postgres_watch.pl")
-        files |= _unit("postgres-watch.service", drop_in="postgres-watch.conf")
-    if helpers.caught_up and settings.failback:
+def render_files(settings: Settings) -> dict[str, File]:
+    """Return path → file of the helpers, the same on every node of a cluster."""
+    files = {AGENT: _program("pgsqlms.pl"), RUN_SERVER: _program("run_server.pl")}
+    files |= _as_they_are(*(f"{FOLDER}/{name}" for name in PARTS), INSTANCE_UNIT)
+    files[POSTGRES_WATCH] = _program("postgres_watch.pl")
+    files |= _unit("postgres-watch.service", drop_in="postgres-watch.conf")
+    if settings.failback:
         files[CAUGHT_UP] = _program("caught_up.py")
-    if helpers.pacemaker_watch:
-        files[WATCH] = _program("pacemaker_watch.pl")
-        files |= _unit("pacemaker-watch.service", drop_in="tuchanka.conf", service="RestartSec=10ms\n")
-    if helpers.refuse_elsewhere and settings.floating_addresses:
+    files[WATCH] = _program("pacemaker_watch.pl")
+    files |= _unit("pacemaker-watch.service", drop_in="tuchanka.conf", service="RestartSec=10ms\n")
+    if settings.floating_addresses:
         files[RULES] = File(text("vips.nft"))
         files |= _unit("vips-elsewhere.service", drop_in="vips.conf")
-    if helpers.fencing_at_once:
-        files |= {f"{SBIN}/{at_once(agent)}": _program("fence_at_once.pl") for agent in settings.fence_agents}
-    lines = settings_lines(helpers, settings)
-    return files | ({SETTINGS: File("".join(f"{line}\n" for line in lines))} if files and lines else {})
+    files |= {f"{SBIN}/{at_once(agent)}": _program("fence_at_once.pl") for agent in settings.fence_agents}
+    files[SETTINGS] = File("".join(f"{line}\n" for line in _format_settings(settings)))
+    return files
 
 
-def settings_lines(helpers: Helpers, settings: Settings) -> list[str]:
-    """Return the lines of the settings file: only what a helper that is on, or the agent that it shares, reads."""
-    lines = []
-    if helpers.has_own_agent:
-        parts = ("first_aid", "postgres_watch", "paf_order", "paf_shortcuts", "forget_address")
-        lines += [f"{part.upper()}={'yes' if getattr(helpers, part) else 'no'}" for part in parts]
-        lines += [f"MAX_LAG_{name}={most}" for name, most in sorted(settings.max_lag.items())]
-    if helpers.first_aid:
-        lines += [
-            f"FIRST_AID_HANG_S={settings.hang_s}",
-            f"FIRST_AID_STORAGE_S={settings.storage_s}",
-            f"FIRST_AID_SILENT_S={settings.silent_s}",
-            f"FIRST_AID_AGAIN_S={settings.again_s}",
-            *(f"NO_VIP_{name}=yes" for name in sorted(settings.without_vip)),
-            *(f"{action.upper()}_STILL_S={seconds}" for action, seconds in settings.still_s.items()),
-            *(
-                f"COPIES_{name}={','.join(f'{number}:{node}' for number, node in nodes.items())}"
-                for name, nodes in sorted(settings.copies.items())
-            ),
-            *(
-                f"SLOTS_{name}={','.join(f'{node}:{address}' for node, address in nodes.items())}"
-                for name, nodes in sorted(settings.slots.items())
-            ),
-        ]
-    if watched(helpers):
-        lines.append(f"WATCH_STOPPED_S={settings.stopped_s:.2f}")
-        lines += [f"CRASH_FAILOVER={','.join(settings.crash_failover)}"] if settings.crash_failover else []
-    if helpers.forget_address:
-        lines += [f"PRIMARY_ADDRESS_{name}={address}" for name, address in sorted(settings.primary_addresses.items())]
-    if helpers.pacemaker_watch:
-        lines.append(f"WATCH_PATIENCE_S={settings.patience_s:.2f}")
-        lines += [f"WATCH_JOINING_S={settings.joining_s}"] if settings.joining_s else []
-    if helpers.refuse_elsewhere and settings.floating_addresses:
-        lines.append(f"FLOATING_ADDRESSES={','.join(settings.floating_addresses)}")
-    if not lines:
-        return []
-    return [
-        "# Settings of the helpers on this node, NAME=value: see docs/reference/failover.md of tuchanka.",
-        *lines,
-    ]
+def _format_settings(settings: Settings) -> Iterator[str]:
+    """Yield the lines of helpers.conf; node/agent/README.md describes them."""
+    yield "# Settings of the helpers on this node, NAME=value: see docs/reference/failover.md of tuchanka."
+    yield from (f"MAX_LAG_{name}={most}" for name, most in sorted(settings.max_lag.items()))
+    yield f"FIRST_AID_HANG_S={settings.hang_s}"
+    yield f"FIRST_AID_STORAGE_S={settings.storage_s}"
+    yield f"FIRST_AID_SILENT_S={settings.silent_s}"
+    yield f"FIRST_AID_AGAIN_S={settings.again_s}"
+    yield from (f"NO_VIP_{name}=yes" for name in sorted(settings.without_vip))
+    yield from (f"{action.upper()}_STILL_S={seconds}" for action, seconds in settings.still_s.items())
+    for name, nodes in sorted(settings.copies.items()):
+        yield f"COPIES_{name}={','.join(f'{number}:{node}' for number, node in nodes.items())}"
+    for name, addresses in sorted(settings.slots.items()):
+        yield f"SLOTS_{name}={','.join(f'{node}:{address}' for node, address in addresses.items())}"
+    yield f"WATCH_STOPPED_S={settings.stopped_s:.2f}"
+    if settings.crash_failover:
+        yield f"CRASH_FAILOVER={','.join(settings.crash_failover)}"
+    yield from (f"PRIMARY_ADDRESS_{name}={address}" for name, address in sorted(settings.primary_addresses.items()))
+    yield f"WATCH_PATIENCE_S={settings.patience_s:.2f}"
+    if settings.joining_s:
+        yield f"WATCH_JOINING_S={settings.joining_s}"
+    if settings.floating_addresses:
+        yield f"FLOATING_ADDRESSES={','.join(settings.floating_addresses)}"
 
 
 def text(name: str) -> str:

@@ -15,7 +15,7 @@ from tuchanka.node.links.settings import CUT_OFF_ATTRIBUTE
 from tuchanka.services.templating import fill
 from tuchanka.stacks.pacemaker.render import fencing
 from tuchanka.stacks.pacemaker.render.fencing import wrapped_agents
-from tuchanka.stacks.pacemaker.render.helpers import Settings, agent, helper_files
+from tuchanka.stacks.pacemaker.render.helpers import Settings, name_agent, render_files
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
 from tuchanka.stacks.pacemaker.timing.timeouts import Timing
 from tuchanka.topology.endpoint import can_follow_vip
@@ -34,7 +34,9 @@ MET_JOINING_S = 0.3
 
 
 def helpers_files(cluster: Cluster, timing: Timing) -> dict[str, File]:
-    """Return path → file of the helpers that are on, the same on every node of the cluster."""
+    """Return path → file of the helpers, the same on every node of the cluster."""
+    if timing.helpers.stock:
+        return {}
     settings = Settings(
         hang_s=timing.hang_timeout_s,
         storage_s=timing.storage_timeout_s,
@@ -44,7 +46,9 @@ def helpers_files(cluster: Cluster, timing: Timing) -> dict[str, File]:
         stopped_s=timing.stopped_patience_s,
         patience_s=timing.watch_patience_s,
         joining_s=MET_JOINING_S if cluster.heals_itself and cluster.fencing.commit_fence else 0.0,
-        primary_addresses={one.name: str(one.primary_vip.address) for one in cluster.instances if one.has_vip},
+        primary_addresses={
+            instance.name: str(instance.primary_vip.address) for instance in cluster.instances if instance.has_vip
+        },
         without_vip=[instance.name for instance in cluster.instances if not can_follow_vip(cluster, instance)],
         copies={
             instance.name: {node.number: node.name for node in cluster.nodes if node.name in instance.nodes}
@@ -57,19 +61,19 @@ def helpers_files(cluster: Cluster, timing: Timing) -> dict[str, File]:
             instance.name: {node: str(cluster.node(node).address) for node in instance.nodes}
             for instance in cluster.instances
         },
-        max_lag={one.name: one.max_lag_bytes for one in cluster.instances if one.max_lag_bytes},
+        max_lag={instance.name: instance.max_lag_bytes for instance in cluster.instances if instance.max_lag_bytes},
         crash_failover=[
             pair.name
             for pair in cluster.instances
             if pair.is_pair and pair.synchronous and pair.synchronous.crash_failover
         ],
     )
-    return helper_files(timing.helpers, settings)
+    return render_files(settings)
 
 
 def failback_lines(cluster: Cluster, instance: Instance, timing: Timing) -> str:
     """Return the end of the instance's pcs script; empty for ``wait``, and without the agent that it needs."""
-    if instance.failback != "automatic" or not timing.helpers.caught_up:
+    if instance.failback != "automatic" or timing.helpers.stock:
         return ""
     return fill(
         "tuchanka.stacks.pacemaker.render",
@@ -101,7 +105,7 @@ def instance_scripts(topology: Topology, cluster: Cluster, timing: Timing) -> di
             prefix=find_client_subnet(topology, instance.home).prefixlen,
             cut_off=CUT_OFF_ATTRIBUTE if has_two_networks(cluster) else "",
             penalty=CUT_OFF_PENALTY,
-            agent=agent(timing.helpers),
+            agent=name_agent(timing.helpers),
             timing=timing,
         )
         + failback_lines(cluster, instance, timing)

@@ -93,5 +93,5 @@ def _safe_order(cluster: str, was: Timing, now: Timing) -> tuple[Part, ...]:
 def _has_its_agents(was: Timing, now: Timing, parts: Sequence[Part]) -> bool:
     """Say whether the nodes have our resource agent, and that of the commit fence, whenever the CIB names them."""
     nodes_first = parts.index("nodes") < parts.index("shared")
-    changes = ((was.helpers.has_own_agent, now.helpers.has_own_agent), (was.only_pairs, now.only_pairs))
+    changes = ((not was.helpers.stock, not now.helpers.stock), (was.only_pairs, now.only_pairs))
     return all(comes in {had, nodes_first} for had, comes in changes)

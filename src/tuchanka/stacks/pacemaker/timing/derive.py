@@ -73,7 +73,7 @@ def _fit_profile_to_cluster(topology: Topology, cluster: Cluster) -> Timing:
 
     ``stonith_watchdog_timeout_ms`` depends on the cluster, unless the topology says what it is. Without a quorum
     device nothing waits for its vote: it is shorter by the profile's ``qdevice_sync_timeout_ms``, as far as the other
-    rules allow. Without the watch over Pacemaker a node with a frozen corosync lives longer: then it is as long as
+    rules allow. Without the helpers a node with a frozen corosync lives longer: then it is as long as
     the profile's other timeouts ask for.
     Raises TopologyError like ``derive``.
     """
@@ -100,7 +100,7 @@ def _fit_profile_to_cluster(topology: Topology, cluster: Cluster) -> Timing:
             own.synchronous and not (own.found and own.found.replication == "switched") for own in cluster.instances
         )
         timing = replace(timing, device_waits=waits, synchronous=synchronous, waits_for_tcp=synchronous)
-        timing = replace(timing, stock_qdevice=topology.adopted)
+        timing = replace(timing, stock_qdevice=topology.adopted, stock_fence_agents=topology.adopted)
     if "stonith_watchdog_timeout_ms" in topology.overrides:
         return timing
     if topology.adopted and not cluster.fencing.watchdog:

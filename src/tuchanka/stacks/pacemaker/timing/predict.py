@@ -138,8 +138,8 @@ def _failover(timing: Timing, *, device: bool, silent: bool = True) -> tuple[Pha
         made_sure, by = COMMIT_FENCE_S, f"the commit fence, {COMMIT_FENCE_S:g} s (calibrated)"
     request = requested(timing)
     woken = f" (from 3.0.2 on up to {SLEEPS_S:g} s)"
-    why = woken if timing.helpers.pacemaker_watch else ": its controller sleeps twice"
-    promoted = PROMOTED_S + (0.0 if timing.helpers.paf_shortcuts else ASKED_S)
+    why = ": its controller sleeps twice" if timing.helpers.stock else woken
+    promoted = PROMOTED_S + (ASKED_S if timing.helpers.stock else 0.0)
     return (
         Phase("detected", token, f"token {timing.token_ms} ms without an answer (corosync.conf(5))"),
         Phase(
@@ -179,7 +179,7 @@ def _made_sure(timing: Timing, *, device: bool) -> tuple[float, str]:
 
 def requested(timing: Timing) -> float:
     """Return the seconds until the coordinator asks for a fencing."""
-    return REQUEST_S if timing.helpers.pacemaker_watch else SLEEPS_S
+    return SLEEPS_S if timing.helpers.stock else REQUEST_S
 
 
 FIRST_WRITE = Phase("first write", FIRST_WRITE_S, "measured time of a client that reconnects immediately")
@@ -217,31 +217,23 @@ def monitored(timing: Timing) -> Phase:
 
 
 def crash(timing: Timing) -> tuple[Phase, ...]:
-    """The watch sees the server end, or the next monitor finds it dead; first aid starts it again.
-
-    Without first aid Pacemaker does.
-    """
-    aid = timing.helpers.first_aid
-    watch = aid and timing.helpers.postgres_watch
+    """Predict a crash: postgres-watch restarts the server at once, stock Pacemaker after the next monitor."""
+    if timing.helpers.stock:
+        rule = "measured time to demote, stop, start and promote PostgreSQL"
+        return (monitored(timing), Phase("recovered", RECOVERED_S + MONITORED_S, rule), FIRST_WRITE)
     return (
-        Phase("detected", EVENT_S, "measured time until postgres-watch learns of the crash, and begins the restart")
-        if watch
-        else monitored(timing),
-        Phase("recovered", RECOVERED_S, "measured time to restart PostgreSQL, including crash recovery")
-        if aid
-        else Phase(
-            "recovered", RECOVERED_S + MONITORED_S, "measured time to demote, stop, start and promote PostgreSQL"
-        ),
+        Phase("detected", EVENT_S, "measured time until postgres-watch learns of the crash, and begins the restart"),
+        Phase("recovered", RECOVERED_S, "measured time to restart PostgreSQL, including crash recovery"),
         FIRST_WRITE,
     )
 
 
 def hang(timing: Timing) -> tuple[Phase, ...]:
-    """The watch sees that it is stopped, or a monitor waits for an answer; first aid kills it and starts it again.
+    """Predict a suspended server: postgres-watch kills and restarts it.
 
-    Without first aid every action on the server waits for its timeout, until the stop has failed: the node is fenced.
+    With PAF, every action on the server waits for its timeout, until the stop has failed and the node is fenced.
     """
-    if not timing.helpers.first_aid:
+    if timing.helpers.stock:
         monitors, notify = 2 * timing.monitor_timeout_s, timing.notify_timeout_s
         demote, stop = timing.demote_timeout_s, timing.stop_timeout_s
         rule = (
@@ -250,22 +242,16 @@ def hang(timing: Timing) -> tuple[Phase, ...]:
         )
         return _given_up(timing, monitors + notify + demote + stop, rule)
     _, *rest = crash(timing)
-    if timing.helpers.postgres_watch:
-        patience = timing.stopped_patience_s
-        rule = f"a sixth of hang_timeout {timing.hang_timeout_s} s, and {EVENT_S:g} s (calibrated)"
-        return (Phase("detected", patience + EVENT_S, rule), *rest)
-    detected = monitored(timing)
-    seconds = detected.seconds + timing.hang_timeout_s
-    rule = f"{detected.rule}, then hang_timeout {timing.hang_timeout_s} s without an answer"
-    return (replace(detected, seconds=seconds, rule=rule), *rest)
+    rule = f"a sixth of hang_timeout {timing.hang_timeout_s} s, and {EVENT_S:g} s (calibrated)"
+    return (Phase("detected", timing.stopped_patience_s + EVENT_S, rule), *rest)
 
 
 def moved(timing: Timing) -> tuple[Phase, ...] | None:
     """The next monitor finds that the primary can't write, and Pacemaker moves it; no node is fenced.
 
-    PAF's own monitor doesn't look whether it can, so without first aid nothing is predicted.
+    PAF's own monitor doesn't look whether it can, so for stock PAF nothing is predicted.
     """
-    if not timing.helpers.first_aid:
+    if timing.helpers.stock:
         return None
     _, _, _, _, vip, write = failover(timing)
     return (
@@ -284,9 +270,9 @@ def given_up(timing: Timing) -> tuple[Phase, ...]:
 def stuck(timing: Timing) -> tuple[Phase, ...] | None:
     """A monitor gets nothing written, and neither demotion nor stop can end what waits for the storage.
 
-    PAF's own monitor writes nothing, so without first aid nothing is predicted.
+    PAF's own monitor writes nothing, so for stock PAF nothing is predicted.
     """
-    if not timing.helpers.first_aid:
+    if timing.helpers.stock:
         return None
     rule = f"storage_timeout {timing.storage_timeout_s} s, {STUCK_S:g} s until the stop has failed (calibrated)"
     return _given_up(timing, timing.storage_timeout_s + STUCK_S, rule)
@@ -333,7 +319,7 @@ def left(timing: Timing) -> tuple[Phase, ...]:
 
 def left_late(timing: Timing) -> tuple[Phase, ...]:
     """The same when the watch has killed the daemon that the controller lives on; without it sbd resets the node."""
-    if not timing.helpers.pacemaker_watch:
+    if timing.helpers.stock:
         return silent_pacemaker(timing)
     detected, *rest = left(timing)
     rule = (
@@ -352,12 +338,12 @@ def silent_pacemaker(timing: Timing) -> tuple[Phase, ...]:
 
 def pacemakerd_frozen(timing: Timing) -> tuple[Phase, ...]:
     """The watch kills it, systemd starts it again, and no client notices; without the watch sbd resets the node."""
-    return unnoticed(timing) if timing.helpers.pacemaker_watch else silent_pacemaker(timing)
+    return silent_pacemaker(timing) if timing.helpers.stock else unnoticed(timing)
 
 
 def pacemakerd_killed(timing: Timing) -> tuple[Phase, ...]:
     """Systemd starts it again, at once with the watch's drop-in; else sbd may not believe in it in time."""
-    if timing.helpers.pacemaker_watch or timing.watchdog_s >= SYSTEMD_S + SBD_BELIEVES * SBD_LOOP_S:
+    if not timing.helpers.stock or timing.watchdog_s >= SYSTEMD_S + SBD_BELIEVES * SBD_LOOP_S:
         return unnoticed(timing)
     rule = f"SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s, which expires before sbd accepts the restarted pacemakerd"
     return after_a_reset(timing.watchdog_s, rule, timing)

@@ -39,7 +39,7 @@ def longest_heartbeat_ms(timing: Timing) -> int:
     if timing.stock_qdevice:
         return STOCK_HEARTBEAT_MOST_MS
     lost_ms, sync_ms = timing.token_ms + timing.consensus_ms, timing.qdevice_sync_timeout_ms
-    heartbeats = COEFFICIENT if timing.helpers.pacemaker_watch else COEFFICIENT + 1
+    heartbeats = COEFFICIENT + 1 if timing.helpers.stock else COEFFICIENT
     delay_ms = min(sync_ms / 2, PAIR_VOTE_DELAY_MS) if timing.only_pairs else sync_ms / 2
     if timing.only_pairs and timing.is_short_steady:
         # The vote is ready with the membership, unless a long timeout in [timing] needs a longer heartbeat.

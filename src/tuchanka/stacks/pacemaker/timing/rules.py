@@ -192,11 +192,8 @@ def asked(timing: Timing) -> tuple[Callable[[Timing], RuleResult], ...]:
     without = () if timing.quorum_device else QUORUM_DEVICE_RULES
     without = without if timing.fencing.watchdog else (*without, *WATCHDOG_RULES)
     without = without if timing.fencing.device and timing.fencing.watchdog else (*without, *LEVEL_RULES)
-    without = (
-        without
-        if timing.helpers.first_aid
-        else (*without, first_aid_fits_in_the_monitor, storage_fits_in_the_monitor)
-    )
+    if timing.helpers.stock:
+        without = (*without, first_aid_fits_in_the_monitor, storage_fits_in_the_monitor)
     without = without if timing.archive else (*without, *ARCHIVE_RULES)
     without = without if timing.synchronous else (*without, silent_standby_is_dropped)
     without = without if timing.has_pairs else (*without, *PAIR_RULES)
@@ -219,7 +216,7 @@ def frozen_lives_ms(timing: Timing) -> int:
     ``pacemaker-watch`` kills corosync, and sbd, which loses its connection, stops feeding the watchdog at once.
     Without it sbd's servant has to fall silent first.
     """
-    if timing.helpers.pacemaker_watch:
+    if not timing.helpers.stock:
         return round((timing.watch_patience_s + WATCH_LATE_S) * 1000) + timing.reset_ms
     return (timing.sbd_servant_s + SBD_LOOP_S) * 1000 + timing.reset_ms
 
@@ -252,7 +249,7 @@ def quorum_device_decides_in_time(timing: Timing) -> RuleResult:
     left, right, before = f"{silent / heartbeat:g} x heartbeat {heartbeat:g} ms", "sync_timeout", 0
     if not timing.stock_qdevice:
         right, before = "token + consensus + sync_timeout =", timing.token_ms + timing.consensus_ms
-        if not timing.helpers.pacemaker_watch:
+        if timing.helpers.stock:
             left, silent = f"{left} + timeout / 2", silent + timing.qdevice_timeout_ms / 2
     return RuleResult(
         name="quorum device decides in time",
@@ -397,7 +394,7 @@ def frozen_stack_is_reset_in_time(timing: Timing) -> RuleResult:
     Source: sbd's inquisitor (``sbd-inquisitor.c``, timeout_io + timeout_loop); measured.
     """
     dead = frozen_lives_ms(timing)
-    watch = timing.helpers.pacemaker_watch
+    watch = not timing.helpers.stock
     until = (
         f"watch's patience {timing.watch_patience_s:g} s + {WATCH_LATE_S:g} s"
         if watch

@@ -61,7 +61,7 @@ class Timing:
     device_timeout_s: Annotated[
         int,
         (
-            "the timeout of a fencing device before the next level is tried; with `fencing_at_once`, the "
+            "the timeout of a fencing device before the next level is tried; with the helpers, the "
             "device has the watchdog's wait instead"
         ),
     ]
@@ -132,6 +132,8 @@ class Timing:
     waits_for_tcp: bool = False
     # adopted: corosync-qdevice and corosync-qnetd run with their default options
     stock_qdevice: bool = False
+    # adopted: the fencing devices keep their agents, also beside the helpers
+    stock_fence_agents: bool = False
     # the slowest watchdog resets its node after this multiple of ``watchdog_s``
     reset_factor: float = 1.0
     # whether any instance, and whether every instance, is a synchronous pair with a keeper
@@ -170,24 +172,25 @@ class Timing:
     @property
     def counts_at_once(self) -> bool:
         """Whether the watchdog's time counts from when a fencing device is asked."""
-        return self.helpers.fencing_at_once and self.fencing.device and self.fencing.watchdog
+        is_wrapped = not (self.helpers.stock or self.stock_fence_agents)
+        return is_wrapped and self.fencing.device and self.fencing.watchdog
 
     def longest_s(self, action: Literal["promote", "demote", "monitor"]) -> int:
-        """How long Pacemaker lets an action take that first aid ends itself where the server hangs.
+        """Return the action's timeout in the CIB; it is longer with the helpers, which end a hung action themselves.
 
         A monitor that is late on a busy machine would have a working server recovered.
         """
-        own = {
+        plain = {
             "promote": self.promote_timeout_s,
             "demote": self.demote_timeout_s,
             "monitor": self.monitor_timeout_s,
         }[action]
         busy = {
-            "promote": max(own, REPLAY_BUSY * self.busy_timeout_s),
-            "demote": max(own, self.busy_timeout_s),
-            "monitor": MONITOR_BUSY * own,
+            "promote": max(plain, REPLAY_BUSY * self.busy_timeout_s),
+            "demote": max(plain, self.busy_timeout_s),
+            "monitor": MONITOR_BUSY * plain,
         }[action]
-        return busy if self.helpers.first_aid else own
+        return plain if self.helpers.stock else busy
 
     @property
     def device_forgiven_s(self) -> int:

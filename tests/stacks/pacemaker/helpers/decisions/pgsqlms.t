@@ -56,7 +56,6 @@ table \&agent => { action('demote'), @primary, control(1), meta_notify_promote_u
     [ 'after the exit of the old server',      '*stop, fork, *stop, *start_standby, exit 0', fork => 0 ],
     [ 'a crashed primary starts at once',      '*stop, *start_standby, exit 0', control(6) ],
     [ 'and so without a successor',            '*stop, *start_standby, exit 0', meta_notify_promote_uname => ' ' ],
-    [ 'and so without the shortcuts',          '*stop, *start_standby, exit 0', settings('PAF_SHORTCUTS=no') ],
     [ 'no start precedes a stop',              '*stop, exit 0', meta_notify_stop_uname => 'a' ],
     [ 'no start follows a failed stop',        '*stop, exit 1, says *do not end', 'Postmaster::stop' => 0 ],
     [ 'a standby stays as it is',              'exit 0', @standby ];
@@ -69,7 +68,6 @@ table \&agent => { meta_notify_promote_uname => 'b', 'Election::publish_position
     [ 'the clean-up is not awaited',           'flock, fork, exit 0', notify(qw(post promote)) ],
     [ 'a child cleans up',                     'flock, fork, *clear_position, exit 0', notify(qw(post promote)), fork => 0 ],
     [ 'nor is the start of a demoted copy',    'fork, exit 0', notify(qw(post promote)), meta_notify_demote_uname => 'a' ],
-    [ 'without shortcuts it is awaited',       'flock, *clear_position, exit 0', notify(qw(post promote)), settings('PAF_SHORTCUTS=no') ],
     [ 'a switchover holds no election',        'exit 0', notify(qw(pre promote)), @copies, 'Switchover::handle_notification' => 1 ];
 
 table \&agent => { @monitor, $permit => '', acts => 'Server::find_status pause FirstAid::run Server::note_successors WalSlots::maintain_in_background()' },
@@ -152,10 +150,8 @@ table \&agent => { acts => 'Server::find_status flock Postmaster::stop', 'FirstA
     [ 'first aid can end a stop',              'flock, exit 4', action('stop') ],
     [ 'first aid can end a demotion',          'flock, exit 4', action('demote') ],
     [ 'a probe finds a second primary',        'flock, exit 1, says *second primary*', action('monitor'), 'Server::is_second_primary' => 1 ],
-    [ 'without first aid a crash is reported', 'flock, *find_status, exit 9', @monitor, settings('FIRST_AID=no'), 'Server::find_status' => 9 ],
-    [ 'and so if first aid gives up',          'flock, *find_status, exit 9', @monitor, 'FirstAid::run' => list( 0, 0, 1 ), 'Server::find_status' => 9 ],
-    [ 'a monitor with a permit takes no lock', 'exit 4', @monitor, $permit => '' ],
-    [ 'without the watch there is no permit',  'flock, *find_status, exit 0', @monitor, settings('POSTGRES_WATCH=no'), 'FirstAid::run' => list() ];
+    [ 'a crash that first aid leaves is reported', 'flock, *find_status, exit 9', @monitor, 'FirstAid::run' => list( 0, 0, 1 ), 'Server::find_status' => 9 ],
+    [ 'a monitor with a permit takes no lock', 'exit 4', @monitor, $permit => '' ];
 
 my @offer = ( 'run/sealed-db' => '', 'run/db.offered' => '', 'Pair::allow_promotion' => 1, meta_notify_promote_uname => 'a' );
 table \&agent => { @offer, action('monitor'), 'Server::find_status' => 7, acts => 'system() Pair::allow_promotion Postmaster::promote' },
