@@ -1,11 +1,11 @@
 """The primary and the standby as plain processes, and the ports that lead to them."""
 
 import secrets
-import shutil
 import signal
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
+from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any, LiteralString
 
@@ -15,6 +15,7 @@ from psycopg.conninfo import make_conninfo
 from tuchanka.base.connections import format_options
 from tuchanka.base.errors import CommandFailed, HostError, InputError, MachineError
 from tuchanka.base.waiting import both, wait_until
+from tuchanka.machines.pki import make_certificate
 from tuchanka.measure.application.program import Lifeline, open_lifeline
 from tuchanka.trials.pair.link import Intercept, Link
 from tuchanka.trials.pair.options import ServerOptions
@@ -26,18 +27,10 @@ from tuchanka.trials.pair.workspace import FINISH, POLL_S, Process, Workspace, o
 OLDEST_VERSION = 13
 ADMIN, APPLICATION = "postgres", "app"
 STEP_S = 120.0
+TLS_FILES = ("ca.crt", "server.crt", "server.key")
 AUTO_CONF = "postgresql.auto.conf"
 IS_ALTERED = "SELECT count(*) > 0 FROM pg_file_settings WHERE sourcefile LIKE '%.auto.conf'"
 END_DECODING = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_type = 'logical'"
-CERTIFICATE = f"""[req]
-prompt = no
-distinguished_name = name
-x509_extensions = extensions
-[name]
-CN = {HOST}
-[extensions]
-subjectAltName = IP:{HOST}, DNS:localhost
-"""
 EXECUTES = """SELECT count(*) FROM pg_stat_activity
  WHERE datname <> current_database() AND backend_type = 'client backend'
    AND state = 'active' AND coalesce(wait_event_type, 'IO') = 'IO'"""
@@ -106,7 +99,7 @@ class Servers:
         self.standby: Server | None = None
         self.password = secrets.token_hex(16)
         self.has_met_a_fault = False
-        self._certificate, self._key = workspace.data / "server.crt", workspace.data / "server.key"
+        self._authority, self._certificate, self._key = (workspace.path / name for name in TLS_FILES)
         self._created = self._seen_executing = 0
         self._stopped: list[Path] = []
 
@@ -148,7 +141,7 @@ class Servers:
         """Create and start both servers."""
         first, second = self._name_directory(), self._name_directory()
         if self._options.tls:
-            await self._create_certificate()
+            self._set_up_tls()
         await self._initialize(first)
         await self._run("cp", "-Rp", first, second)
         try:
@@ -271,7 +264,7 @@ class Servers:
 
     def _format_url(self, proxies: list[Proxy], *parameters: str) -> str:
         if self._options.tls:
-            parameters += ("sslmode=verify-full", f"sslrootcert={self._certificate}")
+            parameters += ("sslmode=verify-full", f"sslrootcert={self._authority}")
         hosts = ",".join(f"{HOST}:{proxy.port}" for proxy in proxies)
         return f"postgresql://{APPLICATION}:{self.password}@{hosts}/{APPLICATION}?{'&'.join(parameters)}".rstrip("?")
 
@@ -279,13 +272,16 @@ class Servers:
         self._created += 1
         return self.workspace.data / str(self._created)
 
-    async def _create_certificate(self) -> None:
-        if not shutil.which("openssl"):
-            raise HostError("TLS needs the program openssl", hint="install the package openssl")
-        files = ("-config", self.workspace.write("openssl.cnf", CERTIFICATE), "-keyout", self._key)
-        await self._run("openssl", "req", "-x509", "-nodes", "-newkey", "rsa:2048", *files, "-out", self._certificate)
-        await self._run("chmod", "600", self._key)
-        tls = Tls.load(self._certificate, self._key)
+    def _set_up_tls(self) -> None:
+        """Issue the servers' certificate with a throwaway CA, and give it to the clients' proxies, too."""
+        certificate, key = make_certificate("tuchanka try", "authority")
+        self.workspace.write(self._authority.name, certificate).chmod(0o644)
+        self.workspace.write(self._authority.with_suffix(".key").name, key)
+        hosts = (IPv4Address(HOST), "localhost")
+        certificate, key = make_certificate(HOST, "machine", hosts, authority=self._authority)
+        self.workspace.write(self._certificate.name, certificate)
+        self.workspace.write(self._key.name, key)
+        tls = Tls.load(self._certificate, self._key, self._authority)
         for proxy in self.entrances:
             proxy.tls = tls
 

@@ -21,12 +21,12 @@ class Tls:
     to_server: ssl.SSLContext
 
     @classmethod
-    def load(cls, certificate: Path, key: Path) -> Self:
-        """Return the contexts for a self-signed certificate."""
+    def load(cls, certificate: Path, key: Path, authority: Path) -> Self:
+        """Return the contexts for a certificate that the CA ``authority`` has issued."""
         to_client, to_server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         to_client.load_cert_chain(certificate, key)
         to_client.num_tickets = 0  # as PostgreSQL
-        to_server.load_verify_locations(certificate)
+        to_server.load_verify_locations(authority)
         return cls(to_client, to_server)
 
 
