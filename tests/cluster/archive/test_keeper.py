@@ -379,7 +379,7 @@ def test_the_journal_gets_each_change_at_once(node: Node, monkeypatch: pytest.Mo
     assert facts == ["PostgreSQL 17", f"lacked {NAMES[1]}", "began", "full backup is due"]
 
 
-@pytest.mark.parametrize(("age_s", "words"), [(600, "10 min old"), (5400, "1.5 h old")])
+@pytest.mark.parametrize(("age_s", "words"), [(600, "10 min old"), (5400, "1 h 30 min old")])
 def test_a_due_backup_says_how_old_the_last_one_is(age_s: int, words: str):
     assert words in str(find_due_backup(BACKED_UP, FULL.ended + age_s, full_s=DAY, differential_s=60))
 

@@ -22,7 +22,6 @@ from tuchanka.trials.campaign.plan import (
     Planned,
     check_clock,
     durations,
-    in_words,
     left_s,
     plan_of,
     to_event,
@@ -107,13 +106,6 @@ def test_what_is_left_is_bounded_by_the_longest_cluster_and_by_what_runs_at_once
     each = trial_s(PLAN[0], 9.0, {})
     left = left_s(trials, {"power-off": 9.0}, {}, parallel=parallel)
     assert left == pytest.approx(each * max(two, four, (two + four) / parallel))
-
-
-@pytest.mark.parametrize(
-    ("seconds", "words"), [(0, "0 s"), (89.4, "89 s"), (90, "2 min"), (1500, "25 min"), (12_000, "3 h 20 min")]
-)
-def test_times_in_words(seconds: float, words: str):
-    assert in_words(seconds) == words
 
 
 def write(seq: int) -> Write:

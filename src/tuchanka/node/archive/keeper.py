@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from tuchanka.base.durations import format_duration
 from tuchanka.base.errors import CommandFailed, DeploymentError, TuchankaError
 from tuchanka.base.instance_paths import PG_SOCKETS as SOCKETS
 from tuchanka.base.runner import Runner
@@ -74,19 +75,15 @@ def find_due_backup(
         what = f"the clock is {last.ended - now:.0f} s behind the newest backup: correct the node's clock"
         raise DeploymentError(what)
     if schedule.is_due(full_s, full.begun, full.ended, now):
-        return Due("full", f"the last full backup, {full.label}, is {_format_age(now - full.ended)} old")
+        return Due("full", f"the last full backup, {full.label}, is {format_duration(now - full.ended)} old")
     if damaged := find_unreplaced(info):
         return Due("full" if full.damaged else "diff", f"{full.label if full.damaged else damaged} is damaged")
     if way is not None and not way.has(last):
         return Due("diff", f"the last backup, {last.label}, is on an abandoned timeline")
     if gap:
         return Due("diff", f"the archive lacks {gap}, and recovery can't cross that gap")
-    old = Due("diff", f"the last backup, {last.label}, is {_format_age(now - last.ended)} old")
+    old = Due("diff", f"the last backup, {last.label}, is {format_duration(now - last.ended)} old")
     return old if schedule.is_due(differential_s, last.begun, last.ended, now) else None
-
-
-def _format_age(seconds: float) -> str:
-    return f"{seconds / 3600:.1f} h" if seconds >= 3600 else f"{seconds / 60:.0f} min"
 
 
 ASK_S = 30.0

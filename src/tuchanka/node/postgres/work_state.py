@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Self
 from urllib.parse import unquote
 
+from tuchanka.base.durations import format_duration
 from tuchanka.base.sizes import size
 
 DIRECTORY = "/run/tuchanka-work"
@@ -51,11 +52,11 @@ class WorkState:
         else:
             amount = self.phase or "starting"
         if self.idle_s >= IDLE_S:
-            return f"{amount}, no progress for {describe_duration(self.idle_s)}"
+            return f"{amount}, no progress for {format_duration(self.idle_s)}"
         if self.total_bytes and self.done_bytes >= self.total_bytes:
             return f"{amount}, finishing"
         rate = f", {size(self.rate)}/s" if self.rate else ""
-        return amount + rate + ("" if self.left_s is None else f", {describe_duration(self.left_s)} left")
+        return amount + rate + ("" if self.left_s is None else f", {format_duration(self.left_s)} left")
 
     def __str__(self) -> str:
         limit = f" (limit {size(self.max_rate)}/s)" if self.max_rate else ""
@@ -104,14 +105,6 @@ def thin_out(show: Note) -> Note:
             show(str(text.state))
 
     return note
-
-
-def describe_duration(seconds: int) -> str:
-    """Return a duration like ``40 s``, ``7 min`` or ``3 h 20 min``."""
-    if seconds < 100:
-        return f"{seconds} s"
-    hours, minutes = divmod(round(seconds / 60), 60)
-    return f"{hours} h {minutes} min" if hours else f"{minutes} min"
 
 
 def read_fields(text: str) -> dict[str, str]:

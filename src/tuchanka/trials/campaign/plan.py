@@ -255,14 +255,6 @@ def left_s(
     return max(sum(each.values()) / parallel, *each.values()) if each else 0.0
 
 
-def in_words(seconds: float) -> str:
-    """Return ``50 s``, ``12 min`` or ``3 h 20 min``."""
-    if seconds < 90:
-        return f"{seconds:.0f} s"
-    minutes = round(seconds / 60)
-    return f"{minutes} min" if minutes < 100 else f"{minutes // 60} h {minutes % 60:02} min"
-
-
 def predicted_s(topology: Topology, catalogue: Mapping[str, Fault], trials: Iterable[Planned]) -> dict[str, float]:
     """Return fault → seconds of the longest reaction that is predicted on any of its clusters."""
     found: dict[str, float] = {}

@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
+from tuchanka.base.durations import format_duration
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import primary_of, stack_of
@@ -28,7 +29,7 @@ from tuchanka.topology.types import Cluster, Topology
 from tuchanka.trials.campaign.evidence import keep_evidence, run_started
 from tuchanka.trials.campaign.history import History
 from tuchanka.trials.campaign.loaded import remove_leftovers
-from tuchanka.trials.campaign.plan import CampaignOptions, Planned, dice, durations, in_words, left_s, predicted_s
+from tuchanka.trials.campaign.plan import CampaignOptions, Planned, dice, durations, left_s, predicted_s
 from tuchanka.trials.campaign.trial import Trial, run_trial
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.drills import is_in_window
@@ -151,7 +152,7 @@ class _Campaign:
         seconds = left_s(self.undone.values(), predicted, durations(self.history.events), parallel=self.parallel)
         if self.end is not None:
             seconds = min(seconds, max(0.0, self.end - time.monotonic()))
-        return f"about {in_words(seconds)} left"
+        return f"about {format_duration(seconds)} left"
 
     async def _try(self, cluster: Cluster, planned: Planned, fault: Fault) -> None:
         number, begin = planned.number, len(self.history.events)

@@ -13,6 +13,7 @@ from rich.text import Text
 
 from tuchanka.api.opening import lock_deployment, open_as_deployed
 from tuchanka.api.running import run
+from tuchanka.base.durations import format_duration
 from tuchanka.base.errors import InputError, TuchankaError
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import apart
@@ -128,15 +129,10 @@ def _table(seen: Sequence[ArchiveStatus]) -> Table:
             "-" if status.age_s is None else f"{status.age_s:.0f} s ago",
             size(status.waiting_bytes) if status.waiting else "-",
             str(len(status.serving)),
-            f"{last.kind}, {_ago(last.ended)}" if last else "-",
+            f"{last.kind}, {format_duration(time.time() - last.ended)} ago" if last else "-",
             f"{_time(first.ended)}" if first else "-",
         )
     return table
-
-
-def _ago(then: int) -> str:
-    seconds = max(time.time() - then, 0)
-    return f"{seconds / 3600:.1f} h ago" if seconds >= 3600 else f"{seconds / 60:.0f} min ago"
 
 
 def _time(then: int) -> str:

@@ -17,6 +17,7 @@ from tuchanka.api.checking import refuse_errors
 from tuchanka.api.injecting import explain_unavailable, require_available
 from tuchanka.api.opening import is_built_from, load_topology, locate_lab, lock_deployment, lock_lab, select_clusters
 from tuchanka.api.running import run
+from tuchanka.base.durations import format_duration
 from tuchanka.base.errors import InputError
 from tuchanka.base.files import write_atomically
 from tuchanka.cluster.contract.stack import journal_rules
@@ -41,7 +42,6 @@ from tuchanka.trials.campaign.plan import (
     CampaignOptions,
     check_clock,
     durations,
-    in_words,
     left_s,
     make_plan,
     plan_of,
@@ -113,8 +113,8 @@ def show_plan(context: typer.Context, topology: Topology, todo: Todo, done: Sequ
     show(table)
     number = "until the time is over" if endless else counted(len(trials), "trial")
     show(
-        f"{number}, target {options.target}, seed {options.seed}, {parallel} at a time: about {in_words(seconds)}\n"
-        f"to repeat: {todo.command}"
+        f"{number}, target {options.target}, seed {options.seed}, {parallel} at a time: "
+        f"about {format_duration(seconds)}\nto repeat: {todo.command}"
     )
 
 
@@ -158,7 +158,7 @@ def demo(context: typer.Context, out: Out = None) -> None:
         here = deployment_options(settings(context))
         once = _options_of(topology, [DEMO_CLUSTER], None, "primary", 1, None, 0, None)
         every = make_plan(topology, CATALOGUE, once)
-        took = in_words(left_s(every, predicted_s(topology, CATALOGUE, every), {}, parallel=1))
+        took = format_duration(left_s(every, predicted_s(topology, CATALOGUE, every), {}, parallel=1))
         for what, command in GO_ON.items():
             show(f"  {what.format(took=took):<25}{called()} {command}{here}")
     if not recovered:

@@ -8,11 +8,11 @@ from pathlib import Path
 import jinja2
 from markupsafe import Markup
 
+from tuchanka.base.durations import format_duration
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import together
 from tuchanka.measure.events.kinds import WORDS
 from tuchanka.measure.ranges import length
-from tuchanka.trials.campaign.plan import in_words
 from tuchanka.ui.report import wording
 from tuchanka.ui.report.charts.phases import colour
 from tuchanka.ui.report.findings import application_outcome
@@ -62,7 +62,7 @@ class Page:
             "commands": self._with_commands,
             "clock": _clock,
             "colour": colour,
-            "in_words": in_words,
+            "format_duration": format_duration,
             "size": size,
             "length_of_ranges": length,
             "application_outcome": application_outcome,
