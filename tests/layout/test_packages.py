@@ -22,6 +22,7 @@ BESIDE = sorted([*(ROOT / "tests").rglob("*.py"), *(ROOT / "benchmarks").glob("*
 MOST_LINES = 600
 MAY_KNOW_A_STACK = (
     "stacks/",
+    "migrations/",
     "node/",
     "machines/systems/",
     "topology/traits",

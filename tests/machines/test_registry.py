@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from tests.imports import imports
 from tuchanka.base.errors import TopologyError
 from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.cluster.state_store.marker import guess_provider
 from tuchanka.machines.base import bmc_of
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.bridge import interface
@@ -135,15 +136,15 @@ def test_the_witness_has_such_a_name_too():
 
 def test_a_labs_provider_is_known_without_its_topology(tmp_path: Path):
     folder = StateFolder(tmp_path / "lab")
-    assert folder.provider == "nspawn"
+    assert guess_provider(folder.path) == "nspawn"
     folder.found("", "libvirt")
-    assert folder.provider == "libvirt"
+    assert guess_provider(folder.path) == "libvirt"
     # Made before the name was kept.
     kept = json.loads(folder.marker.read_text())
     folder.marker.write_text(json.dumps({key: kept[key] for key in ("version", "founded")}))
-    assert folder.provider == "nspawn"
+    assert guess_provider(folder.path) == "nspawn"
     folder.marker.write_text("damaged")
-    assert folder.provider == "nspawn"
+    assert guess_provider(folder.path) == "nspawn"
 
 
 def test_what_a_lab_has_on_the_host_is_known_from_its_folder(tmp_path: Path):

@@ -10,7 +10,7 @@ from rich.console import Console
 
 from tests import clock
 from tests.fake_machines import FakeProvider, Step
-from tests.made import make
+from tests.made import MadeLab, make
 from tuchanka.base.errors import DeadlineExceeded, TopologyError
 from tuchanka.base.files import File
 from tuchanka.base.runner import Completed
@@ -93,7 +93,7 @@ def new_lab(path: Path, topology: Topology = WITH) -> tuple[Lab, FakeProvider]:
         return Completed(0, problems, "")
 
     provider.script = answer
-    return Lab(StateFolder(path), topology, provider), provider
+    return MadeLab(StateFolder(path), topology, provider), provider
 
 
 def test_the_examples_topology_has_no_errors_and_is_usable():

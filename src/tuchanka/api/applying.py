@@ -150,7 +150,7 @@ def _recall_topology(call: Call, given: Topology, text: str, options: ApplyOptio
             raise DeploymentError(what, where=given.source, hint=hint, code="not-deployed")
         return given, text
     begun = [] if options.revert else [*read_unfinished_texts(deployment)]
-    text = begun[0] if begun else deployment.folder.topology_file.read_text(encoding="utf-8")
+    text = begun[0] if begun else deployment.folder.read_topology()
     return parse_topology(deployment, text), text
 
 

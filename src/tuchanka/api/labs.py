@@ -21,6 +21,7 @@ from tuchanka.api.running import run
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.state_store.marker import guess_provider
 from tuchanka.machines.doctor import require_host
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.paths import LabPaths
@@ -68,11 +69,12 @@ def destroy_lab(call: Call, *, dry_run: bool = False) -> tuple[Path, tuple[str, 
     Return the directory, and what a ``dry_run`` would delete; ``None`` if there is no lab.
     """
     folder = StateFolder(locate_lab(call))
-    require_root(call, folder.provider if folder.exists else load_topology(call)[0].provider, "destroying a lab")
+    provider_name = guess_provider(folder.path)
+    require_root(call, provider_name if folder.exists else load_topology(call)[0].provider, "destroying a lab")
     folder.must_be_a_lab()
     if not folder.path.exists() and not LabPaths(folder.path).run.exists():
         return folder.path, None
-    provider = registry.kind(folder.provider)
+    provider = registry.kind(provider_name)
     if dry_run:
         return folder.path, (*provider.traces(folder.path), str(folder.path))
     if folder.exists:

@@ -20,10 +20,10 @@ from tuchanka.base.errors import (
     TuchankaError,
 )
 from tuchanka.base.waiting import at_pace
-from tuchanka.cluster.contract.blueprint import profile_timeouts, read_timeouts, require_usable, watchdog_s
+from tuchanka.cluster.contract.blueprint import profile_timeouts, require_usable, watchdog_s
 from tuchanka.cluster.deployment.causes import log_causes
 from tuchanka.cluster.deployment.family import with_recorded_family
-from tuchanka.cluster.deployment.folder import StateFolder, labs_root
+from tuchanka.cluster.deployment.folder import TOPOLOGY, StateFolder, labs_root
 from tuchanka.cluster.deployment.hold import Hold
 from tuchanka.cluster.deployment.leaving import refuse_while_leaving
 from tuchanka.cluster.deployment.model import Lab
@@ -34,12 +34,15 @@ from tuchanka.cluster.deployment.servers import Servers, folder_of
 from tuchanka.cluster.deployment.shared_state import fetch_state, node_names, reach_like, server_of
 from tuchanka.cluster.flushing import flush_changes
 from tuchanka.cluster.rejoin import pause_rejoin, resume_rejoin
+from tuchanka.cluster.state_store.record import use_migrator
 from tuchanka.machines import logbook
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.machine import track_machines
 from tuchanka.manage.install.own_files import missing_files
 from tuchanka.manage.procedure.owed import collect_owed
 from tuchanka.manage.procedure.record import abandon_changes
+from tuchanka.migrations import folder as folder_migration
+from tuchanka.migrations.local_copy import import_copy_without_id
 from tuchanka.topology.differ import differences, in_short
 from tuchanka.topology.load import default_text, load, parse, read
 from tuchanka.topology.types import Cluster, Topology
@@ -67,6 +70,8 @@ LAB_ACCESS = "access to a lab's machines"
 _CHANGING: dict[str, threading.Lock] = {}
 """By the name of a deployment. The lock on servers excludes other processes only; these exclude other threads."""
 
+use_migrator(folder_migration)
+
 
 # --- The topology
 
@@ -90,7 +95,7 @@ def load_topology(call: Call) -> tuple[Topology, str]:
     if folder.topology_file.exists():
         topology = _load_copy(folder)
         _warn_outdated(call, topology)
-        return topology, folder.topology_file.read_text(encoding="utf-8")
+        return topology, folder.read_topology()
     return require_usable(load(None)), default_text()
 
 
@@ -160,6 +165,14 @@ def is_built_from(call: Call, topology: Topology) -> bool:
     return folder.exists and folder.topology_file.exists() and not differences(load_applied(folder), topology)
 
 
+def is_named_after_topology(folder: StateFolder) -> bool:
+    """Return whether the folder has a lab that this user can open, and has the name of that lab's topology."""
+    try:
+        return folder.exists and folder.load_topology().name == folder.path.name
+    except TopologyError, DeploymentError:  # a damaged lab has to be named
+        return False
+
+
 def load_applied(folder: StateFolder) -> Topology:
     """Return the topology that was applied last, from the copy in a deployment's state directory.
 
@@ -171,7 +184,7 @@ def load_applied(folder: StateFolder) -> Topology:
 
 
 def _load_copy(folder: StateFolder) -> Topology:
-    return as_applied(folder, require_usable(load(folder.topology_file, folder.topology_folder, existing=True)))
+    return as_applied(folder, require_usable(folder.load_topology()))
 
 
 def select_clusters(topology: Topology, names: Sequence[str] | None) -> tuple[Cluster, ...]:
@@ -234,9 +247,10 @@ def open_servers(call: Call, hold: Hold | None = None) -> Servers:
     wanted, _ = load_topology(call)
     if hold:
         run(hold.take(node_names(hold.topology)))
-        folder = hold.folder
+        folder = hold.folder = replace(hold.folder, relative_to=call.topology_folder)
     else:
-        folder = run(fetch_state(folder_of(wanted), [server_of(wanted, name) for name in node_names(wanted)]))
+        folder = run(fetch_state(_find_copy(wanted), [server_of(wanted, name) for name in node_names(wanted)]))
+        folder = replace(folder, relative_to=call.topology_folder)
     hide_secrets(folder)
     servers = Servers(with_recorded_family(folder.path, wanted), hold=hold, copy=folder)
     if not servers.is_deployed:
@@ -246,7 +260,6 @@ def open_servers(call: Call, hold: Hold | None = None) -> Servers:
         raise DeploymentError(
             what, where=wanted.source, hint="run 'tuchanka topology --from NODE' to get their topology"
         )
-    folder.keep_beside(call.topology_folder)
     applied = load_applied(folder)
     if applied.name != wanted.name:
         what, hint = (
@@ -260,6 +273,13 @@ def open_servers(call: Call, hold: Hold | None = None) -> Servers:
 
         run(borrow_missing(replace(servers, hold=None)))
     return servers
+
+
+def _find_copy(topology: Topology) -> StateFolder:
+    """Return the local copy of the state that was last used with the topology's servers."""
+    folder = folder_of(topology)
+    import_copy_without_id(folder)
+    return folder
 
 
 def borrow_files(call: Call) -> None:
@@ -284,7 +304,7 @@ def open_lab(call: Call, *, create: bool = False) -> Lab:
     folder = StateFolder(locate_lab(call))
     registry.refuse_impossible(topology)
     if create:
-        folder.found(text, topology.provider, call.topology_folder, profile_timeouts(topology))
+        folder.found(text, topology.provider, call.topology_folder, {topology.profile: profile_timeouts(topology)})
     if differing := differences(load_applied(folder), topology):
         what = f"the lab was built from another topology: {in_short(differing)}"
         hint = "run 'tuchanka plan' to see the differences and 'tuchanka apply' to apply them, or omit --topology"
@@ -311,7 +331,7 @@ def lock_deployment(call: Call) -> Iterator[Lab | Servers]:
     if topology.on_servers:
         with lock_servers(call) as servers:
             if topology.adopted:  # it has no shared state; a drill's report takes the topology from here
-                servers.folder.topology_file.write_text(text, encoding="utf-8")
+                TOPOLOGY.write(servers.path, text)
             yield servers if topology.adopted else _require_deployed(call, servers, topology)
     else:
         with lock_lab(call) as lab:
@@ -322,7 +342,7 @@ def lock_deployment(call: Call) -> Iterator[Lab | Servers]:
 def lock_servers(call: Call, wanted: Topology | None = None) -> Iterator[Servers]:
     """Lock the servers against all other administrators and open them; they need not be deployed yet."""
     wanted = wanted or load_topology(call)[0]
-    hold = Hold(folder_of(wanted), wanted, call.lock_name, override=call.without_majority)
+    hold = Hold(_find_copy(wanted), wanted, call.lock_name, override=call.without_majority)
     with ExitStack() as cleanup:
         changing = _CHANGING.setdefault(wanted.name, threading.Lock())
         if not changing.acquire(blocking=False):
@@ -366,12 +386,9 @@ def lock_lab(call: Call, *, create: bool = False) -> Iterator[Lab]:
         folder.read_marker()
     with folder.locked(call.lock_name):
         refuse_newer(read_stamp(folder.path), str(folder.path))
+        folder_migration.store_migration(folder.path)  # a lab's daemons read its topology from the file
         lab = open_lab(call, create=create)
         asyncio.run(lab.provider.tidy())
-        # An earlier version has built the lab without recording its timeouts.
-        if folder.profile_was is None and (timeouts := asyncio.run(read_timeouts(lab))):
-            folder.keep_profile(profile_timeouts(lab.topology) | timeouts)
-            lab = open_lab(call)
         with log_causes(lab), _report_changes(call, lab), _pause_rejoin(call, lab), _flush_afterwards(call, lab):
             yield lab
 

@@ -1,28 +1,26 @@
 """Records what tuchanka has last put on a cluster: the shared configuration, such as the CIB, and the nodes' files.
 
-By these records a plan tells what an earlier version of tuchanka has written from what an administrator has.
+By these records a plan tells tuchanka's own values from an administrator's changes.
 """
 
-import json
 from pathlib import Path
 
-from tuchanka.base.files import write_atomically
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.record import record_matching
+from tuchanka.cluster.state_store.record import Record
 from tuchanka.topology.types import Cluster
 
 
-def _file(folder: Path, cluster: str) -> Path:
-    return folder / f"shared-{cluster}.json"
+def _locate_record(cluster: str) -> Record[dict[str, str]]:
+    return Record(f"shared-{cluster}.json", dict[str, str])
 
 
 def read_shared_record(folder: Path, cluster: str) -> dict[str, str] | None:
-    """Return key → value; ``None`` for a cluster whose version kept no record."""
-    file = _file(folder, cluster)
-    return dict(json.loads(file.read_text(encoding="utf-8"))) if file.exists() else None
+    """Return key → value of the shared configuration that was last written; ``None`` if there is no record."""
+    return _locate_record(cluster).read(folder)
 
 
 async def record_shared(deployment: Deployment, cluster: Cluster) -> None:
@@ -30,7 +28,7 @@ async def record_shared(deployment: Deployment, cluster: Cluster) -> None:
     rendered = await configuration_of(cluster).render_shared(
         deployment, deployment.topology, cluster, cluster.nodes[-1].name
     )
-    write_atomically(_file(deployment.path, cluster.name), json.dumps(dict(rendered)))
+    _locate_record(cluster.name).write(deployment.path, dict(rendered))
 
 
 async def record_nodes(deployment: Deployment, cluster: Cluster) -> None:

@@ -17,10 +17,10 @@ from tuchanka.cluster.deployment.folder import (
     StateFolder,
     keep_topology,
     lock_file,
-    read_stages,
     recall_topology,
     with_version,
 )
+from tuchanka.cluster.state_store.marker import FORMAT
 from tuchanka.machines.providers.nspawn.provider import NspawnProvider
 from tuchanka.topology.load import default_text, load, parse
 from tuchanka.topology.types import Instance
@@ -52,7 +52,7 @@ def test_a_lab_is_founded_once_and_keeps_its_first_topology(lab: StateFolder):
     lab.found("second", "nspawn")
     assert lab.exists
     assert lab.topology_file.read_text() == "first"
-    assert lab.read_marker()["version"] == module.VERSION
+    assert lab.read_marker().format == FORMAT
 
 
 def test_a_founding_that_was_killed_is_completed(lab: StateFolder):
@@ -69,9 +69,6 @@ def test_a_lab_remembers_where_the_paths_in_its_topology_begin(lab: StateFolder)
     lab.found("text", "nspawn", Path("here"))
     lab.found("text", "nspawn", Path("/elsewhere"))
     assert lab.topology_folder == Path("here").absolute()
-    # One that was made before it was kept.
-    lab.marker.write_text('{"version": 2}')
-    assert lab.topology_folder is None
 
 
 def test_a_founding_that_was_killed_while_it_wrote_its_first_file_is_completed(lab: StateFolder):
@@ -118,13 +115,6 @@ def test_a_marker_that_can_not_be_read_is_one_line(lab: StateFolder, text: str):
     lab.found("text", "nspawn")
     lab.marker.write_text(text)
     with raises_code(DeploymentError, "state-unreadable"):
-        lab.read_marker()
-
-
-def test_a_lab_of_another_version_is_refused(lab: StateFolder):
-    lab.found("text", "nspawn")
-    lab.marker.write_text('{"version": 99}')
-    with pytest.raises(DeploymentError, match="the lab's state has format version 99, not 2"):
         lab.read_marker()
 
 
@@ -258,4 +248,4 @@ def test_a_lab_that_goes_back_before_an_upgrade_has_the_older_version_again_and_
 def test_the_record_has_the_stages_that_there_are_in_their_order(tmp_path: Path):
     file = tmp_path / "stages.json"
     file.write_text('{"a": ["setup", "create", "of another version"]}')
-    assert read_stages(file) == {"a": ("create", "setup")}
+    assert StateFolder(tmp_path).read_stages() == {"a": ("create", "setup")}

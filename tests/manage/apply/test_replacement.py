@@ -97,6 +97,6 @@ def test_a_node_keeps_its_id_and_no_id_is_used_twice(tmp_path: Path):
         record_ids(tmp_path, applied, wanted)
         applied = with_recorded_ids(tmp_path, number_in_order(nodes))
         assert applied == wanted
-    (tmp_path / RECORD).write_text("{")
+    (tmp_path / RECORD.name).write_text("{")
     with raises_code(DeploymentError, "state-unreadable"):
         with_recorded_ids(tmp_path, applied)

@@ -14,7 +14,7 @@ from unittest.mock import AsyncMock, Mock, patch
 import pytest
 
 from tests import fake_machines
-from tests.made import make
+from tests.made import MadeLab, make
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.runner import Completed
@@ -60,7 +60,7 @@ class Servers:
         self.nodes = {name: Node(value, value, value) for name in self.instance.nodes}
         self.primary, provider = self.instance.nodes[0], fake_machines.FakeProvider(self.answer)
         make(provider, *self.nodes)
-        self.lab = Lab(StateFolder(folder), replace(TOPOLOGY, clusters=(self.cluster,)), provider)
+        self.lab = MadeLab(StateFolder(folder), replace(TOPOLOGY, clusters=(self.cluster,)), provider)
 
     def list_paused(self) -> list[str]:
         return [name for name, node in self.nodes.items() if node.replayed < len(self.wal)]

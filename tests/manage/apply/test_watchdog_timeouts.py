@@ -230,5 +230,5 @@ def test_the_state_has_the_old_factor_until_a_change_is_done(tmp_path: Path, mon
 
 def test_a_damaged_record_is_not_taken_for_an_empty_one(tmp_path: Path):
     (tmp_path / "watchdogs.json").write_text("[]")
-    with raises_code(DeploymentError, "state-unreadable", "record of watchdog measurements"):
+    with raises_code(DeploymentError, "state-unreadable", "watchdogs.json"):
         read_record(tmp_path)

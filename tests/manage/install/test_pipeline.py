@@ -14,8 +14,7 @@ from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, InputError, UnknownName
 from tuchanka.base.files import File
 from tuchanka.base.runner import Completed
-from tuchanka.cluster.deployment import model as lab_module
-from tuchanka.cluster.deployment.folder import StateFolder, read_stages, write_stages
+from tuchanka.cluster.deployment.folder import COMPLETED_STAGES, StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.machines.systems.system import PAF, PAF_PACKAGE
@@ -57,7 +56,7 @@ def new_lab(folder: StateFolder, topology: Any = TOPOLOGY) -> tuple[Lab, FakePro
         return Completed(0, f"what {step.what.removeprefix('cat -- ')} holds", "")
 
     provider.script = remember
-    write_stages(folder.record_file, {})
+    COMPLETED_STAGES.delete(folder.path)
     return Lab(folder, topology, provider), provider
 
 
@@ -164,7 +163,7 @@ def test_a_stage_whose_end_was_not_written_down_is_done_again(folder: StateFolde
     lab, clean = new_lab(folder)
     run(pipeline.setup, lab)
     writes = 3 + 3 + 2 + 3 + 3  # the end of each stage of each machine, and the beginnings of the first two
-    write_record, left = write_stages, 0
+    write_record, left = StateFolder.record_stages, 0
 
     def write(*arguments: Any) -> None:
         nonlocal left
@@ -177,7 +176,7 @@ def test_a_stage_whose_end_was_not_written_down_is_done_again(folder: StateFolde
         lab, provider = new_lab(folder)
         left = fatal
         with monkeypatch.context() as patched:
-            patched.setattr(lab_module, "write_stages", write)
+            patched.setattr(StateFolder, "record_stages", write)
             with pytest.raises(Killed):
                 run(pipeline.setup, lab)
         run(pipeline.setup, lab)
@@ -202,20 +201,6 @@ def test_a_rollback_that_was_killed_before_the_disk_changed_is_not_taken_for_a_s
     assert disks(provider) == expected
 
 
-def test_a_lab_without_a_record_has_the_stages_of_its_snapshots(folder: StateFolder):
-    lab, provider = new_lab(folder)
-    run(pipeline.setup, lab)
-    folder.record_file.unlink()
-    before = list(provider.steps)
-    run(pipeline.setup, lab)
-    assert provider.steps == before
-    assert [lab.reached(name) for name in (*NODES, WITNESS)] == ["setup", "setup", "install"]
-    roll_back(lab, "create")
-    assert read_stages(folder.record_file) == dict.fromkeys((*NODES, WITNESS), ("create",))
-    run(pipeline.setup, lab)
-    assert [lab.reached(name) for name in NODES] == ["setup", "setup"]
-
-
 def test_a_rollback_to_a_snapshot_of_ones_own_keeps_the_stages_before_it(folder: StateFolder):
     lab, _ = new_lab(folder)
     run(pipeline.setup, lab)
@@ -227,7 +212,7 @@ def test_a_rollback_to_a_snapshot_of_ones_own_keeps_the_stages_before_it(folder:
 def test_a_record_that_can_not_be_read_is_one_line(folder: StateFolder):
     lab, _ = new_lab(folder)
     for text in ("", "[]", '{"a": 1}'):
-        folder.record_file.write_text(text)
+        folder.stages_file.write_text(text)
         with raises_code(DeploymentError, "state-unreadable", r"stages\.json: .*remove"):
             lab.made("tuchanka2a")
 

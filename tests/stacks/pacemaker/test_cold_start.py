@@ -11,7 +11,7 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.fake_machines import FakeProvider, Step
-from tests.made import make
+from tests.made import MadeLab, make
 from tests.refusals import raises_code
 from tests.stacks.pacemaker.test_cold_plan import FOUR, TOPOLOGY, TWO, at
 from tuchanka.base.errors import DeploymentError, RestoreRefused
@@ -64,7 +64,7 @@ class Nodes:
     def open_lab(self) -> Lab:
         provider = self.provider = FakeProvider(self.answer)
         make(provider, A, B)
-        return Lab(StateFolder(Path("/nowhere")), self.topology, provider)
+        return MadeLab(StateFolder(Path("/nowhere")), self.topology, provider)
 
     def plan(self, *away: str) -> ColdPlan:
         return asyncio.run(cold_start.plan(self.open_lab(), self.topology.cluster_of(A), away))

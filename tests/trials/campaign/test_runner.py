@@ -11,6 +11,7 @@ import pytest
 
 from tests import clock
 from tests.fake_machines import FakeProvider, Step, use_stack
+from tests.made import MadeLab
 from tests.measure.analysis.forged import power_loss
 from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.files import File
@@ -51,7 +52,7 @@ class World:
         self.provider = FakeProvider([("dpkg-query", Completed(0, "pacemaker 3.0.0\n", ""))])
         (folder / "lab").mkdir()
         use_stack(self)
-        self.lab = Lab(StateFolder(folder / "lab"), TOPOLOGY, self.provider)
+        self.lab = MadeLab(StateFolder(folder / "lab"), TOPOLOGY, self.provider)
         self.folder = folder / "out"
         self.played: Played = recovers
         self.unmendable: set[str] = set()

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.fake_machines import FakeProvider
-from tests.made import make
+from tests.made import MadeLab, make
 from tuchanka.base.errors import MachineError
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
@@ -50,7 +50,7 @@ def provider() -> FakeProvider:
 
 @pytest.fixture
 def lab(tmp_path: Path, provider: FakeProvider) -> Lab:
-    return Lab(StateFolder(tmp_path), TOPOLOGY, provider)
+    return MadeLab(StateFolder(tmp_path), TOPOLOGY, provider)
 
 
 def target_on(lab: Lab, fault: str, target: str, *, trial: str | None = "tuchanka2", primary: str = A) -> Target:

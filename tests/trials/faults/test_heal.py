@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.fake_machines import FakeProvider, Step
-from tests.made import make
+from tests.made import MadeLab, make
 from tuchanka.base.errors import MachineError
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
@@ -52,7 +52,7 @@ def provider() -> FakeProvider:
 
 @pytest.fixture
 def lab(tmp_path: Path, provider: FakeProvider) -> Lab:
-    return Lab(StateFolder(tmp_path), TOPOLOGY, provider)
+    return MadeLab(StateFolder(tmp_path), TOPOLOGY, provider)
 
 
 def test_no_verb_is_called_twice_and_what_another_needs_comes_first():

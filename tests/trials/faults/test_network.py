@@ -7,7 +7,7 @@ import pytest
 
 from tests.fake_machines import FakeProvider
 from tests.golden import check_golden
-from tests.made import make
+from tests.made import MadeLab, make
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Completed
@@ -43,7 +43,7 @@ def provider() -> FakeProvider:
 
 @pytest.fixture
 def lab(tmp_path: Path, provider: FakeProvider) -> Lab:
-    return Lab(StateFolder(tmp_path), TOPOLOGY, provider)
+    return MadeLab(StateFolder(tmp_path), TOPOLOGY, provider)
 
 
 def target_on(lab: Lab, fault: str, target: str, *, trial: str | None = None) -> Target:
@@ -128,7 +128,7 @@ async def test_healing_leaves_what_hits_others_alone(lab: Lab, provider: FakePro
 
 def test_a_site_is_those_of_its_machines_that_are_made(tmp_path: Path):
     provider = FakeProvider()
-    lab = Lab(StateFolder(tmp_path), TOPOLOGY, provider)
+    lab = MadeLab(StateFolder(tmp_path), TOPOLOGY, provider)
     with raises_code(DeploymentError, "not-created"):
         target_on(lab, "power-off", "dc1")
     make(provider, "tuchanka2a")

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.fake_machines import FakeProvider
-from tests.made import make
+from tests.made import MadeLab, make
 from tests.stacks.pacemaker.views import CLUSTER, A, healthy
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.folder import StateFolder
@@ -38,7 +38,7 @@ def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Lab:
         return Contact(provider.machine(A), state)
 
     monkeypatch.setattr(control, "find_contact", someone)
-    return Lab(StateFolder(tmp_path), TOPOLOGY, provider)
+    return MadeLab(StateFolder(tmp_path), TOPOLOGY, provider)
 
 
 def commands(lab: Lab) -> list[str]:

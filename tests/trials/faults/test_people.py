@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.fake_machines import FakeProvider, use_stack
-from tests.made import make
+from tests.made import MadeLab, make
 from tuchanka.cluster.contract.restore import Restore
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
@@ -81,7 +81,7 @@ def stack(provider: FakeProvider) -> Takes:
 def lab(tmp_path: Path, provider: FakeProvider, stack: Takes) -> Lab:
     folder = StateFolder(tmp_path)
     use_stack(stack)
-    return Lab(folder, TOPOLOGY, provider)
+    return MadeLab(folder, TOPOLOGY, provider)
 
 
 def target_of(lab: Lab, fault: str) -> Target:

@@ -13,11 +13,10 @@ import pytest
 
 from tests import clock
 from tests.fake_machines import FakeProvider, Step
-from tests.made import make
+from tests.made import MadeLab, make
 from tuchanka.base.errors import InputError, MachineError
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
-from tuchanka.cluster.deployment.model import Lab
 from tuchanka.topology.load import load
 from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.fault import Fault, Target
@@ -36,7 +35,7 @@ ROLES = {"tuchanka2a": "primary", "tuchanka2b": "standby"}
 
 
 def target_of(folder: Path, provider: FakeProvider, fault: Fault, wanted: str = "primary") -> Target:
-    lab = Lab(StateFolder(folder), EXAMPLE, provider)
+    lab = MadeLab(StateFolder(folder), EXAMPLE, provider)
     make(provider, "depot", "tuchanka2a", "tuchanka2b")
     name = resolve(fault, EXAMPLE, PAIR, "krogan2", wanted, ROLES, Random(1))
     return make_target(lab, PAIR, PAIR.instances[0], fault, name, "tuchanka2a")

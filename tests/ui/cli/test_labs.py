@@ -1,6 +1,5 @@
 """Commands that make, find and take away labs, as far as they can be refused; the machines are fake."""
 
-import json
 import shutil
 import subprocess
 from copy import deepcopy
@@ -13,7 +12,6 @@ import typer
 from tests.fake_machines import FakeProvider, Step
 from tests.ui.cli.conftest import Tuchanka, everything
 from tuchanka.base.errors import HostError
-from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.machines.recipe import Recipe
 from tuchanka.topology.load import default_text
@@ -342,9 +340,9 @@ def test_two_commands_at_once(made: Made, command: list[str]):
 
 def test_a_lab_whose_state_can_not_be_read(made: Made):
     (made.folder / "lab.json").write_text("{")
-    made.unchanged("status", status=3, words="can't be read")
+    made.unchanged("status", status=3, words="lab.json: is damaged")
     (made.folder / "lab.json").write_text('{"version": 99}')
-    made.unchanged("up", status=3, words="version 99")
+    made.unchanged("up", status=3, words="format 99")
 
 
 @pytest.mark.parametrize(
@@ -449,25 +447,3 @@ def test_machines_whose_image_is_not_there_get_one(made: Made, command: list[str
     outcome = made.run(*command)
     assert (outcome.status, made.provider.has_image) == (3, True)
     assert outcome.err.split()[1] == "image"
-
-
-ON_A_NODE = """\
-    token: 401
-    consensus: 480
-        timeout: 1000
-        sync_timeout: 1510
-SBD_WATCHDOG_TIMEOUT=3
-    <nvpair id="a" name="stonith-watchdog-timeout" value="5010ms"/>
-"""
-
-
-def test_timing_is_about_what_an_existing_lab_was_set_up_with(made: Made):
-    marker = StateFolder(made.folder).marker
-    marker.write_text(json.dumps(StateFolder(made.folder).read_marker() | {"profile": None}))
-    assert "earlier version" in made.run("timing").err
-    assert made.run("power-on", "tuchanka2a").status == 0
-    made.provider.script = [("corosync.conf", Completed(0, ON_A_NODE, "")), ("", Completed(0, "", ""))]
-    assert made.run("snapshots").status == 0
-    said = made.run("timing", "--json")
-    found = json.loads(said.out)["clusters"]["tuchanka2"]["timing"]
-    assert (said.err, found["token_ms"], found["stonith_watchdog_timeout_ms"]) == ("", 401, 5010)

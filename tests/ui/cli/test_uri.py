@@ -7,7 +7,6 @@ import pytest
 from psycopg.conninfo import conninfo_to_dict
 
 from tests.conftest import ROOT
-from tuchanka.cluster.deployment.folder import VERSION
 from tuchanka.cluster.deployment.servers import folder_of
 from tuchanka.topology.load import load
 from tuchanka.ui.cli.main import main
@@ -95,7 +94,7 @@ def test_an_older_deployment_keeps_its_addresses(
     file.write_text(f'domain = "example.com"\n{(ROOT / "examples/servers.toml").read_text()}')
     marker = folder_of(load(file)).marker
     marker.parent.mkdir(parents=True)
-    marker.write_text(json.dumps({"version": VERSION}))
+    marker.write_text(json.dumps({"version": 2}))
     assert main(["--topology", str(file), "uri", "shop", "--json", *words]) == 0
     options = conninfo_to_dict(json.loads(capsys.readouterr().out)["libpq"])
     assert (options["host"], options.get("sslmode")) == (host, sslmode)

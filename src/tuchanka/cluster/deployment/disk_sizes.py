@@ -1,51 +1,31 @@
 """Reads the memory and the disks of servers, and records the settings that an instance got from them."""
 
-import json
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from importlib import resources
 from pathlib import Path
 
-from tuchanka.base.errors import DeploymentError
-from tuchanka.base.files import write_atomically
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.postgres.sizing import MB, SLOT_BOUND, Disk, Hardware, Sizing, size_instance
+from tuchanka.cluster.state_store.record import Record
+from tuchanka.postgres.sizing import Disk, Hardware, Sizing, size_instance
 from tuchanka.topology.types import Topology
 
-RECORD = "disks.json"
+RECORD = Record("disks.json", dict[str, Mapping[str, str]])
 READ_S = 20.0
 
 
 def with_recorded_sizes(folder: Path, topology: Topology) -> Topology:
     """Return the topology with the settings that were derived when its instances were created."""
-    return (
-        topology if topology.environment.owns_machines else replace(topology, derived_settings=_read_record(folder))
-    )
+    if topology.environment.owns_machines:
+        return topology
+    return replace(topology, derived_settings=RECORD.read(folder) or {})
 
 
 def record_sizes(folder: Path, topology: Topology) -> None:
     """Record the derived settings of a topology that is being applied."""
     if topology.derived_settings:
-        write_atomically(folder / RECORD, json.dumps(dict(topology.derived_settings)))
-
-
-def _read_record(folder: Path) -> dict[str, dict[str, str]]:
-    """An earlier version has recorded only the size of each instance's WAL disk.
-
-    Raises:
-        DeploymentError: the record is damaged.
-    """
-    file = folder / RECORD
-    try:
-        return {
-            name: {SLOT_BOUND: f"{value // (2 * MB)}MB"} if isinstance(value, int) else dict(value)
-            for name, value in dict(json.loads(file.read_text(encoding="utf-8")) if file.exists() else {}).items()
-        }
-    except (ValueError, TypeError) as error:
-        hint = "remove the file, and write the values that the servers use into the instances' settings"
-        what = "the record of the derived settings can't be read"
-        raise DeploymentError(what, where=str(file), hint=hint, code="state-unreadable") from error
+        RECORD.write(folder, dict(topology.derived_settings))
 
 
 def parse_hardware(text: str, instances: Collection[str]) -> Hardware:
@@ -79,9 +59,11 @@ async def size_instances(servers: Deployment, existing: Collection[str]) -> tupl
     answers, _ = await apart(*map(read_hardware, {node for instance in instances for node in instance.nodes}))
     nodes = dict(answers)
     sizings = [
-        size_instance(topology, one, [nodes[node] for node in one.nodes], is_new=one.name not in existing)
-        for one in instances
-        if nodes.keys() >= {*one.nodes}
+        size_instance(
+            topology, instance, [nodes[node] for node in instance.nodes], is_new=instance.name not in existing
+        )
+        for instance in instances
+        if nodes.keys() >= {*instance.nodes}
     ]
     derived = {sizing.instance: sizing.settings for sizing in sizings if sizing.is_applied}
     topology = replace(topology, derived_settings={**topology.derived_settings, **derived})

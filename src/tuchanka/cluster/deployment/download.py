@@ -45,4 +45,4 @@ async def download_topology(host: str, config: str | None) -> str:
     topology = parse(adapt(files[KEPT][0].decode()), host, Path(), existing=True)
     nodes = [server_of(topology, name) for name in node_names(topology)]
     folder = await fetch_state(folder_of(topology), [first, *nodes])
-    return adapt(folder.topology_file.read_text(encoding="utf-8"))
+    return adapt(folder.read_topology())

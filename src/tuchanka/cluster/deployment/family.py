@@ -4,11 +4,11 @@ from dataclasses import replace
 from pathlib import Path
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.base.files import write_atomically
 from tuchanka.base.system_paths import FAMILY_PATHS
+from tuchanka.cluster.state_store.record import TextRecord
 from tuchanka.topology.types import Topology
 
-RECORD = "family"
+RECORD = TextRecord("family")
 
 
 def with_recorded_family(folder: Path, topology: Topology) -> Topology:
@@ -17,16 +17,18 @@ def with_recorded_family(folder: Path, topology: Topology) -> Topology:
     Raises:
         DeploymentError: the record is damaged.
     """
-    file = folder / RECORD
-    if not file.exists():
+    text = RECORD.read(folder)
+    if text is None:
         return topology
     for family in FAMILY_PATHS:
-        if file.read_bytes().strip() == family.encode():
+        if text.strip() == family:
             return replace(topology, family=family)
     hint = f"write {' or '.join(FAMILY_PATHS)} into the file"
-    raise DeploymentError("names no family of systems", where=str(file), hint=hint, code="state-unreadable")
+    raise DeploymentError(
+        "names no family of systems", where=str(folder / RECORD.name), hint=hint, code="state-unreadable"
+    )
 
 
 def record_family(folder: Path, topology: Topology) -> None:
     """Record the family of a topology that is being applied."""
-    write_atomically(folder / RECORD, f"{topology.family}\n")
+    RECORD.write(folder, f"{topology.family}\n")

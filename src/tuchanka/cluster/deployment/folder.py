@@ -1,100 +1,71 @@
-"""The state folder of a lab: its marker and its lock, the stages that machines have behind them, its topology."""
+"""A deployment's state folder: its marker, its lock, the machines' completed stages, and its topology."""
 
 import contextlib
 import fcntl
 import hashlib
-import json
 import os
 import shutil
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import IO, Any
+from typing import IO
 
 from tuchanka.base.errors import DeploymentBusy, DeploymentError, InputError
-from tuchanka.base.files import write_atomically
+from tuchanka.cluster.state_store.marker import FORMAT, MARKER, Marker
+from tuchanka.cluster.state_store.record import Record, TextRecord, list_records, make_damage_error
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.paths import PROBE_PREFIX, RUN, LabPaths
 from tuchanka.topology.found import SERVERS
 from tuchanka.topology.load import KEPT, parse
 from tuchanka.topology.types import Instance, Topology, Vip
 
-# --- How far every machine of a lab has come: the stages that it has behind it, in a file of the lab's folder
-#
-# It is written after what it says has been done, and before anything is taken back. So a command that is killed in
-# between leaves a record that says too little, and the stage is done again.
-
 STAGES = ("create", "install", "setup")
-
 Stages = dict[str, tuple[str, ...]]
-"""Machine → the stages that it has behind it, in order."""
-
-
-def read_stages(file: Path) -> Stages | None:
-    """Return the record; ``None`` where there is none.
-
-    Raises:
-        DeploymentError: it can't be read.
-    """
-    try:
-        kept = json.loads(file.read_text())
-        return {machine: tuple(stage for stage in STAGES if stage in stages) for machine, stages in kept.items()}
-    except FileNotFoundError:
-        return None
-    except (ValueError, TypeError, AttributeError) as error:
-        what = "the record of stages can't be read"
-        hint = "remove the file; tuchanka rebuilds it from the snapshots"
-        raise DeploymentError(what, where=str(file), hint=hint, code="state-unreadable") from error
-
-
-def write_stages(file: Path, record: Mapping[str, Sequence[str]]) -> None:
-    """Replace the record, in one step."""
-    write_atomically(file, json.dumps(record))
-
-
-# --- The state folder of a lab: its marker and its lock
+"""Machine → the stages that it has completed, in order."""
+COMPLETED_STAGES = Record("stages.json", Stages)
+"""A stage is added after it is done, and removed before it is undone. So after a kill, it is at worst repeated."""
+TOPOLOGY = TextRecord(KEPT)
 
 DEFAULT_ROOT = Path("/var/lib/tuchanka")
 USERS_ROOT = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "tuchanka"
-VERSION = 2
-DEFAULTS = 2
-"""The generation of the defaults that a new deployment gets."""
-# Of labs that were made before the name was kept.
-FIRST_PROVIDER = "nspawn"
 
 
 @dataclass(frozen=True, slots=True)
 class StateFolder:
-    """One lab's folder; ``path`` is absolute."""
+    """The state folder of a lab, or a local copy of the state of servers; ``path`` is absolute.
+
+    Each administrator of servers has the topology's files in a directory of their own, ``relative_to``.
+    """
 
     path: Path
+    relative_to: Path | None = field(default=None, compare=False)
 
     @property
     def marker(self) -> Path:
-        """The file that makes a folder a lab's: what is kept about the lab as a whole."""
-        return self.path / "lab.json"
+        """The file that makes a directory a state folder."""
+        return self.path / MARKER.name
 
     @property
     def topology_file(self) -> Path:
-        """The topology that the lab was built from."""
-        return self.path / KEPT
+        """The file of the applied topology; only ``read_topology`` opens it."""
+        return self.path / TOPOLOGY.name
 
     @property
-    def record_file(self) -> Path:
-        """Which stages every machine has behind it; labs that were made before it was kept have none."""
-        return self.path / "stages.json"
+    def stages_file(self) -> Path:
+        """The file of the completed stages; only ``read_stages`` opens it."""
+        return self.path / COMPLETED_STAGES.name
 
     @property
     def secrets(self) -> Path:
-        """Passwords and keys, readable for root alone."""
+        """The directory of passwords and keys, which only its owner can read."""
         return self.path / "secrets"
 
     @property
     def logs(self) -> Path:
-        """What the last commands ran, and what that wrote."""
+        """The directory with the logs of the last commands."""
         return self.path / "logs"
 
     @property
@@ -104,67 +75,73 @@ class StateFolder:
 
     @property
     def exists(self) -> bool:
-        """Whether there is a lab."""
+        """Whether the folder has a deployment."""
         return self.marker.exists()
 
     @property
-    def provider(self) -> str:
-        """The name of the provider that has the lab's machines; known without a topology, and of a damaged lab."""
-        try:
-            return str(json.loads(self.marker.read_text())["provider"])
-        except (OSError, ValueError, KeyError, TypeError):
-            return FIRST_PROVIDER
-
-    @property
     def topology_folder(self) -> Path | None:
-        """The folder where relative paths in the topology begin: that of the file which the lab's copy is of."""
-        try:
-            kept = json.loads(self.marker.read_text())["beside"]
-        except (OSError, ValueError, KeyError, TypeError):
-            return None
-        return Path(kept) if kept else None
-
-    @property
-    def profile_was(self) -> dict[str, int] | None:
-        """The timeouts that the lab's timing profile had when it was made; ``None`` if they weren't recorded."""
-        try:
-            return {str(name): int(value) for name, value in json.loads(self.marker.read_text())["profile"].items()}
-        except (OSError, ValueError, KeyError, TypeError, AttributeError):
-            return None
+        """The directory at which relative paths in the applied topology begin."""
+        if self.relative_to:
+            return self.relative_to
+        marker = MARKER.read(self.path)
+        return Path(marker.beside) if marker and marker.beside else None
 
     @property
     def has_old_defaults(self) -> bool:
-        """Whether version 0.2.0 or an earlier version has made the deployment.
+        """Whether the deployment's pairs replicate through the VIP, and its databases admit the witness's subnet."""
+        return self.exists and self.read_marker().plain_uris
 
-        Its pairs replicate through the VIP, and its databases admit the witness's subnet. No update changes that.
+    def read_marker(self) -> Marker:
+        """Return the record of the deployment as a whole.
+
+        Raises:
+            DeploymentError: there is no lab, or the record is damaged or of a newer version.
         """
-        return self.exists and "defaults" not in self.read_marker()
+        marker = MARKER.read(self.path)
+        if marker is None:
+            hint = "create it with 'tuchanka up'"
+            raise DeploymentError("there is no lab", where=str(self.path), hint=hint, code="no-lab")
+        return marker
 
-    def keep_profile(self, timeouts: Mapping[str, int]) -> None:
-        """Keep the timeouts that the lab was made with; the caller holds its lock."""
-        write_atomically(self.marker, json.dumps({**self.read_marker(), "profile": timeouts}))
+    def read_topology(self) -> str:
+        """Return the text of the applied topology, or raise ``DeploymentError`` if it is missing."""
+        text = TOPOLOGY.read(self.path)
+        if text is None:
+            raise make_damage_error(self.path, TOPOLOGY.name, "is missing")
+        return text
 
-    def profiles(self, current: str) -> dict[str, dict[str, int]]:
-        """Return each profile that the lab has had → its timeouts then. Until there is a second it is ``current``."""
-        try:
-            return dict(json.loads(self.marker.read_text())["profiles"])
-        except (OSError, ValueError, KeyError, TypeError):
-            return {current: self.profile_was or {}}
+    def load_topology(self) -> Topology:
+        """Parse the applied topology; ``recorded.as_applied`` adds what the other records say."""
+        return parse(self.read_topology(), str(self.topology_file), self.topology_folder, existing=True)
 
-    def keep_profiles(self, profiles: Mapping[str, Mapping[str, int]]) -> None:
-        """Keep them; the caller holds the lab's lock."""
-        write_atomically(self.marker, json.dumps({**self.read_marker(), "profiles": profiles}))
+    def read_stages(self) -> Stages:
+        """Return the stages that the machines have completed."""
+        record = COMPLETED_STAGES.read(self.path) or {}
+        return {machine: tuple(stage for stage in STAGES if stage in stages) for machine, stages in record.items()}
+
+    def record_stages(self, machine: str, stages: Sequence[str]) -> None:
+        """Replace the stages that a machine has completed."""
+        COMPLETED_STAGES.write(self.path, self.read_stages() | {machine: tuple(stages)})
+
+    def read_profiles(self) -> dict[str, dict[str, int]]:
+        """Return each timing profile that the deployment has used → that profile's timeouts at its first use."""
+        marker = MARKER.read(self.path)
+        return marker.profiles if marker else {}
+
+    def record_profiles(self, profiles: dict[str, dict[str, int]]) -> None:
+        """Replace the result of ``read_profiles``."""
+        MARKER.write(self.path, replace(self.read_marker(), profiles=profiles))
 
     def found(
         self,
         topology_text: str,
         provider: str,
         relative_to: Path | None = None,
-        profile: Mapping[str, int] | None = None,
+        profiles: dict[str, dict[str, int]] | None = None,
     ) -> None:
-        """Make the folder a lab's, built from this topology by the provider of this name; safe to repeat.
+        """Create the state of a deployment with this topology, unless the folder has a topology already.
 
-        Relative paths in the topology begin at the folder ``relative_to``; ``profile`` has its profile's timeouts.
+        Relative paths in the topology begin at ``relative_to``. ``profiles`` has the timeouts of its profile.
 
         Raises:
             InputError: the folder holds something else.
@@ -173,20 +150,14 @@ class StateFolder:
             if provider != SERVERS:  # the user doesn't choose that folder
                 self.must_be_a_lab()
             self.path.mkdir(parents=True, exist_ok=True, mode=0o700 if provider == SERVERS else 0o755)
-            kept = {"version": VERSION, "founded": time.time(), "provider": provider, "profile": profile}
-            write_atomically(self.marker, json.dumps(kept | {"defaults": DEFAULTS}))
-            write_stages(self.record_file, {})
+            MARKER.write(self.path, Marker(FORMAT, provider, founded=time.time()))
         if not self.topology_file.exists():
-            self.keep_beside(relative_to)
-            write_atomically(self.topology_file, topology_text)
-
-    def keep_beside(self, relative_to: Path | None) -> None:
-        """Have relative paths in the topology begin at this folder."""
-        kept = {**self.read_marker(), "beside": str(relative_to.absolute()) if relative_to else None}
-        write_atomically(self.marker, json.dumps(kept))
+            beside = str(relative_to.absolute()) if relative_to else None
+            MARKER.write(self.path, replace(self.read_marker(), beside=beside, profiles=profiles or {}))
+            TOPOLOGY.write(self.path, topology_text)
 
     def must_be_a_lab(self) -> None:
-        """Refuse a folder that holds something else; one that isn't there is fine.
+        """Refuse a directory that exists, and holds something other than a lab.
 
         Raises:
             InputError: it holds something else.
@@ -196,7 +167,7 @@ class StateFolder:
             raise InputError("is not a lab directory", where=str(self.path), hint=hint, code="not-a-lab")
 
     def _holds_something_else(self) -> bool:
-        # A lab whose founding was killed has no marker yet, but may have the first half of one, or a probe.
+        # A lab whose creation was killed may have a half-written marker, or a probe of the file system.
         return any(
             not entry.name.startswith((f".{self.marker.name}.", PROBE_PREFIX)) for entry in self.path.iterdir()
         )
@@ -217,30 +188,6 @@ class StateFolder:
             with contextlib.suppress(OSError):  # another lab's lock is there
                 folder.rmdir()
 
-    def read_marker(self) -> dict[str, Any]:
-        """Return what is kept about the lab.
-
-        Raises:
-            DeploymentError: there is no lab, or one of another version.
-        """
-        try:
-            kept: dict[str, Any] = json.loads(self.marker.read_text())
-            version = kept["version"]
-        except FileNotFoundError as error:
-            hint = "create it with 'tuchanka up'"
-            raise DeploymentError("there is no lab", where=str(self.path), hint=hint, code="no-lab") from error
-        except (ValueError, KeyError, TypeError) as error:
-            what = "the lab's state can't be read"
-            hint = "remove the lab with 'tuchanka destroy'"
-            raise DeploymentError(what, where=str(self.marker), hint=hint, code="state-unreadable") from error
-        if version != VERSION:
-            raise DeploymentError(
-                f"the lab's state has format version {version}, not {VERSION}",
-                where=str(self.path),
-                hint="remove the lab with 'tuchanka destroy'",
-            )
-        return kept
-
     @contextmanager
     def locked(self, command: str) -> Iterator[None]:
         """Hold the lab for one command; a killed holder's lock is free at once.
@@ -256,7 +203,7 @@ class StateFolder:
 
     @contextmanager
     def part_locked(self, part: str, command: str) -> Iterator[None]:
-        """Hold one thing of the lab for a command that may take hours, while others work on the rest.
+        """Lock one ``part`` of the deployment for a command that may take hours, while others work on the rest.
 
         Raises:
             DeploymentBusy: another command holds it.
@@ -277,7 +224,7 @@ class StateFolder:
 
 
 def _open_locked(lock: Path, lab: Path) -> IO[str]:
-    """Open and lock the file; again, if its last holder removed it in between."""
+    """Open and lock a lab's lock file, or raise ``DeploymentBusy``. Retry if its holder has just removed it."""
     while True:
         lock.parent.mkdir(parents=True, exist_ok=True)
         file = lock.open("a+")
@@ -296,7 +243,7 @@ def _open_locked(lock: Path, lab: Path) -> IO[str]:
 
 
 def labs_root(provider: str) -> Path:
-    """Return where labs of the provider are, each in a folder of its name: an ordinary user's own, where he may."""
+    """Return the parent directory of the provider's labs: the user's own, unless they need root."""
     return DEFAULT_ROOT if os.geteuid() == 0 or registry.needs_root(provider) else USERS_ROOT
 
 
@@ -305,11 +252,9 @@ def lock_file(folder: Path) -> Path:
     return RUN / "locks" / hashlib.sha256(str(folder.resolve()).encode()).hexdigest()[:32]
 
 
-# --- The lab's own copy of its topology, which says what its machines are: changed by an upgrade, or by VIPs that
-# move
+# --- Changes of the applied topology
 #
-# Snapshots that were taken before keep the copy that was right for them. The machines go on with the image that they
-# were made from, although not all of its packages are still needed.
+# A snapshot keeps the topology that its machines were built with, and the machines keep their image.
 
 
 def version_key(cluster: str, instance: str) -> str:
@@ -342,48 +287,45 @@ def with_vips(text: str, vips: Mapping[IPv4Address, Vip]) -> str:
 
 
 def keep_topology(folder: StateFolder, text: str, snapshots: Iterable[str]) -> None:
-    """Make the text the lab's topology; ``snapshots`` are those whose machines are as the one before says."""
-    before = folder.topology_file.read_text(encoding="utf-8")
+    """Make the text the applied topology. Those ``snapshots`` that have no topology yet keep the previous one."""
+    previous = folder.read_topology()
     keep_image(folder)
-    for name in snapshots:
-        if not _topology_of(folder, name).exists():
-            _topology_of(folder, name).parent.mkdir(exist_ok=True)
-            write_atomically(_topology_of(folder, name), before)
-    write_atomically(folder.topology_file, text)
+    for record in map(_locate_snapshot_topology, snapshots):
+        if record.read(folder.path) is None:
+            record.write(folder.path, previous)
+    TOPOLOGY.write(folder.path, text)
 
 
 def keep_image(folder: StateFolder) -> None:
-    """Have the machines go on with their image, whichever versions of PostgreSQL the next topology has."""
-    versions = LabPaths(folder.path).image_versions
-    if not versions.exists():
-        text = folder.topology_file.read_text(encoding="utf-8")
-        was = parse(text, str(folder.topology_file), folder.topology_folder, existing=True)
-        write_atomically(versions, " ".join(map(str, was.versions)))
+    """Record the PostgreSQL versions of the machines' image, so that a later topology selects the same image."""
+    record = TextRecord(LabPaths(folder.path).image_versions.name)
+    if record.read(folder.path) is None:
+        record.write(folder.path, " ".join(map(str, folder.load_topology().versions)))
 
 
-def recall_topology(folder: StateFolder, snapshot: str, left: Iterable[str]) -> bool:
-    """Make the lab's topology the one of the snapshot that it went back to; say whether that changed it.
+def recall_topology(folder: StateFolder, snapshot: str, remaining: Iterable[str]) -> bool:
+    """After a rollback, make the snapshot's topology the applied one, and return whether it differs.
 
-    ``left`` are the names of all snapshots that are left: what was kept for the others goes with them.
+    The topologies of all snapshots but the ``remaining`` ones are deleted.
     """
-    names = {*left}
-    for file in (folder.path / "topologies").glob("*.toml"):
-        if file.stem not in names:
-            file.unlink()
-    kept = _topology_of(folder, snapshot)
-    if not kept.exists() or kept.read_text() == folder.topology_file.read_text():
+    needed = {_locate_snapshot_topology(name).name for name in remaining}
+    for name in {*list_records(folder.path, "topologies/*.toml")} - needed:
+        TextRecord(name).delete(folder.path)
+    text = _locate_snapshot_topology(snapshot).read(folder.path)
+    if text is None or text == folder.read_topology():
         return False
-    write_atomically(folder.topology_file, kept.read_text())
+    TOPOLOGY.write(folder.path, text)
     return True
 
 
 def topology_at(folder: StateFolder, snapshot: str) -> Topology | None:
-    """Return the topology that goes with a snapshot, where that isn't the lab's of today."""
-    kept = _topology_of(folder, snapshot)
-    if not kept.exists():
+    """Return a snapshot's topology; ``None`` if the applied topology has not changed since that snapshot."""
+    record = _locate_snapshot_topology(snapshot)
+    text = record.read(folder.path)
+    if text is None:
         return None
-    return parse(kept.read_text(encoding="utf-8"), str(kept), folder.topology_folder, existing=True)
+    return parse(text, str(folder.path / record.name), folder.topology_folder, existing=True)
 
 
-def _topology_of(folder: StateFolder, snapshot: str) -> Path:
-    return folder.path / "topologies" / f"{snapshot}.toml"
+def _locate_snapshot_topology(snapshot: str) -> TextRecord:
+    return TextRecord(f"topologies/{snapshot}.toml")

@@ -26,7 +26,7 @@ from tuchanka.base.files import printable
 from tuchanka.base.runner import Completed
 from tuchanka.base.waiting import apart, together, wait_until
 from tuchanka.cluster.deployment import state_copy
-from tuchanka.cluster.deployment.folder import StateFolder, read_stages
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.majority import (
     OVERRIDE,
     OVERRIDE_STEP,
@@ -45,7 +45,6 @@ from tuchanka.cluster.deployment.shared_state import (
     fetch_state,
     node_names,
     reach_like,
-    read_kept,
     server_of,
     show_version,
     update_copy,
@@ -141,9 +140,11 @@ class Hold:
         return [server_of(self.topology, name) for name in sorted(names)]
 
     def _applied(self) -> Topology | None:
-        if any("setup" in stages for stages in (read_stages(self.folder.record_file) or {}).values()):
-            kept = read_kept(self.folder)
-            return kept and reach_like(kept, self.topology)
+        if (
+            any("setup" in stages for stages in self.folder.read_stages().values())
+            and self.folder.topology_file.exists()
+        ):
+            return reach_like(self.folder.load_topology(), self.topology)
         return None
 
     async def _lock_all(self, names: Collection[str], failed: list[TuchankaError]) -> dict[str, Completed]:
@@ -305,7 +306,7 @@ class Hold:
         """
         async with self._turns.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
             self.check()
-            ours = {name for name, stages in (read_stages(self.folder.record_file) or {}).items() if stages}
+            ours = {name for name, stages in self.folder.read_stages().items() if stages}
             if not (nodes := ours & self._nodes):
                 return
             content, files = state_copy.read_state(self.folder)

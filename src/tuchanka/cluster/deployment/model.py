@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Self, TypeAlias
 
-from tuchanka.cluster.deployment.folder import STAGES, Stages, StateFolder, read_stages, write_stages
+from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import Secrets, ensure_keys, ensure_secrets
 from tuchanka.machines.base import Machine, Node, Provider
 from tuchanka.services import registry
@@ -75,11 +75,11 @@ class Deployment(ABC):
 
     def stages(self, name: str) -> tuple[str, ...]:
         """Return the stages that the machine has completed, in order; ``create`` claims a server."""
-        return self._record().get(name, ())
+        return self.folder.read_stages().get(name, ())
 
     def keep_stages(self, name: str, stages: Sequence[str]) -> None:
         """Record the stages that the machine has completed; the caller holds the lock."""
-        write_stages(self.folder.record_file, {**self._record(), name: stages})
+        self.folder.record_stages(name, stages)
 
     def made(self, name: str) -> bool:
         """Say whether the machine has completed any stage."""
@@ -88,9 +88,6 @@ class Deployment(ABC):
     def snapshots(self) -> set[str]:
         """Return the names of all snapshots that any machine has."""
         return set()
-
-    def _record(self) -> Stages:
-        return read_stages(self.folder.record_file) or {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,14 +122,6 @@ class Lab(Deployment):
         """Return the names of all snapshots that any machine has."""
         made = [machine.name for machine in self.topology.machines if self.made(machine.name)]
         return {name for machine in made for name in self.machine(machine).snapshots()}
-
-    def _record(self) -> Stages:
-        kept = read_stages(self.folder.record_file)
-        if kept is not None:
-            return kept
-        # The lab was made when its snapshots were the record: each stage ends with one of its name.
-        snapshots = {machine.name: self.machine(machine.name).snapshots() for machine in self.topology.machines}
-        return {name: tuple(one for one in STAGES if one in names) for name, names in snapshots.items()}
 
     def inside(self, argv: Sequence[str]) -> list[str]:
         """Return the command of this host that runs ``argv`` in the lab's network."""

@@ -1,15 +1,13 @@
 """The record of Corosync's node IDs. A running Corosync can neither change an ID nor give it to another address."""
 
-import json
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from tuchanka.base.errors import DeploymentError
-from tuchanka.base.files import write_atomically
+from tuchanka.cluster.state_store.record import Record
 from tuchanka.topology.types import Cluster, Topology
 
-RECORD = "node-ids.json"
+RECORD = Record("node-ids.json", dict[str, dict[str, int]])
 
 
 def assign_ids(cluster: Cluster, known: Mapping[str, int]) -> Cluster:
@@ -30,16 +28,12 @@ def with_recorded_ids(folder: Path, topology: Topology, *applied: Topology) -> T
 
 def record_ids(folder: Path, *topologies: Topology) -> None:
     """Add the nodes of these topologies to the record; former nodes stay in it."""
-    write_atomically(folder / RECORD, json.dumps(_collect_ids(folder, *topologies)))
+    RECORD.write(folder, _collect_ids(folder, *topologies))
 
 
 def _collect_ids(folder: Path, *topologies: Topology) -> dict[str, dict[str, int]]:
-    file = folder / RECORD
-    try:
-        known: dict[str, dict[str, int]] = json.loads(file.read_bytes()) if file.exists() else {}
-    except ValueError as error:
-        hint = "remove the file, and set each node's number as in corosync.conf"
-        raise DeploymentError("can't be read", where=str(file), hint=hint, code="state-unreadable") from error
+    """Return cluster → node → ID: the recorded IDs, and for other nodes their numbers in these topologies."""
+    known = RECORD.read(folder) or {}
     for cluster in (cluster for topology in topologies for cluster in topology.clusters):
         known[cluster.name] = {node.name: node.number for node in cluster.nodes} | known.get(cluster.name, {})
     return known

@@ -14,7 +14,7 @@ from tuchanka.topology.types import Topology
 
 def as_applied(folder: StateFolder, topology: Topology) -> Topology:
     """Return the topology that was applied last, with its profile's timeouts and its reset factors of then."""
-    profile_was = folder.profiles(topology.profile).get(topology.profile, {})
+    profile_was = folder.read_profiles().get(topology.profile, {})
     topology = with_recorded_inheritance(folder.path, with_recorded_sizes(folder.path, topology))
     topology = replace(with_recorded_family(folder.path, topology), has_old_defaults=folder.has_old_defaults)
     topology = with_recorded_ids(folder.path, topology)

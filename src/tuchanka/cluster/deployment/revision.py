@@ -8,12 +8,13 @@ from pathlib import Path
 
 import tuchanka
 from tuchanka.base.errors import DeploymentError
-from tuchanka.base.files import printable, write_atomically
+from tuchanka.base.files import printable
+from tuchanka.cluster.state_store.record import TextRecord, make_damage_error
 
 REVISION = 72
 """Revision 1 is every version that recorded none."""
-KEPT = "revision"
-"""The file in the state folder that names the newest version that has changed any machine."""
+STAMP = TextRecord("revision")
+"""Names the newest version that has changed any machine, or has migrated the state folder."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,12 +55,15 @@ def refuse_newer(stamp: Stamp, where: str) -> None:
 
 
 def read_stamp(folder: Path) -> Stamp:
-    """Return the stamp of a state folder."""
-    file = folder / KEPT
-    return parse_stamp(file.read_text(encoding="utf-8") if file.exists() else "")
+    """Return the stamp of a state folder, or raise ``DeploymentError`` if it is damaged."""
+    text = STAMP.read(folder)
+    stamp = parse_stamp(text or "")
+    if text is not None and stamp == Stamp():
+        raise make_damage_error(folder, STAMP.name)
+    return stamp
 
 
 def stamp_folder(folder: Path) -> None:
     """Record that this version is about to write files on the machines; the caller holds the lock."""
     if read_stamp(folder).revision < REVISION:
-        write_atomically(folder / KEPT, f"{own_stamp()}\n")
+        STAMP.write(folder, f"{own_stamp()}\n")

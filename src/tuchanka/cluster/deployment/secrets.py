@@ -1,11 +1,9 @@
 """The lab's passwords, SSH keys and certificates: kept in files that only root can read."""
 
-import json
 import secrets
 import sys
 import tempfile
 from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address
 from pathlib import Path
@@ -14,6 +12,7 @@ from tuchanka.base.certificates import list_certificates
 from tuchanka.base.files import File, write_atomically
 from tuchanka.cluster.deployment.archive_ids import ArchiveIds, make_archive_id, write_archive_ids
 from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.cluster.state_store.record import Record
 from tuchanka.machines import programs
 from tuchanka.machines.logbook import hide
 from tuchanka.machines.pki import Host, make_certificate
@@ -35,6 +34,7 @@ from tuchanka.topology.types import AnyMachine, Cluster, Topology, Vip
 
 OF_ALL = ("replication", "corosync_key")
 """The names of the secrets that every lab has."""
+PASSWORDS = Record("secrets/secrets.json", dict[str, str], mode=0o600)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,20 +51,14 @@ class Secrets:
 
 def hide_secrets(folder: StateFolder) -> None:
     """Keep the lab's secrets out of the log of this command."""
-    with suppress(FileNotFoundError):
-        hide(json.loads((folder.secrets / "secrets.json").read_text()).values())
+    hide((PASSWORDS.read(folder.path) or {}).values())
 
 
 def ensure_secrets(folder: StateFolder, services: Collection[str], anew: Collection[str] = ()) -> Secrets:
-    """Return the lab's secrets; what is missing, of its own and of these passwords of services, is made.
-
-    So are those that are wanted ``anew``.
-    """
-    file = folder.secrets / "secrets.json"
-    kept: dict[str, str] = json.loads(file.read_text()) if file.exists() else {}
-    missing = ({*OF_ALL, *services} - kept.keys()) | {*anew}
+    """Return the secrets of ``OF_ALL`` and ``services``. Generate those that are missing, or are in ``anew``."""
+    passwords = PASSWORDS.read(folder.path) or {}
+    missing = ({*OF_ALL, *services} - passwords.keys()) | {*anew}
     if missing:
-        folder.secrets.mkdir(exist_ok=True, mode=0o700)
         if PASSPHRASE in missing:  # the deployment has never had an archive
             write_archive_ids(folder, ArchiveIds(make_archive_id()))
         # corosync-keygen(8): at least 128 bytes; text serves as well as any other bytes.
@@ -72,16 +66,16 @@ def ensure_secrets(folder: StateFolder, services: Collection[str], anew: Collect
             name: secrets.token_hex(128) if name == "corosync_key" else secrets.token_urlsafe(24)
             for name in sorted(missing)
         }
-        kept |= made
-        write_atomically(file, json.dumps(kept), mode=0o600)
-    hide(kept.values())
-    return Secrets(kept["replication"], kept["corosync_key"], {name: kept[name] for name in services})
+        passwords |= made
+        PASSWORDS.write(folder.path, passwords)
+    hide(passwords.values())
+    return Secrets(passwords["replication"], passwords["corosync_key"], {name: passwords[name] for name in services})
 
 
 # --- SSH: the lab's key pair, every machine's host key, and the client configuration that uses them
 
 
-def _key_pair(file: Path, comment: str) -> str:
+def _ensure_key_pair(file: Path, comment: str) -> str:
     """Make an Ed25519 key pair if there is none; return the public key."""
     public = file.with_name(f"{file.name}.pub")
     if not public.exists():
@@ -94,10 +88,10 @@ def _key_pair(file: Path, comment: str) -> str:
 def ensure_keys(folder: StateFolder, topology: Topology) -> None:
     """Make the keys that are missing, known_hosts and the client configuration; safe to repeat."""
     folder.ssh.mkdir(exist_ok=True, mode=0o700)
-    _key_pair(folder.ssh / "id_ed25519", f"lab {topology.name}")
+    _ensure_key_pair(folder.ssh / "id_ed25519", f"lab {topology.name}")
     known = []
     for machine in topology.machines:
-        public = _key_pair(folder.ssh / f"host_{machine.name}", machine.name)
+        public = _ensure_key_pair(folder.ssh / f"host_{machine.name}", machine.name)
         names = f"{machine.name},{machine.name}.{topology.domain},{machine.address}"
         known.append(f"{names} {' '.join(public.split()[:2])}\n")
     write_atomically(folder.ssh / "known_hosts", "".join(known), mode=0o600)
@@ -199,18 +193,18 @@ def certificate_files(folder: StateFolder, topology: Topology, machine: AnyMachi
     ca = authority(folder, topology)
     certificate, key = folder.secrets / f"{machine.name}.pem", folder.secrets / f"{machine.name}.key"
     if not certificate.exists():
-        vips = [vip for one in topology.clusters for instance in one.instances for vip in instance.vips]
+        vips = [vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips]
         # HAProxy passes TLS on, so its clients verify the proxy's name in the node's certificate.
         proxies = [host for host in list_proxy_hosts(topology) if host != machine]
         named: list[AnyMachine | Vip] = [machine, *vips, *proxies] if topology.is_node(machine.name) else [machine]
         hosts = _list_hosts(topology, named)
         _write_certificate(certificate, *make_certificate(machine.name, "machine", hosts, authority=ca))
-    ours = File(key.read_text(), mode=0o600)
+    key_file = File(key.read_text(), mode=0o600)
     proxied = list_proxied(topology, machine.name)
     has_postgres = topology.is_node(machine.name) or topology.is_replica(machine.name)
     if has_postgres or proxied or (topology.archive and topology.archive.host == machine.name):
-        ours = replace(ours, mode=0o640, group="postgres")
-    files = {TLS_CERTIFICATE: File(certificate.read_text() + list_certificates(ca.read_text())[0]), TLS_KEY: ours}
+        key_file = replace(key_file, mode=0o640, group="postgres")
+    files = {TLS_CERTIFICATE: File(certificate.read_text() + list_certificates(ca.read_text())[0]), TLS_KEY: key_file}
     for cluster in (topology.cluster_with_instance(instance.name) for instance in proxied):
         if cluster.traits.has_etcd:
             files[PATRONI_CA_OF.format(cluster.name)] = File(ensure_patroni_authority(folder, cluster).read_text())
@@ -251,7 +245,7 @@ def _patroni_files(folder: StateFolder, topology: Topology, machine: AnyMachine)
 
 
 def forget_certificates(folder: StateFolder, machines: Collection[str]) -> None:
-    """Have the next call make new ones for these machines; the authority stays."""
+    """Delete these machines' certificates, so that ``certificate_files`` makes new ones; the CA stays."""
     for name in machines:
         for file in (folder.secrets / f"{name}.pem", *folder.secrets.glob(f"patroni_*_for_{name}.pem")):
             file.unlink(missing_ok=True)
@@ -264,7 +258,7 @@ def forget_role_certificates(folder: StateFolder) -> None:
 
 
 def authority_files(folder: StateFolder, topology: Topology) -> dict[str, File]:
-    """Return path → file by which a machine believes in the lab's certificates."""
+    """Return path → file of the CA's certificate, by which a machine verifies the deployment's certificates."""
     return {LAB_CA: File(authority(folder, topology).read_text())}
 
 

@@ -7,11 +7,12 @@ from pathlib import Path
 from typing import Self
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.cluster.deployment.folder import USERS_ROOT, StateFolder
+from tuchanka.cluster.deployment.folder import TOPOLOGY, USERS_ROOT, StateFolder
 from tuchanka.cluster.deployment.hold import GuardedServer, Hold
 from tuchanka.cluster.deployment.model import Deployment, Way, needed_by, secrets_of
 from tuchanka.cluster.deployment.secrets import Secrets
 from tuchanka.cluster.deployment.shared_state import find_last_copy, server_of
+from tuchanka.cluster.state_store.record import COPIES
 from tuchanka.machines.base import Node
 from tuchanka.topology.found import SERVERS
 from tuchanka.topology.types import Cluster, Topology
@@ -19,7 +20,7 @@ from tuchanka.topology.types import Cluster, Topology
 
 def folder_of(topology: Topology) -> StateFolder:
     """Return this user's latest local copy of the deployment's state; the copy need not exist."""
-    return find_last_copy(USERS_ROOT / "on.servers", topology)
+    return find_last_copy(USERS_ROOT / COPIES, topology)
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,13 +44,12 @@ class Servers(Deployment):
     @property
     def is_deployed(self) -> bool:
         """Whether a cluster was created on the servers, according to the local copy of the state."""
-        return any("setup" in stages for stages in self._record().values())
+        return any("setup" in stages for stages in self.folder.read_stages().values())
 
     def begin_with(self, text: str, relative_to: Path | None, profile: Mapping[str, int]) -> None:
         """Initialize the state with this topology, replacing that of an earlier attempt that deployed nothing."""
-        self.folder.topology_file.unlink(missing_ok=True)
-        self.folder.found(text, SERVERS, relative_to, profile)
-        self.folder.keep_profiles({self.topology.profile: profile})
+        TOPOLOGY.delete(self.path)
+        self.folder.found(text, SERVERS, relative_to, {self.topology.profile: dict(profile)})
 
     def at(self, topology: Topology) -> Self:
         """Return the same machines with another topology."""
@@ -57,8 +57,8 @@ class Servers(Deployment):
 
     def machine(self, name: str) -> Node:
         """Return the server called ``name``, if the topology has it."""
-        found = server_of(self.topology, self.topology.machine(name).name)
-        return GuardedServer(found, self.hold) if self.hold else found
+        server = server_of(self.topology, self.topology.machine(name).name)
+        return GuardedServer(server, self.hold) if self.hold else server
 
     def machines_of(self, clusters: tuple[Cluster, ...]) -> tuple[Node, ...]:
         """Return the nodes, and the witness unless the cluster is adopted; no cluster waits for a repository host."""

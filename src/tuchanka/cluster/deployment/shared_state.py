@@ -17,7 +17,6 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.majority import Version, deployment_of, to_fetch, version_in
 from tuchanka.machines.servers import Server, server
 from tuchanka.machines.ssh import ENDED
-from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology
 
 HOME = "/var/lib/tuchanka"
@@ -46,20 +45,13 @@ def node_names(topology: Topology) -> list[str]:
     return [node.name for cluster in topology.clusters for node in cluster.nodes]
 
 
-def reach_like(kept: Topology, wanted: Topology) -> Topology:
+def reach_like(applied: Topology, wanted: Topology) -> Topology:
     """Return the applied topology with this administrator's way to the servers. Pure.
 
     The SSH names of the administrator who has applied it count only for machines that ``wanted`` lacks.
     """
-    others = {name: host for name, host in kept.ssh.hosts.items() if not wanted.has_machine(name)}
-    return replace(kept, ssh=replace(wanted.ssh, hosts={**others, **wanted.ssh.hosts}), source=wanted.source)
-
-
-def read_kept(folder: StateFolder) -> Topology | None:
-    """Return the topology of a copy, if it has any."""
-    if not folder.topology_file.exists():
-        return None
-    return load(folder.topology_file, folder.topology_folder, existing=True)
+    others = {name: host for name, host in applied.ssh.hosts.items() if not wanted.has_machine(name)}
+    return replace(applied, ssh=replace(wanted.ssh, hosts={**others, **wanted.ssh.hosts}), source=wanted.source)
 
 
 async def show_version(machine: Server, witnessed: str = "") -> Completed:
@@ -122,15 +114,7 @@ async def fetch_state(last: StateFolder, nodes: Sequence[Server]) -> StateFolder
 
 def find_last_copy(root: Path, topology: Topology) -> StateFolder:
     """Return the copy below ``root`` that was last used with the topology's servers, without asking them."""
-    old = StateFolder(root / topology.name)
-    if copies := state_copy.find_copies(old):
-        routes = [server_of(topology, name).route for name in node_names(topology)]
-        if found := next((copy for copy in copies if state_copy.has_route(copy, routes)), None):
-            return found
-    # A copy of an earlier version records no routes, so the nodes' addresses identify it.
-    imported = {state_copy.read_version(copy).deployment for copy in copies}
-    if state_copy.read_version(old).deployment not in imported:
-        kept = read_kept(old)
-        if kept is None or {node.address for node in kept.machines} & {node.address for node in topology.machines}:
-            return old
-    return StateFolder(root / f"{topology.name}.unknown")
+    unknown = StateFolder(root / f"{topology.name}.unknown")
+    copies = state_copy.find_copies(unknown)
+    routes = [server_of(topology, name).route for name in node_names(topology)] if copies else []
+    return next((copy for copy in copies if state_copy.has_route(copy, routes)), unknown)

@@ -4,19 +4,16 @@ A watchdog's *reset factor* is the time from its last keepalive to the reset, di
 """
 
 import hashlib
-import json
 import math
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Literal
 
-from tuchanka.base.errors import DeploymentError
-from tuchanka.base.files import write_atomically
+from tuchanka.cluster.state_store.record import Record
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.types import Topology
 
-RECORD = "watchdogs.json"
 EXACT_IDENTITIES = frozenset({"Software Watchdog", "i6300ESB timer"})
 """softdog is a kernel timer. The i6300ESB counts twice, too, but its driver gives each stage half of the timeout.
 
@@ -93,7 +90,7 @@ def rate_device(device: Device, measurement: Measurement | None, timeout_s: int)
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class ResetFactors:
     """Node → its measurement; cluster → the factor that its timeouts were ``applied`` for.
 
     ``begun`` has the factors of each change that has not ended, by the hash of its topology's text.
@@ -108,23 +105,12 @@ class Record:
         return self.begun.get(_hash(text), self.applied)
 
 
-def read_record(folder: Path) -> Record:
-    """Return the record in a state folder; an empty record if there is none.
+RECORD = Record("watchdogs.json", ResetFactors)
 
-    Raises:
-        DeploymentError: it is damaged.
-    """
-    file = folder / RECORD
-    try:
-        kept = json.loads(file.read_text(encoding="utf-8"))
-        measurements = {node: Measurement(**values) for node, values in kept["measurements"].items()}
-        return Record(measurements, dict(kept["applied"]), dict(kept["begun"]))
-    except FileNotFoundError:
-        return Record()
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
-        hint = "remove this copy of the state; the next command fetches it from the nodes again"
-        what = "the record of watchdog measurements can't be read"
-        raise DeploymentError(what, where=str(file), hint=hint, code="state-unreadable") from error
+
+def read_record(folder: Path) -> ResetFactors:
+    """Return what a state folder records about the watchdogs, or raise ``DeploymentError`` if that is damaged."""
+    return RECORD.read(folder) or ResetFactors()
 
 
 def record_measurement(folder: Path, node: str, measurement: Measurement) -> None:
@@ -159,7 +145,7 @@ def factors_of(topology: Topology) -> dict[str, float]:
 def with_factors(topology: Topology, factors: Mapping[str, float]) -> Topology:
     """Return a topology of deployed servers with these factors; a lab's topology has its own. Pure.
 
-    A cluster without a factor was deployed by a version that took every watchdog as exact.
+    A cluster without a factor has the timeouts for exact watchdogs.
     """
     if topology.adopted or not topology.environment.has_hardware:
         return topology
@@ -171,6 +157,6 @@ def _hash(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()
 
 
-def _write(folder: Path, record: Record) -> None:
+def _write(folder: Path, record: ResetFactors) -> None:
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-    write_atomically(folder / RECORD, json.dumps(asdict(record)))
+    RECORD.write(folder, record)

@@ -1,29 +1,122 @@
-"""Reads and writes one JSON file of a state folder as a value of its declared type."""
+"""Reads and writes the files of a state folder as values of their declared types. Writers hold the lock.
 
-from dataclasses import dataclass
-from functools import cached_property
-from pathlib import Path
-from typing import Generic, TypeVar
+A folder of an earlier format is read as if it were migrated, but stays unchanged until a record is written. So a
+command that only reads needs no lock, and leaves the folder usable for the version that has written it.
+"""
+
+import shutil
+from collections.abc import Hashable, Mapping
+from dataclasses import KW_ONLY, dataclass
+from functools import cache
+from pathlib import Path, PurePosixPath
+from typing import Any, Generic, Protocol, TypeVar, cast
 
 from pydantic import TypeAdapter, ValidationError
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.base.files import write_atomically
+from tuchanka.base.files import find_paths, write_atomically
 
 T = TypeVar("T")
+COPIES = "on.servers"
+"""The directory in which an administrator has the local copies of the servers' states."""
+
+
+class Migrator(Protocol):
+    """Converts state folders of earlier formats."""
+
+    def preview_migration(self, folder: Path) -> Mapping[str, str | None]:
+        """Return name → new text of each record that the migration changes; ``None`` for a deleted record."""
+
+    def store_migration(self, folder: Path) -> None:
+        """Write those changes."""
+
+
+_migrator: Migrator | None = None
+
+
+def use_migrator(migrator: Migrator) -> None:
+    """Have all records of this process read and written through the migrator, whose package comes later."""
+    global _migrator  # noqa: PLW0603 - no way to a record may bypass the migration
+    _migrator = migrator
+
+
+def make_damage_error(folder: Path, name: str, what: str = "is damaged") -> DeploymentError:
+    """Return the error for a damaged record, with the remedy for a lab or for servers."""
+    if folder.parent.name == COPIES:
+        hint = "remove this file's state directory; the next command fetches the state from the nodes again"
+    else:
+        hint = "restore the file from a backup, or remove the lab with 'tuchanka destroy'"
+    return DeploymentError(what, where=str(folder / name), hint=hint, code="state-unreadable")
+
+
+@dataclass(frozen=True)
+class TextRecord:
+    """The UTF-8 file ``name`` in a state folder. A record that ``is_raw`` neither sees nor causes a migration."""
+
+    name: str
+    mode: int = 0o644
+    _: KW_ONLY
+    is_raw: bool = False
+
+    def read(self, folder: Path) -> str | None:
+        """Return the text, or ``None`` if the file does not exist.
+
+        Raises:
+            DeploymentError: the file is damaged or unreadable.
+        """
+        if self.name in (migrated := self._preview_migration(folder)):
+            return migrated[self.name]
+        file = folder / self.name
+        try:
+            return file.read_text(encoding="utf-8")
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+        except PermissionError as error:
+            what, hint = f"can't be read ({error.strerror})", "run the command as the file's owner"
+            raise DeploymentError(what, where=str(file), hint=hint, code="state-unreadable") from error
+        except (OSError, UnicodeDecodeError) as error:
+            raise make_damage_error(folder, self.name) from error
+
+    def write(self, folder: Path, text: str) -> None:
+        """Replace the file in one step. A directory that is created for a private file is private, too."""
+        self._store_migration(folder)
+        file = folder / self.name
+        file.parent.mkdir(parents=True, exist_ok=True, mode=0o755 if self.mode & 0o044 else 0o700)
+        write_atomically(file, text, mode=self.mode)
+
+    def delete(self, folder: Path) -> None:
+        """Remove the file, if it exists."""
+        file, migrated = folder / self.name, self._preview_migration(folder)
+        exists = migrated[self.name] is not None if self.name in migrated else file.exists()
+        if exists:
+            self._store_migration(folder)
+            file.unlink(missing_ok=True)
+
+    def _preview_migration(self, folder: Path) -> Mapping[str, str | None]:
+        return _migrator.preview_migration(folder) if _migrator and not self.is_raw else {}
+
+    def _store_migration(self, folder: Path) -> None:
+        if _migrator and not self.is_raw:
+            _migrator.store_migration(folder)
 
 
 @dataclass(frozen=True)
 class Record(Generic[T]):
-    """The file ``name`` in a state folder, which holds a value of the type ``shape``. Writers hold the lock."""
+    """The JSON file ``name`` in a state folder, which holds a value of the type ``shape``; see ``TextRecord``."""
 
     name: str
     shape: type[T]
     mode: int = 0o644
+    _: KW_ONLY
+    is_raw: bool = False
 
-    @cached_property
+    @property
+    def _file(self) -> TextRecord:
+        return TextRecord(self.name, self.mode, is_raw=self.is_raw)
+
+    @property
     def _adapter(self) -> TypeAdapter[T]:
-        return TypeAdapter(self.shape)
+        return _build_adapter(cast("Hashable", self.shape))
 
     def read(self, folder: Path) -> T | None:
         """Return the recorded value, or ``None`` if the file does not exist.
@@ -31,24 +124,60 @@ class Record(Generic[T]):
         Raises:
             DeploymentError: the file is damaged or unreadable.
         """
-        file = folder / self.name
-        try:
-            return self._adapter.validate_json(file.read_bytes())
-        except FileNotFoundError:
+        text = self._file.read(folder)
+        if text is None:
             return None
-        except OSError as error:
-            what, hint = f"can't be read ({error.strerror})", "run the command as the file's owner"
-            raise DeploymentError(what, where=str(file), hint=hint, code="state-unreadable") from error
-        except ValidationError as error:  # its text may quote a secret
-            what, hint = "is damaged", "restore the file from a backup of the state folder"
-            raise DeploymentError(what, where=str(file), hint=hint, code="state-unreadable") from error
+        try:
+            return self._adapter.validate_json(text)
+        except ValidationError:
+            raise make_damage_error(folder, self.name) from None  # the cause's text may quote a secret
 
     def write(self, folder: Path, value: T) -> None:
         """Replace the file in one step."""
-        file = folder / self.name
-        file.parent.mkdir(exist_ok=True)
-        write_atomically(file, self._adapter.dump_json(value), mode=self.mode)
+        self._file.write(folder, self._adapter.dump_json(value).decode())
 
     def delete(self, folder: Path) -> None:
         """Remove the file, if it exists."""
-        (folder / self.name).unlink(missing_ok=True)
+        self._file.delete(folder)
+
+
+@cache
+def _build_adapter(shape: Any) -> TypeAdapter[Any]:
+    """Build a type's validator at its first use, since that takes about a millisecond."""
+    return TypeAdapter(shape)
+
+
+def list_records(folder: Path, pattern: str) -> list[str]:
+    """Return the sorted names of the records that match a glob pattern, without files that are being written."""
+    migrated = _migrator.preview_migration(folder) if _migrator else {}
+    names = {str(file.relative_to(folder)) for file in find_paths(folder, pattern) if file.name[0] != "."}
+    names |= {name for name in migrated if PurePosixPath("/", name).match(f"/{pattern}")}
+    return sorted(name for name in names if migrated.get(name, "") is not None)
+
+
+@dataclass(frozen=True)
+class Marks:
+    """A set of names, stored as empty files in a ``directory`` of a state folder."""
+
+    directory: str
+
+    def was_used(self, folder: Path) -> bool:
+        """Return whether a name was ever added since the set was cleared."""
+        return (folder / self.directory).exists()
+
+    def read(self, folder: Path) -> set[str]:
+        """Return the names."""
+        return {PurePosixPath(name).name for name in list_records(folder, f"{self.directory}/*")}
+
+    def add(self, folder: Path, name: str) -> None:
+        """Add a name durably."""
+        TextRecord(f"{self.directory}/{name}").write(folder, "")
+
+    def discard(self, folder: Path, name: str) -> None:
+        """Remove a name, if the set has it."""
+        TextRecord(f"{self.directory}/{name}").delete(folder)
+
+    def clear(self, folder: Path) -> None:
+        """Remove all names, and the directory."""
+        if self.was_used(folder):
+            shutil.rmtree(folder / self.directory)

@@ -122,7 +122,7 @@ def inherit_timing(deployment: Deployment, topology: Topology) -> Topology:
 
     The way to servers is each administrator's own, and no matter for a change.
     """
-    kept = deployment.folder.profiles(deployment.topology.profile).get(topology.profile, {})
+    kept = deployment.folder.read_profiles().get(topology.profile, {})
     topology = with_recorded_inheritance(deployment.path, with_recorded_sizes(deployment.path, topology))
     topology = with_recorded_family(deployment.path, topology)
     topology = with_recorded_ids(deployment.path, topology, deployment.topology)
@@ -138,9 +138,9 @@ def inherit_timing(deployment: Deployment, topology: Topology) -> Topology:
 
 def record_profile(deployment: Deployment, topology: Topology) -> None:
     """Record the timeouts of the topology's profile, if the deployment has not used that profile before."""
-    kept = deployment.folder.profiles(deployment.topology.profile)
+    kept = deployment.folder.read_profiles()
     if topology.profile not in kept:
-        deployment.folder.keep_profiles(kept | {topology.profile: profile_timeouts(topology)})
+        deployment.folder.record_profiles(kept | {topology.profile: profile_timeouts(topology)})
 
 
 def read_absent_node(folder: Path) -> str:

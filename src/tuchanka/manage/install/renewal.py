@@ -6,10 +6,9 @@ brings a cluster up ends that: after a kill, and after a rollback to a time when
 
 from collections.abc import Collection, Mapping
 from enum import StrEnum
-from pathlib import Path
 
 from tuchanka.base.errors import DeploymentError, TuchankaError
-from tuchanka.base.files import File, write_atomically
+from tuchanka.base.files import File
 from tuchanka.base.waiting import apart, together
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import find_primary_node, stack_of
@@ -23,6 +22,7 @@ from tuchanka.cluster.deployment.secrets import (
     forget_certificates,
     forget_role_certificates,
 )
+from tuchanka.cluster.state_store.record import Marks
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.manage.install.needs import needs_authority
 from tuchanka.services import heartbeat, registry
@@ -45,34 +45,38 @@ class Renewable(StrEnum):
     KEYS = "keys"
 
 
-def _owed(deployment: Deployment, what: Renewable) -> Path:
-    """Return the folder with a file for each machine that owes it; it is there once that was renewed."""
-    return deployment.folder.secrets / f"owed-{what}"
+def _locate_debtors(what: Renewable) -> Marks:
+    """Return the record of the machines that lack the renewed secrets of this kind."""
+    return Marks(f"secrets/owed-{what}")
 
 
-def _owing(deployment: Deployment, what: Renewable, names: Collection[str]) -> list[str]:
-    return [name for name in names if (_owed(deployment, what) / name).exists()]
+def _select_debtors(deployment: Deployment, what: Renewable, names: Collection[str]) -> list[str]:
+    """Return those of the named machines that lack the renewed secrets of this kind."""
+    debtors = _locate_debtors(what).read(deployment.path)
+    return [name for name in names if name in debtors]
 
 
-def _mark(deployment: Deployment, what: Renewable, names: Collection[str]) -> None:
-    _owed(deployment, what).mkdir(exist_ok=True)
+def _add_debtors(deployment: Deployment, what: Renewable, names: Collection[str]) -> None:
+    """Record that the named machines lack the renewed secrets of this kind."""
     if what is Renewable.PASSWORDS:  # a proxy owes them for each instance, since it may serve several clusters
         topology = deployment.topology
         names = [*names, *(f"{name}.{proxied.name}" for name in names for proxied in list_proxied(topology, name))]
     for name in names:
-        write_atomically(_owed(deployment, what) / name, "")
+        _locate_debtors(what).add(deployment.path, name)
 
 
 def went_back(deployment: Deployment, machine: str) -> None:
-    """Note that a machine is as it was earlier, and may have old ones."""
+    """Record that a machine was rolled back, and so may lack each kind of secret that was ever renewed."""
     for what in Renewable:
-        if _owed(deployment, what).exists():
-            _mark(deployment, what, [machine])
+        if _locate_debtors(what).was_used(deployment.path):
+            _add_debtors(deployment, what, [machine])
 
 
 def mark_all(deployment: Deployment, what: Renewable) -> None:
     """Have all machines owe the passwords, their certificates, or the trusted CAs."""
-    _mark(deployment, what, [*filter(deployment.made, (machine.name for machine in deployment.topology.machines))])
+    _add_debtors(
+        deployment, what, [*filter(deployment.made, (machine.name for machine in deployment.topology.machines))]
+    )
 
 
 def renew(deployment: Deployment, what: Renewable) -> None:
@@ -103,9 +107,9 @@ async def catch_up(
     Each is shown as a failed step. Those to ``wake`` are switched on for it. A cluster that lacks a primary gets
     nothing yet, and no node gets new passwords until every running node can take them.
     """
-    nodes = _owing(deployment, Renewable.PASSWORDS, [node.name for node in cluster.nodes])
-    certified = _owing(deployment, Renewable.CERTIFICATES, needed_by(deployment.topology, [cluster]))
-    trusting = _owing(deployment, Renewable.AUTHORITY, needed_by(deployment.topology, [cluster]))
+    nodes = _select_debtors(deployment, Renewable.PASSWORDS, [node.name for node in cluster.nodes])
+    certified = _select_debtors(deployment, Renewable.CERTIFICATES, needed_by(deployment.topology, [cluster]))
+    trusting = _select_debtors(deployment, Renewable.AUTHORITY, needed_by(deployment.topology, [cluster]))
     if not (nodes or certified or trusting):
         return await _catch_up_proxies(deployment, cluster.instances, wake)
     state = await stack_of(cluster).observe(deployment, cluster)
@@ -133,7 +137,7 @@ async def catch_up(
                 silent += await _catch_up_proxies(deployment, [instance], wake)
             await configuration_of(cluster).take_secrets(deployment, cluster)
         for name in given:
-            (_owed(deployment, Renewable.PASSWORDS) / name).unlink()
+            _locate_debtors(Renewable.PASSWORDS).discard(deployment.path, name)
     elif not nodes:
         silent += await _catch_up_proxies(deployment, cluster.instances, wake)
     return [*failed, *silent]
@@ -145,13 +149,13 @@ async def _catch_up_proxies(
     """Give the proxies the passwords that their roles have now, and return the failures. No session ends."""
 
     async def give(name: str, instance: Instance) -> None:
-        mark, machine = _owed(deployment, Renewable.PASSWORDS) / f"{name}.{instance.name}", deployment.machine(name)
-        if mark.exists():
+        mark, machine = f"{name}.{instance.name}", deployment.machine(name)
+        if _select_debtors(deployment, Renewable.PASSWORDS, [mark]):
             if name in wake:
                 await make_ready(machine)
             await _replace(machine, proxy.render_password_files(instance, deployment.secrets().services))
             await machine.run(["sh", "-ec", proxy.RELOAD_PGBOUNCER], timeout=RELOAD_S)
-            mark.unlink()
+            _locate_debtors(Renewable.PASSWORDS).discard(deployment.path, mark)
 
     gifts = (give(name, instance) for instance in instances if instance.proxy for name in instance.proxy.machines)
     return [*(await apart(*gifts))[1]]
@@ -175,7 +179,7 @@ async def _certify(deployment: Deployment, name: str, progress: Progress) -> Non
                 deployment.machine(name), certificate_files(deployment.folder, topology, topology.machine(name))
             )
             await deployment.machine(name).run(["sh", "-ec", registry.recertify(topology, name)], timeout=RELOAD_S)
-    (_owed(deployment, Renewable.CERTIFICATES) / name).unlink(missing_ok=True)
+    _locate_debtors(Renewable.CERTIFICATES).discard(deployment.path, name)
 
 
 async def _trust(deployment: Deployment, cluster: Cluster, names: Collection[str], progress: Progress) -> None:
@@ -196,7 +200,7 @@ async def _trust(deployment: Deployment, cluster: Cluster, names: Collection[str
             raise failure
         await configuration_of(cluster).take_authority(deployment, cluster)
     for name in names:
-        (_owed(deployment, Renewable.AUTHORITY) / name).unlink()
+        _locate_debtors(Renewable.AUTHORITY).discard(deployment.path, name)
 
 
 async def _stage_passwords(deployment: Deployment, node: str, progress: Progress) -> str:
@@ -214,7 +218,7 @@ async def _switch_passwords(deployment: Deployment, node: str) -> str:
 
 async def before_setup(deployment: Deployment, cluster: Cluster) -> None:
     """Give nodes that were installed with older passwords those that their instances are about to be made with."""
-    for name in _owing(deployment, Renewable.PASSWORDS, [node.name for node in cluster.nodes]):
+    for name in _select_debtors(deployment, Renewable.PASSWORDS, [node.name for node in cluster.nodes]):
         await make_ready(deployment.machine(name))
         await _replace(deployment.machine(name), password_files(deployment, name))
 

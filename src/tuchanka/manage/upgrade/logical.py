@@ -98,7 +98,7 @@ class SamePort:
             await together(*(self._swap_node(deployment, name) for name in self.following.nodes if name != home))
         with progress.step("adopt", self.cluster.name) as note:
             await adopt(deployment, self.cluster, self.serving, self.following, note)
-        text = deployment.folder.topology_file.read_text(encoding="utf-8")
+        text = deployment.folder.read_topology()
         keep_topology(
             deployment.folder, with_version(text, self.cluster.name, self.following), deployment.snapshots()
         )

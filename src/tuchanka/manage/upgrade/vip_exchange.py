@@ -133,7 +133,7 @@ class VipExchange:
 
     async def prepare(self, deployment: Deployment, old: Side, new: Side) -> None:
         """Let the standbys of both sides follow their primaries by the nodes' own addresses."""
-        with_vips(deployment.folder.topology_file.read_text(encoding="utf-8"), self.found)  # or it isn't begun
+        with_vips(deployment.folder.read_topology(), self.found)  # or it isn't begun
         await together(*(self._lean(side, node) for side in (old, new) for node in side.others))
 
     async def _lean(self, side: Side, node: Node) -> None:
@@ -192,7 +192,7 @@ class VipExchange:
             with progress.step("healthy", cluster.name) as note:
                 after = now.cluster(cluster.name)
                 await set_maintenance(adopted, after, "off", note)
-        text = deployment.folder.topology_file.read_text(encoding="utf-8")
+        text = deployment.folder.read_topology()
         keep_topology(deployment.folder, with_vips(text, self.found), deployment.snapshots())
         return adopted
 

@@ -47,7 +47,7 @@ class Identity:
 def read_identity(servers: Servers) -> Identity:
     """Return the identity in the state of locked servers; its fields are empty if nothing is deployed."""
     folder = servers.folder
-    text = folder.topology_file.read_text(encoding="utf-8") if folder.topology_file.exists() else ""
+    text = folder.read_topology() if folder.topology_file.exists() else ""
     return Identity(read_version(folder).deployment, text, read_archive_ids(folder))
 
 

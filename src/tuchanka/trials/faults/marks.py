@@ -4,44 +4,39 @@ Planned operations: a node in standby, or a cluster in maintenance, may be so be
 what has a mark is taken back. And whole faults: without a mark there is nothing to look for on any machine.
 """
 
-import shutil
-from pathlib import Path
-
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.state_store.record import Marks
 
-
-def _folder(deployment: Deployment) -> Path:
-    return deployment.path / "begun"
+BEGUN = Marks("begun")
 
 
 def mark(deployment: Deployment, operation: str, target: str) -> None:
     """Note that the operation is about to begin."""
-    file = _folder(deployment) / f"{operation}.{target}"
-    file.parent.mkdir(exist_ok=True)
-    file.touch()
+    BEGUN.add(deployment.path, f"{operation}.{target}")
 
 
 def unmark(deployment: Deployment, operation: str, target: str) -> None:
     """Note that nothing of the operation is left; safe to repeat."""
-    (_folder(deployment) / f"{operation}.{target}").unlink(missing_ok=True)
+    BEGUN.discard(deployment.path, f"{operation}.{target}")
 
 
 def has_mark(deployment: Deployment, operation: str, target: str) -> bool:
     """Say whether the operation was begun on the target, and not taken back."""
-    return (_folder(deployment) / f"{operation}.{target}").exists()
+    return f"{operation}.{target}" in BEGUN.read(deployment.path)
 
 
 def has_any_mark(deployment: Deployment, operation: str) -> bool:
     """Say whether the operation was begun on any target, and not taken back."""
-    return any(_folder(deployment).glob(f"{operation}.*"))
+    return any(name.startswith(f"{operation}.") for name in BEGUN.read(deployment.path))
 
 
 def unmark_all(deployment: Deployment, operation: str) -> None:
     """Note that nothing of the operation is left on any target."""
-    for file in _folder(deployment).glob(f"{operation}.*"):
-        file.unlink(missing_ok=True)
+    for name in BEGUN.read(deployment.path):
+        if name.startswith(f"{operation}."):
+            BEGUN.discard(deployment.path, name)
 
 
 def forget(deployment: Deployment) -> None:
     """Note that nothing is left of any operation: the disks are those of before."""
-    shutil.rmtree(_folder(deployment), ignore_errors=True)
+    BEGUN.clear(deployment.path)

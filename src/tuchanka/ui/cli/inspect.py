@@ -1,6 +1,5 @@
 """Commands that only read: anyone may run them, and no machine is changed."""
 
-import sys
 from collections.abc import Mapping
 from dataclasses import asdict, replace
 from itertools import groupby
@@ -52,12 +51,6 @@ def timing(
     from tuchanka.trials.faults.catalogue import reactions  # noqa: PLC0415 - check starts sooner without the faults
 
     read = with_recorded_factors(load_topology(call_of(context))[0])
-    folder = StateFolder(locate_lab(call_of(context)))
-    if settings(context).topology is None and folder.exists and folder.profile_was is None:
-        sys.stderr.write(
-            f"tuchanka: warning: {folder.path}: an earlier version built this lab, possibly with other timeouts; "
-            "run 'tuchanka up' to read the timeouts from the nodes\n"
-        )
     sheets = [
         count_endpoints(restrict_sheet(sheet, read), read)
         for name, clusters in group_clusters_by_stack(read).items()

@@ -7,9 +7,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from tuchanka.api.call import Call
-from tuchanka.base.errors import TopologyError
+from tuchanka.api.opening import is_named_after_topology
 from tuchanka.cluster.deployment.folder import DEFAULT_ROOT, USERS_ROOT, StateFolder
-from tuchanka.topology.load import load
 
 BUILT_IN_LAB = "tuchanka"
 OF_BUILT_IN = frozenset(
@@ -23,16 +22,7 @@ DELETING = frozenset({"destroy", "rollback", "forget"})
 def list_labs() -> list[Path]:
     """Return the labs that are in their default directories, which are named after their topologies."""
     roots = (DEFAULT_ROOT,) if os.geteuid() == 0 else (DEFAULT_ROOT, USERS_ROOT)
-    return [path for root in roots for path in sorted(root.glob("*")) if _is_default_directory(StateFolder(path))]
-
-
-def _is_default_directory(folder: StateFolder) -> bool:
-    if not os.access(folder.marker, os.R_OK):
-        return False
-    try:
-        return load(folder.topology_file, existing=True).name == folder.path.name
-    except TopologyError:  # a damaged lab has to be named
-        return False
+    return [path for root in roots for path in sorted(root.glob("*")) if is_named_after_topology(StateFolder(path))]
 
 
 def can_use_only_lab(command: str, options: Mapping[str, object], *, has_terminal: bool) -> bool:

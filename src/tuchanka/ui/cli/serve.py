@@ -111,8 +111,8 @@ def _deployment(context: typer.Context, names: list[str] | None) -> tuple[StateF
 
 def _open(context: typer.Context, folder: StateFolder, names: list[str] | None) -> Opened:
     """Return what is in the folder now, the clusters to watch, and the machines' pace."""
-    folder.read_marker()
-    if os.geteuid() != 0 and registry.needs_root(folder.provider):
+    provider = folder.read_marker().provider
+    if os.geteuid() != 0 and registry.needs_root(provider):
         hint = "start 'tuchanka serve' again"
         raise HostError("there is a lab now, and watching it needs root", hint=hint, code="needs-root")
     with ExitStack() as resources:

@@ -42,7 +42,7 @@ class Clusters:
         """Watch until this is cancelled; anew when the deployment is made, changed or destroyed."""
         while source := self._source:
             folder, lock = source.folder, lock_file(source.folder.path)
-            files = (folder.marker, folder.topology_file, folder.record_file)
+            files = (folder.marker, folder.topology_file, folder.stages_file)
             before = stamp(*files)
             async with asyncio.TaskGroup() as group:
                 with at_pace(self._open(source)):
