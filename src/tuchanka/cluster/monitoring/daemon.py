@@ -10,7 +10,6 @@ import socket
 import sys
 import threading
 import time
-from collections import Counter
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -47,8 +46,6 @@ LOG = logging.getLogger(__name__)
 
 SAMPLE_S, NEWS_S, STIRRED_S = 1.0, 5.0, 2.0
 """The intervals of the samples, of the news, and of the news while something is happening."""
-OLDER_PEER_S = 60.0
-"""A monitor of 0.2.0 makes its expensive report for every client, so it is asked for news only so often."""
 VIP_SAMPLES, FAILURES_RECORDED = 5, 2
 LONGEST_PAUSE_S, FAILURES_REPORTED = 60, 5
 
@@ -83,39 +80,45 @@ def _watch_copy(monitor: Monitor, instance: Instance) -> None:
             watch.note_steady(time.time())
 
 
-def _watch_peers(monitor: Monitor) -> None:
-    failures, next_at = Counter[str](), dict[str, float]()
-    heard_at, missed_at = dict[str, float](), dict[str, float]()
+class _Peer:
+    """Asks another node's monitor for its news, and records an event when that node falls silent."""
 
-    def ask(peer: Node) -> News | None:
-        if time.monotonic() < next_at.get(peer.name, 0):
-            return None
-        if not failures[peer.name]:
-            missed_at[peer.name] = time.time()
+    def __init__(self, node: Node, own_address: str) -> None:
+        self.name, self._address, self._own_address = node.name, str(node.address), own_address
+        self._failures, self._heard_at, self._asked_at = 0, 0.0, 0.0
+
+    def fetch_news(self) -> News | None:
+        """Return the node's news, or ``None`` if it gives none."""
+        if not self._failures:
+            self._asked_at = time.time()
         try:
-            text = sockets.read_peer_news(monitor.address, str(peer.address))
-            heard_at[peer.name] = time.time()
-            failures[peer.name], next_at[peer.name] = 0, time.monotonic() + (0 if text else OLDER_PEER_S)
-            return read_news(text) if text else None
+            text = sockets.read_peer_news(self._own_address, self._address)
+            self._failures, self._heard_at = 0, time.time()
+            return read_news(text)
         except sockets.NodeUnreachable:
-            failures[peer.name] += 1
-            if failures[peer.name] == FAILURES_RECORDED:
-                facts = f"since={heard_at.get(peer.name, 0):.3f} waited_s={time.time() - missed_at[peer.name]:.3f}"
+            self._failures += 1
+            if self._failures == FAILURES_RECORDED:
+                facts = f"since={self._heard_at:.3f} waited_s={time.time() - self._asked_at:.3f}"
                 LOG.warning(
-                    "%s does not answer on the network [event: node-silent %s %s]", peer.name, peer.name, facts
+                    "%s does not answer on the network [event: node-silent %s %s]", self.name, self.name, facts
                 )
         except UNREADABLE as error:  # the next look reports a monitor that stays silent
-            LOG.debug("%s has no news: %r", peer.name, error)
+            LOG.debug("%s has no news: %r", self.name, error)
         return None
 
-    peers = [node for node in monitor.settings.cluster.nodes if node.name != monitor.settings.node]
+
+def _watch_peers(monitor: Monitor) -> None:
+    """Exchange news with the other nodes forever; more often while the cluster is not whole and quiet."""
+    node = monitor.settings.node
+    peers = [_Peer(peer, monitor.address) for peer in monitor.settings.cluster.nodes if peer.name != node]
     with ThreadPoolExecutor(len(peers) or 1) as pool:
         while True:
             monitor.stirred.clear()
-            heard = {peer.name: news for peer, news in zip(peers, pool.map(ask, peers), strict=True) if news}
-            own = _read_own_news(monitor)
-            monitor.note_rejoin(own.rejoin)
-            monitor.note_news({monitor.settings.node: own, **heard}, Clock(time.monotonic(), time.time()))
+            answers = zip(peers, pool.map(_Peer.fetch_news, peers), strict=True)
+            peer_news = {peer.name: news for peer, news in answers if news}
+            own_news = _read_own_news(monitor)
+            monitor.note_rejoin(own_news.rejoin)
+            monitor.note_news({node: own_news, **peer_news}, Clock(time.monotonic(), time.time()))
             is_quiet = monitor.desk.situation.service.is_whole and not monitor.desk.situation.story
             monitor.stirred.wait(NEWS_S if is_quiet else STIRRED_S)
 

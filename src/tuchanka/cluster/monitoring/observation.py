@@ -41,7 +41,7 @@ def format_observation(observation: Observation) -> str:
 
 
 def parse_observation(text: str) -> Observation:
-    """Read the file; an earlier release has none."""
+    """Read the file; without a valid file, nothing is known."""
     try:
         members = json.loads(text)
         copies = {name: build(CopyNews, copy) for name, copy in members["copies"].items()}

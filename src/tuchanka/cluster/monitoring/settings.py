@@ -69,8 +69,6 @@ def _encode(value: Any) -> dict[str, Any]:
     if isinstance(value, IPv4Address):
         return {"@": kind, "address": str(value)}
     members = {member.name: getattr(value, member.name) for member in fields(value)}
-    if members.get("client_address") is None:  # an earlier monitor does not know the key
-        members.pop("client_address", None)
     return {"@": kind, **members}
 
 

@@ -17,7 +17,7 @@ LOG = logging.getLogger(__name__)
 CONNECT_S = 3.0
 MOST_BYTES, MOST_CLIENTS = 4 << 20, 32
 NEWS, NEWS_S = "tuchanka-news", 2.0
-"""A client asks for the news by this protocol of ALPN. The monitor of 0.2.0 knows only the report."""
+"""A client asks for the news by this protocol of ALPN, and for the report without a protocol."""
 IP_FREEBIND = 15
 """Lets a server bind an address that the node gets only later in its boot. Source: ip(7)."""
 
@@ -73,7 +73,7 @@ class NodeUnreachable(OSError):
 
 
 def read_peer_news(own_address: str, address: str) -> str:
-    """Return the news of another node, which are empty if its monitor is older; or raise ``OSError``."""
+    """Return the news of another node, or raise ``OSError``."""
     context = _make_context(is_server=False, for_news=True)
     try:
         plain = socket.create_connection((address, PEER_PORT), NEWS_S, (own_address, 0))
@@ -82,7 +82,7 @@ def read_peer_news(own_address: str, address: str) -> str:
     except OSError as error:
         raise NodeUnreachable from error
     with plain, context.wrap_socket(plain, server_hostname=address) as connection:
-        return _receive(connection, CONNECT_S) if connection.selected_alpn_protocol() else ""
+        return _receive(connection, CONNECT_S)
 
 
 def answer_peer(read_report: Callable[[], str], read_news: Callable[[], str], plain: socket.socket) -> None:
