@@ -4,7 +4,7 @@
 
 ``docs/reference/figures.md`` describes the method. The run rests before a node would reach its limit of rejoins.
 
-The exit status is 1 if a commit is lost, a check fails, an event is not notified, or the pair needs a command for
+The exit status is 1 if a commit is lost, a check fails, an incident is not notified, or the pair needs a command for
 another reason than a documented limit. Each stop for a person is listed and then repaired. ``DIR`` gets the rounds,
 the samples, the messages, the journals and ``figures.json``; the file ``DIR/stop`` ends the faults early. Only a run
 of the full length on a quiet host is recorded. ``--smoke`` goes through all parts in a few minutes.
@@ -75,7 +75,6 @@ block_incremental = true
 
 [notify.receivers.on-call]
 command = "cat >> {NOTIFIED} && sync {NOTIFIED} {Path(NOTIFIED).parent}"
-events = ["incident", "promoted", "running-alone", "rejoined", "needs-administrator"]
 """
 MINUTES, MIX_S = 120.0, 900.0
 CALM_SHARE, SMOKE_CALM_S = 1 / 8, 30.0

@@ -32,7 +32,7 @@ from tuchanka.trials.faults.catalogue import CATALOGUE
 from tuchanka.trials.faults.targets import make_target
 
 NOTIFIED = "/var/tmp/notified"  # noqa: S108 - on a node
-INTERRUPTED = "interrupted-rejoin"
+INTERRUPTED, WAITS = "interrupted-rejoin", "waits for you"
 FAULTS = (*LOSSES, "witness", "shut-down", "kill-postgres", *("network-outage", "full-blackout") * 2)
 LIMITS = re.compile(
     "waits for an administrator: .*(an attempt was interrupted|has rejoined|another full copy|does not fit)"
@@ -66,13 +66,17 @@ async def read_records(lab: Lab) -> dict[str, Record]:
 
 
 def parse_notifications(text: str) -> dict[str, str]:
-    """Return ID → event and node. A message that a power cut has torn is sent again, and continues that line."""
+    """Return ID → the state of each message about the service, or ``WAITS`` if a node waits for an administrator.
+
+    A message that a power cut has torn is sent again, and continues that line.
+    """
     lines = ('{"' + line.rpartition('{"')[2] for line in text.split("\n") if line.endswith('"}'))
     notifications = {}
     for line in lines:
         with suppress(json.JSONDecodeError):
             message = json.loads(line)
-            notifications[message["id"]] = f"{message['event']} {message['node']}"
+            if message["incident"].endswith("/service"):
+                notifications[message["id"]] = WAITS if WAITS in message["action"] else message["state"]
     return notifications
 
 
@@ -159,8 +163,9 @@ async def run_round(lab: Lab, client: Client, result: Round, wanted: argparse.Na
     result.waited = await wait_for_rejoin(lab, cluster)
     result.outage_s = round(client.sum_outages(began), 1)
     if result.waited:
-        waiting = re.findall(r"(\S+) waits for an administrator", result.waited)
-        result.untold = await list_untold(lab, {f"needs-administrator {node}" for node in waiting}, told)
+        result.untold = await list_untold(
+            lab, {WAITS} if "waits for an administrator" in result.waited else set(), told
+        )
         result.evidence = await keep_evidence(lab, cluster, wanted.out, result.number, "unrepaired")
         await bring_up(lab, cluster, Silent())
         await resume_rejoin(lab)
@@ -168,12 +173,9 @@ async def run_round(lab: Lab, client: Client, result: Round, wanted: argparse.Na
     await client.wait_for_redundancy(began)
     standby, primary = await find_roles(lab)
     result.failover = primary != result.primary
-    events = {
-        f"promoted {primary}": result.failover,
-        f"running-alone {primary}": name in {"power", "shut-down", INTERRUPTED},
-        f"rejoined {standby}": (await read_records(lab))[standby].starts > before[standby].starts,
-    }
-    result.untold = await list_untold(lab, {event for event, has_happened in events.items() if has_happened}, told)
+    has_rejoined = (await read_records(lab))[standby].starts > before[standby].starts
+    if (result.failover or has_rejoined) and name != "shut-down":  # an orderly stop is planned work
+        result.untold = await list_untold(lab, {"closed"}, told)
 
 
 async def keep_round(lab: Lab, result: Round, out: Path) -> None:

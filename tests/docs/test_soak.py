@@ -51,9 +51,9 @@ def test_only_a_limit_excuses_a_stop(import_script: Importer):
 
 
 def test_torn_messages_are_skipped(import_script: Importer):
-    line = json.dumps({"id": "1", "event": "incident", "node": "a", "text": 'at {"x"}'})
+    line = json.dumps({"id": "1", "incident": "a/b/service", "state": "closed", "action": 'at {"x"}'})
     text = f"{line[:20]}\0{line}\n\0{line[20:]}\n{line[:30]}"
-    assert import_script("soak_faults").parse_notifications(text) == {"1": "incident a"}
+    assert import_script("soak_faults").parse_notifications(text) == {"1": "closed"}
 
 
 def test_only_commits_acknowledged_before_the_target_are_expected():

@@ -27,7 +27,7 @@ GROWS = re.compile(
     re.IGNORECASE | re.MULTILINE,
 )
 INDEPENDENT = {
-    "cluster/monitoring/events.py UNREAD_S": "is the delay of an alarm",
+    "cluster/monitoring/alarm_timing.py UNREAD_S": "is the delay of an alarm",
     "cluster/deployment/late_address.py WAIT_S": "waits for an IP address at boot",
     "manage/adopt/apply.py EARLIER_S": "waits for a change of files or of the CIB",
     "node/rejoin/healer.py SEALED_S": "waits until killed processes have freed their memory",

@@ -6,10 +6,8 @@ from datetime import datetime
 from tests.real.lab import NODES, RealLab, wait_for
 
 FILE = "/var/tmp/on-call"  # noqa: S108 - on a node
-ON_CALL = f"""notify.receivers.on-call.command = "cat >> {FILE} && sync {FILE}"
-notify.receivers.on-call.events = ["incident", "alarm"]
-"""
-"""These keys go before a topology's first table."""
+ON_CALL = f'notify.receivers.on-call.command = "cat >> {FILE} && sync {FILE}"\n'
+"""This key goes before a topology's first table."""
 LAST_EVENT = """grep -av '"kind": "step"' /var/lib/tuchanka-events/events.jsonl | tail -n1"""
 
 LOST = {"node-lost", "node-down", "node-silent"}

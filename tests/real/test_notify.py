@@ -64,7 +64,6 @@ def test_a_failover_and_an_alarm_are_notified(plain: str, at_first: str, tmp_pat
         lab.run("notify")
         for node in NODES:
             expect(receiver, event="test", node=node)
-            expect(receiver, event="alive", node=node)
             expect(receiver, event="heartbeat", node=node)
         healthy = f'tuchanka_cluster_healthy{{cluster="{CLUSTER}",seen_by="{first}"}} 1'
         wait_for(lambda: healthy in lab.inside(sys.executable, "-c", SCRAPE).stdout, "healthy metrics", every=3)
@@ -76,19 +75,18 @@ def test_a_failover_and_an_alarm_are_notified(plain: str, at_first: str, tmp_pat
         receiver.lines.clear()
         lab.run("power-off", first)
         journal = ("journalctl", "--identifier=tuchanka-monitor")
-        wait_for(lambda: "running-alone: " in lab.execute(second, *journal), "the failover", every=1)
+        wait_for(lambda: "NOT protected" in lab.execute(second, *journal), "the failover", every=1)
         waiting = json.loads(lab.execute(second, "cat", "/var/lib/tuchanka-monitor/state.json"))["messages"]
         waiting = [message for message in waiting if message["event"] != "heartbeat"]
         assert TOKEN not in lab.execute(second, "journalctl")
         lab.run("power-off", second)
         down.unlink()
         lab.run("power-on", *NODES)
-        assert {expect(receiver, id=message["id"])["event"] for message in waiting} >= {"promoted", "running-alone"}
-        expect(receiver, event="rejoined", node=first)
-        expect(receiver, event="synchronous", node=second)
-        assert "careless" in expect(receiver, event="alarm", alarm="CommitsAtRisk")["text"]
+        (incident,) = {message["incident"] for message in waiting if message["incident"].endswith("/service")}
+        assert "is promoted" in expect(receiver, incident=incident, state="closed")["text"]
+        assert "careless" in expect(receiver, state="opened", alarm="CommitsAtRisk")["text"]
         lab.sql(second, "drop role careless")
-        expect(receiver, event="alarm-cleared", alarm="CommitsAtRisk")
+        expect(receiver, state="closed", alarm="CommitsAtRisk")
 
         run_with(lab, tmp_path, plain, "apply", "--yes", CLUSTER)
         assert ":975" not in lab.execute(first, "ss", "-ltn")

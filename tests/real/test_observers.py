@@ -57,7 +57,7 @@ def test_the_witness_a_proxy_and_a_replica_are_reported_without_a_command(pair):
     for text in (
         "witness: the repository: its disk is 9",
         "HAProxy does not answer",
-        "DiskFilling tuchanka2: reports",
+        "DiskFilling tuchanka2: .*reports has a disk",
     ):
         search = ("journalctl", "--quiet", "--identifier=notified", f"--grep={text}")
         wait_for(lambda search=search: pair.execute(NODES[0], *search, status=None), text, seconds=1200, every=20)

@@ -7,11 +7,7 @@ from tuchanka.topology.key import Key
 
 Severity = Literal["info", "warning", "critical"]
 SEVERITIES: tuple[str, ...] = get_args(Severity)
-EventName = Literal[
-    "incident", "heartbeat", "promoted", "running-alone", "synchronous", "rejoined", "needs-administrator",
-    "alarm", "alarm-cleared", "alive", "test",
-]  # fmt: skip
-SINGLE_EVENTS: tuple[EventName, ...] = get_args(EventName)[2:]
+EventName = Literal["incident", "heartbeat", "test"]
 
 COMMAND = Key("a shell command that runs on the node as postgres, with the message as its input", "ShellCommand")
 URL_FILE = Key("a file with the URL of a webhook, as an alternative to `command`", "FilePath")
@@ -46,7 +42,7 @@ class Receiver:
 
 @dataclass(frozen=True, slots=True)
 class Notify:
-    """The receivers of the nodes' messages. ``command`` or ``url_file`` gets each single event, and no incident."""
+    """The receivers of the nodes' messages. ``command`` or ``url_file`` makes a receiver with the default keys."""
 
     command: Annotated[str | None, COMMAND] = None
     url_file: Annotated[str | None, URL_FILE] = None
@@ -57,8 +53,8 @@ class Notify:
 
     def list_receivers(self) -> tuple[Receiver, ...]:
         """Return all receivers."""
-        own = Receiver("", self.command, self.url_file, SINGLE_EVENTS)
-        return (own, *self.receivers) if self.command or self.url_file else self.receivers
+        unnamed = Receiver("", self.command, self.url_file)
+        return (unnamed, *self.receivers) if self.command or self.url_file else self.receivers
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,5 +68,5 @@ class Metrics:
     ] = ()
 
 
-NOTIFY = Key("where the nodes send their incidents, events and alarms", all_keys="services")
+NOTIFY = Key("where the nodes send their incidents", all_keys="services")
 METRICS = Key("with this table, each node serves its cluster's metrics to Prometheus", all_keys="services")

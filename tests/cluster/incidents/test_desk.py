@@ -100,7 +100,11 @@ def test_planned_work_is_silent_until_something_goes_wrong(events: list, servers
 
 @pytest.mark.parametrize(
     ("rejoin", "needs_person"),
-    [("", True), ("waiting full", True), (format_report(RejoinReport(state="restoring")), False)],
+    [
+        ("", True),
+        (format_report(RejoinReport("full", needs_administrator=True)), True),
+        (format_report(RejoinReport(state="restoring")), False),
+    ],
 )
 def test_a_cluster_that_does_not_heal_asks_for_a_person(rejoin: str, needs_person: bool):
     pair = Pair()
@@ -109,6 +113,17 @@ def test_a_cluster_that_does_not_heal_asks_for_a_person(rejoin: str, needs_perso
     pair.rejoins[B] = rejoin
     pair.play(300, ALONE, DOWN)
     assert [message["action"][:5] for message in pair.got["chat"]] == ["No ac"] + ["To do"] * needs_person
+
+
+@pytest.mark.parametrize(("state", "states"), [("stopped", []), ("refused", ["opened warning"])])
+def test_a_rejoin_that_fails_after_an_orderly_stop_asks_for_a_person(state: str, states: list):
+    pair = Pair()
+    pair.record(B, "cluster-stopped")
+    pair.play(60, ALONE, DOWN)
+    pair.rejoins[B] = format_report(RejoinReport("it can't go on", needs_administrator=True, state=state))
+    pair.play(10, ALONE, DOWN)
+    assert pair.list_states() == states
+    assert all(f"{B} waits for you: it can't go on" in message["action"] for message in pair.got["chat"])
 
 
 def test_the_peer_delivers_for_a_node_that_cannot_and_no_outdated_message_follows():

@@ -66,6 +66,7 @@ def test_text_stays_text(text: str):
         ("body = '${secret}'", "secret_file"),
         ("url_file = 'a'", "exactly one"),
         ("events = ['incidents']", "heartbeat"),
+        ("events = ['promoted']", "incident"),
         ("severity = 'error'", "critical"),
     ],
 )
@@ -81,14 +82,11 @@ def test_apply_changes_the_receivers_in_any_order_and_each_has_its_own_secrets()
     assert len({remote for _, _, remote in list_secret_files(TOPOLOGY)}) == 6
 
 
-def test_the_receiver_of_an_earlier_release_gets_what_it_got():
-    (receiver,) = delivery.read_receivers('{"command": null, "url_file": "chat.url"}')
-    assert [receiver.wants(event, "info") for event in ("rejoined", "alive", "incident", "heartbeat")] == [
-        True,
-        True,
-        False,
-        False,
-    ]
+def test_the_receiver_of_the_table_itself_gets_incidents_and_keeps_its_secret():
+    topology = parse(f"{SERVERS}[notify]\nurl_file = 'chat.url'", "servers.toml")
+    (receiver,) = delivery.read_receivers(machine_files(topology, "pg1")[RECEIVERS].content)
+    assert (receiver.wants("incident", "info"), receiver.wants("heartbeat", "info")) == (True, False)
+    assert [remote for _, _, remote in list_secret_files(topology)] == ["/etc/tuchanka/notify.url"]
 
 
 def test_pagerduty_gets_one_key_and_the_end(recipes: dict[str, Receiver]):

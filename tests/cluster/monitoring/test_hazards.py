@@ -9,7 +9,7 @@ from tests.cluster.monitoring.test_alarms import alarms, copies
 from tests.stacks.pacemaker.views import CLUSTER, B
 from tuchanka.cluster.alarms import figures, judged
 from tuchanka.cluster.health import list_reported_problems, problems
-from tuchanka.cluster.monitoring.events import list_ended
+from tuchanka.cluster.monitoring.alarm_timing import list_ended
 from tuchanka.stacks.common.hazards import read_hazards
 
 NOW = 1_800_000_000

@@ -1,12 +1,16 @@
 """What a node's monitor notifies, how it delivers, and how a topology asks for it."""
 
 import json
+import logging
+import math
 import re
+import shutil
 import socket
 import ssl
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -24,22 +28,22 @@ from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.cluster.alarm_rules import ALARMS
 from tuchanka.cluster.alarms import figures_of, judged
 from tuchanka.cluster.deployment import secrets
+from tuchanka.cluster.incidents import desk
 from tuchanka.cluster.incidents.desk import Clock
 from tuchanka.cluster.incidents.news import CopyNews, News
 from tuchanka.cluster.incidents.service import Service
 from tuchanka.cluster.monitoring import delivery, sockets
 from tuchanka.cluster.monitoring.copy_watch import Sample
 from tuchanka.cluster.monitoring.monitor import ALERT_S, QUIET_S, WATCHED_S, Monitor
-from tuchanka.cluster.monitoring.outbox import TURN, Outbox
+from tuchanka.cluster.monitoring.outbox import TO, TURN, Outbox, make_message
 from tuchanka.cluster.monitoring.settings import make_settings, read_settings, write_settings
-from tuchanka.cluster.monitoring.view import UNDELIVERABLE, View, make_view
+from tuchanka.cluster.monitoring.view import View, make_view
 from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.pki import make_certificate
 from tuchanka.manage.apply.planning.scope import find_refused_keys
 from tuchanka.manage.install.inventory import list_ports
 from tuchanka.manage.install.own_files import read_url
 from tuchanka.manage.lint.monitoring import check_monitoring
-from tuchanka.node.events.log import NodeEvent
 from tuchanka.services.node_package import LINK, render_package
 from tuchanka.stacks.pacemaker.monitor import join_texts
 from tuchanka.topology.load import load, parse
@@ -51,6 +55,12 @@ SETTINGS = replace(make_settings(load(None), A), notifies=True)
 STANDBY, PRIMARY = Sample("1", receiver=7), Sample("1", timeline=2, standbys=1)
 ALONE = replace(PRIMARY, is_alone=True)
 NOTIFY = '[notify]\ncommand = "true"\n'
+WHOLE = {
+    A: News({"krogan2": CopyNews("primary", standbys=[B])}),
+    B: News({"krogan2": CopyNews("standby", streams=True)}),
+}
+MISSING = make_view(SETTINGS, lambda *_: copies(**{B: GONE}), {A: "", B: ""}, {})
+SEEN = Path(__file__).with_name("seen")
 
 
 def make_servers(tables: str = "") -> Topology:
@@ -58,15 +68,15 @@ def make_servers(tables: str = "") -> Topology:
 
 
 def boot(folder: Path, *, has_run: bool = True) -> Monitor:
+    """Return a monitor that has heard of a whole cluster, and is the sender of its incidents."""
     monitor = Monitor(SETTINGS, join_texts, Outbox(str(folder / "state.json")), Notify("true").list_receivers())
-    monitor.record("has run", has_run)
+    if has_run:
+        monitor.note_news(WHOLE, Clock(time.monotonic(), time.time()))
     return monitor
 
 
-def show(monitor: Monitor, sample: Sample, time: float = 1, *logged: tuple[float, str]) -> None:
-    monitor.note_sample("krogan2", sample, CopyNews("primary" if sample.timeline else "standby"), time)
-    events = [NodeEvent(moment, A, kind, A, "krogan2", f"<{kind}>", 1) for moment, kind in logged]
-    monitor.note_news({A: News(events=events, is_ready=False)}, Clock(time, time))
+def show(monitor: Monitor, sample: Sample) -> None:
+    monitor.note_sample("krogan2", sample, CopyNews("primary" if sample.timeline else "standby"), 1)
 
 
 def see(state: ClusterState) -> View:
@@ -74,7 +84,14 @@ def see(state: ClusterState) -> View:
 
 
 def list_waiting(monitor: Monitor) -> list[str]:
-    return [f"{message['event']} {message['alarm']}".strip() for message in monitor.outbox.messages]
+    return [
+        f"{message.get('state', message['event'])} {message['alarm']}".strip() for message in monitor.outbox.messages
+    ]
+
+
+@pytest.fixture(autouse=True)
+def patient_sender(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(desk, "SILENT_S", math.inf)
 
 
 @pytest.mark.parametrize(
@@ -92,74 +109,76 @@ def list_waiting(monitor: Monitor) -> list[str]:
         (STANDBY, replace(STANDBY, started="2"), ["rejoined"]),
     ],
 )
-def test_events_are_found_even_between_two_samples(was: Sample, now: Sample, events: list[str], tmp_path: Path):
+def test_events_are_found_even_across_a_restart(
+    was: Sample, now: Sample, events: list[str], tmp_path: Path, caplog: pytest.LogCaptureFixture
+):
     show(boot(tmp_path), was)
-    show(boot(tmp_path), now, 2)
-    assert list_waiting(boot(tmp_path)) == events
+    with caplog.at_level(logging.INFO):
+        show(boot(tmp_path), now)
+    assert [kind for kind in re.findall(r"\[event: (\S+)", caplog.text) if kind != "serving"] == events
 
 
-@pytest.mark.parametrize("between", [PRIMARY, ALONE], ids=["too brief for a sample", "sampled"])
-def test_a_logged_change_of_mode_is_notified_once_with_its_cause(between: Sample, tmp_path: Path):
-    monitor, logged = boot(tmp_path), [(2, "crash"), (3, "running-alone"), (5, "synchronous")]
-    for time, sample in ((1, PRIMARY), (4, between), (6, PRIMARY), (7, PRIMARY)):
-        show(monitor, sample, time, *logged)
-    assert list_waiting(monitor) == ["running-alone", "synchronous"]
-    assert "<crash>" in monitor.outbox.messages[0]["text"]
+def raise_alarm(monitor: Monitor) -> None:
+    for now in (0, 300):
+        monitor.note_view(MISSING, now)
 
 
 def test_a_reboot_neither_loses_nor_repeats_a_message(tmp_path: Path):
-    for sample in (STANDBY, PRIMARY, PRIMARY):
-        show(boot(tmp_path), sample)
-    for report in ("working on it", "waiting no disk", "waiting still no disk", ""):
-        boot(tmp_path).note_rejoin(report)
+    raise_alarm(boot(tmp_path))
     assert boot(tmp_path).outbox.deliver_next(lambda _: "refused") == "refused"
-    assert list_waiting(boot(tmp_path)) == ["promoted", "needs-administrator"]
+    assert list_waiting(boot(tmp_path)) == ["opened StandbyMissing"]
     boot(tmp_path).outbox.deliver_next(lambda _: "")
-    assert list_waiting(boot(tmp_path)) == ["needs-administrator"]
+    raise_alarm(boot(tmp_path))
+    assert list_waiting(boot(tmp_path)) == []
+
+
+def test_an_update_loses_no_message_and_repeats_no_incident(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """The monitor of 0.4.0 has written the file, after a promotion and an alarm, while its receiver was down."""
+    stored = json.loads(shutil.copy(SEEN / "state.json", tmp_path / "state.json").read_text())
+    monkeypatch.setattr(desk, "REMIND_S", {"warning": math.inf})
+    monitor, delivered = boot(tmp_path), []
+    raise_alarm(monitor)
+    show(monitor, PRIMARY)
+    while monitor.outbox.messages:
+        monitor.outbox.deliver_next(lambda message: delivered.append(message["id"]) or "")
+    assert delivered == [message["id"] for message in stored["messages"] if not message["receiver"]] != []
+    monitor.note_view(see(HEALTHY), 400)
+    assert list_waiting(monitor) == ["closed StandbyMissing"]
 
 
 def test_a_cluster_that_is_being_created_is_silent(tmp_path: Path):
     monitor = boot(tmp_path, has_run=False)
-    monitor.note_rejoin("waiting for the first start")
-    show(monitor, STANDBY)
-    for step in (1, 2):
-        show(monitor, Sample("1", timeline=step, is_alone=True))
-        monitor.note_view(replace(see(NO_QUORUM), is_running=False), 1000 * step, 1)
-    assert list_waiting(monitor) == []
+    for now in (1000, 2000):
+        monitor.note_news({A: News({"krogan2": CopyNews("down")}, is_ready=False)}, Clock(now, now))
+        monitor.note_view(replace(see(NO_QUORUM), is_running=False), now)
+    assert (list_waiting(monitor), monitor.outbox.memory.has_run) == ([], False)
 
 
 def test_neither_a_broken_disk_nor_a_rejected_message_blocks_delivery(tmp_path: Path):
     (tmp_path / "file").touch()
-    monitor = boot(tmp_path / "file")
-    for sample in (STANDBY, ALONE):
-        show(monitor, sample)
+    outbox = boot(tmp_path / "file").outbox
+    outbox.record(outbox.memory, [make_message(SETTINGS, "test", text) | {TO: ""} for text in ("bad", "good")])
     for _ in range(TURN + 1):
-        monitor.outbox.deliver_next(lambda message: "rejected" * (message["event"] == "promoted"))
-    assert list_waiting(monitor) == ["promoted"]
+        outbox.deliver_next(lambda message: "rejected" * message["text"].endswith("bad"))
+    assert [message["text"] for message in outbox.messages] == ["tuchanka2: bad"]
 
 
-def test_an_alarm_waits_for_its_delay_and_is_cleared_only_when_it_has_ended(tmp_path: Path):
-    monitor, missing = boot(tmp_path), see(copies(**{B: GONE}))
-    for now, view in ((0, missing), (200, see(HEALTHY)), (300, missing), (599, missing)):
-        monitor.note_view(view, now, 1)
-    monitor.note_view(replace(missing, sends=False), 600, 1)
-    assert list_waiting(monitor) == ["alive"]
-    for view in (missing, missing, see(NO_QUORUM), View(figures_of((), {}, {}, unread=["tuchanka2"]))):
-        monitor.note_view(view, 600, 1)
-    assert list_waiting(monitor) == ["alive", "alarm StandbyMissing"]
-    boot(tmp_path).note_view(see(HEALTHY), 0, 2)
-    assert list_waiting(boot(tmp_path))[2:] == ["alarm-cleared StandbyMissing", "alive"]
-
-
-@pytest.mark.parametrize(("first", "sends"), [({A: ""}, False), ({}, True), ({A: UNDELIVERABLE}, True)])
-def test_the_second_node_raises_alarms_if_the_first_cannot(first: dict[str, str], sends: bool):
-    assert make_view(replace(SETTINGS, node=B), lambda *_: HEALTHY, {**first, B: ""}, {}).sends == sends
+def test_an_alarm_waits_for_its_delay_and_is_closed_only_when_it_has_ended(tmp_path: Path):
+    monitor = boot(tmp_path)
+    for now, view in ((0, MISSING), (200, see(HEALTHY)), (300, MISSING), (599, MISSING)):
+        monitor.note_view(view, now)
+    assert list_waiting(monitor) == []
+    for view in (MISSING, MISSING, see(NO_QUORUM), View(figures_of((), {}, {}, unread=["tuchanka2"]))):
+        monitor.note_view(view, 600)
+    assert list_waiting(monitor) == ["opened StandbyMissing"]
+    boot(tmp_path).note_view(see(HEALTHY), 0)
+    assert list_waiting(boot(tmp_path)) == ["closed StandbyMissing"]
 
 
 def test_a_quiet_cluster_gets_few_looks(tmp_path: Path):
     monitor = boot(tmp_path)
     assert [monitor.choose_interval(monitor.changed_at + later) for later in (1, 100)] == [ALERT_S, QUIET_S]
-    monitor.note_view(see(NO_QUORUM), 0, 1)
+    monitor.note_view(see(NO_QUORUM), 0)
     assert monitor.choose_interval(monitor.changed_at + 100) == WATCHED_S
 
 
@@ -173,9 +192,9 @@ def test_only_recent_metrics_are_served(tmp_path: Path):
             sockets.answer_scrape(monitor.read_metrics, server)
             return client.recv(1 << 20).decode()
 
-    monitor.note_view(see(HEALTHY), monitor.changed_at - 2 * QUIET_S, 1)
+    monitor.note_view(see(HEALTHY), monitor.changed_at - 2 * QUIET_S)
     assert (scrape("/metrics").split()[1], scrape("/").split()[1]) == ("503", "404")
-    monitor.note_view(see(HEALTHY), monitor.changed_at, 1)
+    monitor.note_view(see(HEALTHY), monitor.changed_at)
     families = text_string_to_metric_families(scrape("/metrics").partition("\r\n\r\n")[2])
     (healthy,) = {family.name: family.samples for family in families}["tuchanka_cluster_healthy"]
     assert (healthy.labels, healthy.value) == ({"cluster": "tuchanka2", "seen_by": A}, 1)
@@ -291,12 +310,12 @@ def test_only_a_client_with_a_certificate_gets_the_report(tmp_path: Path, monkey
 
 def test_a_late_probe_is_not_critical_while_the_primary_answers(tmp_path: Path):
     monitor, unread = boot(tmp_path), View(figures_of((), {}, {}, unread=["tuchanka2"]))
-    for has_writes, moments in ((True, (0, 60, 899, 900, 960)), (False, (1000, 1060, 1120))):
+    for has_writes, moments in ((True, (0, 60, 899, 900, 960)), (False, (1000, 1060))):
         monitor.desk.situation = replace(monitor.desk.situation, service=Service("", has_writes))
         for now in moments:
-            monitor.note_view(unread, now, 1)
-            sent = [message["severity"] for message in monitor.outbox.messages if message["alarm"]]
-            assert sent == ["warning"] * (now >= 900) + ["critical"] * (now >= 1060)
+            monitor.note_view(unread, now)
+            waiting = [message["severity"] for message in monitor.outbox.messages]
+            assert waiting == ["warning" if has_writes else "critical"] * (now >= 900)
 
 
 def test_a_silent_peer_hides_only_its_own_facts():

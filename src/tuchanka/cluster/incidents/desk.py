@@ -6,14 +6,14 @@ All trouble with writes or redundancy is one incident, whose subject is ``SERVIC
 import math
 import uuid
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import asdict, replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from tuchanka.cluster.alarm_rules import OF_LINKS, OF_OUTLOOK
 from tuchanka.cluster.alarms import Judged
 from tuchanka.cluster.health import ADVISORY
-from tuchanka.cluster.incidents.news import Incident, News, build
+from tuchanka.cluster.incidents.news import Incident, News
 from tuchanka.cluster.incidents.outages import find_outages
 from tuchanka.cluster.incidents.reports import DOWN_S, NO_ACTION, Report, Situation, report_alarm, report_service
 from tuchanka.cluster.incidents.service import judge_service, list_lost_copies
@@ -75,33 +75,36 @@ def _has_outage_since(now: Situation, sent_at: float, wall: float) -> bool:
     return now.up_s >= CALM_S and any(sent_at < ended < wall for ended in ends)
 
 
-class Desk:
-    """One node's record of the incidents. ``memory`` is what ``remember`` has returned before a restart.
+@dataclass(frozen=True, slots=True)
+class DeskRecord:
+    """The attributes of a ``Desk`` that survive a restart."""
 
-    The cluster software was told to stop on the ``stopped`` nodes. The ``served`` instances have had a primary.
+    incidents: Mapping[str, Incident] = field(default_factory=dict)
+    settled: Mapping[str, int] = field(default_factory=dict)
+    stopped: Sequence[str] = ()
+    served: Sequence[str] = ()
+
+
+class Desk:
+    """One node's record of the ``incidents``, by subject. It returns those whose message this node has to send.
+
+    ``settled`` has the number of each node's last event that needs no further message. The cluster software was told
+    to stop on the ``stopped`` nodes. The ``served`` instances have had a primary.
     """
 
-    def __init__(self, deployment: str, cluster: Cluster, node: str, memory: Mapping[str, Any]) -> None:
+    def __init__(self, deployment: str, cluster: Cluster, node: str, record: DeskRecord) -> None:
         self.deployment, self.cluster, self.node = deployment, cluster, node
-        self.incidents = {key: build(Incident, stored) for key, stored in memory.get("incidents", {}).items()}
-        self.settled: dict[str, int] = {**memory.get("settled", {})}
-        self.stopped: set[str] = {*memory.get("stopped", ())}
-        self.served: set[str] = {*memory.get("served", ())}
+        self.incidents, self.settled = {**record.incidents}, {**record.settled}
+        self.stopped, self.served = {*record.stopped}, {*record.served}
         self.situation = Situation(cluster, judge_service(cluster.instances, node, {}), {})
         self._events: dict[str, Sequence[NodeEvent]] = {}
         self._ready_at: dict[str, float] = {}
         self._since: dict[str, float] = {}
         self._disturbed_at = -math.inf
 
-    def remember(self) -> dict[str, Any]:
+    def make_record(self) -> DeskRecord:
         """Return what has to survive a restart."""
-        incidents = {key: asdict(incident) for key, incident in self.incidents.items()}
-        return {
-            "incidents": incidents,
-            "settled": {**self.settled},
-            "stopped": sorted(self.stopped),
-            "served": sorted(self.served),
-        }
+        return DeskRecord({**self.incidents}, {**self.settled}, sorted(self.stopped), sorted(self.served))
 
     def hear(self, news: Mapping[str, News], clock: Clock) -> None:
         """Take in the news of the nodes that have answered, including this node."""

@@ -25,6 +25,8 @@ PLANNED_DOWN_S = 120.0
 HEALING_S = 180.0
 """A cluster that is not whole after so long, and restores no copy, needs a person."""
 MOST_LINES = 8
+DELIBERATE_WAITS = frozenset({"stopped", "standalone", "suspended", "unmanaged"})
+"""In these states, the automatic rejoin waits for an administrator because of what an administrator has done."""
 FOLLOWS = {
     "crash": ("hang", "disk-full", "storage-failed", "quorum-lost", "node-down"),
     "node-down": ("daemon-failed", "storage-failed", "out-of-processes"),
@@ -70,11 +72,19 @@ class Situation:
         return join_changes(self.cluster.name, (news.changes for news in self.news.values()))
 
     @property
+    def has_failed_rejoin(self) -> bool:
+        """Whether a node's automatic rejoin waits for an administrator because of a fault."""
+        reports = (parse_report(news.rejoin) for news in self.news.values())
+        return any(report.needs_administrator and report.state not in DELIBERATE_WAITS for report in reports)
+
+    @property
     def is_planned(self) -> bool:
         """Whether all that has happened follows from an orderly stop or from a command."""
         if self.down_s and any(change.has_control and change.state == "unfinished" for change in self.changes):
             return False
         if self.unexcused_s >= DOWN_S:
+            return False
+        if self.has_failed_rejoin and not self.has_command:
             return False
         kinds = {event.kind for event in self.story}
         orderly = self.stopped - {event.node for event in self.story if event.kind.startswith("cluster-")}

@@ -22,14 +22,13 @@ from tuchanka.cluster.incidents.news import News, read_news, write_news
 from tuchanka.cluster.monitoring import sockets
 from tuchanka.cluster.monitoring.copy_watch import VIP_FAILURES, Sample
 from tuchanka.cluster.monitoring.delivery import read_receivers, send_message
-from tuchanka.cluster.monitoring.events import Event
 from tuchanka.cluster.monitoring.exposition import UNREADABLE
 from tuchanka.cluster.monitoring.interface import Interface
 from tuchanka.cluster.monitoring.monitor import Monitor
 from tuchanka.cluster.monitoring.outbox import Outbox, make_message
 from tuchanka.cluster.monitoring.sampling import can_reach_vip, take_sample
 from tuchanka.cluster.monitoring.settings import MonitorSettings, read_settings
-from tuchanka.cluster.monitoring.view import UNDELIVERABLE, Join
+from tuchanka.cluster.monitoring.view import Join
 from tuchanka.node.common.files import REPORT
 from tuchanka.node.common.text import read_text
 from tuchanka.node.events import log
@@ -51,6 +50,7 @@ LONGEST_PAUSE_S, FAILURES_REPORTED = 60, 5
 
 
 def _watch_copy(monitor: Monitor, instance: Instance) -> None:
+    """Sample a local server and its links forever; from a standby, also probe the primary's VIP."""
     session = Session(instance.paths.sockets, instance.port, "tuchanka-monitor")
     last: Sample | None = None
     node, last_links = monitor.settings.cluster.node(monitor.settings.node), tuple[link_settings.LinkState, ...]()
@@ -116,26 +116,26 @@ def _watch_peers(monitor: Monitor) -> None:
             monitor.stirred.clear()
             answers = zip(peers, pool.map(_Peer.fetch_news, peers), strict=True)
             peer_news = {peer.name: news for peer, news in answers if news}
-            own_news = _read_own_news(monitor)
-            monitor.note_rejoin(own_news.rejoin)
-            monitor.note_news({node: own_news, **peer_news}, Clock(time.monotonic(), time.time()))
+            monitor.note_news({node: _read_own_news(monitor), **peer_news}, Clock(time.monotonic(), time.time()))
             is_quiet = monitor.desk.situation.service.is_whole and not monitor.desk.situation.story
             monitor.stirred.wait(NEWS_S if is_quiet else STIRRED_S)
 
 
 def _read_own_news(monitor: Monitor) -> News:
+    """Return this node's news, with the record of open changes after a line that has the record's age."""
     news = monitor.gather_news(log.read_latest(log.LOG), read_text(REPORT))
     changes = read_text(open_changes.FILE)
     return replace(news, changes=f"{measure_age(open_changes.FILE):.0f}\n{changes}") if changes else news
 
 
 def _watch_cluster(monitor: Monitor) -> None:
+    """Look at the cluster, or renew only this node's report, at multiples of ``ALERT_S`` that all nodes share."""
     while True:
         began = time.time()
         time.sleep(ALERT_S - began % ALERT_S)
         tick, now = (int(began) // ALERT_S + 1) * ALERT_S, time.monotonic()
         if monitor.settings.has_exchange and tick % monitor.choose_interval(now) == 0:
-            monitor.note_view(monitor.look(), round(now), tick // DAY_S)
+            monitor.note_view(monitor.look(), round(now))
         elif monitor.reporter.is_due(tick):
             try:
                 monitor.reporter.read_report()
@@ -144,7 +144,7 @@ def _watch_cluster(monitor: Monitor) -> None:
 
 
 def _deliver_messages(monitor: Monitor, receiver: Receiver, complaints: dict[str, str]) -> None:
-    """Each receiver has its own thread, so a receiver that hangs delays no other."""
+    """Send a receiver's messages forever, and note repeated failures in ``complaints``, by the receiver's name."""
     outbox, arrival, failures = monitor.outbox, monitor.outbox.arrivals[receiver.name], 0
     monitor.wait_for_news()
     while True:
@@ -155,8 +155,8 @@ def _deliver_messages(monitor: Monitor, receiver: Receiver, complaints: dict[str
             failures += 1
             LOG.warning("a message was not delivered: %s (%s)", failure, receiver.key)
             if failures >= FAILURES_REPORTED:
-                problem = f"{receiver.key} does not get its messages" if receiver.name else UNDELIVERABLE
-                complaints[receiver.name] = f"{problem}: {failure}; correct that, and run 'tuchanka notify'\n"
+                problem = f"{receiver.key} does not get its messages: {failure}"
+                complaints[receiver.name] = f"{problem}; correct that, and run 'tuchanka notify'\n"
             arrival.wait(min(2**failures, LONGEST_PAUSE_S))
             monitor.wait_for_news()  # another node may have closed the incident meanwhile
         else:
@@ -164,7 +164,7 @@ def _deliver_messages(monitor: Monitor, receiver: Receiver, complaints: dict[str
 
 
 def _listen(address: str, port: int, networks: list[str], answer: Callable[[socket.socket], None]) -> None:
-    """Keep trying, since a port that another program has taken must not stop the notifications."""
+    """Serve a port forever. A port that another program has taken is tried again, and stops no notification."""
     while True:
         try:
             sockets.serve_clients(address, port, networks, answer)
@@ -174,6 +174,7 @@ def _listen(address: str, port: int, networks: list[str], answer: Callable[[sock
 
 
 def _list_duties(monitor: Monitor, complaints: dict[str, str]) -> list[Callable[[], None]]:
+    """Return the loop of each thread. Each receiver has its own, so a receiver that hangs delays no other."""
     settings = monitor.settings
     peers = [str(node.address) for node in settings.cluster.nodes]
     answer_peer = partial(
@@ -194,9 +195,8 @@ def _list_duties(monitor: Monitor, complaints: dict[str, str]) -> list[Callable[
 
 
 def _send_tests(settings: MonitorSettings, receivers: Sequence[Receiver]) -> int:
-    message = make_message(
-        settings, Event("test", "info", settings.node, f"this is a test message from {settings.node}")
-    )
+    """Send a test message to each receiver at once, and return the program's exit status."""
+    message = make_message(settings, "test", f"this is a test message from {settings.node}")
     with ThreadPoolExecutor(len(receivers) or 1) as pool:
         results = zip(receivers, pool.map(partial(send_message, message=message), receivers), strict=True)
         failures = [f"{receiver.name}{receiver.name and ': '}{why}" for receiver, why in results if why]
@@ -216,7 +216,7 @@ def run_monitor(join: Join) -> int:
         return report_exit("usage: monitor [test]", MISUSED)
     complaints = {receiver.name: "" for receiver in receivers}
     outbox = Outbox(STATE, [*complaints])
-    if not settings.has_exchange and outbox.memory.get("has run"):  # a later receiver must not get old incidents
+    if not settings.has_exchange and outbox.memory.has_run:  # a later receiver must not get old incidents
         Path(STATE).unlink()
         outbox = Outbox(STATE, [])
     monitor = Monitor(settings, join, outbox, receivers)

@@ -28,7 +28,7 @@ def read_receivers(text: str) -> tuple[Receiver, ...]:
 
 
 def make_body(receiver: Receiver, message: Message, secret: str) -> str:
-    """Return what the receiver reads. For a template, a single event is an incident that expires soon. Pure."""
+    """Return what the receiver reads. In a template, a message of no incident is one that expires soon. Pure."""
     if receiver.body is None:
         return json.dumps(message) + "\n"
     expires = format_time(datetime.fromisoformat(message["time"]).timestamp() + SINGLE_S)
@@ -52,6 +52,7 @@ def send_message(receiver: Receiver, message: Message) -> str:
 
 
 def _run_receiver(argv: Sequence[str], message: Message, body: str) -> str:
+    """Run a command with the body as input and the members as variables; return why it has failed, or ``""``."""
     variables = {f"TUCHANKA_{name.upper()}": value.replace("\0", "") for name, value in message.items()}
     # Files in memory: a full disk must not matter, nor a mailer's child that would keep a pipe open.
     with file_in_memory(body.encode(errors="replace")) as given, file_in_memory() as errors:

@@ -11,7 +11,6 @@ from tuchanka.cluster.outlook import OUTLOOK
 from tuchanka.cluster.state import ClusterState
 from tuchanka.services.zabbix.names import SERVICES
 
-UNDELIVERABLE = "notifications can't be delivered"
 FAILED_JOBS = "failed-jobs"
 Join = Callable[[MonitorSettings, Mapping[str, str], Mapping[str, str]], ClusterState]
 """A stack's function from node → report, and node → why it has none, to the state of the cluster."""
@@ -19,14 +18,13 @@ Join = Callable[[MonitorSettings, Mapping[str, str], Mapping[str, str]], Cluster
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """``sends``: this node raises the cluster's alarms. ``complete``: every node has reported.
+    """The metrics of one look at the cluster, which is ``complete`` if every node has reported.
 
     ``problems`` are the findings that come with a command.
     """
 
     figures: tuple[Figure, ...]
     problems: tuple[str, ...] = ()
-    sends: bool = True
     complete: bool = False
     is_running: bool = False
 
@@ -37,9 +35,10 @@ def list_service_problems(machine: str, report: str) -> tuple[str, ...]:
 
 
 def make_view(settings: MonitorSettings, join: Join, reports: Mapping[str, str], silent: Mapping[str, str]) -> View:
-    """Return the view. The first node that reports, and that reaches the receiver, raises the alarms."""
-    of_nodes = ({name: told[name] for name in told if name not in settings.observers} for told in (reports, silent))
-    cluster, state = settings.cluster, join(settings, *of_nodes)
+    """Return the view, given each machine's report, and why the ``silent`` machines have none."""
+    node_reports = {name: text for name, text in reports.items() if name not in settings.observers}
+    silent_nodes = {name: why for name, why in silent.items() if name not in settings.observers}
+    cluster, state = settings.cluster, join(settings, node_reports, silent_nodes)
     sections = {name: read_sections(text) for name, text in reports.items()}
     services = {name: list_service_problems(name, text) for name, text in reports.items()}
     services |= {name: (f"{name}: {why}",) for name, why in silent.items() if name in settings.observers}
@@ -49,13 +48,11 @@ def make_view(settings: MonitorSettings, join: Join, reports: Mapping[str, str],
         for instance in state.instances
         if (count := sections.get(instance.primary or "", {}).get(f"{FAILED_JOBS} {instance.name}", "")).isdecimal()
     }
-    able = (node.name for node in cluster.nodes if UNDELIVERABLE not in reports.get(node.name, UNDELIVERABLE))
     findings = (finding for finding in list_findings(state, cluster) if not finding.is_advisory)
     remedied = (finding.text for finding in findings if finding.todo and finding.remedy)
     return View(
         (*figures_of([(cluster, state)], services, jobs), *measure_outlooks(cluster, outlooks)),
         tuple(remedied),
-        sends=next(able, settings.node) == settings.node,
-        complete=silent.keys() <= settings.observers.keys(),
+        complete=not silent_nodes,
         is_running=state.running,
     )

@@ -1,0 +1,47 @@
+"""Decides how urgent an alarm is, since when it has been on, and whether it is over. Pure."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+
+from tuchanka.cluster.alarms import COUNTED, Judged
+
+OF_NO_SERVICE = frozenset({"Unread", "NoQuorum", "NoPrimary", "PairWaiting"})
+"""A probe that is late on a busy node raises these alarms, which a primary that answers disproves."""
+UNREAD_S = 900
+AlarmOnsets = Mapping[tuple[str, str], float]
+"""The key and the severity of each alarm that is on → when it was first seen so."""
+
+
+def temper_alarm(judged: Judged, *, has_writes: bool, is_planned: bool) -> Judged:
+    """Return the alarm as it is sent: neither a slow probe nor planned work is critical."""
+    alarm = judged.alarm
+    is_disproved = has_writes and alarm.name in OF_NO_SERVICE
+    if is_disproved or (is_planned and alarm.name in {*OF_NO_SERVICE, "VipAway", "CommitsBlocked", "FencingOff"}):
+        return replace(judged, alarm=replace(alarm, severity="warning", seconds=UNREAD_S))
+    return judged
+
+
+def list_ended(keys: Iterable[str], alarms: Sequence[Judged], *, complete: bool) -> list[str]:
+    """Return those ``keys`` whose alarms are known to be over.
+
+    That is unknown while another alarm supersedes one, or while a view that is not ``complete`` lacks its metric.
+    """
+    known = {judged.key: judged for judged in alarms}
+    active = {judged.alarm.name for judged in alarms if judged.on}
+
+    def has_ended(key: str) -> bool:
+        if key not in known:
+            return complete and "Unread" not in active
+        if known[key].alarm.name in {"NotReady", "SlotFailing"} and "ChecksLate" in active:
+            return False
+        if known[key].alarm.name in COUNTED and (not complete or "ChecksLate" in active):  # the finding may be unseen
+            return False
+        return not known[key].on and active.isdisjoint(known[key].alarm.unless)
+
+    return sorted(filter(has_ended, keys))
+
+
+def date_alarms(earlier: AlarmOnsets, alarms: Iterable[Judged], now: float) -> AlarmOnsets:
+    """Return the onsets after a look at ``now``. The delay of an alarm begins again when its severity changes."""
+    keys = ((judged.key, judged.alarm.severity) for judged in alarms if judged.on)
+    return {key: earlier.get(key, now) for key in keys}
