@@ -8,20 +8,21 @@ import uuid
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from typing import NamedTuple
+from itertools import chain
+from typing import Any, NamedTuple
 
 from tuchanka.cluster.alarm_rules import OF_LINKS, OF_OUTLOOK
 from tuchanka.cluster.alarms import Judged
 from tuchanka.cluster.health import ADVISORY
 from tuchanka.cluster.incidents.news import Incident, News
-from tuchanka.cluster.incidents.outages import find_outages
+from tuchanka.cluster.incidents.outages import Outage, find_outages
 from tuchanka.cluster.incidents.reports import DOWN_S, NO_ACTION, Report, Situation, report_alarm, report_service
 from tuchanka.cluster.incidents.service import judge_service, list_lost_copies
 from tuchanka.cluster.incidents.timeline import add_flapping, format_duration, merge_events
 from tuchanka.node.events.log import NodeEvent, has_running_command
 from tuchanka.node.rejoin.report import parse_report
 from tuchanka.topology.monitoring import SEVERITIES
-from tuchanka.topology.types import DAY_S, Cluster
+from tuchanka.topology.types import DAY_S, Cluster, Instance
 
 SERVICE = "service"
 SETTLE_S, LATEST_S, CALM_S = 15.0, 40.0, 10.0
@@ -56,23 +57,62 @@ def format_time(wall: float) -> str:
     return f"{datetime.fromtimestamp(wall, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def _merge(own: Incident, other: Incident) -> Incident:
-    """Return the later record. After a cut, it also has to close what only the other side has sent as critical."""
-    earlier, later = sorted((own, other), key=lambda incident: (incident.sent_at, incident.message["node"]))
-    if not (earlier.is_open and SEVERITIES.index(earlier.peak) > SEVERITIES.index(later.peak)):
+def _merge_records(local: Incident, remote: Incident) -> Incident:
+    """Return the later of two nodes' records of an incident, with the higher peak of an earlier record that is open.
+
+    After a network cut, only one side may have sent a critical message. If the other side has closed the incident
+    meanwhile, it stays open, so that the receivers of that message get a closing message, too.
+    """
+    earlier, later = sorted((local, remote), key=lambda incident: (incident.sent_at, incident.message["node"]))
+    if not earlier.is_open or SEVERITIES.index(earlier.peak) <= SEVERITIES.index(later.peak):
         return later
-    return replace(later, peak=earlier.peak) if later.is_open else replace(earlier, sent_at=later.sent_at + 0.001)
+    if later.is_open:
+        return replace(later, peak=earlier.peak)
+    return replace(earlier, sent_at=later.sent_at + 0.001)
 
 
-def _has_outage_since(now: Situation, sent_at: float, wall: float) -> bool:
+def _has_outage_since(situation: Situation, sent_at: float, wall: float) -> bool:
     """Say whether a long outage has begun or ended since a message. After a blackout, only the events show it."""
-    least_s = FLAPPING_DOWN_S if now.is_flapping else DOWN_S
-    if now.is_planned:
+    if situation.is_planned:
         return False
-    if not now.service.has_writes:
-        return now.down_s >= least_s and wall - now.down_s > sent_at
-    ends = (outage.ended for outage in now.outages if outage.ended and outage.ended - outage.began >= least_s)
-    return now.up_s >= CALM_S and any(sent_at < ended < wall for ended in ends)
+    least_s = FLAPPING_DOWN_S if situation.is_flapping else DOWN_S
+    if not situation.service.has_writes:
+        return situation.down_s >= least_s and wall - situation.down_s > sent_at
+    ends = (outage.ended for outage in situation.outages if outage.ended and outage.ended - outage.began >= least_s)
+    return situation.up_s >= CALM_S and any(sent_at < ended < wall for ended in ends)
+
+
+def _list_outages_since(start: float, events: Sequence[NodeEvent], instances: Sequence[Instance]) -> list[Outage]:
+    """Return the outages in the events that have ended at the time ``start`` or later."""
+    return [outage for outage in find_outages(events, instances) if (outage.ended or 0) >= start]
+
+
+def _was_told_to_stop(node: str, instance: str, story: Sequence[NodeEvent]) -> bool:
+    """Say whether the story has an orderly stop of the node's copy, and no later return of that copy."""
+    for event in reversed(story):
+        if event.node != node or event.instance not in {"", instance}:
+            continue
+        if event.kind in STOPS:
+            return True
+        if event.kind in RETURNS and event.instance:
+            return False
+    return False
+
+
+def _judge_conditions(situation: Situation, *, has_unexcused_copy: bool) -> dict[str, bool]:
+    """Return whether each condition holds whose duration a ``Situation`` has, by the name of that field."""
+    service, news = situation.service, situation.news.values()
+    is_incomplete = service.is_whole is False
+    is_restoring = any(parse_report(node_news.rejoin).is_restoring for node_news in news)
+    return {
+        "troubled_s": is_incomplete or any(event.role in {"fault", "symptom"} for event in situation.story),
+        "down_s": not service.has_writes,
+        "up_s": service.has_writes,
+        "mute_s": any(copy.role == "unknown" for node_news in news for copy in node_news.copies.values()),
+        "calm_s": bool(service.is_whole) and not situation.is_flapping,
+        "unexcused_s": is_incomplete and has_unexcused_copy,
+        "stuck_s": is_incomplete and not situation.absent and not is_restoring,
+    }
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +139,7 @@ class Desk:
         self.situation = Situation(cluster, judge_service(cluster.instances, node, {}), {})
         self._events: dict[str, Sequence[NodeEvent]] = {}
         self._ready_at: dict[str, float] = {}
+        # A duration of the situation, by the name of its field → the monotonic time at which it has begun.
         self._since: dict[str, float] = {}
         self._disturbed_at = -math.inf
 
@@ -107,72 +148,78 @@ class Desk:
         return DeskRecord({**self.incidents}, {**self.settled}, sorted(self.stopped), sorted(self.served))
 
     def hear(self, news: Mapping[str, News], clock: Clock) -> None:
-        """Take in the news of the nodes that have answered, including this node."""
-        now = clock.steady
-        for node, told in news.items():
-            # The start of a long story may have left the node's latest events.
-            story = [event for event in self.situation.story if event.node == node][:100]
-            self._events[node] = sorted({*story, *told.events})
-            for event in (event for event in told.events if event.kind.startswith("cluster-")):
-                (self.stopped.add if event.kind == "cluster-stopped" else self.stopped.discard)(node)
-            self.served |= {name for name, copy in told.copies.items() if copy.standbys and copy.has_vip}
-            self._ready_at[node] = now if told.is_ready else -math.inf
-            self.settled |= {name: max(number, self.settled.get(name, 0)) for name, number in told.settled.items()}
-            for key, incident in told.incidents.items():
-                self.incidents[key] = _merge(self.incidents.get(key, incident), incident)
-        self.situation = self._assess(news, clock)
-        if "troubled" in self._since or self.situation.has_command:
-            self._disturbed_at = now
+        """Update the records and the situation from the news of the nodes that have answered, including this node."""
+        for node, node_news in news.items():
+            self._note_events(node, node_news.events)
+            self._merge_news(node_news)
+            self._ready_at[node] = clock.steady if node_news.is_ready else -math.inf
+        self.situation = self._assess_situation(news, clock)
+        if self._is_troubled or self.situation.has_command:
+            self._disturbed_at = clock.steady
 
-    def _assess(self, news: Mapping[str, News], clock: Clock) -> Situation:
-        now = clock.steady
-        is_changing = self.served and any(has_running_command(told.events) for told in news.values())
-        instances = [
-            instance for instance in self.cluster.instances if instance.name in self.served or not is_changing
-        ]
+    @property
+    def _is_troubled(self) -> bool:
+        """Whether the cluster is incomplete, or has had a fault or a symptom since it was last settled."""
+        return "troubled_s" in self._since
+
+    def _note_events(self, node: str, latest: Sequence[NodeEvent]) -> None:
+        """Keep a node's latest events, and note from them whether its cluster software was told to stop."""
+        # The start of a long story may have left the node's latest events.
+        story_start = [event for event in self.situation.story if event.node == node][:100]
+        self._events[node] = sorted({*story_start, *latest})
+        for event in latest:
+            if event.kind == "cluster-stopped":
+                self.stopped.add(node)
+            elif event.kind == "cluster-started":
+                self.stopped.discard(node)
+
+    def _merge_news(self, news: News) -> None:
+        """Merge a node's served instances, settled events and incidents into this desk's records."""
+        self.served |= {instance for instance, copy in news.copies.items() if copy.standbys and copy.has_vip}
+        for node, number in news.settled.items():
+            self.settled[node] = max(number, self.settled.get(node, 0))
+        for subject, incident in news.incidents.items():
+            self.incidents[subject] = _merge_records(self.incidents.get(subject, incident), incident)
+
+    def _assess_situation(self, news: Mapping[str, News], clock: Clock) -> Situation:
+        """Return the cluster's present situation, and keep track of how long each of its conditions has held."""
+        is_changing = bool(self.served) and any(has_running_command(node_news.events) for node_news in news.values())
+        instances = self.cluster.instances
+        if is_changing:  # an instance that a command is still creating is not down
+            instances = tuple(instance for instance in instances if instance.name in self.served)
+        situation = self._describe_cluster(instances, news, clock.wall)
+        self._restart_durations(situation.story)
+        has_unexcused_copy = not is_changing and self._has_unexcused_copy(instances, situation)
+        conditions = _judge_conditions(situation, has_unexcused_copy=has_unexcused_copy)
+        self._since = {name: self._since.get(name, clock.steady) for name, holds in conditions.items() if holds}
+        durations: dict[str, Any] = {name: clock.steady - since for name, since in self._since.items()}
+        return replace(situation, **durations)
+
+    def _describe_cluster(self, instances: Sequence[Instance], news: Mapping[str, News], wall: float) -> Situation:
+        """Return the situation of these instances without its durations. Its story has the unsettled events."""
         service = judge_service(instances, self.node, news, may_be_busy=self.situation.mute_s < BUSY_S)
-        events, steady_at = add_flapping(merge_events(event for known in self._events.values() for event in known))
+        events, steady_at = add_flapping(merge_events(chain.from_iterable(self._events.values())))
         story = [event for event in events if event.number > self.settled.get(event.node, 0)]
-        outages = find_outages(events, instances) if story else []
-        outages = [outage for outage in outages if (outage.ended or 0) >= story[0].time]
-        is_flapping = clock.wall < steady_at and any(event.kind == "link-flapping" for event in story)
-        lost = ((node, instance.name) for instance in instances for node in list_lost_copies(instance, news))
-        is_unexcused = any(not self._is_stopped(*copy, story) for copy in lost)
-        fresh = {*story} - {*self.situation.story}
-        if any(event.role != "note" or event.kind.endswith("stopped") for event in fresh):
-            self._since.pop("calm", None)
-        if any(event.kind == "cluster-started" for event in fresh) and self.situation.is_planned:
-            self._since.pop("down", None)  # the time for which the cluster was stopped is not the start's fault
-        has_signs = any(event.role in {"fault", "symptom"} for event in story)
-        is_restoring = any(parse_report(told.rejoin).is_restoring for told in news.values())
-        holds = {
-            "troubled": has_signs or service.is_whole is False,
-            "down": not service.has_writes,
-            "up": service.has_writes,
-            "mute": any(copy.role == "unknown" for told in news.values() for copy in told.copies.values()),
-            "calm": service.is_whole and not is_flapping,
-            "unexcused": is_unexcused and service.is_whole is False and not is_changing,
-            "stuck": service.is_whole is False and len(news) == len(self.cluster.nodes) and not is_restoring,
-        }
-        self._since = {name: self._since.get(name, now) for name in holds if holds[name]}
-        durations = {f"{name}_s": now - since for name, since in self._since.items()}
-        return Situation(
-            self.cluster,
-            service,
-            news,
-            story,
-            outages,
-            (),
-            frozenset(self.stopped),
-            is_flapping=is_flapping,
-            **durations,
-        )
+        outages = _list_outages_since(story[0].time, events, instances) if story else []
+        is_flapping = wall < steady_at and any(event.kind == "link-flapping" for event in story)
+        stopped = frozenset(self.stopped)
+        return Situation(self.cluster, service, news, story, outages, stopped=stopped, is_flapping=is_flapping)
 
-    def _is_stopped(self, node: str, instance: str, story: Sequence[NodeEvent]) -> bool:
-        """Say whether a copy was told to stop, and has not been back since."""
-        own = (event for event in reversed(story) if event.node == node and event.instance in {"", instance})
-        turns = (event.kind for event in own if event.kind in STOPS or (event.kind in RETURNS and event.instance))
-        return node in self.stopped or next(turns, "") in STOPS
+    def _restart_durations(self, story: Sequence[NodeEvent]) -> None:
+        """Let the durations begin again that the story's new events interrupt."""
+        new_events = {*story} - {*self.situation.story}
+        if any(event.role != "note" or event.kind in {"stopped", "cluster-stopped"} for event in new_events):
+            self._since.pop("calm_s", None)
+        if self.situation.is_planned and any(event.kind == "cluster-started" for event in new_events):
+            self._since.pop("down_s", None)  # the time for which the cluster was stopped is not the start's fault
+
+    def _has_unexcused_copy(self, instances: Sequence[Instance], situation: Situation) -> bool:
+        """Say whether a copy of these instances is missing although no one has told it to stop."""
+        return any(
+            node not in self.stopped and not _was_told_to_stop(node, instance.name, situation.story)
+            for instance in instances
+            for node in list_lost_copies(instance, situation.news)
+        )
 
     def settle(self) -> None:
         """Declare that the known events need no further message."""
@@ -181,76 +228,86 @@ class Desk:
 
     def advance_service(self, findings: Sequence[str], clock: Clock) -> list[Incident]:
         """Return the incident of the service if this node has to send a message about it."""
-        now, is_open = replace(self.situation, findings=findings), self._is_open(SERVICE)
-        is_excused = "troubled" not in self._since or now.is_planned
-        if now.calm_s >= CALM_S and is_excused and not is_open:
+        situation, is_open = replace(self.situation, findings=findings), self._is_open(SERVICE)
+        is_calm, is_excused = situation.calm_s >= CALM_S, not self._is_troubled or situation.is_planned
+        if is_calm and is_excused and not is_open:
             self.settle()
             return []
         if not self._is_sender(SERVICE, clock):
             return []
-        if is_open and now.calm_s >= CALM_S:
+        if is_open and is_calm:
             self.settle()
-            return [self._write(SERVICE, "closed", report_service(now), clock)]
-        is_undecided = not now.service.has_writes and now.down_s < DOWN_S
+            return [self._write_message(SERVICE, "closed", report_service(situation), clock)]
+        is_undecided = not situation.service.has_writes and situation.down_s < DOWN_S
         if is_open:
-            return [] if is_undecided else self._continue_service(now, clock)
+            return [] if is_undecided else self._continue_service(situation, clock)
         wait_s = LATEST_S if is_undecided else SETTLE_S
-        if now.troubled_s >= (PLANNED_S if is_excused else wait_s):
-            return [self._write(SERVICE, "opened", report_service(now), clock, now.troubled_s)]
-        return []
+        if situation.troubled_s < (PLANNED_S if is_excused else wait_s):
+            return []
+        return [self._write_message(SERVICE, "opened", report_service(situation), clock, situation.troubled_s)]
 
     def advance_alarms(
         self, active: Mapping[Judged, float], ended: Collection[str], looked_at: float, clock: Clock
     ) -> list[Incident]:
-        """Return the incidents to send for the alarms that are active since these times, and for ended subjects."""
-        service, changed = self.situation.service, []
+        """Return the alarms' incidents about which this node has to send a message after a look at the cluster.
+
+        ``active`` maps each alarm that is on to the monotonic time of its onset; ``ended`` are the keys of others.
+        """
+        service, incidents = self.situation.service, []
         for judged, since in active.items():
-            counts_from = since if judged.alarm.name in INDEPENDENT else max(since, self._disturbed_at)
             if not self._is_sender(judged.key, clock):
                 continue
+            report = report_alarm(service, judged)
+            counts_from = since if judged.alarm.name in INDEPENDENT else max(since, self._disturbed_at)
             if self._is_open(judged.key):
-                changed += self._continue(judged.key, report_alarm(service, judged), clock)
+                incidents += self._update_or_remind(judged.key, report, clock)
             elif looked_at - counts_from >= judged.alarm.seconds:
-                changed.append(
-                    self._write(judged.key, "opened", report_alarm(service, judged), clock, looked_at - since)
-                )
-        for key in (key for key in ended if self._is_open(key) and self._is_sender(key, clock)):
-            name, _, about = key.partition(" ")
-            summary = f"{service.summary}; the alarm {name} of {about} has ended"
-            changed.append(self._write(key, "closed", Report("info", summary, (), NO_ACTION, about, name), clock))
-        return changed
+                incidents.append(self._write_message(judged.key, "opened", report, clock, looked_at - since))
+        for key in ended:
+            if self._is_open(key) and self._is_sender(key, clock):
+                name, _, about = key.partition(" ")
+                summary = f"{service.summary}; the alarm {name} of {about} has ended"
+                report = Report("info", summary, (), NO_ACTION, about, name)
+                incidents.append(self._write_message(key, "closed", report, clock))
+        return incidents
 
-    def _continue_service(self, now: Situation, clock: Clock) -> list[Incident]:
-        report, incident = report_service(now), self.incidents[SERVICE]
-        if now.is_flapping:  # the severity only rises, or each drop would take two messages
+    def _continue_service(self, situation: Situation, clock: Clock) -> list[Incident]:
+        """Return the open incident of the service if an update or a reminder is due; none is while it may close."""
+        report, incident, service = report_service(situation), self.incidents[SERVICE], situation.service
+        if situation.is_flapping:  # the severity only rises, or each drop would take two messages
             severity = max(report.severity, incident.message["severity"], key=SEVERITIES.index)
             report = replace(report, severity=severity)
-        elif now.service.is_whole or (now.service.has_writes and now.up_s < CALM_S):
+        elif service.is_whole or (service.has_writes and situation.up_s < CALM_S):
             return []
-        if _has_outage_since(now, incident.sent_at, clock.wall):
-            return [self._write(SERVICE, "updated", report, clock)]
-        return self._continue(SERVICE, report, clock)
+        if _has_outage_since(situation, incident.sent_at, clock.wall):
+            return [self._write_message(SERVICE, "updated", report, clock)]
+        return self._update_or_remind(SERVICE, report, clock)
 
-    def _is_open(self, key: str) -> bool:
-        return key in self.incidents and self.incidents[key].is_open
+    def _is_open(self, subject: str) -> bool:
+        return subject in self.incidents and self.incidents[subject].is_open
 
-    def _is_sender(self, key: str, clock: Clock) -> bool:
-        """The node that has sent an incident's last message sends the next; otherwise, the first node does."""
-        owner = [self.incidents[key].message["node"]] if self._is_open(key) else []
-        nodes = (*owner, *(node.name for node in self.cluster.nodes))
+    def _is_sender(self, subject: str, clock: Clock) -> bool:
+        """Say whether this node sends the subject's next message.
+
+        The sender of an open incident continues while it is ready; otherwise, the first ready node sends.
+        """
+        last_sender = [self.incidents[subject].message["node"]] if self._is_open(subject) else []
+        nodes = (*last_sender, *(node.name for node in self.cluster.nodes))
         ready = (node for node in nodes if clock.steady - self._ready_at.get(node, -math.inf) < SILENT_S)
         return next(ready, "") == self.node
 
-    def _continue(self, key: str, report: Report, clock: Clock) -> list[Incident]:
-        incident = self.incidents[key]
+    def _update_or_remind(self, subject: str, report: Report, clock: Clock) -> list[Incident]:
+        """Return the open incident if the report has another severity or new marks, or if a reminder is due."""
+        incident = self.incidents[subject]
         if report.severity != incident.message["severity"] or not {*report.marks} <= {*incident.marks}:
-            return [self._write(key, "updated", report, clock)]
+            return [self._write_message(subject, "updated", report, clock)]
         if clock.wall - incident.sent_at >= REMIND_S[report.severity]:
-            return [self._write(key, "reminder", report, clock)]
+            return [self._write_message(subject, "reminder", report, clock)]
         return []
 
-    def _write(self, key: str, state: str, report: Report, clock: Clock, age_s: float = 0.0) -> Incident:
-        last = self.incidents.get(key)
+    def _write_message(self, subject: str, state: str, report: Report, clock: Clock, age_s: float = 0.0) -> Incident:
+        """Record and return the subject's incident with a new message. One that is opened began ``age_s`` ago."""
+        last = self.incidents.get(subject)
         sent_at = max(clock.wall, last.sent_at + 0.001) if last else clock.wall
         if last is None or state == "opened":
             last = Incident({}, clock.wall - age_s, sent_at, report.severity)
@@ -268,7 +325,7 @@ class Desk:
             "about": report.about,
             "alarm": report.alarm,
             "text": "\n".join((summary, *report.details, report.action)),
-            "incident": f"{self.deployment}/{self.cluster.name}/{key}",
+            "incident": f"{self.deployment}/{self.cluster.name}/{subject}",
             "state": state,
             "summary": summary[:1000],
             "action": report.action,
@@ -280,5 +337,6 @@ class Desk:
             "event_action": "resolve" if is_closed else "trigger",
         }
         peak = max(last.peak, report.severity, key=SEVERITIES.index)
-        self.incidents[key] = Incident(message, last.began_at, sent_at, peak, sorted({*last.marks, *report.marks}))
-        return self.incidents[key]
+        marks = sorted({*last.marks, *report.marks})
+        self.incidents[subject] = Incident(message, last.began_at, sent_at, peak, marks)
+        return self.incidents[subject]
