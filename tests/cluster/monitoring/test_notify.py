@@ -11,8 +11,10 @@ import subprocess
 import sys
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
+from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from ipaddress import IPv4Address
 from pathlib import Path
@@ -22,6 +24,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.cluster.monitoring.test_alarms import GONE, HEALTHY, NO_QUORUM, copies
 from tests.conftest import ROOT
+from tests.patience import HANGS_S
 from tests.refusals import raises_code
 from tests.stacks.pacemaker.views import A, B
 from tuchanka.base.errors import InputError, TopologyError
@@ -47,7 +50,7 @@ from tuchanka.manage.lint.monitoring import check_monitoring
 from tuchanka.services.node_package import LINK, render_package
 from tuchanka.stacks.pacemaker.monitor import join_texts
 from tuchanka.topology.load import load, parse
-from tuchanka.topology.monitoring import Notify, Receiver
+from tuchanka.topology.monitoring import Metrics, Notify, Receiver
 from tuchanka.topology.traits import NAMES
 from tuchanka.topology.types import Topology
 
@@ -182,20 +185,51 @@ def test_a_quiet_cluster_gets_few_looks(tmp_path: Path):
     assert monitor.choose_interval(monitor.changed_at + 100) == WATCHED_S
 
 
-def test_only_recent_metrics_are_served(tmp_path: Path):
+@contextmanager
+def serving(server: sockets.MonitorServer) -> Iterator[tuple[str, int]]:
+    with server:
+        threading.Thread(target=server.serve_forever, args=(0.005,), daemon=True).start()
+        try:
+            yield "127.0.0.1", server.server_address[1]
+        finally:
+            server.shutdown()
+
+
+def scrape(place: tuple[str, int], path: str = "/metrics", source: str = "127.0.0.1") -> tuple[int, str]:
+    with closing(HTTPConnection(*place, timeout=HANGS_S, source_address=(source, 0))) as connection:
+        connection.request("GET", path)
+        response = connection.getresponse()
+        return response.status, response.read().decode()
+
+
+def test_a_client_of_another_network_gets_no_metrics():
+    with serving(sockets.MetricsServer(Metrics(0), lambda: "up 1")) as place, pytest.raises(ConnectionError):
+        scrape(place, source="127.0.0.2")
+
+
+def test_idle_clients_do_not_lock_a_scrape_out(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(sockets, "CONNECT_S", HANGS_S)
+    with serving(sockets.MetricsServer(Metrics(0), lambda: "up 1")) as place, ExitStack() as stack:
+        idle = [stack.enter_context(socket.create_connection(place, HANGS_S)) for _ in range(sockets.MOST_CLIENTS)]
+        assert (scrape(place), idle[0].recv(1)) == ((200, "up 1"), b"")
+
+
+def test_a_request_that_never_ends_is_cut_off(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(sockets, "CONNECT_S", 0.05)
+    server = sockets.MetricsServer(Metrics(0), lambda: "up 1")
+    with serving(server) as place, socket.create_connection(place, HANGS_S) as client:
+        client.sendall(b"GET /metrics HTTP/1.1\r\n")
+        assert client.recv(1) == b""
+
+
+def test_only_recent_metrics_are_served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(sockets, "CONNECT_S", HANGS_S)
     monitor = boot(tmp_path)
-
-    def scrape(path: str) -> str:
-        client, server = socket.socketpair()
-        with client, server:
-            client.sendall(f"GET {path} HTTP/1.1\r\n\r\n".encode())
-            sockets.answer_scrape(monitor.read_metrics, server)
-            return client.recv(1 << 20).decode()
-
-    monitor.note_view(see(HEALTHY), monitor.changed_at - 2 * QUIET_S)
-    assert (scrape("/metrics").split()[1], scrape("/").split()[1]) == ("503", "404")
-    monitor.note_view(see(HEALTHY), monitor.changed_at)
-    families = text_string_to_metric_families(scrape("/metrics").partition("\r\n\r\n")[2])
+    with serving(sockets.MetricsServer(Metrics(0), monitor.read_metrics)) as place:
+        monitor.note_view(see(HEALTHY), monitor.changed_at - 2 * QUIET_S)
+        assert (scrape(place), scrape(place, "/")) == ((503, ""), (404, ""))
+        monitor.note_view(see(HEALTHY), monitor.changed_at)
+        families = text_string_to_metric_families(scrape(place, "/metrics?x=1")[1])
     (healthy,) = {family.name: family.samples for family in families}["tuchanka_cluster_healthy"]
     assert (healthy.labels, healthy.value) == ({"cluster": "tuchanka2", "seen_by": A}, 1)
 
@@ -289,23 +323,16 @@ def test_only_a_client_with_a_certificate_gets_the_report(tmp_path: Path, monkey
         certificate, *make_certificate("a", "machine", [IPv4Address("127.0.0.1")], authority=ca)
     )
     report = "@@stack\n" * 50_000
-    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as pool:
-        values = {
-            "LAB_CA": ca,
-            "TLS_CERTIFICATE": certificate,
-            "TLS_KEY": key,
-            "PEER_PORT": listener.getsockname()[1],
-        }
-        for name, value in (values | {"CONNECT_S": 60, "NEWS_S": 60}).items():
-            monkeypatch.setattr(sockets, name, value)
-        pool.submit(lambda: sockets.answer_peer(lambda: report, lambda: "news", listener.accept()[0]))
+    values = {"LAB_CA": ca, "TLS_CERTIFICATE": certificate, "TLS_KEY": key, "PEER_PORT": 0}
+    for name, value in (values | {"CONNECT_S": HANGS_S, "NEWS_S": HANGS_S}).items():
+        monkeypatch.setattr(sockets, name, value)
+    with serving(sockets.PeerServer("127.0.0.1", ["127.0.0.1"], lambda: report, lambda: "news")) as place:
+        monkeypatch.setattr(sockets, "PEER_PORT", place[1])
         assert sockets.read_peer_report("127.0.0.1", "127.0.0.1") == report
-        pool.submit(lambda: sockets.answer_peer(lambda: report, lambda: "news", listener.accept()[0]))
         assert sockets.read_peer_news("127.0.0.1", "127.0.0.1") == "news"
-        refusal = pool.submit(lambda: sockets.answer_peer(lambda: report, lambda: "news", listener.accept()[0]))
-        plain = socket.create_connection(listener.getsockname())
-        with ssl.create_default_context(cafile=ca).wrap_socket(plain, server_hostname="127.0.0.1"):
-            assert "PEER_DID_NOT_RETURN_A_CERTIFICATE" in str(refusal.exception())
+        plain, context = socket.create_connection(place, HANGS_S), ssl.create_default_context(cafile=ca)
+        with context.wrap_socket(plain, server_hostname="127.0.0.1") as anonymous, pytest.raises(ssl.SSLError):
+            anonymous.recv(1)
 
 
 def test_a_late_probe_is_not_critical_while_the_primary_answers(tmp_path: Path):

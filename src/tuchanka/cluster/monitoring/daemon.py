@@ -6,7 +6,6 @@ at the cluster is expensive, so a quiet cluster gets few, and a cheap sample of 
 
 import itertools
 import logging
-import socket
 import sys
 import threading
 import time
@@ -163,11 +162,12 @@ def _deliver_messages(monitor: Monitor, receiver: Receiver, complaints: dict[str
             failures, complaints[receiver.name] = 0, ""
 
 
-def _listen(address: str, port: int, networks: list[str], answer: Callable[[socket.socket], None]) -> None:
+def _serve_port(port: int, make_server: Callable[[], sockets.MonitorServer]) -> None:
     """Serve a port forever. A port that another program has taken is tried again, and stops no notification."""
     while True:
         try:
-            sockets.serve_clients(address, port, networks, answer)
+            with make_server() as server:
+                server.serve_forever(SAMPLE_S)
         except OSError as error:
             LOG.warning("can't listen on port %d: %s", port, error)
         time.sleep(LONGEST_PAUSE_S)
@@ -176,21 +176,20 @@ def _listen(address: str, port: int, networks: list[str], answer: Callable[[sock
 def _list_duties(monitor: Monitor, complaints: dict[str, str]) -> list[Callable[[], None]]:
     """Return the loop of each thread. Each receiver has its own, so a receiver that hangs delays no other."""
     settings = monitor.settings
-    peers = [str(node.address) for node in settings.cluster.nodes]
-    answer_peer = partial(
-        sockets.answer_peer, monitor.reporter.read_report, lambda: write_news(_read_own_news(monitor))
-    )
     duties: list[Callable[[], None]] = [
         *(partial(_watch_copy, monitor, settings.cluster.instance(name)) for name in monitor.copies),
         partial(_watch_cluster, monitor),
         *(partial(_deliver_messages, monitor, receiver, complaints) for receiver in monitor.receivers),
     ]
     if settings.has_exchange:
-        duties += (partial(_watch_peers, monitor), partial(_listen, monitor.address, PEER_PORT, peers, answer_peer))
+        peers = [str(node.address) for node in settings.cluster.nodes]
+        answers = monitor.reporter.read_report, lambda: write_news(_read_own_news(monitor))
+        duties.append(partial(_watch_peers, monitor))
+        duties.append(partial(_serve_port, PEER_PORT, lambda: sockets.PeerServer(monitor.address, peers, *answers)))
     if metrics := settings.metrics:
-        address, clients = "" if metrics.client_networks else "127.0.0.1", ["127.0.0.1", *metrics.client_networks]
-        answer = partial(sockets.answer_scrape, monitor.read_metrics)
-        duties.append(partial(_listen, address, metrics.port, clients, answer))
+        duties.append(
+            partial(_serve_port, metrics.port, lambda: sockets.MetricsServer(metrics, monitor.read_metrics))
+        )
     return duties
 
 

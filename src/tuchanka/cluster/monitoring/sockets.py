@@ -3,31 +3,37 @@
 import logging
 import socket
 import ssl
-import threading
+import sys
 import time
 from collections.abc import Callable, Collection
 from functools import lru_cache
+from http import HTTPStatus
+from http.server import BaseHTTPRequestHandler
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
+from typing import Any
 
+from tuchanka.node.common.bounded_server import BoundedServer
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY
 from tuchanka.services.monitor import PEER_PORT, REPORT_S, SOCKET
+from tuchanka.topology.monitoring import Metrics
 
 LOG = logging.getLogger(__name__)
-CONNECT_S = 3.0
+CONNECT_S, LOOPBACK = 3.0, "127.0.0.1"
 MOST_BYTES, MOST_CLIENTS = 4 << 20, 32
 NEWS, NEWS_S = "tuchanka-news", 2.0
 """A client asks for the news by this protocol of ALPN, and for the report without a protocol."""
 IP_FREEBIND = 15
-"""Lets a server bind an address that the node gets only later in its boot. Source: ip(7)."""
+"""The socket option of ip(7), which Python 3.11 does not name."""
 
 
-def _receive(connection: socket.socket, seconds: float, *, until: bytes = b"") -> str:
+def _receive(connection: socket.socket, seconds: float) -> str:
+    """Return all that the other side sends, or raise ``TimeoutError`` if that is too slow or too long."""
     end, received = time.monotonic() + seconds, b""
     while len(received) < MOST_BYTES and (left_s := end - time.monotonic()) > 0:
         connection.settimeout(left_s)
         received += (part := connection.recv(1 << 16))
-        if not part or (until and until in received):
+        if not part:
             return received.decode(errors="replace")
     raise TimeoutError("the data did not end")
 
@@ -41,7 +47,7 @@ def read_own_report() -> str:
 
 
 def _make_context(*, is_server: bool, for_news: bool = False) -> ssl.SSLContext:
-    """Load the certificates again when a file has changed, so that their renewal needs no restart."""
+    """Return a context for mutual TLS. Changed files are loaded again, so a renewal needs no restart."""
     stamps = tuple(Path(path).stat().st_ctime_ns for path in (LAB_CA, TLS_CERTIFICATE, TLS_KEY))
     return _load_context(stamps, is_server=is_server, for_news=for_news)
 
@@ -85,49 +91,74 @@ def read_peer_news(own_address: str, address: str) -> str:
         return _receive(connection, CONNECT_S)
 
 
-def answer_peer(read_report: Callable[[], str], read_news: Callable[[], str], plain: socket.socket) -> None:
-    """Send the report or the news to a client that has a certificate of the deployment. No request is read."""
-    context = _make_context(is_server=True, for_news=True)
-    with context.wrap_socket(plain, server_side=True) as connection:
-        connection.sendall((read_news if connection.selected_alpn_protocol() else read_report)().encode())
+class MonitorServer(BoundedServer):
+    """Answers the clients of some networks, and disconnects all others. Raises ``OSError`` if it can't listen."""
+
+    def __init__(self, address: tuple[str, int], networks: Collection[str], client_s: float) -> None:
+        self._networks = [IPv4Network(network, strict=False) for network in networks]
+        super().__init__(address, MOST_CLIENTS, client_s)
+
+    def server_bind(self) -> None:
+        """Bind the address, even if the node gets it only later in its boot."""
+        self.socket.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, 1)
+        super().server_bind()
+
+    def verify_request(self, request: Any, client_address: Any) -> bool:
+        """Say whether the client is in one of the networks."""
+        return any(IPv4Address(client_address[0]) in network for network in self._networks)
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        """Log a failed connection in one line, and any other error with its traceback."""
+        error = sys.exception()
+        port, is_bug = self.server_address[1], not isinstance(error, OSError)
+        LOG.info("%s got no answer on port %d: %s", client_address[0], port, error, exc_info=is_bug)
 
 
-def answer_scrape(read_metrics: Callable[[], str], connection: socket.socket) -> None:
-    """Answer one HTTP request; ``read_metrics`` returns nothing if there are no recent metrics."""
-    request = _receive(connection, CONNECT_S, until=b"\r\n\r\n")
-    status, body = "404 Not Found", b""
-    if request.startswith(("GET /metrics ", "GET /metrics?")):
-        body = read_metrics().encode()
-        status = "200 OK" if body else "503 Service Unavailable"
-    headers = f"Content-Type: text/plain; version=0.0.4; charset=utf-8\r\nContent-Length: {len(body)}"
-    connection.sendall(f"HTTP/1.0 {status}\r\n{headers}\r\n\r\n".encode() + body)
+class PeerServer(MonitorServer):
+    """Serves this node's report and news to the monitors at the addresses of ``peers``."""
+
+    def __init__(
+        self, address: str, peers: Collection[str], read_report: Callable[[], str], read_news: Callable[[], str]
+    ) -> None:
+        self._read_report, self._read_news = read_report, read_news
+        super().__init__((address, PEER_PORT), peers, REPORT_S + 2 * CONNECT_S)
+
+    def finish_request(self, request: Any, client_address: Any) -> None:
+        """Send the report or the news to a client that has a certificate of the deployment. No request is read."""
+        request.settimeout(CONNECT_S)
+        with _make_context(is_server=True, for_news=True).wrap_socket(request, server_side=True) as connection:
+            read_answer = self._read_news if connection.selected_alpn_protocol() else self._read_report
+            connection.sendall(read_answer().encode())
 
 
-def serve_clients(
-    address: str, port: int, networks: Collection[str], answer: Callable[[socket.socket], None]
-) -> None:
-    """Answer the clients of these networks forever, and disconnect all others. Raises ``OSError``."""
-    allowed = [IPv4Network(network, strict=False) for network in networks]
-    places = threading.Semaphore(MOST_CLIENTS)
+class MetricsServer(MonitorServer):
+    """Serves ``/metrics`` to the node itself and to the client networks; ``read_metrics`` may return nothing."""
 
-    def handle(connection: socket.socket, client: str) -> None:
-        try:
-            with connection:
-                connection.settimeout(CONNECT_S)
-                answer(connection)
-        except OSError as error:
-            LOG.info("%s got no answer on port %d: %s", client, port, error)
-        finally:
-            places.release()
+    def __init__(self, metrics: Metrics, read_metrics: Callable[[], str]) -> None:
+        self.read_metrics = read_metrics
+        address = "" if metrics.client_networks else LOOPBACK
+        super().__init__((address, metrics.port), [LOOPBACK, *metrics.client_networks], 2 * CONNECT_S)
 
-    with socket.socket() as listener:
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listener.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, 1)
-        listener.bind((address, port))
-        listener.listen()
-        while True:
-            connection, (client, _) = listener.accept()
-            if any(IPv4Address(client) in network for network in allowed) and places.acquire(blocking=False):
-                threading.Thread(target=handle, args=(connection, client), daemon=True).start()
-            else:
-                connection.close()
+    def finish_request(self, request: Any, client_address: Any) -> None:
+        """Answer one HTTP request."""
+        _MetricsHandler(request, client_address, self)
+
+
+class _MetricsHandler(BaseHTTPRequestHandler):
+    server: MetricsServer
+    server_version, sys_version = "tuchanka", ""
+
+    def do_GET(self) -> None:
+        """Send the metrics, or the status 503 if there are no recent ones."""
+        status, body = HTTPStatus.NOT_FOUND, b""
+        if self.path.partition("?")[0] == "/metrics":
+            body = self.server.read_metrics().encode()
+            status = HTTPStatus.OK if body else HTTPStatus.SERVICE_UNAVAILABLE
+        self.send_response(status)
+        self.send_header("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *_: Any, **__: Any) -> None:
+        """Log no request."""

@@ -8,7 +8,6 @@ import json
 import os
 import pwd
 import socket
-import socketserver
 import ssl
 import sys
 import threading
@@ -21,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from tuchanka.base.memory_file import file_in_memory
+from tuchanka.node.common.bounded_server import BoundedServer
 from tuchanka.node.role_check.answers import OK, Role, decide_status, read_primary
 from tuchanka.node.role_check.observer import Observer
 from tuchanka.node.session import Session
@@ -73,29 +73,17 @@ def _load_context(pem: str) -> ssl.SSLContext:
     return context
 
 
-def _disconnect(connection: socket.socket) -> None:
-    with suppress(OSError):  # the client has gone already
-        connection.shutdown(socket.SHUT_RDWR)
+class RoleServer(BoundedServer):
+    """Answers the role checks of one instance."""
 
-
-class RoleServer(socketserver.ThreadingTCPServer):
-    """Answers each connection in a thread of its own, up to ``MOST_CLIENTS``.
-
-    A further client displaces the oldest, so that idle connections cannot lock a load balancer out.
-    """
-
-    # A second process shares the port while the unit restarts: see restart.sh.
-    allow_reuse_address = allow_reuse_port = daemon_threads = True
-    request_queue_size = 128
+    allow_reuse_port = True  # a second process shares the port while the unit restarts: see restart.sh
 
     def __init__(self, settings: Settings) -> None:
         self.settings, self.seen = settings, (0.0, Role())
         self._context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
         self._context.load_cert_chain(settings.certificate, settings.key)
         self._trusted = ssl.create_default_context(cafile=settings.authority)
-        self._clients: dict[object, tuple[float, socket.socket]] = {}
-        self._changed = threading.Condition()
-        super().__init__((settings.address, settings.port), RoleHandler)
+        super().__init__((settings.address, settings.port), MOST_CLIENTS, CLIENT_S)
 
     @property
     def role(self) -> Role:
@@ -112,32 +100,6 @@ class RoleServer(socketserver.ThreadingTCPServer):
                 self._context = _load_context(pem)
             except ssl.SSLError as error:  # for example, only one of the two files has been replaced yet
                 sys.stderr.write(f"the previous certificate stays in use: {error}\n")
-
-    def process_request(self, request: Any, client_address: Any) -> None:
-        """Start a thread for the connection as soon as there is room for it."""
-        with self._changed:
-            if len(self._clients) >= MOST_CLIENTS:
-                _disconnect(next(iter(self._clients.values()))[1])
-            if not self._changed.wait_for(lambda: len(self._clients) < MOST_CLIENTS, CLIENT_S):
-                self.shutdown_request(request)
-                return
-            self._clients[request] = (time.monotonic() + CLIENT_S, request.dup())  # TLS detaches the original
-        super().process_request(request, client_address)
-
-    def shutdown_request(self, request: Any) -> None:
-        """Close the connection, and make room for the next client."""
-        super().shutdown_request(request)
-        with self._changed:
-            if client := self._clients.pop(request, None):
-                client[1].close()
-            self._changed.notify()
-
-    def service_actions(self) -> None:
-        """Disconnect the clients whose time is over; ``serve_forever`` calls this at least twice a second."""
-        with self._changed:
-            for deadline, connection in self._clients.values():
-                if time.monotonic() > deadline:
-                    _disconnect(connection)
 
     def finish_request(self, request: Any, client_address: Any) -> None:
         """Answer one connection, with TLS if the client begins with a handshake."""
