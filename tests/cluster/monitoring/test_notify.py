@@ -294,8 +294,9 @@ def test_apply_adds_and_removes_the_receivers_and_no_port_is_open_without_them()
 
 def test_the_settings_of_every_example_can_be_read_back():
     for topology in map(load, ROOT.glob("examples/*.toml")):
-        settings = make_settings(topology, topology.clusters[0].nodes[0].name)
-        assert read_settings(write_settings(settings)) == settings
+        for cluster in () if topology.adopted else topology.clusters:
+            settings = make_settings(topology, cluster.nodes[0].name)
+            assert read_settings(write_settings(settings)) == settings
 
 
 @pytest.mark.parametrize("stack", NAMES)

@@ -2,17 +2,20 @@
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields, replace
-from importlib import import_module
+from dataclasses import asdict, dataclass, field, replace
 from ipaddress import IPv4Address
 from typing import Any
 
 from tuchanka.services.monitor import has_exchange
 from tuchanka.services.observer import list_observed
 from tuchanka.topology.endpoint import list_trusted_subnets
+from tuchanka.topology.failover import Fencing, FencingDevice, Patroni, Synchronous
 from tuchanka.topology.monitoring import Metrics
-from tuchanka.topology.network import Witness
-from tuchanka.topology.types import Cluster, Topology
+from tuchanka.topology.network import Proxy, Witness
+from tuchanka.topology.replicas import Replica
+from tuchanka.topology.types import Cluster, Instance, Node, Topology, Vip
+
+ADDRESSES = ("address", "client_address", "private_address", "bmc")
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,27 +57,50 @@ def make_settings(topology: Topology, node: str) -> MonitorSettings:
 
 
 def write_settings(settings: MonitorSettings) -> str:
-    """Return the text of the file, in which each object names its class."""
-    return json.dumps(settings, default=_encode, indent=1) + "\n"
+    """Return the text of the file: the fields as plain JSON, with addresses as strings."""
+    return json.dumps(asdict(settings), default=str, indent=1) + "\n"
 
 
 def read_settings(text: str) -> MonitorSettings:
     """Read what ``write_settings`` wrote."""
-    settings: MonitorSettings = json.loads(text, object_hook=_decode)
-    return settings
+    settings = json.loads(text, object_hook=_freeze_lists)
+    settings |= {
+        "cluster": _build_cluster(**settings["cluster"]),
+        "witness": settings["witness"] and Witness(**_parse_addresses(settings["witness"])),
+        "metrics": settings["metrics"] and Metrics(**settings["metrics"]),
+    }
+    return MonitorSettings(**settings)
 
 
-def _encode(value: Any) -> dict[str, Any]:
-    kind = f"{type(value).__module__}:{type(value).__name__}"
-    if isinstance(value, IPv4Address):
-        return {"@": kind, "address": str(value)}
-    members = {member.name: getattr(value, member.name) for member in fields(value)}
-    return {"@": kind, **members}
+def _build_cluster(nodes: Any, instances: Any, replicas: Any, fencing: Any, patroni: Any, **plain: Any) -> Cluster:
+    """Return a cluster, given the members of its JSON object; those that are tables are named."""
+    devices = tuple(FencingDevice(**device) for device in fencing["devices"])
+    return Cluster(
+        nodes=tuple(Node(**_parse_addresses(node)) for node in nodes),
+        instances=tuple(_build_instance(**instance) for instance in instances),
+        replicas=tuple(Replica(**_parse_addresses(replica)) for replica in replicas),
+        fencing=Fencing(**fencing | {"devices": devices}),
+        patroni=Patroni(**patroni),
+        **plain,
+    )
 
 
-def _decode(members: dict[str, Any]) -> Any:
-    members = {name: tuple(value) if isinstance(value, list) else value for name, value in members.items()}
-    if "@" not in members:
-        return members
-    module, _, name = members.pop("@").partition(":")
-    return getattr(import_module(module), name)(**members)
+def _build_instance(primary_vip: Any, standby_vips: Any, synchronous: Any, proxy: Any, **plain: Any) -> Instance:
+    """Return an instance, given the members of its JSON object; those that are tables are named."""
+    return Instance(
+        primary_vip=Vip(**_parse_addresses(primary_vip)),
+        standby_vips=tuple(Vip(**_parse_addresses(vip)) for vip in standby_vips),
+        synchronous=synchronous and Synchronous(**synchronous),
+        proxy=proxy and Proxy(**proxy),
+        **plain,
+    )
+
+
+def _freeze_lists(members: dict[str, Any]) -> dict[str, Any]:
+    """Return a JSON object with tuples in place of its lists, as the topology's types have them."""
+    return {name: tuple(value) if isinstance(value, list) else value for name, value in members.items()}
+
+
+def _parse_addresses(members: dict[str, Any]) -> dict[str, Any]:
+    """Return the JSON object of a machine or a VIP with its addresses parsed."""
+    return members | {name: IPv4Address(members[name]) for name in ADDRESSES if members.get(name)}
