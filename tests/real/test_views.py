@@ -134,7 +134,7 @@ def test_heartbeat_on_a_terminal_shows_writers_readers_and_roles(lab: RealLab) -
 
 def test_mon_on_a_terminal_and_as_lines(disturbed: RealLab) -> None:
     lab = disturbed
-    primary, node = lab.primary, lab.standby
+    node = lab.standby
     lines = lab.start("mon", CLUSTER)
     as_data = lab.start("mon", CLUSTER, "--json")
     with on_terminal(lab, "mon", CLUSTER) as view:
@@ -142,13 +142,11 @@ def test_mon_on_a_terminal_and_as_lines(disturbed: RealLab) -> None:
         lines.wait_for(lambda: lines.says(f"{CLUSTER}:", "healthy"), "its first line")
         as_data.wait_for(lambda: as_data.lines, "its first line")
         lab.execute(node, "crm_standby", "-v", "on")
-        # The view may or may not see the moment between the VIP's stop and its start.
-        moved = f"the VIP krogan2s1: {node} →", f"the VIP krogan2s1: ({node}|nowhere) → {primary}"
-        view.shows(f"{node} is in standby", *moved, f"krogan2 on {node}: standby → stopped")
+        view.shows(f"{node} is in standby", f"on {node}: {INSTANCE} shuts down")
         as_data.wait_for(lambda: as_data.says(f"{node} is in standby"), "the change")
         lines.wait_for(lambda: lines.says(f"{node} is in standby"), "the change")
         lab.execute(node, "crm_standby", "-D")
-        view.shows(f"{node} is out of standby", f"krogan2 on {node}: stopped → standby")
+        view.shows(f"no longer reported: {node} is in standby", f"{INSTANCE} on {node} has rejoined")
         view.press("q")
         assert view.end() == 0
     changes = [json.loads(line) for line in as_data.lines]

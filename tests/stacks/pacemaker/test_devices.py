@@ -1,4 +1,4 @@
-"""Fencing devices of a live cluster, and what was fenced: observed, judged, told as changes, shown on a terminal."""
+"""Fencing devices of a live cluster, and what was fenced: observed, judged, shown on a terminal."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -7,7 +7,6 @@ import pytest
 from rich.console import Console
 
 from tests.stacks.pacemaker.views import A, B, look, primary, seen, standby
-from tuchanka.cluster.changes import changes
 from tuchanka.cluster.health import problems
 from tuchanka.cluster.state import ClusterState
 from tuchanka.measure.events.journal import Fencing
@@ -89,48 +88,6 @@ def test_a_device_that_failed_one_node_but_answers_another_is_shown_as_both():
     assert f"{B}, has failed" in words(found)
 
 
-def test_a_device_that_falls_silent_and_answers_again_is_a_change():
-    silent = state(xml("Stopped"))
-    assert [(one.text, one.tone) for one in changes(state(), silent)] == [
-        (f"the fencing device of {A} does not answer", "bad")
-    ]
-    assert [(one.text, one.tone) for one in changes(silent, state())] == [
-        (f"the fencing device of {A} answers", "good")
-    ]
-
-
-@pytest.mark.parametrize(
-    ("before", "after", "told"),
-    [
-        ((), (replace(DONE, ended=None, well=False),), [(f"{A} is being fenced by {B}", "plain")]),
-        (
-            (replace(DONE, ended=None, well=False),),
-            (DONE,),
-            [(f"{A} was fenced by {B} (fence-{A}), 0.98 s after the request", "good")],
-        ),
-        ((), (replace(DONE, how=""),), [(f"{A} was fenced by {B}, 0.98 s after the request", "good")]),
-        (
-            (),
-            (replace(DONE, well=False),),
-            [(f"{B} could not fence {A}, 0.98 s after the request", "bad")],
-        ),
-        ((DONE,), (DONE,), []),
-        # One that only a node that comes back tells of is no news.
-        (
-            (DONE,),
-            (replace(DONE, target=B, by=A, requested=DONE.requested - 90, ended=DONE.requested - 80), DONE),
-            [],
-        ),
-        # Only the last ones are known: what is forgotten is no change.
-        ((DONE,), (), []),
-    ],
-)
-def test_a_fencing_is_told_when_it_begins_and_when_it_ends(
-    before: tuple[Fencing, ...], after: tuple[Fencing, ...], told: list[tuple[str, str]]
-):
-    assert [(one.text, one.tone) for one in changes(state("", *before), state("", *after))] == told
-
-
 @pytest.mark.parametrize(
     ("one", "shown"),
     [
@@ -154,7 +111,6 @@ def test_the_last_node_s_own_device_is_asked_by_nobody_and_not_called_silent():
     assert [(one.silent, one.askable) for one in found.devices] == [(False, True), (False, False)]
     assert not any("device" in problem for problem in problems(found, CLUSTER))
     assert f"fence-{B}  {B}  -" in words(found)
-    assert not any("device" in one.text for one in changes(state(), found))
 
 
 def test_a_cluster_without_devices_shows_none():

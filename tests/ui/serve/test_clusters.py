@@ -11,21 +11,18 @@ from types import SimpleNamespace
 import pytest
 from lxml import html
 
-from tests.measure.analysis.forged import JOURNAL
 from tests.patience import HANGS_S
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy
 from tuchanka.base.errors import MachineError
 from tuchanka.base.waiting import truth, wait_until
-from tuchanka.cluster.contract.stack import journal_rules
 from tuchanka.cluster.event_log import Timeline
-from tuchanka.measure.events.kinds import Journal
 from tuchanka.node.events.log import NodeEvent
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 from tuchanka.topology.load import load
 from tuchanka.ui.serve.board import Board
 from tuchanka.ui.serve.findings import WAITS, Findings, findings, split_commands, with_signs
 from tuchanka.ui.serve.page import Page
-from tuchanka.ui.serve.pulse import Pulse, Sign, wanted_lines
+from tuchanka.ui.serve.pulse import Pulse, Sign
 
 TOPOLOGY = load(None)
 
@@ -73,13 +70,13 @@ def test_what_a_node_says_stays_text_and_its_command_can_be_copied():
     timeline = Timeline("prod", [NodeEvent(9, "pg1", "crash", "pg1", "shop", "<i>it crashed</i>")], [], {})
     page.clusters.watches = [SimpleNamespace(findings=now, looked=0.0, signs={}, timeline=timeline)]
     assert "&lt;i&gt;it crashed" in page.render("events")
-    page.clusters.past.note(0.0, found({}), found({B: "off"}))
-    page.clusters.past.note(4e9, found({}), found({A: "off"}))
+    page.clusters.past.record_changes(0.0, found({}), found({B: "off"}))
+    page.clusters.past.record_changes(4e9, found({}), found({A: "off"}))
     tree = html.fromstring(page.render("page", view="clusters", message=""))
     assert not tree.xpath("//u")
     assert tree.xpath("//*[@id='verdict']//button/code/text()") == ["tuchanka logs <u>", "tuchanka status"]
     assert "ready to take over" in tree.text_content()
-    assert [f"{node} is switched off" in tree.text_content() for node in (A, B)] == [True, False]
+    assert [f"{node} is off" in tree.text_content() for node in (A, B)] == [True, False]
 
 
 def test_ten_viewers_cost_as_much_as_one_and_a_slow_one_gets_the_newest():
@@ -103,24 +100,22 @@ def test_ten_viewers_cost_as_much_as_one_and_a_slow_one_gets_the_newest():
 
 
 @pytest.mark.slow
-def test_a_pulse_tells_of_a_failover_and_of_silence(tmp_path: Path):
-    said = "".join(f"1.0 pg1 {unit}[7]: {message}\n" for _, unit, message in JOURNAL[:3])
-    (tmp_path / "journalctl").write_text(f"#!/bin/sh\necho $PPID >{tmp_path}/pid\ncat <<END\n{said}END\n")
-    (tmp_path / "journalctl").chmod(0o755)
+def test_a_pulse_passes_on_whole_lines_and_tells_of_silence(tmp_path: Path):
+    script = f"echo $PPID >{tmp_path}/pid; printf 'first\\nsec'; sleep 0.1; printf 'ond\\ntorn'"
 
     async def command(argv: Sequence[str]) -> list[str]:
-        return ["env", f"PATH={tmp_path}:{os.defpath}", *argv]
+        return [*argv]
 
     async def work() -> None:
-        lines: list[Journal] = []
-        pulse = Pulse(SimpleNamespace(name="pg1", command=command), wanted_lines(journal_rules()), str, lines.append)
+        lines: list[str] = []
+        pulse = Pulse(SimpleNamespace(name="pg1", command=command), script, str, lines.append)
 
         async def reach(sign: Sign, count: int) -> None:
             await wait_until(truth(lambda: pulse.sign == sign and len(lines) >= count), deadline_s=HANGS_S, what=sign)
 
         task = asyncio.create_task(pulse.listen())
         await reach("alive", 2)
-        assert [(line.unit, line.message) for line in lines[:2]] == [JOURNAL[0][1:], JOURNAL[2][1:]]
+        assert lines == ["first", "second"]
         pid = int((tmp_path / "pid").read_text())
         for number, sign, count in ((signal.SIGSTOP, "silent", 2), (signal.SIGCONT, "alive", 2), (9, "alive", 4)):
             os.kill(pid, number)

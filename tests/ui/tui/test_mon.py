@@ -6,40 +6,46 @@ import pty
 import re
 import sys
 import termios
-from collections.abc import Awaitable, Callable
-from dataclasses import replace
+from collections.abc import Callable
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from rich.console import Console
 
+from tests.cluster.test_changes import HEALTHY, LOST
 from tests.patience import HANGS_S
-from tests.stacks.pacemaker.test_changes import HEALTHY, LOST
 from tests.stacks.pacemaker.views import CLUSTER
 from tuchanka.base.errors import MachineError
 from tuchanka.base.waiting import wait_until
+from tuchanka.cluster.changes import Change
 from tuchanka.cluster.deployment.service_health import MachineHealth
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_findings
 from tuchanka.cluster.state import ClusterState
+from tuchanka.node.events.log import NodeEvent
 from tuchanka.ui.cli.mon import drive
-from tuchanka.ui.tui.mon import HANG_UP, Mon, Seen, key_names, keys_pressed
+from tuchanka.ui.tui import mon as mon_module
+from tuchanka.ui.tui.mon import HANG_UP, ChangeWatch, Look, Mon, Seen, key_names, keys_pressed
 
 DEPOT = MachineHealth("depot", "dc3", "192.168.89.250", ("store",), "on", ())
 
 
 def seen(state: ClusterState, *services: MachineHealth) -> Seen:
     """One look, as the command takes it."""
-    return Seen([state], {state.name: problems(state, CLUSTER)}, services)
+    findings = list_findings(state, CLUSTER)
+    reasons = [finding.text for finding in findings]
+    return Seen([state], {state.name: reasons}, services, findings={state.name: findings})
 
 
-def after_another(*states: ClusterState | Exception) -> Callable[[], Awaitable[Seen]]:
+def after_another(*states: ClusterState | Exception) -> Look:
     """Look at each in turn, then at the last again and again."""
     left = list(states)
 
-    async def look() -> Seen:
+    async def look() -> tuple[Seen, list[Change]]:
         state = left.pop(0) if len(left) > 1 else left[0]
         if isinstance(state, Exception):
             raise state
-        return seen(state)
+        return seen(state), []
 
     return look
 
@@ -53,8 +59,8 @@ def screen(mon: Mon, *, width: int = 120, height: int = 40) -> list[str]:
 
 def mon_after(*states: ClusterState) -> Mon:
     mon = Mon(["tuchanka2"])
-    for state in states:
-        mon.show(seen(state), "12:00:00")
+    for look, state in enumerate(states):
+        mon.show(seen(state), [Change("tuchanka2", f"{look}.{line}", "bad") for line in range(5 * look)], "12:00:00")
     return mon
 
 
@@ -64,30 +70,33 @@ def changes(mon: Mon, **size: int) -> list[str]:
     return [line for line in lines[rule + 1 : -1] if line]
 
 
-def test_it_shows_the_state_and_what_changed():
-    mon = mon_after(HEALTHY, LOST, LOST)
+def test_it_shows_the_state():
+    mon = mon_after(HEALTHY, LOST)
     text = "\n".join(screen(mon))
     for word in ("not healthy", "tuchanka2a is off", "tuchanka2b", "krogan2s1", "3 of 3 votes", "armed", "timeline"):
         assert word in text
-    mon.press("e")
-    log = "\n".join(changes(mon))
-    assert "the primary of krogan2: tuchanka2a → tuchanka2b" in log
-    assert log.count("is switched off") == 1
 
 
-def test_machines_for_services_have_rows_and_changes():
-    full = replace(DEPOT, problems=("depot: the disk is full",))
+@pytest.mark.parametrize("is_adopted", [False, True])
+def test_a_look_has_the_events_and_what_no_node_records(is_adopted: bool, monkeypatch: pytest.MonkeyPatch):
+    fenced = NodeEvent(1, "tuchanka2b", "fenced", "tuchanka2a", "", "it is fenced")
+    feed = SimpleNamespace(read_new=AsyncMock(side_effect=[[], [fenced], []]))
+    monkeypatch.setattr(mon_module, "EventFeed", lambda *_: feed)
+    deployment = SimpleNamespace(topology=SimpleNamespace(adopted=is_adopted))
+    looks = AsyncMock(side_effect=map(seen, (HEALTHY, LOST, LOST)))
+    watch = ChangeWatch(SimpleNamespace(deployment=deployment, chosen=[CLUSTER], look=looks))
+    first, second, third = ([change.text for change in asyncio.run(watch.look())[1]] for _ in range(3))
+    assert (first, second[0], "tuchanka2a is off" in second, third) == ([], "on tuchanka2b: it is fenced", True, [])
+    assert ("the primary of krogan2: tuchanka2a → tuchanka2b" in second) == is_adopted
+
+
+def test_machines_for_services_have_rows():
     mon = Mon(["tuchanka2"])
-    for service in (DEPOT, replace(DEPOT, power="off"), full, DEPOT):
-        mon.show(seen(HEALTHY, service), "12:00:00")
-    text = "\n".join(screen(mon, height=60))
-    assert re.search(r"depot +dc3 +192\.168\.89\.250 +store +on +ok", text)
-    assert [line.split("depot")[1].strip() for line in changes(mon, height=60)] == [
-        *("is switched off", "is switched on", "the disk is full", "its services have recovered")
-    ]
+    mon.show(seen(HEALTHY, DEPOT), [], "12:00:00")
+    assert re.search(r"depot +dc3 +192\.168\.89\.250 +store +on +ok", "\n".join(screen(mon, height=60)))
 
 
-def test_nothing_is_said_of_the_first_look():
+def test_it_says_that_it_is_looking_until_the_first_look():
     assert "tuchanka2: looking" in "\n".join(screen(Mon(["tuchanka2"])))
     mon = mon_after(HEALTHY)
     assert changes(mon) == []
@@ -120,11 +129,11 @@ def test_keys_scroll_the_one_part_or_the_other():
     first = changes(mon, **size)
     assert newest not in first
     # What is read stays where it is when more comes, until the end is asked for.
-    mon.show(seen(LOST), "12:00:01")
+    mon.show(seen(LOST), [Change("tuchanka2", "worse", "bad")], "12:00:01")
     assert changes(mon, **size) == first
     mon.press("end")
     assert changes(mon, **size)[-1].startswith("12:00:01")
-    mon.show(seen(HEALTHY), "12:00:02")
+    mon.show(seen(HEALTHY), [Change("tuchanka2", "better", "good")], "12:00:02")
     assert changes(mon, **size)[-1].startswith("12:00:02")
 
 
@@ -139,10 +148,10 @@ async def until(holds: Callable[[], bool], what: str) -> None:
 async def test_a_pause_stops_looking_and_q_ends():
     looks = 0
 
-    async def look() -> Seen:
+    async def look() -> tuple[Seen, list[Change]]:
         nonlocal looks
         looks += 1
-        return seen(HEALTHY)
+        return seen(HEALTHY), []
 
     mon = Mon(["tuchanka2"])
     keys: asyncio.Queue[str] = asyncio.Queue()

@@ -13,10 +13,10 @@ from rich.console import Console
 from rich.live import Live
 
 from tuchanka.api.running import run
-from tuchanka.api.watching import Seen, watch_clusters
+from tuchanka.api.watching import watch_clusters
 from tuchanka.ui.cli.context import Clusters, call_of
 from tuchanka.ui.cli.options import settings, worded
-from tuchanka.ui.tui.mon import HANG_UP, INTERVAL_S, MARKS, Changes, Look, Mon, keys_pressed
+from tuchanka.ui.tui.mon import HANG_UP, INTERVAL_S, MARKS, ChangeWatch, Look, Mon, keys_pressed
 
 # Not a key: something else is to be shown.
 _REDRAW = ""
@@ -31,11 +31,11 @@ def mon(context: typer.Context, clusters: Clusters = None) -> None:
     """Monitor the clusters live; without a terminal, or with --json, print a line for each change."""
     ours = settings(context)
     watching = watch_clusters(call_of(context), clusters, str if ours.json else partial(worded, ours))
-    watch(watching.look, [cluster.name for cluster in watching.chosen], as_json=ours.json)
+    watch(ChangeWatch(watching).look, [cluster.name for cluster in watching.chosen], as_json=ours.json)
 
 
 def watch(look: Look, names: list[str], *, as_json: bool) -> None:
-    """Look until Ctrl-C (or ``q``).
+    """Show the named clusters until Ctrl-C or ``q``: as a live view on a terminal, and otherwise as lines.
 
     Raises:
         TuchankaError: looking failed.
@@ -68,7 +68,7 @@ async def drive(
     async def look_again() -> None:
         while True:
             if not mon.paused:
-                mon.show(await look(), time.strftime("%H:%M:%S"))
+                mon.show(*await look(), time.strftime("%H:%M:%S"))
                 keys.put_nowait(_REDRAW)
             await asyncio.sleep(interval_s)
 
@@ -89,16 +89,14 @@ async def drive(
 
 async def _print_changes(look: Look, *, as_json: bool) -> None:
     """Write whether each cluster is healthy, then each change, with the time at which it was seen."""
-    compared = Changes()
-    first = await look()
+    first, changes = await look()
     for name, reasons in first.reasons.items():
         _print_change(name, "; ".join(reasons) or "healthy", "bad" if reasons else "good", as_json=as_json)
-    seen: Seen = first
     while True:
-        for change in compared.take(seen):
+        for change in changes:
             _print_change(change.cluster, change.text, change.tone, as_json=as_json)
         await asyncio.sleep(INTERVAL_S)
-        seen = await look()
+        _, changes = await look()
 
 
 def _print_change(cluster: str, text: str, tone: str, *, as_json: bool) -> None:

@@ -6,25 +6,28 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, cast
 
 from tuchanka.base.errors import DeadlineExceeded, TuchankaError
 from tuchanka.base.runner import Completed
 from tuchanka.base.waiting import paced, together
-from tuchanka.cluster.changes import Change, changes
+from tuchanka.cluster.changes import Change, compare_findings, compare_primaries
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.event_feed import EventSource
 from tuchanka.cluster.event_log import Timeline, read_timeline
 from tuchanka.cluster.health import with_findings_of
 from tuchanka.cluster.monitoring.exposition import UNREADABLE
 from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import Login, Node
 from tuchanka.measure.events.kinds import Journal
+from tuchanka.node.events.rules import STEP
 from tuchanka.topology.types import Cluster
 from tuchanka.ui.serve.findings import Findings, Level, findings, with_signs
-from tuchanka.ui.serve.pulse import Pulse, Sign, wanted_lines
+from tuchanka.ui.serve.pulse import Pulse, Sign
 
 CALM_S, THOROUGH_S = 15.0, 60.0
 # After a change more follows: for so long it is looked at so often.
@@ -39,37 +42,29 @@ StuckJobs = Callable[[Deployment, Sequence[tuple[Cluster, ClusterState]]], Await
 
 @dataclass
 class Past:
-    """What was seen, oldest first: changes, and from when on a cluster had which level (seconds since 1970)."""
+    """What was seen, oldest first: changes, and from when on a cluster had which level (seconds since 1970).
+
+    ``journal`` has the steps of failovers, by the monotonic time of their arrival.
+    """
 
     changes: deque[tuple[float, Change]] = field(default_factory=lambda: deque(maxlen=MOST_KEPT))
     levels: dict[str, deque[tuple[float, Level]]] = field(default_factory=dict)
     journal: deque[Journal] = field(default_factory=lambda: deque(maxlen=MOST_KEPT))
 
-    def note(self, now: float, before: Findings, after: Findings) -> bool:
-        """Keep what is different; say whether anything is."""
-        found = (
-            list(changes(_with_watchdogs(before.state, after.state), after.state))
-            if before.state and after.state
-            else []
-        )
+    def record_changes(self, wall: float, before: Findings, after: Findings, *, is_adopted: bool = False) -> bool:
+        """Record the changes between two judgements of a cluster, and return whether there were any."""
+        changes = []
+        if is_adopted and before.state and after.state:
+            changes += compare_primaries(before.state, after.state)
+        if after.state:
+            changes += compare_findings(after.name, before.problems, after.problems)
+        elif after.level == "critical" and after.headline != before.headline:
+            changes.append(Change(after.name, after.headline, "bad"))
         levels = self.levels.setdefault(after.name, deque(maxlen=MOST_KEPT))
         if not levels or levels[-1][1] != after.level:
-            if levels and after.level == "good":
-                found.append(Change(after.name, "healthy again", "good"))
-            elif after.level in {"warning", "critical"} and not found:
-                found.append(Change(after.name, after.headline, "bad"))
-            levels.append((now, after.level))
-        self.changes += [(now, change) for change in found]
-        return bool(found)
-
-
-def _with_watchdogs(before: ClusterState, after: ClusterState) -> ClusterState:
-    """Return the former state so that the watchdog of a node that has left or joined is no news of its own."""
-    nodes = (
-        was if was.stack_running and now.stack_running else replace(was, watchdog=now.watchdog)
-        for was, now in zip(before.nodes, after.nodes, strict=True)
-    )
-    return replace(before, nodes=tuple(nodes))
+            levels.append((wall, after.level))
+        self.changes += [(wall, change) for change in changes]
+        return bool(changes)
 
 
 class Watch:
@@ -82,17 +77,20 @@ class Watch:
         self.looked: float | None = None
         self.timeline: Timeline | None = None
         self._cluster, self._past, self._stuck_jobs, self._on_news = cluster, past, stuck_jobs, on_news
-        pattern = wanted_lines(stack_of(cluster).event_rules)
-        self._pulses = {
-            machine.name: Pulse(machine, pattern, self._take_sign, self._take_line)
-            for machine in deployment.machines_of((cluster,))
-        }
+        self._pulses = {machine.name: self._make_pulse(machine) for machine in deployment.machines_of((cluster,))}
         self._deployment = cast("Deployment", _WithoutSilent(deployment, self._pulses))
         self._state: ClusterState | None = None
         self._services: Mapping[str, Sequence[str]] = {}
         self._jobs: Mapping[str, int] = {}
         self._due = asyncio.Event()
         self._changed = self._examined = -math.inf
+
+    def _make_pulse(self, machine: Node) -> Pulse:
+        """Return the pulse of a machine; that of a node also follows the node's events."""
+        source = EventSource(self._cluster, machine.name)
+        is_node = any(node.name == machine.name for node in self._cluster.nodes)
+        script = source.render_follower() if is_node else "true"
+        return Pulse(machine, script, self._take_sign, partial(self._take_line, source))
 
     @property
     def signs(self) -> dict[str, Sign]:
@@ -103,26 +101,33 @@ class Watch:
         """Watch until this is cancelled."""
         try:
             await together(
-                self._look_on(), self._follow_events(), *(pulse.listen() for pulse in self._pulses.values())
+                self._look_forever(), self._follow_events(), *(pulse.listen() for pulse in self._pulses.values())
             )
         finally:
             self._show(Findings(self._cluster.name, "unknown", "not watched"))
 
     def stir(self, *, thorough: bool = False) -> None:
-        """Have it looked at soon."""
+        """Ask for an early look at the cluster; a ``thorough`` look also checks readiness and services."""
         if thorough:
             self._examined = -math.inf
         self._due.set()
 
     def _take_sign(self) -> None:
+        """Show at once that a machine's pulse has stopped or returned, and ask for an early look."""
         self._judge()
         self.stir()
 
-    def _take_line(self, line: Journal) -> None:
-        self._past.journal.append(line)
-        self.stir()
+    def _take_line(self, source: EventSource, line: str) -> None:
+        """Keep the steps of a failover in a line of a node's events, and look at the cluster after any event."""
+        for event in source.parse_line(line):
+            if event.kind == STEP:
+                self._past.journal.append(Journal(time.monotonic(), event.node, event.program, event.text))
+            else:
+                self._changed = time.monotonic()
+            self.stir()
 
-    async def _look_on(self) -> None:
+    async def _look_forever(self) -> None:
+        """Look at the cluster when ``stir`` asks for it, and otherwise at intervals that are short after a change."""
         while True:
             self._due.clear()
             try:
@@ -149,6 +154,7 @@ class Watch:
                 self._on_news()
 
     async def _look(self) -> None:
+        """Observe the cluster once and judge it; when a thorough look is due, also check its services and jobs."""
         deployment, cluster, now = self._deployment, self._cluster, time.monotonic()
         # What a thorough look has found goes away only with the next one. None is made in the middle of a failover.
         every_s = THOROUGH_S if self.findings.level == "good" else CALM_S
@@ -167,6 +173,7 @@ class Watch:
             self._judge()
 
     def _judge(self) -> None:
+        """Judge the state of the last look together with the machines' present pulses, and show the result."""
         if self._state is None:
             return
         signs = self.signs
@@ -181,10 +188,11 @@ class Watch:
             findings(self._deployment.topology, self._cluster, state, {**self._services, **others}, self._jobs)
         )
 
-    def _show(self, found: Findings) -> None:
-        if self._past.note(time.time(), self.findings, found):
+    def _show(self, latest: Findings) -> None:
+        """Publish the latest judgement of the cluster, and record what has changed."""
+        if self._past.record_changes(time.time(), self.findings, latest, is_adopted=bool(self._cluster.found)):
             self._changed = time.monotonic()
-        self.findings = found
+        self.findings = latest
         self._on_news()
 
 

@@ -5,8 +5,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from tuchanka.cluster.alarms import figures_of, judged
-from tuchanka.cluster.findings import list_service_findings
+from tuchanka.cluster.alarms import Judged, figures_of, judged
+from tuchanka.cluster.findings import Finding, list_service_findings
 from tuchanka.cluster.health import (
     against,
     describe_changes,
@@ -33,15 +33,6 @@ WAITS = Reason("node", "waits for a primary, or to become one", "")
 
 
 @dataclass(frozen=True, slots=True)
-class Raised:
-    """An alarm that is on, with its remedy."""
-
-    level: Level
-    says: str
-    todo: str
-
-
-@dataclass(frozen=True, slots=True)
 class Findings:
     """One cluster; without a ``state`` and a ``picture`` where it couldn't be read.
 
@@ -54,8 +45,8 @@ class Findings:
     todo: str = ""
     state: ClusterState | None = None
     picture: Picture | None = None
-    alarms: tuple[Raised, ...] = ()
-    problems: tuple[str, ...] = ()
+    alarms: tuple[Judged, ...] = ()
+    problems: tuple[Finding, ...] = ()
     notes: tuple[str, ...] = ()
     unready: Mapping[tuple[str, str], tuple[Reason, ...]] = field(default_factory=dict)
 
@@ -64,17 +55,19 @@ def with_signs(state: ClusterState, signs: Mapping[str, Sign]) -> ClusterState:
     """Return the state of the last look without what those nodes said that have fallen silent since."""
     lost = {name for name, sign in signs.items() if sign in {"silent", "off"}}
 
-    def node(was: NodeState) -> NodeState:
-        if was.name not in lost:
-            return was
-        off = "off" in {signs[was.name], was.power}
-        return replace(was, power="off" if off else "on", silent=not off, stack_running=False)
+    def silence_node(node: NodeState) -> NodeState:
+        """Return the node as off or silent if its pulse is lost."""
+        if node.name not in lost:
+            return node
+        is_off = "off" in {signs[node.name], node.power}
+        return replace(node, power="off" if is_off else "on", silent=not is_off, stack_running=False)
 
-    def copy(was: Copy) -> Copy:
-        return replace(was, in_recovery=None, refused="", found=()) if was.node in lost else was
+    def silence_copy(copy: Copy) -> Copy:
+        """Return the copy without its server's answers if its node's pulse is lost."""
+        return replace(copy, in_recovery=None, refused="", found=()) if copy.node in lost else copy
 
-    instances = tuple(replace(instance, copies=tuple(map(copy, instance.copies))) for instance in state.instances)
-    return replace(state, nodes=tuple(map(node, state.nodes)), instances=instances)
+    instances = (replace(instance, copies=tuple(map(silence_copy, instance.copies))) for instance in state.instances)
+    return replace(state, nodes=tuple(map(silence_node, state.nodes)), instances=tuple(instances))
 
 
 def findings(
@@ -86,32 +79,28 @@ def findings(
 ) -> Findings:
     """Judge a state as ``status`` and ``alarms`` do; ``services`` and ``jobs`` are as for ``figures_of``."""
     problems = (*list_findings(state, cluster), *list_service_findings(services))
-    wrong, alarms = tuple(problem.text for problem in problems), []
-    for found in judged(figures_of([(cluster, state)], services, jobs)):
-        if found.on:
-            says = found.alarm.says
-            if found.alarm.name == "NoPrimary":
-                says = (
-                    "has several primaries"
-                    if _is_served(state.instance(found.about))
-                    else "has no primary that answers"
-                )
-            alarms.append(Raised(found.alarm.severity, f"{found.about} {says}", found.alarm.todo))
-    alarms.sort(key=lambda alarm: LEVELS.index(alarm.level))
+    texts = tuple(problem.text for problem in problems)
+    active = (alarm for alarm in judged(figures_of([(cluster, state)], services, jobs)) if alarm.on)
+    alarms = [_reword_no_primary(alarm, state) for alarm in active]
+    alarms.sort(key=lambda alarm: LEVELS.index(alarm.alarm.severity))
     unready = {
-        (instance.name, copy.node): _unready(state, instance, copy)
+        (instance.name, copy.node): _list_hindrances(state, instance, copy)
         for instance in state.instances
         for copy in instance.copies
         if copy.role != "primary"
     }
-    headline = wrong[0] if wrong else alarms[0].says if alarms else "healthy"
+    level: Level = "warning" if problems else "good"
+    headline = "healthy"
+    if alarms:
+        level, headline = alarms[0].alarm.severity, alarms[0].headline
     remedies = [reason.todo for reasons in unready.values() for reason in reasons if reason.remedy]
-    remedies += (*(alarm.todo for alarm in alarms), "run 'tuchanka status' for details")
-    level: Level = alarms[0].level if alarms else "warning" if wrong else "good"
+    remedies += (*(alarm.alarm.todo for alarm in alarms), "run 'tuchanka status' for details")
     if level == "critical":
-        remedies = [f"{alarms[0].says}: {alarms[0].todo}"]
-    if problems and problems[0].todo and problems[0].remedy:
-        headline, remedies = problems[0].says, [problems[0].todo]
+        remedies = [f"{alarms[0].headline}: {alarms[0].alarm.todo}"]
+    if problems:
+        headline = problems[0].text
+        if problems[0].todo and problems[0].remedy:
+            headline, remedies = problems[0].says, [problems[0].todo]
     unknown = not state.known and (state.unseen or state.running)
     return Findings(
         name=cluster.name,
@@ -120,19 +109,29 @@ def findings(
         todo="" if level == "good" else remedies[0],
         state=state,
         # If the roles are unknown, every server would be drawn as stopped.
-        picture=None if unknown else seen(topology, cluster, state, wrong, when=""),
+        picture=None if unknown else seen(topology, cluster, state, texts, when=""),
         alarms=tuple(alarms),
-        problems=wrong,
-        notes=(*describe_changes(state, wrong), *describe_pairs(state), *restarts(state)),
+        problems=problems,
+        notes=(*describe_changes(state, texts), *describe_pairs(state), *restarts(state)),
         unready=unready,
     )
 
 
+def _reword_no_primary(alarm: Judged, state: ClusterState) -> Judged:
+    """Let the alarm ``NoPrimary`` say whether its instance has no primary or several; return any other as it is."""
+    if alarm.alarm.name != "NoPrimary":
+        return alarm
+    says = "has several primaries" if _is_served(state.instance(alarm.about)) else "has no primary that answers"
+    return replace(alarm, alarm=replace(alarm.alarm, says=says))
+
+
 def _is_served(instance: InstanceState) -> bool:
+    """Say whether a primary of the instance answers, even if it refuses the login."""
     return any(copy.in_recovery is False or (copy.refused and copy.role == "primary") for copy in instance.copies)
 
 
-def _unready(state: ClusterState, instance: InstanceState, copy: Copy) -> tuple[Reason, ...]:
+def _list_hindrances(state: ClusterState, instance: InstanceState, copy: Copy) -> tuple[Reason, ...]:
+    """Return why a copy would not take over now."""
     if not state.running:
         return (Reason("node", "waits for the cluster", ""),)
     reasons = tuple(against(state, instance.name, copy))

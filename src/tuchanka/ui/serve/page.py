@@ -11,6 +11,7 @@ from markupsafe import Markup
 from tuchanka.base.durations import format_duration
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import together
+from tuchanka.cluster.changes import choose_tone
 from tuchanka.measure.events.kinds import WORDS
 from tuchanka.measure.ranges import length
 from tuchanka.ui.report import wording
@@ -61,6 +62,7 @@ class Page:
         self._templates.filters |= {
             "commands": self._with_commands,
             "clock": _clock,
+            "tone": choose_tone,
             "colour": colour,
             "format_duration": format_duration,
             "size": size,

@@ -1,16 +1,13 @@
-# Prints an empty line four times a second, and the journal's messages that match the pattern in the argument.
+# Prints an empty line four times a second, and the whole lines of the shell script in the argument.
 # When its output is closed, it stops its child process and exits.
 $| = 1;
-my ($wanted, $rest, $bits) = (qr/$ARGV[0]/, "", "");
-my $child = open my $journal, "-|", qw(journalctl --quiet --follow --lines=0 --output=short-unix);
+my ($rest, $bits) = ("", "");
+my $child = open my $events, "-|", "sh", "-c", $ARGV[0];
 $SIG{$_} = sub { kill "TERM", $child if $child; exit } for qw(PIPE TERM HUP);
-vec($bits, fileno $journal, 1) = 1 if $child;
+vec($bits, fileno $events, 1) = 1 if $child;
 while (print "\n") {
     next if select(my $ready = $bits, undef, undef, 0.25) < 1;
-    sysread $journal, $rest, 1 << 16, length $rest or $bits = "";
-    while ($rest =~ s/\A(.*)\n//) {
-        my ($unit, $message) = $1 =~ /^\S+ \S+ (\S+?)(?:\[\d+\])?:\s+(.*)/ or next;
-        print "$unit $message\n" if $message =~ $wanted;
-    }
+    sysread $events, $rest, 1 << 16, length $rest or $bits = "";
+    print $1 if $rest =~ s/\A(.*\n)//s;
     select undef, undef, undef, 0.02;
 }

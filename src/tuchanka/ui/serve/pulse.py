@@ -1,11 +1,10 @@
-"""One command that stays on each machine: it gives a sign of life, and passes on the journal's lines of a failover.
+"""One command that stays on each machine: it gives a sign of life, and passes on the events of a node.
 
 A look at a cluster starts dozens of programs on every node. With this it is only needed when something has happened.
 """
 
 import asyncio
-import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from pathlib import Path
 from typing import Literal
 
@@ -13,8 +12,6 @@ from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.runner import ENVIRONMENT, Runner
 from tuchanka.base.waiting import paced
 from tuchanka.machines.base import Power
-from tuchanka.measure.events.kinds import Journal
-from tuchanka.node.events.rules import EventRule, fill_names, join_messages
 
 Sign = Literal["alive", "silent", "off", "unknown"]
 """``unknown``: the command hasn't run there, so only a look can tell."""
@@ -31,23 +28,17 @@ END_S = 2.0
 PROGRAM = Path(__file__).with_name("pulse.pl").read_text(encoding="utf-8")
 
 
-def wanted_lines(rules: Iterable[EventRule]) -> str:
-    """Return the pattern of every message that a rule may apply to, whatever is named in it. Pure."""
-    names = dict.fromkeys(("INSTANCE", "TARGET", "VIP"), r"\S+")
-    return join_messages(fill_names((rule for rule in rules if rule.point), names)) or "(?!)"
-
-
 class Pulse:
-    """Listens to one machine. ``on_sign`` is called when ``sign`` is another, ``on_line`` with each line.
+    """Listens to one machine. ``on_sign`` is called when ``sign`` changes, ``on_line`` with each line of ``script``.
 
-    ``error`` is why the command could not be begun.
+    ``error`` is why the command could not be started.
     """
 
     def __init__(
-        self, machine: Runner, pattern: str, on_sign: Callable[[], None], on_line: Callable[[Journal], None]
+        self, machine: Runner, script: str, on_sign: Callable[[], None], on_line: Callable[[str], None]
     ) -> None:
         self.sign: Sign = "unknown"
-        self._machine, self._pattern, self._on_sign, self._on_line = machine, pattern, on_sign, on_line
+        self._machine, self._script, self._on_sign, self._on_line = machine, script, on_sign, on_line
         self.error: MachineError | DeadlineExceeded | None = None
         self._retry_s = FIRST_RETRY_S
         self._timer: asyncio.TimerHandle | None = None
@@ -57,16 +48,17 @@ class Pulse:
         while True:
             try:
                 if isinstance(self._machine, Power) and await self._machine.power_state() == "off":
-                    self._set("off")
+                    self._set_sign("off")
                 else:
-                    await self._run(await self._machine.command(["perl", "-e", PROGRAM, self._pattern]))
+                    await self._run(await self._machine.command(["perl", "-e", PROGRAM, self._script]))
             except (MachineError, DeadlineExceeded) as error:
                 self.error = error
-                self._set("silent")
+                self._set_sign("silent")
             await asyncio.sleep(self._retry_s)
             self._retry_s = min(1.5 * self._retry_s, WHILE_OFF_S if self.sign == "off" else LAST_RETRY_S)
 
     async def _run(self, command: list[str]) -> None:
+        """Run the command until it ends or stays silent for ``GIVE_UP_S``, and then set the sign."""
         transport, output = await asyncio.get_running_loop().subprocess_exec(
             lambda: _Output(self._hear),
             *command,
@@ -84,7 +76,7 @@ class Pulse:
             if not output.reads:
                 # Either the machine is going down or coming up, or it only can't run this program.
                 await self._machine.run(["true"], timeout=END_S)
-            self._set("silent" if output.reads else "unknown")
+            self._set_sign("silent" if output.reads else "unknown")
         finally:
             transport.close()
             await asyncio.wait([output.ended], timeout=END_S)
@@ -92,19 +84,20 @@ class Pulse:
                 self._timer.cancel()
 
     def _hear(self, lines: list[bytes]) -> None:
+        """Take any output as a sign of life, and pass on the lines that are not empty."""
         if self._timer:
             self._timer.cancel()
         self._timer = asyncio.get_running_loop().call_later(paced(SILENT_S), self._miss)
         self._retry_s, self.error = FIRST_RETRY_S, None
-        self._set("alive")
+        self._set_sign("alive")
         for line in filter(None, lines):
-            unit, _, message = line.decode(errors="replace").partition(" ")
-            self._on_line(Journal(time.monotonic(), self._machine.name, unit, message.strip()))
+            self._on_line(line.decode(errors="replace"))
 
     def _miss(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(GRACE_S, self._set, "silent")
+        """Declare the machine silent, unless output arrives within ``GRACE_S``."""
+        self._timer = asyncio.get_running_loop().call_later(GRACE_S, self._set_sign, "silent")
 
-    def _set(self, sign: Sign) -> None:
+    def _set_sign(self, sign: Sign) -> None:
         if sign != self.sign:
             self.sign = sign
             self._on_sign()

@@ -5,8 +5,9 @@ import os
 import re
 import sys
 import termios
+import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
@@ -15,14 +16,14 @@ from rich.rule import Rule
 from rich.segment import Segment, SegmentLines
 from rich.text import Text
 
-from tuchanka.api.watching import Seen
-from tuchanka.cluster.changes import Change, changes
-from tuchanka.cluster.deployment.service_health import MachineHealth
-from tuchanka.cluster.state import ClusterState
+from tuchanka.api.watching import ClusterWatch, Seen
+from tuchanka.base.waiting import both, together
+from tuchanka.cluster.changes import Change, compare_findings, compare_primaries, describe_event
+from tuchanka.cluster.event_feed import EventFeed
 from tuchanka.ui.tui.cluster_state import service_table, state_view
 
 # What terminals send, ECMA-48 and xterm's variants: https://invisible-island.net/xterm/ctlseqs/ctlseqs.html
-_ONE = re.compile(rb"\x1b\[[0-9;]*[A-Za-z~]|\x1bO[A-Z]|[\x00-\xff]", re.DOTALL)
+_KEY = re.compile(rb"\x1b\[[0-9;]*[A-Za-z~]|\x1bO[A-Z]|[\x00-\xff]", re.DOTALL)
 _NAMES = {
     **{b"\x1b" + begin + b"A": "up" for begin in (b"[", b"O")},
     **{b"\x1b" + begin + b"B": "down" for begin in (b"[", b"O")},
@@ -37,9 +38,9 @@ HANG_UP = "hang-up"
 
 
 def key_names(data: bytes) -> list[str]:
-    """Return the keys that these bytes are; those without a name here as the character, others not at all. Pure."""
-    found = [_NAMES.get(one) or one.decode("ascii", "ignore") for one in _ONE.findall(data)]
-    return [one for one in found if one.isprintable() and one]
+    """Return the keys in a terminal's input: by their name, or as the printable character. Pure."""
+    keys = [_NAMES.get(sequence) or sequence.decode("ascii", "ignore") for sequence in _KEY.findall(data)]
+    return [key for key in keys if key and key.isprintable()]
 
 
 @contextmanager
@@ -73,49 +74,37 @@ def keys_pressed(take: Callable[[str], None]) -> Iterator[None]:
             termios.tcsetattr(terminal, termios.TCSAFLUSH, before)
 
 
-# What changed from look to look, and how it is written. Apart from the view, which takes long to import.
-
 INTERVAL_S = 1.0
 STYLES = {"good": "green", "bad": "bold red", "plain": ""}
 MARKS = {"good": "✓", "bad": "✗", "plain": "·"}
 
 
-Look = Callable[[], Awaitable[Seen]]
+Look = Callable[[], Awaitable[tuple[Seen, list[Change]]]]
+"""Observes the clusters, and also returns what has happened since the last call."""
 
 
-class Changes:
-    """Compares each look with the one before it."""
+class ChangeWatch:
+    """Adds to each look of a watch the nodes' new events, and the findings that have come or gone."""
 
-    def __init__(self) -> None:
-        self._before: dict[str, ClusterState] = {}
-        self._services: dict[str, MachineHealth] = {}
+    def __init__(self, watch: ClusterWatch) -> None:
+        self._watch = watch
+        self._feeds = {cluster.name: EventFeed(watch.deployment, cluster, time.time()) for cluster in watch.chosen}
+        self._last: Seen | None = None
 
-    def take(self, seen: Seen) -> list[Change]:
-        """Return what changed since the last look; the first look of a cluster shows nothing."""
-        found = [
-            change
-            for state in seen.states
-            if state.name in self._before
-            for change in changes(self._before[state.name], state)
+    async def look(self) -> tuple[Seen, list[Change]]:
+        """Observe the clusters, and return the changes since the last look; the first look has only events."""
+        seen, events = await both(self._watch.look(), together(*(feed.read_new() for feed in self._feeds.values())))
+        changes = [
+            describe_event(cluster, event)
+            for cluster, new_events in zip(self._feeds, events, strict=True)
+            for event in new_events
         ]
-        for machine in seen.services:
-            if machine.name in self._services:
-                found += _of_services(self._services[machine.name], machine)
-        self._before.update({state.name: state for state in seen.states})
-        self._services.update({machine.name: machine for machine in seen.services})
-        return found
-
-
-def _of_services(was: MachineHealth, now: MachineHealth) -> list[Change]:
-    """Return what changed on a machine for services; what is wrong there begins with its name."""
-    found = []
-    if was.power != now.power:
-        found.append(Change(now.name, f"is switched {now.power}", "good" if now.power == "on" else "bad"))
-    new = [line for line in now.problems if line not in was.problems]
-    found += [Change(now.name, line.removeprefix(f"{now.name}: "), "bad") for line in new]
-    if was.problems and not now.problems:
-        found.append(Change(now.name, "its services have recovered", "good"))
-    return found
+        last, self._last = self._last or seen, seen
+        for before, after in zip(last.states, seen.states, strict=True):
+            if self._watch.deployment.topology.adopted:
+                changes += compare_primaries(before, after)
+            changes += compare_findings(after.name, last.findings[after.name], seen.findings[after.name])
+        return seen, changes
 
 
 def change_line(change: Change, when: str) -> Text:
@@ -127,8 +116,6 @@ def change_line(change: Change, when: str) -> Text:
         (change.text, STYLES[change.tone]),
     )
 
-
-# The live view of clusters: the state of each as ``status`` shows it, and below what changed meanwhile.
 
 HELP = " q quit   space pause   e more changes   ↑ ↓ PgUp PgDn scroll   Tab scroll the other part"
 CHANGES = 1000
@@ -169,7 +156,7 @@ class Pane:
         self.first = min(max(0, moved.get(key, self.first)), self.last)
 
     def window(self, content: Lines, height: int) -> Lines:
-        """Return as many lines as are shown, filled up with empty ones."""
+        """Return the visible part of the content, padded to ``height`` lines; follow its end if asked to."""
         at_end = self.first >= self.last
         self.height, self.length = height, len(content)
         self.first = self.last if self.follows and at_end else min(self.first, self.last)
@@ -184,19 +171,18 @@ class Mon:
         self.paused = False
         self._clusters: dict[str, RenderableType] = {name: Text(f"{name}: looking …") for name in names}
         self._services = Group()
-        self._changes = Changes()
         self._log: deque[Text] = deque(maxlen=CHANGES)
         self._when = "looking …"
         self._half = False
         self._panes = (Pane(), Pane(follows=True))
         self._scrolled = 0
 
-    def show(self, seen: Seen, when: str) -> None:
-        """Take one look, at the time ``when``."""
+    def show(self, seen: Seen, changes: Iterable[Change], when: str) -> None:
+        """Show a look that was taken at the time ``when``, and append its changes to the log."""
         for state in seen.states:
             self._clusters[state.name] = state_view(state, seen.reasons[state.name])
         self._services = service_table(seen.services) if seen.services else Group()
-        self._log.extend(change_line(change, when) for change in self._changes.take(seen))
+        self._log.extend(change_line(change, when) for change in changes)
         self._when = when
 
     def press(self, key: str) -> None:
@@ -232,14 +218,15 @@ class Mon:
         )
 
     def _rule(self) -> Rule:
-        """Return the line between the two, with how much of each is out of sight."""
-        told = []
+        """Return the line between the two panes, which says what part of each is visible."""
+        titles = []
         for pane, what in zip(self._panes, ("clusters", "changes"), strict=True):
             hidden = pane.length - pane.height
             more = f", lines {pane.first + 1} to {pane.first + pane.height} of {pane.length}" if hidden > 0 else ""
-            told.append(Text(f"{what}{more}", "bold" if pane is self._panes[self._scrolled] else "dim"))
-        return Rule(Text("  ").join(told), align="left", style="dim")
+            titles.append(Text(f"{what}{more}", "bold" if pane is self._panes[self._scrolled] else "dim"))
+        return Rule(Text("  ").join(titles), align="left", style="dim")
 
 
 def _lines(console: Console, what: RenderableType) -> Lines:
+    """Render something at the console's width, without a limit on its height."""
     return console.render_lines(what, console.options.update(height=None), pad=True)
