@@ -353,11 +353,11 @@ sub list_methods {
     return $OK;
 }
 
-# Each action reads the parameters anew, so a reload has nothing to do. tuchanka 0.2.0 calls the three actions after it.
+# Each action reads the parameters anew, so a reload has nothing to do.
 sub run_action {
     return describe()     if $ACTION eq 'meta-data';
     return list_methods() if is_among( $ACTION, qw(methods usage help) );
-    return $OK            if is_among( $ACTION, qw(reload check install check-positions) );
+    return $OK            if $ACTION eq 'reload';
     my %actions = ( start => \&start, stop => \&stop, promote => \&promote, demote => \&demote, notify => \&notify );
     @actions{qw(monitor validate-all)} = ( $RECURS ? \&monitor : \&probe, \&validate );
     my $action = $actions{$ACTION} // return report_failure( $ERR_UNIMPLEMENTED, "there is no action '$ACTION': run '$0 methods'" );

@@ -29,7 +29,7 @@ my @primary = ( 'data/postmaster.pid' => 9, readlink => sub { Cwd::abs_path('dat
 my @standby = ( @primary, 'Server::is_standby' => 1 );
 
 table \&agent => {},
-    ( map { [ "$_ has nothing to do", 'exit 0', action($_) ] } qw(reload check install check-positions) ),
+    [ 'reload has nothing to do', 'exit 0', action('reload') ],
     [ 'other actions are not implemented',     'exit 3, says *no action*', action('migrate_to') ],
     [ 'validate-all validates',                'exit 2', action('validate-all'), 'Validation::validate' => 2 ],
     [ 'an error in the agent is a failure',    'exit 1, says *broken', action('monitor'), 'Server::find_status' => sub { $! = 7; die "broken\n" } ];
