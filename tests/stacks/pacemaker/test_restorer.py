@@ -264,11 +264,8 @@ def test_replay_without_streaming_counts_as_progress(node: FakeNode, answer: str
     assert read_node(node.settings, {"sql krogan2": answer}).backlog == backlog
 
 
-def test_the_settings_have_no_key_that_an_earlier_release_would_reject(node: FakeNode):
-    kept = replace(node.settings.instances[0], directories={})
-    written = json.loads(write_settings(replace(node.settings, rejoins=False, instances=(kept,))))
-    assert [*written] == ["node", "cluster", "witness", "services", "instances"]
-    assert [*written["instances"][0]] == ["name", "postgresql", "port", "others", "home"]
+def test_the_settings_are_read_as_they_were_written(node: FakeNode):
+    kept = node.settings.instances[0]
     lossy = replace(node.settings, instances=(replace(kept, accepts_loss=True, needed_standbys=0),))
     assert read_settings(write_settings(lossy)) == lossy
 

@@ -85,20 +85,8 @@ class NodeSettings:
 
 
 def write_settings(settings: NodeSettings) -> str:
-    """Return the file's text without its unused keys: an earlier release takes no key that it does not know."""
-    fields = asdict(settings)
-    for kept in fields["instances"]:
-        if not kept["directories"]:
-            del kept["directories"]
-        if not kept["accepts_loss"]:
-            del kept["accepts_loss"]
-        if not settings.rejoins:
-            del kept["needed_standbys"]
-        if not (settings.rejoins or kept["is_archived"]):
-            del kept["is_archived"]
-    if not settings.rejoins:
-        del fields["rejoins"], fields["nodes"], fields["fenced_s"], fields["has_commit_fence"]
-    return json.dumps(fields, indent=2) + "\n"
+    """Return the text of the settings file."""
+    return json.dumps(asdict(settings), indent=2) + "\n"
 
 
 def read_settings(text: str) -> NodeSettings:

@@ -148,16 +148,18 @@ def add_rejoin_settings(settings: NodeSettings, topology: Topology, cluster: Clu
         replace(
             kept,
             is_archived=topology.archive is not None and cluster.instance(kept.name).archive,
-            needed_standbys=count_needed_standbys(cluster.instance(kept.name)),
+            needed_standbys=count_needed_standbys(cluster.instance(kept.name)) if cluster.heals_itself else None,
             accepts_loss=cluster.instance(kept.name).accept_loss,
         )
         for kept in settings.instances
     )
+    if not cluster.heals_itself:
+        return replace(settings, instances=instances)
     fenced_ms = noticed_ms(timing) - timing.stonith_watchdog_timeout_ms * cluster.fencing.commit_fence
     return replace(
         settings,
         instances=instances,
-        rejoins=cluster.heals_itself,
+        rejoins=True,
         nodes=len(cluster.nodes),
         fenced_s=fenced_ms / 1000,
         has_commit_fence=cluster.fencing.commit_fence,
