@@ -111,9 +111,9 @@ NAMED = {
     ),
     "promotes when the keeper does not answer": ("node/agent/pair.pl", "$answer eq 'yes'", "$answer ne 'no'"),
     "discards the commits that a sole copy has acknowledged": (
-        "node/restore/plan.py",
-        "_find_acknowledged(seen.copy.marks, data.timeline, seen.tail)",
-        "''",
+        "node/restore/data_loss.py",
+        "_find_acknowledged(marks, data.timeline, seen.tail)",
+        "None",
     ),
     "accepts another database's directory as a copy": (
         "manage/apply/acting/copies.py",

@@ -28,7 +28,7 @@ from tuchanka.node.postgres.wal import SEGMENT_BYTES, Segment, segment_name
 from tuchanka.node.postgres.work_state import ignore_note
 from tuchanka.node.restore.copy_facts import inspect_candidate
 from tuchanka.node.restore.facts import CopySeen, NodeSeen
-from tuchanka.node.restore.plan import check, make_plan
+from tuchanka.node.restore.plan import check_copy, make_plan
 
 pytestmark = pytest.mark.slow
 
@@ -191,7 +191,7 @@ def test_a_copy_with_damaged_wal_is_rejected_and_kept(failover: Failover, stack:
     (step,) = (step for step in make_plan([seen], NodeSeen("a"), force=True) if step.action == "base-backup")
     assert (bool(step.damage), "old data is kept" in step.text) == (True, True)
     with pytest.raises(RestoreRefused, match="only copy"):
-        check(replace(seen, copy=replace(seen.copy, marks=Marks(sole=True))), force=False)
+        check_copy(replace(seen, copy=replace(seen.copy, marks=Marks(sole=True))), force=False)
 
 
 def test_a_copy_whose_fork_pg_rewind_cannot_read_is_reported_and_kept(failover: Failover, copies: Copies):  # noqa: F811

@@ -14,7 +14,7 @@ from tuchanka.node.postgres.controldata import ControlData
 from tuchanka.node.postgres.wal import NO_LOG
 from tuchanka.node.postgres.written import Tail
 from tuchanka.node.restore.pair_marks import choose_epoch, parse_marks
-from tuchanka.node.restore.plan import check
+from tuchanka.node.restore.plan import check_copy
 from tuchanka.node.restore.ranking import Found
 from tuchanka.stacks.pacemaker.restore.cold_start import make_cold_plan
 from tuchanka.topology.load import parse
@@ -118,13 +118,13 @@ def test_only_force_discards_commits_that_may_have_been_acknowledged(marks: Mark
     with raises_code(
         RestoreRefused, "only-copy", "was running alone" if marks.sole else "may have been acknowledged"
     ):
-        check(with_tail(marks, tail), force=False)
-    check(with_tail(marks, tail), force=True)
+        check_copy(with_tail(marks, tail), force=False)
+    check_copy(with_tail(marks, tail), force=True)
 
 
 @pytest.mark.parametrize(("marks", "tail"), [(PRIMARY, Tail(3, again=1)), (UNDATED, Tail(3)), (ALONE, Tail())])
 def test_wal_without_acknowledged_commits_is_discarded(marks: Marks, tail: Tail):
-    assert check(with_tail(marks, tail), force=False) is None
+    assert check_copy(with_tail(marks, tail), force=False) is None
 
 
 FAR = {"last": "1A2/5F000028", "written": "2027-01-31 09:00:00 UTC"}

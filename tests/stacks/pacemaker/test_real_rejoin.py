@@ -28,7 +28,7 @@ from tuchanka.node.postgres.work_unit import Work
 from tuchanka.node.restore.facts import NodeSeen, Seen, ServerSeen
 from tuchanka.node.restore.local import LocalRestorer
 from tuchanka.node.restore.node_state import KeptInstance, NodeSettings
-from tuchanka.node.restore.plan import check, make_plan
+from tuchanka.node.restore.plan import check_copy, make_plan
 
 pytestmark = pytest.mark.slow
 
@@ -105,7 +105,7 @@ def test_a_former_primary_is_rewound_to_a_read_only_primary(copies: Copies):
     copies.new.sql("alter system set default_transaction_read_only = on", "select pg_reload_conf()")
     seen = copies.inspect()
     with raises_code(RestoreRefused, "only-copy", "1 transaction with 1 row"):
-        check(replace(seen, copy=replace(seen.copy, marks=Marks(sole=True))), force=False)
+        check_copy(replace(seen, copy=replace(seen.copy, marks=Marks(sole=True))), force=False)
     steps = {step.action: step for step in make_plan([seen], NodeSeen("a"), force=False)}
     for action in ("save-wal", "rewind"):
         asyncio.run(copies.restorer.do_step(steps[action], ignore_note))
@@ -161,19 +161,19 @@ def test_a_copy_is_compared_with_a_primary_that_lacks_its_history(copies: Copies
     subprocess.run(["cp", "-aT", copies.new.data, copies.old.data], check=True)
     copies.promote()
     (copies.new.data / "pg_wal/00000002.history").unlink()  # as after a base backup
-    check(copies.inspect(), force=False)
+    check_copy(copies.inspect(), force=False)
 
 
 def test_another_history_of_the_timeline_never_passes_for_the_primarys(copies: Copies):
     copies.new.start()
     copies.new.sql("create table other as select generate_series(1, 10000)")
     with raises_code(RestoreRefused, "only-copy", "differs from"):
-        check(copies.inspect(), force=False)
+        check_copy(copies.inspect(), force=False)
 
     copies.new.sql("alter system set wal_keep_size = 0", "select pg_reload_conf()")
     copies.new.sql(*2 * ("select pg_switch_wal()", "checkpoint"))
     with raises_code(RestoreRefused, "only-copy", "cannot be compared"):
-        check(copies.inspect(), force=False)
+        check_copy(copies.inspect(), force=False)
 
     for program in ("pg_receivewal", "pg_controldata"):
         (copies.programs / program).unlink()
@@ -183,9 +183,9 @@ def test_another_history_of_the_timeline_never_passes_for_the_primarys(copies: C
     content = control.read_bytes()
     os.truncate(control, 100)
     seen = copies.inspect()
-    check(seen, force=False)
+    check_copy(seen, force=False)
     with raises_code(RestoreRefused, "only-copy", "no control file"):
-        check(replace(seen, copy=replace(seen.copy, marks=Marks(sole=True))), force=False)
+        check_copy(replace(seen, copy=replace(seen.copy, marks=Marks(sole=True))), force=False)
 
     control.write_bytes(content)
     copies.start_standby()  # the primary rejects each of its WAL receivers

@@ -9,8 +9,9 @@ from tests.stacks.pacemaker.views import changed, plan_for
 from tuchanka.node.archive.contents import ArchiveSeen
 from tuchanka.node.postgres.wal import Segment
 from tuchanka.node.restore.facts import NodeSeen, Seen, ServerSeen
-from tuchanka.node.restore.plan import choose
+from tuchanka.node.restore.method import choose_method
 from tuchanka.node.restore.restorer import StreamingWatch
+from tuchanka.node.restore.wording import explain_choice
 
 ARCHIVE = ArchiveSeen(
     frozenset({Segment(1, 3), Segment(1, 4), Segment(2, 5)}), backup="20261127-191051F", begins=Segment(1, 3)
@@ -64,9 +65,9 @@ CHOICES = {
 
 @pytest.mark.parametrize(("seen", "method", "why"), CHOICES.values(), ids=CHOICES)
 def test_the_choice_and_its_reason(seen: Seen, method: str, why: str):
-    choice = choose(seen)
+    choice = choose_method(seen)
     assert choice.method == method
-    assert why in choice.why
+    assert why in explain_choice(seen, choice)
 
 
 def test_a_delta_restore_keeps_a_copy_of_what_it_changes():

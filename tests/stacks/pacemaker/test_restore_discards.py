@@ -13,7 +13,8 @@ from tuchanka.node.archive.contents import ArchiveSeen
 from tuchanka.node.postgres.wal import Log
 from tuchanka.node.postgres.written import Tail
 from tuchanka.node.restore.facts import Capabilities, Room, Seen
-from tuchanka.node.restore.plan import choose
+from tuchanka.node.restore.method import choose_method
+from tuchanka.node.restore.wording import explain_choice
 
 FOREIGN = changed(DIVERGED, data=replace(DATA, system="8", timeline=3), history={2: FORK})
 COPIED = changed(DIVERGED, tried=frozenset({"rewind"}))
@@ -57,9 +58,9 @@ def test_the_wal_that_only_this_copy_has_is_saved(seen: Seen, begins: list[str])
     ],
 )
 def test_the_method_has_its_true_reason(seen: Seen, method: str, why: str):
-    choice = choose(seen)
+    choice = choose_method(seen)
     assert choice.method == method
-    assert re.search(f"{why}$", choice.why)
+    assert re.search(f"{why}$", explain_choice(seen, choice))
 
 
 @pytest.mark.parametrize(
@@ -105,9 +106,9 @@ def test_no_data_is_replaced_on_a_node_that_would_not_start_it(mode: str):
 def test_a_rewind_needs_the_capability():
     promoted = changed(LATER_TIMELINE, history={2: FORK})
     for seen in (promoted, DIVERGED):
-        choice = choose(seen, Capabilities(can_rewind=False))
-        assert (choose(seen).method, choice.method) == ("rewind", "base-backup")
-    assert choice.why.endswith("only 'tuchanka restore' has the access that pg_rewind needs")
+        choice = choose_method(seen, Capabilities(can_rewind=False))
+        assert (choose_method(seen).method, choice.method) == ("rewind", "base-backup")
+    assert explain_choice(seen, choice).endswith("only 'tuchanka restore' has the access that pg_rewind needs")
 
 
 @pytest.mark.parametrize("seen", [DIVERGED, COPIED, changed(BEHIND, tried=frozenset({"restart"}))])

@@ -13,7 +13,8 @@ from tuchanka.node.postgres.controldata import ControlData, lsn
 from tuchanka.node.postgres.wal import Log, Segment
 from tuchanka.node.restore.copy_facts import find_readable_start, find_shared_end
 from tuchanka.node.restore.facts import CopySeen, PrimarySeen, Room, Seen
-from tuchanka.node.restore.plan import choose
+from tuchanka.node.restore.method import choose_method
+from tuchanka.node.restore.wording import explain_choice
 
 GIB = 1 << 30
 NODE = "tuchanka2a"
@@ -133,9 +134,9 @@ CHOICES = {
 
 @pytest.mark.parametrize(("seen", "method", "why"), CHOICES.values(), ids=CHOICES)
 def test_the_choice_and_its_reason(seen: Seen, method: str, why: str):
-    choice = choose(seen)
+    choice = choose_method(seen)
     assert choice.method == method
-    assert why in choice.why
+    assert why in explain_choice(seen, choice)
 
 
 def test_a_crashed_primary_recovers_before_the_cluster_sees_it():
@@ -187,7 +188,7 @@ def test_data_that_diverged_is_never_merely_restarted(
         segments=tuple(Segment(1, number) for number in own),
         primary_segments=tuple(Segment(2, number) for number in theirs),
     )
-    method = choose(seen).method
+    method = choose_method(seen).method
     diverged = lsn(position) > lsn(fork) or lsn(last) >= lsn(fork)
     assert not (diverged and method == "restart")
     assert not (method == "rewind" and not (diverged and traceable))

@@ -12,7 +12,7 @@ from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.written import NO_TAIL
 from tuchanka.node.replica.files import PARAMETER, ReplicaSettings, WatchedReplica
 from tuchanka.node.restore.facts import Seen
-from tuchanka.node.restore.plan import check
+from tuchanka.node.restore.plan import check_copy
 
 
 def choose_options(settings: ReplicaSettings, limits: Mapping[str, int], rescue: str) -> dict[str, str]:
@@ -42,7 +42,7 @@ def refuse_loss(seen: Seen, way: Lineage, followed: str | None, forced: str) -> 
     ``forced`` is the primary's mark of its last forced start, and ``followed`` was that mark when the copy last
     streamed; a copy that has never been this cluster's replica has ``None``.
     """
-    check(replace(seen, tail=NO_TAIL), force=False)
+    check_copy(replace(seen, tail=NO_TAIL), force=False)
     data = seen.copy.data
     if data is None or seen.copy.half_rewound or not (seen.tail.commits or seen.tail.cut):
         return

@@ -30,9 +30,10 @@ from tuchanka.node.postgres.wal import (
 )
 from tuchanka.node.postgres.wal_reader import VERDICT, read_wal
 from tuchanka.node.postgres.written import NO_TAIL, STOPPED_BYTES, Tail, written_after
+from tuchanka.node.restore.data_loss import find_discarded_wal
 from tuchanka.node.restore.facts import Capabilities, CopySeen, PrimarySeen, Room, Seen
+from tuchanka.node.restore.method import choose_method
 from tuchanka.node.restore.pair_marks import KEEPER, parse_marks
-from tuchanka.node.restore.plan import choose, plan_saving_wal
 
 RECORD_HEADER_BYTES = 24
 """A WAL record's header ends with the checksum of the record."""
@@ -330,7 +331,7 @@ async def measure_free_space(machine: Runner, paths: InstancePaths, copy: CopySe
 async def subtract_saved_wal(machine: Runner, seen: Seen, paths: InstancePaths, capabilities: Capabilities) -> Seen:
     """Return what was seen with the free space that remains after the discarded WAL has been saved."""
     room = seen.copy.room
-    for wal in (step.wal for step in plan_saving_wal(seen, choose(seen, capabilities)) if step.wal):
+    if wal := find_discarded_wal(seen, choose_method(seen, capabilities).method):
         unsaved = await list_unsaved(machine, paths, wal)
         if unsaved.shares_disk:
             room = replace(room, free=max(room.free - unsaved.bytes, 0))
@@ -341,7 +342,7 @@ async def add_expected_wal(
     seen: Seen, paths: InstancePaths, ask_position: Callable[[], Awaitable[str]], capabilities: Capabilities
 ) -> Seen:
     """Return what was seen with the WAL that would arrive during a base backup, if the plan needs one."""
-    if choose(seen, capabilities).method != "base-backup":
+    if choose_method(seen, capabilities).method != "base-backup":
         return seen
     room = seen.copy.room
     wal = await estimate_wal(room.primary + sum(other.primary for other in room.others), ask_position)
