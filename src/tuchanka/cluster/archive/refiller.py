@@ -46,7 +46,7 @@ class Refiller:
         self.warnings += checked.warnings
 
     async def build(self, note: Note) -> Recovered:
-        """Build the successor; again, if a failover has taken its timeline's number meanwhile."""
+        """Build the recovered copy beside the old data; again if a failover has taken its timeline ID meanwhile."""
         place, is_foreign = self.planned.place, bool(self.planned.source)
         assert place is not None  # noqa: S101 - a recovery in place builds nothing
         if place.kind == "aside":
@@ -59,7 +59,11 @@ class Refiller:
             self._built = await build_successor(self._machine, place, point, note, is_foreign=is_foreign)
 
     async def replace_data(self, note: Note) -> Recovered:
-        """Give the stopped instance the recovered data, as a standby."""
+        """Replace the data of the stopped copy with the data from the archive, and return what was recovered.
+
+        The new data is built beside the old data and swapped in, or overwrites it if the plan has no place for it.
+        A recovery from another deployment's archive also gives the instance a new archive.
+        """
         machine, instance, source = self._machine, self.instance, self.planned.source
         if self._point.target.kind == "latest" and not source:  # the archive has grown until the primary's stop
             self.planned = replace(
@@ -82,6 +86,7 @@ class Refiller:
         return recovered
 
     async def _overwrite(self, note: Note) -> Recovered:
+        """Recover into the instance's own data directory, trying one backup after another."""
         machine, paths = self._machine, self.instance.paths
         await discard_aside(machine, describe_place(self.instance, machine.name))
         attempt = partial(refill, machine, paths, self.instance.port, note=note, is_foreign=bool(self.planned.source))
@@ -93,7 +98,7 @@ class Refiller:
             raise
 
     async def delete_old_data(self) -> None:
-        """Delete what the swap has left."""
+        """Delete the replaced data, and the directory in which the new copy was built."""
         await handle(self._machine, self.instance.paths, "drop-old")
         if self.planned.place:
             await discard_aside(self._machine, self.planned.place)

@@ -128,8 +128,8 @@ class Restorer(Protocol):
     def plan_swap(
         self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], away: Sequence[str]
     ) -> Swap:
-        """Return how the stack goes on with copies from the archive, without the nodes that are ``away``.
+        """Return the stack's steps around a recovery from the archive: stop the instances, promote, and rebuild.
 
-        Only a stack that ``plans_restores`` gets such nodes, because its rejoin saves their WAL before it overwrites
-        their data.
+        ``refills`` are the copies that get the recovered data. ``away`` are the nodes that can't be reached; only a
+        stack that ``plans_restores`` gets any, because its rejoin saves their WAL before it overwrites their data.
         """

@@ -140,7 +140,7 @@ async def pin_together(publisher: Side, database: str, there: Session, here: Ses
     """
     tables = await there.ask(USER_TABLES)
     for left in reversed(range(TRIES)):
-        await _catch_up(database, there, here)
+        await _wait_for_subscriber(database, there, here)
         try:
             async with session(publisher.machine, publisher.port, database) as locking:
                 await locking.ask(f"{LOCK} lock table {', '.join(tables)} in share mode;" if tables else "select 1;")
@@ -153,16 +153,16 @@ async def pin_together(publisher: Side, database: str, there: Session, here: Ses
                 raise
 
 
-async def _catch_up(database: str, there: Session, here: Session) -> None:
-    """Wait, without a lock, until the side that follows has what is committed now."""
-    mark, end = await there.ask(f"{MARK}select pg_current_wal_lsn();")
+async def _wait_for_subscriber(database: str, publisher: Session, subscriber: Session) -> None:
+    """Wait until the subscriber has applied all that the publisher has committed so far; writers are not blocked."""
+    mark, end = await publisher.ask(f"{MARK}select pg_current_wal_lsn();")
     behind = {database: 0}
 
     async def has_mark() -> bool:
-        behind[database] = int((await there.ask(UNCONFIRMED.format(f"{literal(end)}::pg_lsn")))[0])
-        return bool(await here.ask(f"select 1 from {sql.NAME}.mark where n >= {int(mark)};"))
+        behind[database] = int((await publisher.ask(UNCONFIRMED.format(f"{literal(end)}::pg_lsn")))[0])
+        return bool(await subscriber.ask(f"select 1 from {sql.NAME}.mark where n >= {int(mark)};"))
 
-    hint = f"the clients are served; see 'tuchanka logs {here.machine}' for the cause"
+    hint = f"the clients are served; see 'tuchanka logs {subscriber.machine}' for the cause"
     what = f"the replication of {database} to the inactive side"
     await wait_until(has_mark, deadline_s=ANSWER_S, what=what, remaining=behind.copy, hint=hint)
 

@@ -58,18 +58,19 @@ class Aside:
 
     @property
     def paths(self) -> InstancePaths:
-        """Its own folders."""
+        """The temporary server's directories, which are beside those of the instance."""
         return self.original.beside(f".{self.kind}")
 
-    def locate(self, version: int) -> InstancePaths:
-        """Return the same folders with the programs of a backup's major version."""
-        own = self.paths
-        found = {"data": own.data, "config": own.config}
-        return own if version in {0, own.version} else InstancePaths(version, own.instance, found=found)
+    def locate_for_version(self, version: int) -> InstancePaths:
+        """Return the temporary server's paths with the programs of a major version; 0 means the instance's."""
+        paths = self.paths
+        if version in {0, paths.version}:
+            return paths
+        return InstancePaths(version, paths.instance, found={"data": paths.data, "config": paths.config})
 
     @property
     def unit(self) -> str:
-        """Its unit of systemd."""
+        """The name of the temporary server's systemd unit."""
         return f"postgres-{self.instance}-{self.kind}"
 
     @property
@@ -123,7 +124,7 @@ async def make_aside(machine: AsideHost, aside: Aside, point: RecoveryPoint, sub
         return recovered
 
     recovered = await recover_aside(machine, aside, point, subnet, note, cut_off)
-    paths = aside.locate(point.version)
+    paths = aside.locate_for_version(point.version)
     if not subscriptions.strip():  # otherwise the isolation has changed the data
         await seal_copy(machine, paths, recovered)
     await _serve(machine, aside, paths)
@@ -140,7 +141,7 @@ async def recover_aside(
     finish: Callable[[Recovered], Awaitable[Recovered]],
 ) -> Recovered:
     """Leave a verified, stopped copy; see ``IsolatedCopy``. An interrupted call with the same point is continued."""
-    paths, original, settings = aside.locate(point.version), aside.original, ""
+    paths, original, settings = aside.locate_for_version(point.version), aside.original, ""
     if paths.version != original.version:
         show = ["sh", "-c", 'cat "$0"/postgresql.base.conf "$0"/postgresql.conf', original.config]
         settings = (await machine.run(show, user="postgres", check=False)).stdout
@@ -205,7 +206,7 @@ async def discard_aside(machine: Runner, aside: Aside) -> bool:
     if there:
         # Of a run that was killed: its copy, or the server that replayed.
         version = (await machine.run(["cat", aside.making], user="postgres", check=False)).stdout.strip()
-        await stop_work(machine, aside.locate(int(version) if version.isdecimal() else 0))
+        await stop_work(machine, aside.locate_for_version(int(version) if version.isdecimal() else 0))
         await pg_ctl.stop(machine, paths, check=False)
         drop = data_files.command(aside.original, "drop-spread", [paths.data])
         await run_long(machine, drop, stdin=data_files.SCRIPT.encode(), what="the deletion")

@@ -151,17 +151,21 @@ class Restorer(ABC):
             accepts_loss=kept.accepts_loss,
             tried=frozenset(self.failed_methods[kept.name]),
             tail=await copy_facts.count_own_commits(machine, paths, copy, source),
-            other_log=await self._compare_wal(kept, primary, copy, source),
+            other_log=await self._has_diverged_wal(kept, primary, copy, source),
         )
         seen = await copy_facts.subtract_saved_wal(machine, seen, paths, self.capabilities)
         return await copy_facts.add_expected_wal(
             seen, paths, lambda: self.ask_position(kept, primary), self.capabilities
         )
 
-    async def _compare_wal(
+    async def _has_diverged_wal(
         self, kept: KeptInstance, primary: str, copy: CopySeen, source: PrimarySeen
     ) -> bool | None:
-        """Return ``Seen.other_log``. Only an administrator's ``--force`` goes on after a failed comparison."""
+        """Return whether the copy's WAL differs from the primary's at the same LSN; ``None`` if that is unknown.
+
+        Raises:
+            NotCompared: the comparison has failed twice, and no administrator has passed ``--force``.
+        """
         compare = partial(copy_facts.has_other_wal, self.machine, kept.paths, copy, source, kept.others[primary])
         try:
             return await compare(kept.port)
