@@ -28,6 +28,7 @@ from tuchanka.measure.events.kinds import (
     VipHolders,
     Write,
 )
+from tuchanka.measure.events.shape import validate
 
 INSTANCE, OLD, NEW, VIP = "krogan2", "tuchanka2a", "tuchanka2b", "krogan2s1"
 INJECTED, BACK, STABLE, END = 105.02, 113.4, 118.5, 150.0
@@ -145,7 +146,7 @@ def audited(node: str, primary: tuple[str, str]) -> Audited:
     """What a node showed; ``primary`` is the node with the role before and after."""
     before, after = primary
     found, was = facts(node, after, 1 if before == after else 2), facts(node, before, 1)
-    return Audited(149.0, 1, node, NodeFacts.of(found), NodeFacts.of(was), power_log=True)
+    return Audited(149.0, 1, node, validate(NodeFacts, found), validate(NodeFacts, was), power_log=True)
 
 
 def beat(seq: int, due: float) -> list[Event]:

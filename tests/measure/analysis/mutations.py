@@ -20,6 +20,7 @@ from tuchanka.measure.events.kinds import (
     VipHolders,
     Write,
 )
+from tuchanka.measure.events.shape import validate
 
 THIRD, OTHER = "tuchanka2c", "krogan9"
 OF_INSTANCE = (Write, Read, RoleProbe, Streaming, VipHolders, CommitsCounted)
@@ -81,9 +82,9 @@ def at(place: str, *path: str, **values: object) -> Mutate:
         return facts | {left[0]: changed(facts[left[0]], left[1:])}
 
     def audit(event: Audited, node: str) -> Audited:
-        return (
-            replace(event, found=NodeFacts.of(changed(event.found.encoded(), path))) if event.node == node else event
-        )
+        if event.node != node:
+            return event
+        return replace(event, found=validate(NodeFacts, changed(event.found.encoded(), path)))
 
     def mutate(events: list[Event]) -> list[Event]:
         new = any(isinstance(event, TrialStarted) and event.broken == [OLD] for event in events)
@@ -149,7 +150,7 @@ def with_another(base: Callable[[], list[Event]] = power_loss) -> list[Event]:
     def both(facts: NodeFacts) -> NodeFacts:
         shown = facts.encoded()
         two = {key: dict.fromkeys((INSTANCE, OTHER), shown[key][INSTANCE]) for key in ("instances", "scores")}
-        return NodeFacts.of(shown | two)
+        return validate(NodeFacts, shown | two)
 
     events = promising(base())
     theirs = [replace(one, instance=OTHER) for one in events if isinstance(one, OF_INSTANCE)]

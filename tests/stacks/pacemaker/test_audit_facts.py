@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from tuchanka.measure.events.facts import ArchiveFacts, NodeFacts
+from tuchanka.measure.events.shape import validate
 from tuchanka.stacks.common.node_facts import Moment, differing
 from tuchanka.stacks.pacemaker.observe.audit_facts import read, script
 from tuchanka.topology.load import load
@@ -15,7 +16,7 @@ NODE = "tuchanka2a"
 def test_all_that_a_healthy_primary_shows() -> None:
     shown = read(CLUSTER, NODE, SEEN, "armed")
     facts = shown.encoded()
-    assert NodeFacts.of(facts) == shown
+    assert validate(NodeFacts, facts) == shown
     settings = facts.pop("settings")
     assert facts == {
         "watchdog": "armed",
@@ -106,7 +107,7 @@ krogan2: the archive lacked 000000010000000000000007, which has now been archive
 
 def archive_of(text: str) -> ArchiveFacts | None:
     shown = read(CLUSTER, NODE, SEEN + text, "armed")
-    assert NodeFacts.of(shown.encoded()) == shown
+    assert validate(NodeFacts, shown.encoded()) == shown
     return shown.copies["krogan2"].archive
 
 

@@ -11,7 +11,6 @@ from tuchanka.base.errors import InputError
 from tuchanka.measure.events.facts import CopyFacts, NodeFacts
 from tuchanka.measure.events.history import from_json, to_json
 from tuchanka.measure.events.kinds import KINDS, Event
-from tuchanka.measure.events.shape import misfit
 
 JOURNAL = {"kind": "journal", "t": 335.9, "node": "tuchanka2b", "unit": "corosync", "message": "Token …"}
 
@@ -26,6 +25,7 @@ JOURNAL = {"kind": "journal", "t": 335.9, "node": "tuchanka2b", "unit": "corosyn
         ("t", float("nan")),
         ("t", float("inf")),
         ("t", True),
+        ("t", 10**30),
     ],
 )
 def test_a_value_that_can_not_be_is_named(name: str, value: Any):
@@ -41,8 +41,13 @@ def test_what_an_event_holds_is_looked_at_too():
     facts = NodeFacts(boot="b", daemons={"corosync": (7,)}, instances={"krogan2": copy})
     audited: Any = KINDS["audited"](t=1.0, trial=1, node="a", found=facts, before=NodeFacts())  # type: ignore[call-arg]
     assert from_json(to_json(audited)) == audited
-    assert misfit(replace(audited, found=replace(facts, instances={"krogan2": replace(copy, lsn=None)}))) == "found"
-    assert misfit(replace(audited, found=replace(facts, daemons={"corosync": ("7",)}))) == "found"
+    for change in ({"instances": {"krogan2": replace(copy, lsn=None)}}, {"daemons": {"corosync": ("7",)}}):
+        with raises_code(InputError, "invalid-history", "'found' has an invalid value"):
+            from_json(to_json(replace(audited, found=replace(facts, **change))))
+
+
+def test_a_text_from_undecodable_bytes_is_kept():
+    assert from_json(json.dumps(JOURNAL | {"message": "\udcff"})).values()["message"] == "\udcff"
 
 
 def test_whole_seconds_are_seconds():

@@ -5,7 +5,7 @@ A value that the node did not show is None, and left out of the JSON.
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Self
+from typing import Any
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,23 +43,6 @@ class ArchiveFacts:
         """Whether the keeper and the archiver still have something to do."""
         return self.waiting >= FEW_FILES or bool(self.gaps)
 
-    @classmethod
-    def of(cls, values: Mapping[str, Any]) -> Self:
-        """Read the encoded form.
-
-        Raises:
-            KeyError, TypeError: it is none.
-        """
-        gaps = values.get("gaps")
-        return cls(
-            waiting=values["waiting"],
-            waiting_bytes=values["waiting_bytes"],
-            limit_bytes=values["limit_bytes"],
-            most_bytes=values.get("most_bytes", 0),
-            notes=tuple(values.get("notes", ())),
-            gaps=None if gaps is None else tuple(gaps),
-        )
-
     def encoded(self) -> dict[str, Any]:
         """Return the form that a history keeps."""
         values = {
@@ -89,26 +72,6 @@ class CopyFacts:
     rows: tuple[int, str]
     parents: Mapping[int, int]
     archive: ArchiveFacts | None = None
-
-    @classmethod
-    def of(cls, values: Mapping[str, Any]) -> Self:
-        """Read the encoded form.
-
-        Raises:
-            KeyError, TypeError, ValueError, AttributeError: it is no encoded copy.
-        """
-        number, total = values["rows"]
-        archive = values.get("archive")
-        return cls(
-            in_recovery=values["in_recovery"],
-            timeline=values["timeline"],
-            lsn=values["lsn"],
-            streaming=tuple(values["streaming"]),
-            checksum_failures=values["checksum_failures"],
-            rows=(number, total),
-            parents={int(timeline): position for timeline, position in values["parents"].items()},
-            archive=None if archive is None else ArchiveFacts.of(archive),
-        )
 
     def encoded(self) -> dict[str, Any]:
         """Return the form that a history keeps."""
@@ -154,24 +117,6 @@ class NodeFacts:
     def copies(self) -> Mapping[str, CopyFacts]:
         """The copies that answered."""
         return self.instances or {}
-
-    @classmethod
-    def of(cls, values: Mapping[str, Any]) -> Self:
-        """Read the encoded form; what this version doesn't know is left out.
-
-        Raises:
-            KeyError, TypeError, ValueError, AttributeError: it is no node's encoded facts.
-        """
-        cores, crashes, daemons = (values.get(name) for name in ("cores", "crashes", "daemons"))
-        quorum, copies = values.get("quorum"), values.get("instances")
-        return cls(
-            **{name: values.get(name) for name in ("watchdog", "boot", "fail_counts", "scores", "settings")},
-            cores=None if cores is None else tuple(cores),
-            crashes=None if crashes is None else tuple(crashes),
-            daemons=None if daemons is None else {name: tuple(pids) for name, pids in daemons.items()},
-            quorum=None if quorum is None else QuorumFacts(**quorum),
-            instances=None if copies is None else {name: CopyFacts.of(copy) for name, copy in copies.items()},
-        )
 
     def encoded(self) -> dict[str, Any]:
         """Return the form that a history keeps."""

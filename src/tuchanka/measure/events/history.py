@@ -6,6 +6,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, get_args
 
+lazy from pydantic import ValidationError
+
 from tuchanka.base.errors import InputError
 from tuchanka.base.limits import read_lines
 from tuchanka.measure.events import drill, habits  # noqa: F401 - their events register themselves
@@ -20,7 +22,7 @@ from tuchanka.measure.events.kinds import (
     TransactionsJudged,
     WritesServed,
 )
-from tuchanka.measure.events.shape import misfit
+from tuchanka.measure.events.shape import validate
 from tuchanka.measure.ranges import joined, length
 
 FILE = "history.jsonl"
@@ -45,12 +47,15 @@ def from_json(line: str, *, where: str = "history") -> Event:
     hint = "check whether the file was truncated or edited"
     try:
         values: dict[str, Any] = json.loads(line)
-        event = KINDS[values.pop("kind")].of(values)
+        event = validate(KINDS[values.pop("kind")], values)
+        invalid = _find_malformed(event)
+    except ValidationError as error:
+        invalid = str(error.errors()[0]["loc"][0])
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         what = f"not an event of a history: {line[:80]!r}"
         raise InputError(what, where=where, hint=hint, code="invalid-history") from error
-    if wrong := misfit(event) or _find_malformed(event):
-        what = f"not an event of a history: {wrong!r} has an invalid value in {line[:80]!r}"
+    if invalid:
+        what = f"not an event of a history: {invalid!r} has an invalid value in {line[:80]!r}"
         raise InputError(what, where=where, hint=hint, code="invalid-history")
     return event
 

@@ -5,10 +5,9 @@ wall-clock time. What judges a trial (``analysis``, ``report``) reads these even
 holds a secret. They stand here in the order in which a trial writes them.
 """
 
-from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from functools import cache
-from typing import Any, ClassVar, Literal, Self
+from typing import Any, ClassVar, Literal
 
 from tuchanka.measure.events.facts import NodeFacts
 
@@ -33,17 +32,6 @@ class Event:
         """Return the event's values as JSON holds them."""
         kind: type = type(self)
         return {name: getattr(self, name) for name in _names(kind)}
-
-    @classmethod
-    def of(cls, values: Mapping[str, Any]) -> Self:
-        """Return the event with these values of JSON; what this version doesn't know is left out.
-
-        Raises:
-            TypeError, ValueError, KeyError, AttributeError: they are no values of such an event.
-        """
-        kind: type = cls
-        known = _names(kind)
-        return cls(**{name: value for name, value in values.items() if name in known})
 
 
 @cache
@@ -401,13 +389,6 @@ class Audited(Event):
             "found": self.found.encoded(),
             "before": self.before.encoded(),
         } | ({"power_log": True} if self.power_log else {})
-
-    @classmethod
-    def of(cls, values: Mapping[str, Any]) -> Self:
-        """Return the event with these values of JSON."""
-        facts = {name: NodeFacts.of(values[name]) for name in ("found", "before")}
-        logged = values.get("power_log", False)
-        return cls(t=values["t"], trial=values["trial"], node=values["node"], **facts, power_log=logged)
 
 
 @dataclass(frozen=True, slots=True)

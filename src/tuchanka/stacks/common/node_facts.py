@@ -144,7 +144,8 @@ def _copy(sections: Mapping[str, str], instance: str) -> CopyFacts | None:
         if name == f"{shown['timeline']:08X}.history":
             parents = {timeline: lsn(position) for timeline, position in parse_history(text).items()}
     archive = _archive(sections.get(f"archive {instance}", ""))
-    return replace(CopyFacts.of({**shown, "parents": parents}), archive=archive)
+    tuples = {name: tuple(shown[name]) for name in ("streaming", "rows")}
+    return CopyFacts(**(shown | tuples), parents=parents, archive=archive)
 
 
 def _archive(text: str) -> ArchiveFacts | None:

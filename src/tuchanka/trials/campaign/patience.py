@@ -21,7 +21,7 @@ from tuchanka.manage.heartbeat import configure, recording
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.analysis.patience import EDGES, KINDS, Interruption, Kind, without_writes
 from tuchanka.measure.events.kinds import Event, Write
-from tuchanka.measure.events.shape import misfit
+from tuchanka.measure.events.shape import validate
 from tuchanka.measure.load.config import Load
 from tuchanka.topology.prediction import Reaction
 from tuchanka.topology.types import Cluster, Instance
@@ -55,12 +55,9 @@ def kept(folder: Path) -> tuple[Interruption, ...]:
     file, hint = folder / FILE, "pass a new directory as --out"
     lines = read_text(file, hint=hint).splitlines() if file.exists() else []
     try:
-        found = tuple(Interruption(**json.loads(line)) for line in lines)
-    except (ValueError, TypeError, RecursionError) as error:
+        return tuple(validate(Interruption, json.loads(line)) for line in lines)
+    except (ValueError, RecursionError) as error:
         raise InputError("is damaged", where=str(file), hint=hint) from error
-    if any(map(misfit, found)):
-        raise InputError("is damaged", where=str(file), hint=hint)
-    return found
 
 
 async def interrupt_all(
