@@ -1,21 +1,12 @@
-"""The timeouts that a node's files show are those that they were made with."""
+"""A deployment keeps the timeouts that it was made with."""
 
 from dataclasses import replace
 
 from tuchanka.cluster.contract.blueprint import profile_timeouts
-from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.stacks.pacemaker.timing.derive import WRITTEN, derive, timeouts_in, timing_of
+from tuchanka.stacks.pacemaker.timing.derive import derive, timing_of
 from tuchanka.topology.load import load
 
 DEFAULT = load(None)
-
-
-def test_they_are_found_in_what_is_rendered():
-    files = machine_files(DEFAULT, "tuchanka2a")
-    timing = derive(DEFAULT)
-    pair = f'<nvpair name="stonith-watchdog-timeout" value="{timing.stonith_watchdog_timeout_ms}ms"/>'
-    text = "".join([files["/etc/corosync/corosync.conf"].content, files["/etc/default/sbd"].content, pair])
-    assert timeouts_in(text) == {key: getattr(timing, key) for key in WRITTEN}
 
 
 def test_an_existing_lab_has_the_timeouts_that_its_profile_had():

@@ -27,7 +27,7 @@ Somewhere = TypeVar("Somewhere", bound=Lab | Servers)
 
 
 class Blueprint(Protocol):
-    """A stack's rules for a topology. Only ``read_timeouts`` does I/O; ``clusters`` are those that use the stack."""
+    """A stack's rules for a topology. No method does I/O; ``clusters`` are those that use the stack."""
 
     def lint_votes(self, topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
         """Yield a remark for each cluster that could lose its quorum with a single machine or site."""
@@ -52,9 +52,6 @@ class Blueprint(Protocol):
         Raises:
             TopologyError: a profile, a key or a value that it doesn't know.
         """
-
-    async def read_timeouts(self, lab: Lab) -> Mapping[str, int]:
-        """Return the timeouts that the lab's nodes run with; empty if no node answers."""
 
     def units_on_boot(self, cluster: Cluster) -> Sequence[str]:
         """Return the units that are enabled when a node is installed."""
@@ -132,9 +129,3 @@ def with_topology(lab: Somewhere, topology: Topology) -> Somewhere:
         provider = registry.make(lab.path, topology, watchdog_s=watchdog_s(topology))
         return replace(lab, topology=topology, provider=provider)
     return replace(lab, topology=topology)
-
-
-async def read_timeouts(lab: Lab) -> dict[str, int]:
-    """Return the timeouts that the nodes run with, for a lab that has no record of its profile."""
-    found = [await blueprint_of(name).read_timeouts(lab) for name in group_clusters_by_stack(lab.topology)]
-    return {key: value for timeouts in found for key, value in timeouts.items()}

@@ -9,7 +9,7 @@ from tuchanka.stacks.pacemaker import lint
 from tuchanka.stacks.pacemaker.client_timeout import derive_client_timeout
 from tuchanka.stacks.pacemaker.render.fencing import password_files
 from tuchanka.stacks.pacemaker.timing import qdevice
-from tuchanka.stacks.pacemaker.timing.derive import KEYS, deployed, derive, timing_of, without_failover
+from tuchanka.stacks.pacemaker.timing.derive import KEYS, derive, timing_of, without_failover
 from tuchanka.stacks.pacemaker.timing.predict import (
     SLACK_S,
     fenced_when_paused_s,
@@ -32,7 +32,6 @@ class PacemakerBlueprint:
     lint_instances = staticmethod(lint.lint_instances)
     lint_timeouts = staticmethod(lint.lint_timeouts)
     derive_client_timeout = staticmethod(derive_client_timeout)
-    read_timeouts = staticmethod(deployed)
     fencing_files = staticmethod(password_files)
 
     def make_timing_sheets(

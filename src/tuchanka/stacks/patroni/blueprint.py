@@ -5,7 +5,6 @@ from dataclasses import asdict, replace
 
 from tuchanka.base.files import File
 from tuchanka.cluster.contract.blueprint import Blueprint
-from tuchanka.cluster.deployment.model import Lab
 from tuchanka.stacks.patroni import lint
 from tuchanka.stacks.patroni.settings import (
     KEYS,
@@ -73,11 +72,6 @@ class PatroniBlueprint:
     def timeouts(self, topology: Topology) -> Mapping[str, int]:
         """Return none: it doesn't read ``[timing]``."""
         del topology
-        return {}
-
-    async def read_timeouts(self, lab: Lab) -> Mapping[str, int]:
-        """Return none, as there are none."""
-        del lab
         return {}
 
     def units_on_boot(self, cluster: Cluster) -> Sequence[str]:

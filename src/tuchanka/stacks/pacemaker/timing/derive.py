@@ -1,16 +1,11 @@
-"""The timeouts of a cluster: from the topology's profile and overrides, or as the nodes of an old lab have them."""
+"""The timeouts of a cluster, from the topology's profile and overrides."""
 
 import difflib
 import math
-import re
-from contextlib import suppress
 from dataclasses import fields, replace
 from typing import Any
 
-from tuchanka.base.errors import DeadlineExceeded, MachineError, TopologyError
-from tuchanka.base.system_paths import locate_environment
-from tuchanka.cluster.deployment.model import Lab
-from tuchanka.node.crm import CIB
+from tuchanka.base.errors import TopologyError
 from tuchanka.stacks.pacemaker.adopt.cib import seconds
 from tuchanka.stacks.pacemaker.timing.one_way import compute_least_sync_timeout_ms
 from tuchanka.stacks.pacemaker.timing.qdevice import longest_heartbeat_ms
@@ -197,34 +192,3 @@ def _value(source: str, key: str, value: object) -> int:
         hint = f"set a value from 1 to {longest}"
         raise TopologyError(what, where=f"{source}: timing.{key}", hint=hint, code="invalid-timeout")
     return int(value)
-
-
-LOOK = f"""\
-cat /etc/corosync/corosync.conf {locate_environment("debian", "sbd")}
-grep --max-count=1 stonith-watchdog-timeout {CIB}
-"""
-WRITTEN = {
-    "token_ms": r"^\s*token: (\d+)$",
-    "consensus_ms": r"^\s*consensus: (\d+)$",
-    "qdevice_timeout_ms": r"^\s*timeout: (\d+)$",
-    "qdevice_sync_timeout_ms": r"^\s*sync_timeout: (\d+)$",
-    "watchdog_s": r"^SBD_WATCHDOG_TIMEOUT=(\d+)$",
-    "stonith_watchdog_timeout_ms": r'name="stonith-watchdog-timeout" value="(\d+)ms"',
-}
-
-
-def timeouts_in(text: str) -> dict[str, int]:
-    """Return the timeouts in a node's files, by their keys. Pure."""
-    found = {key: re.search(pattern, text, re.MULTILINE) for key, pattern in WRITTEN.items()}
-    return {key: int(match[1]) for key, match in found.items() if match}
-
-
-async def deployed(lab: Lab) -> dict[str, int]:
-    """Return them from the first node that answers, of a cluster with a quorum device; nothing where none does."""
-    for node in (node for cluster in lab.topology.clusters if cluster.witness for node in lab.nodes(cluster)):
-        with suppress(MachineError, DeadlineExceeded):  # the next one has the same, or the next command finds them
-            if "setup" in lab.stages(node.name) and await node.power_state() == "on":
-                found = timeouts_in((await node.run(["sh", "-c", LOOK], check=False)).stdout)
-                if found.keys() == WRITTEN.keys():
-                    return found
-    return {}
