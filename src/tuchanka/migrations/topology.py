@@ -2,6 +2,7 @@
 
 import hashlib
 from collections.abc import Callable
+from contextlib import suppress
 
 from tuchanka.migrations.state import State
 
@@ -11,13 +12,10 @@ TOPOLOGY_FILES = ("topology.toml", "topologies/*.toml", "changes/retired/*.toml"
 
 
 def upgrade_topology(text: str) -> str:
-    """Return a stored topology without the keys that this version no longer has.
-
-    Raises:
-        ValueError: the text is not TOML.
-    """
-    for step in TEXT_STEPS:
-        text = step(text)
+    """Return a stored topology without the keys that this version no longer has."""
+    with suppress(ValueError, TypeError, LookupError, AttributeError, RecursionError):  # the loader names the mistake
+        for step in TEXT_STEPS:
+            text = step(text)
     return text
 
 

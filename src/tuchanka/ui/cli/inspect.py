@@ -226,7 +226,7 @@ def topology(
 
 def _download(context: typer.Context, host: str, ssh_config: Path | None) -> tuple[Topology, str]:
     """Return the applied topology and its text; a file of ``--topology`` only says how to reach the host."""
-    from tuchanka.cluster.deployment.download import download_topology  # noqa: PLC0415 - the other commands don't need tomlkit
+    from tuchanka.api.download import download_topology  # noqa: PLC0415 - the other commands don't need tomlkit
 
     if not SSH_HOST.fullmatch(host):
         hint = "pass NAME or USER@NAME, and set the port in ~/.ssh/config"

@@ -7,6 +7,7 @@ from tuchanka.cluster.deployment import state_copy
 from tuchanka.cluster.deployment.servers import folder_of
 from tuchanka.cluster.deployment.shared_state import STATE, fetch_state, node_names, server_of, show_version
 from tuchanka.machines.servers import server
+from tuchanka.migrations.topology import upgrade_topology
 from tuchanka.topology.edit import set_key
 from tuchanka.topology.load import KEPT, parse
 from tuchanka.topology.types import Topology
@@ -42,7 +43,7 @@ async def download_topology(host: str, config: str | None) -> str:
         return adapt_ssh(text, parse(text, host, Path(), existing=True), config, host, addresses)
 
     # The host may have missed the last change.
-    topology = parse(adapt(files[KEPT][0].decode()), host, Path(), existing=True)
+    topology = parse(adapt(upgrade_topology(files[KEPT][0].decode())), host, Path(), existing=True)
     nodes = [server_of(topology, name) for name in node_names(topology)]
     folder = await fetch_state(folder_of(topology), [first, *nodes])
     return adapt(folder.read_topology())
