@@ -13,8 +13,8 @@ from typing import Protocol
 from bed import Cell, wait
 
 from tuchanka.measure.analysis.outages import outages
-from tuchanka.measure.events.history import load
 from tuchanka.measure.events.kinds import RecorderLate, Write
+from tuchanka.trials.campaign.history import load_history
 
 # What both may differ by: two series of writes are never due at the same moment.
 OFF_S, OFF_LOST = 0.3, 1
@@ -69,7 +69,7 @@ class Outages:
         other = json.loads(self.loop.communicate("")[0].splitlines()[-1])
         if not (self.folder / "run" / "summary.json").exists():
             return Cell(f"failed: {self.said()}", right=False)
-        events = load(self.folder / "run" / "history.jsonl")
+        events = load_history(self.folder / "run" / "history.jsonl")
         writes = tuple(sorted((one for one in events if isinstance(one, Write)), key=lambda one: one.seq))
         ours = _joined([(one.began, one.over) for one in outages(writes)])
         theirs = _joined(other["outages"])

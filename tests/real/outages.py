@@ -10,7 +10,7 @@ from typing import Any
 from tests.real.lab import CLUSTER, RealLab
 from tuchanka.measure.analysis.outages import outages
 from tuchanka.measure.analysis.trial_record import trial_records
-from tuchanka.measure.events.history import load
+from tuchanka.trials.campaign.history import load_history
 
 TOLERANCE_S = 2.0
 
@@ -30,7 +30,7 @@ def compare_outages(told: list[dict[str, Any]], gaps: list[tuple[float, float]])
 
 def check_outages(lab: RealLab, out: Path) -> None:
     """Also leave the events beside the trial's history."""
-    (trial,), offset = trial_records(load(out / "history.jsonl")), time.time() - time.monotonic()
+    (trial,), offset = trial_records(load_history(out / "history.jsonl")), time.time() - time.monotonic()
     # A server whose files are gone rejects logins, which is no outage in the events: open sessions still commit.
     rejected = [write.t for write in trial.writes if "FATAL:  could not open file" in (write.error or "")]
     gaps = [

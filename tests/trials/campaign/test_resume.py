@@ -10,10 +10,9 @@ from tests.measure.analysis.forged import started
 from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.measure.analysis.verdict import judge
-from tuchanka.measure.events.history import load
 from tuchanka.measure.events.kinds import Clock, Event, FaultInjected, TrialEnded, TrialStarted, Write
 from tuchanka.trials.campaign.evidence import joined_versions
-from tuchanka.trials.campaign.history import History
+from tuchanka.trials.campaign.history import History, load_history
 from tuchanka.trials.campaign.plan import (
     AROUND_S,
     BETWEEN_S,
@@ -45,7 +44,7 @@ def test_a_trial_is_done_when_it_ended_by_itself_also_where_it_failed():
         begun(2, 3.0),
         TrialEnded(4.0, 2, "writes never came back"),
         begun(3, 5.0),
-        TrialEnded(6.0, 3, INTERRUPTED),
+        TrialEnded(6.0, 3, INTERRUPTED, interrupted=True),
         begun(4, 7.0),
     ]
     assert [one.number for one in undone(PLAN, events)] == [3, 4]
@@ -121,7 +120,7 @@ def test_a_history_is_opened_again_for_more(tmp_path: Path):
     with History(path) as history:
         assert history.events == [write(1)]
         history.add(write(2))
-    assert load(path) == [write(1), write(2)]
+    assert load_history(path) == [write(1), write(2)]
     assert history.folder == path.parent
 
 
@@ -131,7 +130,7 @@ def test_a_history_of_nothing_but_an_unfinished_line(tmp_path: Path, text: str):
     path.write_text(text)
     with History(path) as history:
         history.add(write(1))
-    assert load(path) == [write(1)]
+    assert load_history(path) == [write(1)]
 
 
 def test_what_is_no_history_is_left_alone(tmp_path: Path):

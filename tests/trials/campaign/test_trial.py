@@ -19,7 +19,6 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.measure.events.facts import NodeFacts
-from tuchanka.measure.events.history import load as load_history
 from tuchanka.measure.events.kinds import (
     Audited,
     CommitsCounted,
@@ -36,7 +35,7 @@ from tuchanka.stacks.pacemaker.timing.derive import derive
 from tuchanka.stacks.pacemaker.timing.predict import predict_power_off
 from tuchanka.topology.load import load
 from tuchanka.trials.campaign import trial as module
-from tuchanka.trials.campaign.history import History
+from tuchanka.trials.campaign.history import History, load_history
 from tuchanka.trials.campaign.plan import INTERRUPTED
 from tuchanka.trials.campaign.trial import Trial, run_trial
 from tuchanka.trials.faults.catalogue import CATALOGUE

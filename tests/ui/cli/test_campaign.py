@@ -19,10 +19,10 @@ from tuchanka.api import running
 from tuchanka.base.errors import InputError
 from tuchanka.machines.base import Latency
 from tuchanka.machines.providers.nspawn import provider
-from tuchanka.measure.events.history import load, to_json
+from tuchanka.measure.events.history import to_json
 from tuchanka.measure.events.kinds import CampaignPlanned, TrialEnded
 from tuchanka.topology.load import load as load_topology
-from tuchanka.trials.campaign.history import History
+from tuchanka.trials.campaign.history import History, load_history
 from tuchanka.trials.campaign.plan import INTERRUPTED
 from tuchanka.trials.campaign.runner import Todo
 from tuchanka.trials.faults.catalogue import CATALOGUE
@@ -130,7 +130,7 @@ def test_a_campaign_leaves_its_plan_and_reports(tuchanka: Tuchanka, played: Play
     done = tuchanka("test", "tuchanka2", "--fault", "power-off", "--out", tmp_path / "out")
     assert {file.name for file in (tmp_path / "out").iterdir()} >= REPORTS
     assert "The plan" in done.out
-    (event,) = (one for one in load(tmp_path / "out" / "history.jsonl") if isinstance(one, CampaignPlanned))
+    (event,) = (one for one in load_history(tmp_path / "out" / "history.jsonl") if isinstance(one, CampaignPlanned))
     (todo,) = played.todo
     assert (event.command, event.seed) == (command_line(todo.options), todo.options.seed)
 

@@ -14,7 +14,7 @@ from tests.ui.cli.conftest import Tuchanka
 from tuchanka.measure.events.facts import NodeFacts
 from tuchanka.measure.events.history import to_json
 from tuchanka.measure.events.kinds import Audited
-from tuchanka.trials.campaign.history import load
+from tuchanka.trials.campaign.history import load_history
 
 RECORDED = Path(__file__).parent / "recorded"
 THEN: dict[str, Any] = json.loads((RECORDED / "summary.json").read_text())["trials"][0]
@@ -46,7 +46,7 @@ def test_every_promise_of_then_is_judged_as_then(now: dict[str, Any]) -> None:
 
 
 def test_what_the_nodes_showed_is_written_as_it_was_read() -> None:
-    audits = [event for event in load(RECORDED / "history.jsonl") if isinstance(event, Audited)]
+    audits = [event for event in load_history(RECORDED / "history.jsonl") if isinstance(event, Audited)]
     assert all(event.found.copies and event.found != NodeFacts() for event in audits)
     lines = (RECORDED / "history.jsonl").read_text().splitlines()
     assert [json.loads(to_json(event)) for event in audits] == [

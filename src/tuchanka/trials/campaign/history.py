@@ -1,14 +1,41 @@
-"""The history of a run: a file that is only appended to, and the events in memory for those who wait on them."""
+"""Records a run's history, and reads the runs that this or an earlier version has recorded."""
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from tuchanka.base.errors import InputError
-from tuchanka.measure.events.history import from_json, load, to_json
+from tuchanka.base.errors import InputError, TopologyError
+from tuchanka.measure.events.history import from_json, stream, to_json
 from tuchanka.measure.events.kinds import Event
+from tuchanka.migrations.history import upgrade_event
+from tuchanka.migrations.topology import upgrade_topology
+from tuchanka.topology.load import parse, read
+from tuchanka.topology.types import Topology
+
+
+def parse_event(line: str, *, where: str) -> Event:
+    """Return the event in a line of a recorded history, or raise ``InputError``."""
+    return upgrade_event(from_json(line, where=where))
+
+
+def stream_history(path: Path) -> Iterator[Event]:
+    """Yield the events of a recorded history; raise ``InputError`` if the file is unreadable, or no history."""
+    return map(upgrade_event, stream(path))
+
+
+def load_history(path: Path) -> list[Event]:
+    """Return all events of ``stream_history``."""
+    return list(stream_history(path))
+
+
+def load_recorded_topology(file: Path) -> Topology | None:
+    """Return the topology beside a history; ``None`` if there is none, or if it is invalid."""
+    try:
+        return parse(upgrade_topology(read(file)), str(file), existing=True) if file.exists() else None
+    except TopologyError:
+        return None
 
 
 class History:
@@ -23,11 +50,11 @@ class History:
     def __init__(self, path: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         self.path = path
-        self.events: list[Event] = load(path) if path.exists() else []
+        self.events: list[Event] = load_history(path) if path.exists() else []
         self.watchers: list[Callable[[Event], None]] = []
         self._file = path.open("a", buffering=1, encoding="utf-8")
-        end = whole_lines(path)
-        if is_whole(path, end):  # an editor has left out the last line's end
+        end = _measure_whole_lines(path)
+        if _ends_with_event(path, end):  # an editor has left out the last line's end
             self._file.write("\n")
         else:
             self._file.truncate(end)
@@ -53,7 +80,7 @@ class History:
         self._file.close()
 
 
-def is_whole(path: Path, begin: int) -> bool:
+def _ends_with_event(path: Path, begin: int) -> bool:
     """Say whether what follows the first ``begin`` bytes is an event that only lacks its line's end."""
     with path.open("rb") as file:
         file.seek(begin)
@@ -64,7 +91,7 @@ def is_whole(path: Path, begin: int) -> bool:
         return False
 
 
-def whole_lines(path: Path) -> int:
+def _measure_whole_lines(path: Path) -> int:
     """Return how many bytes of the file are whole lines."""
     with path.open("rb") as file:
         end = file.seek(0, os.SEEK_END)

@@ -178,13 +178,8 @@ def plan_of(events: Sequence[Event], *, where: str) -> tuple[CampaignOptions, tu
 
 def undone(plan: Sequence[Planned], events: Sequence[Event]) -> tuple[Planned, ...]:
     """Return the trials that never ended by themselves: one that was interrupted is repeated."""
-    ended = {one.trial for one in events if isinstance(one, TrialEnded) and not was_interrupted(one)}
-    return tuple(one for one in plan if one.number not in ended)
-
-
-def was_interrupted(ended: TrialEnded) -> bool:
-    """Whether the campaign was cancelled during the trial; older histories say so by its problem alone."""
-    return ended.interrupted or ended.problem == INTERRUPTED
+    ended = {event.trial for event in events if isinstance(event, TrialEnded) and not event.interrupted}
+    return tuple(trial for trial in plan if trial.number not in ended)
 
 
 def used_s(events: Sequence[Event]) -> float:

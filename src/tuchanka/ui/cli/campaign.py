@@ -30,13 +30,13 @@ from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.analysis.patience import KINDS, Kind, shares
 from tuchanka.measure.application.program import Application
 from tuchanka.measure.events.drill import DrillStarted
-from tuchanka.measure.events.history import FILE, load
+from tuchanka.measure.events.history import FILE
 from tuchanka.measure.events.kinds import CampaignPlanned, Clock, Event
 from tuchanka.measure.load.config import Load
 from tuchanka.measure.transactions.work import wanted_by
 from tuchanka.topology.remarks import counted
 from tuchanka.topology.types import Cluster, Topology
-from tuchanka.trials.campaign.history import History
+from tuchanka.trials.campaign.history import History, load_history
 from tuchanka.trials.campaign.patience import interrupt_all, kept
 from tuchanka.trials.campaign.plan import (
     CampaignOptions,
@@ -231,7 +231,7 @@ def try_faults(
             hint = "for servers, use 'tuchanka measure URI --workload append'"
             raise InputError("--load and --workload are for labs", hint=hint, code="needs-lab")
     if dry_run:
-        show_plan(context, topology, todo, load(folder / FILE) if resume_ else [])
+        show_plan(context, topology, todo, load_history(folder / FILE) if resume_ else [])
         return
     if topology.on_servers:
         confirm(todo.options.clusters, yes or (), f"try {', '.join(todo.options.faults)} on")
@@ -322,7 +322,7 @@ def _left_of(folder: Path, topology: Topology, application: Application | None, 
     Raises:
         InputError: there is none, or it can't be continued.
     """
-    events = load(folder / FILE)
+    events = load_history(folder / FILE)
     options, plan = plan_of(events, where=str(folder))
     check_clock(events, time.monotonic(), where=str(folder))
     select_clusters(topology, list(options.clusters))
@@ -352,16 +352,16 @@ def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool =
         if on_servers:  # by what all administrators share
             drills.refuse_forbidden(deployment.topology, todo.options.faults, datetime.now(UTC))
         if plan and todo.trials and not settings(context).json:
-            show_plan(context, deployment.topology, todo, load(folder / FILE) if (folder / FILE).exists() else [])
+            show_plan(
+                context, deployment.topology, todo, load_history(folder / FILE) if (folder / FILE).exists() else []
+            )
         clusters = select_clusters(deployment.topology, list(todo.options.clusters))
         if todo.trials and isinstance(deployment, Lab):
             run(_make(deployment, clusters, progress))
         time_left = todo.options.duration_s and todo.options.duration_s - todo.used_s
         with History(folder / FILE) as history, on_the_page(context, folder, duration_s=time_left):
             # The report draws the clusters, and it is needed to repeat the run.
-            (folder / TOPOLOGY).write_text(
-                deployment.folder.topology_file.read_text(encoding="utf-8"), encoding="utf-8"
-            )
+            (folder / TOPOLOGY).write_text(deployment.folder.read_topology(), encoding="utf-8")
             again = bool(history.events)
             try:
                 if todo.trials:

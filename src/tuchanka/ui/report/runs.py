@@ -6,14 +6,14 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from tuchanka.base.errors import InputError, TopologyError
+from tuchanka.base.errors import InputError
 from tuchanka.measure.analysis.trial_record import TrialRecord, trial_records
 from tuchanka.measure.analysis.verdict import Verdict, judge_trial
-from tuchanka.measure.events.history import FILE, stream
+from tuchanka.measure.events.history import FILE
 from tuchanka.measure.events.kinds import Clock, Event, RunStarted, TrialStarted
 from tuchanka.node.events.rules import EventRule
-from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology
+from tuchanka.trials.campaign.history import load_recorded_topology, stream_history
 from tuchanka.ui.report.other_systems import OtherSystem
 
 TOPOLOGY, EVIDENCE = "topology.toml", "evidence"
@@ -108,7 +108,7 @@ def read_events(file: Path, note: Note = str) -> list[Event]:
         InputError: it can't be read, or holds none.
     """
     events = []
-    for event in stream(file):
+    for event in stream_history(file):
         events.append(event)
         if isinstance(event, TrialStarted):
             note(f"reading trial {event.trial} of {file.absolute().parent.name}")
@@ -150,7 +150,7 @@ def run_of(
         name=name,
         started=next((one for one in every if isinstance(one, RunStarted)), None),
         began=_wall_clock(every),
-        topology=_topology(folder / TOPOLOGY),
+        topology=load_recorded_topology(folder / TOPOLOGY),
         trials=tuple(trials),
         wall_offset_s=next((one.wall - one.t for one in every if isinstance(one, Clock)), 0.0),
     )
@@ -175,14 +175,6 @@ def _names(folders: Sequence[Path]) -> list[str]:
 
 def _files(folder: Path) -> tuple[Path, ...]:
     return tuple(sorted(path for path in folder.rglob("*") if path.is_file()))
-
-
-def _topology(file: Path) -> Topology | None:
-    """Return the topology beside a history; None where there is none, or one that this version can't read."""
-    try:
-        return load(file, existing=True) if file.exists() else None
-    except TopologyError:
-        return None
 
 
 def _wall_clock(events: tuple[Event, ...]) -> str:

@@ -5,8 +5,8 @@ from pathlib import Path
 
 from tuchanka.base.errors import InputError
 from tuchanka.base.limits import LONGEST_LINE
-from tuchanka.measure.events.history import from_json
 from tuchanka.measure.events.kinds import Event
+from tuchanka.trials.campaign.history import parse_event
 
 AT_ONCE = 1 << 17
 """Bytes that are read before others have their turn."""
@@ -54,4 +54,4 @@ class Tail:
         self._offset += length
         self.behind = length >= AT_ONCE
         texts = (line.decode("utf-8-sig", "replace") for line in lines if line.strip())
-        return [from_json(text, where=str(self._path)) for text in texts]
+        return [parse_event(text, where=str(self._path)) for text in texts]

@@ -13,7 +13,7 @@ class Examiner:
     """One check. ``always``: every cluster promises it; otherwise it is made where the trial's promises name it.
 
     ``about`` says what it judges: every instance of the trial's cluster, or the trial's own instance alone.
-    A history may be older than promises: of a trial that names none, only what is ``always`` promised is checked.
+    Of a trial that names no promises, only what is ``always`` promised is checked.
     """
 
     name: str

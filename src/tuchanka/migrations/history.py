@@ -1,0 +1,12 @@
+"""Converts the events that earlier versions have recorded. A field that they lack needs no step, only a default."""
+
+from dataclasses import replace
+
+from tuchanka.measure.events.kinds import Event, TrialEnded
+
+
+def upgrade_event(event: Event) -> Event:
+    """Return a recorded event as this version would have written it."""
+    if isinstance(event, TrialEnded) and event.problem == "interrupted":  # the first version had only this word
+        return replace(event, interrupted=True)
+    return event
