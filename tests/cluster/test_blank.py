@@ -12,21 +12,21 @@ from tests.cluster.monitoring.test_alarms import HEALTHY
 from tests.manage.apply.test_former_owner import PROD
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, MachineError
+from tuchanka.base.findings import Finding
 from tuchanka.base.runner import Completed
 from tuchanka.cluster import blank
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.state import PairState
 from tuchanka.stacks.common.readiness import places, read_places
 
 CLUSTER, APPLY = PROD.clusters[0], ("tuchanka", "apply")
 RESTORE = ("run 'tuchanka restore pg2'", ("tuchanka", "restore", "pg2"))
 FINDINGS = (
-    Finding("writes-down", "shop", "writes to shop are DOWN", *RESTORE),
-    Finding("node-stopped", "pg2", "pg2 does not run the cluster", *RESTORE),
-    Finding("disk", "shop on pg2", "shop on pg2 lacks a directory"),
-    Finding("pair-waiting", "shop on pg2", "shop is waiting for pg2"),
-    Finding("service", "qw", "qw: the repository is full"),
+    Finding("writes-down", "writes to shop are DOWN", *RESTORE, subject="shop"),
+    Finding("node-stopped", "pg2 does not run the cluster", *RESTORE, subject="pg2"),
+    Finding("disk", "lacks a directory").attribute_to_copy("shop", "pg2"),
+    Finding("pair-waiting", "shop is waiting for pg2").locate_on_copy("shop", "pg2"),
+    Finding("service", "qw: the repository is full", subject="qw"),
 )
 
 

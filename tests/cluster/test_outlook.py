@@ -8,7 +8,7 @@ import pytest
 
 from tests.stacks.pacemaker.views import CLUSTER, A
 from tuchanka.base.quoting import with_variables
-from tuchanka.cluster.alarms import judged, measure_outlooks
+from tuchanka.cluster.alarms import judge_alarms, measure_outlooks
 from tuchanka.cluster.outlook import judge_outlook, predict_full
 from tuchanka.machines.systems.debian import SECURITY_UPDATES
 from tuchanka.machines.systems.system import OF_CLUSTERS
@@ -45,7 +45,9 @@ def test_only_steady_growth_is_extrapolated(free_hours_ago, known_hours, left_ho
 
 def test_a_filling_disk_is_an_alarm_despite_damaged_lines():
     samples = "".join(f"disk {NOW - 300 * age} {1024 + 50 * age} /srv/my data\n" for age in range(12))
-    (alarm,) = (own for own in judged(measure_outlooks(CLUSTER, {A: f"now {NOW}\ndisk 1\n\0\n{samples}"})) if own.on)
+    (alarm,) = (
+        own for own in judge_alarms(measure_outlooks(CLUSTER, {A: f"now {NOW}\ndisk 1\n\0\n{samples}"})) if own.on
+    )
     assert (alarm.key, "on /srv/my data, which lasts 1.7 h" in alarm.causes[0]) == (f"DiskFilling {A}", True)
 
 

@@ -18,11 +18,12 @@ from tests.stacks.patroni import test_reports as patroni
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.base.runner import Completed
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT
-from tuchanka.cluster.alarms import figures_of, judged
+from tuchanka.cluster.alarms import judge_alarms, measure_clusters
 from tuchanka.cluster.archive import refill
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.cluster.health import against, problems
+from tuchanka.cluster.health import problems
+from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.state import ClusterState
 from tuchanka.cluster.unknowns import find_node_unknowns, find_start_unknowns
 from tuchanka.node.restore.local import LocalRestorer
@@ -55,12 +56,14 @@ def drop_answers(report: Any, probes: Any) -> list[Any]:
 
 
 def list_alarms(state: ClusterState, cluster: Cluster = CLUSTER) -> set[str]:
-    return {found.alarm.name for found in judged(figures_of([(cluster, state)], {}, {})) if found.on}
+    return {found.alarm.name for found in judge_alarms(measure_clusters([(cluster, state)], {}, {})) if found.on}
 
 
 def check_no_guess(state: ClusterState, cluster: Cluster) -> None:
     (instance,) = state.instances
-    said = repr([problems(state, cluster), *against(state, instance.name, instance.copies[1]), instance.pair])
+    said = repr(
+        [problems(state, cluster), *find_promotion_obstacles(state, instance.name, instance.copies[1]), instance.pair]
+    )
     assert not [guess for guess in GUESSES if guess in said], said
     assert "stopped" not in {copy.role for copy in instance.copies}
     assert list_alarms(state, cluster) <= {"Unread", "NotReady"}, said

@@ -10,12 +10,12 @@ from rich.console import Console
 from tests.stacks.pacemaker.test_health import Harm, crm, of_node, on, quorum, roles
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, standby
 from tests.stacks.patroni import test_reports as patroni
-from tuchanka.cluster.findings import Finding
+from tuchanka.base.findings import Finding
 from tuchanka.cluster.health import describe_pairs, list_findings, list_reported_problems
 from tuchanka.cluster.open_changes import OpenChange
 from tuchanka.cluster.state import ClusterState, PairState
 from tuchanka.node.rejoin.report import RejoinReport, format_report
-from tuchanka.postgres.readiness import Reason, refuses_writes
+from tuchanka.postgres.readiness import refuses_writes
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports, read_report
 from tuchanka.ui.tui.cluster_state import state_view
@@ -96,12 +96,12 @@ def test_writes_are_unknown_while_a_node_that_may_have_the_primary_is_silent():
 @pytest.mark.parametrize(
     ("reason", "is_down"),
     [
-        (Reason("commits", "blocks all commits", ""), True),
+        (Finding("commits", "blocks all commits", ""), True),
         (refuses_writes(Mock(read_only_by="global")), True),
         (refuses_writes(Mock(read_only_by="database")), False),
     ],
 )
-def test_a_primary_may_refuse_commits(reason: Reason, is_down: bool):
+def test_a_primary_may_refuse_commits(reason: Finding, is_down: bool):
     state = harm_cluster()
     (instance,) = state.instances
     instance = replace(instance, copies=(replace(instance.copies[0], found=(reason,)), instance.copies[1]))

@@ -31,7 +31,7 @@ REFUSAL_REMEDY = (
 def list_state_rows() -> Iterator[list[str]]:
     for state in State:
         meaning = state.value
-        remedy = meaning.advice.todo.format(node="NODE", cluster="CLUSTER").replace("'", "`")
+        remedy = meaning.advice.hint.format(node="NODE", cluster="CLUSTER").replace("'", "`")
         if state is State.REFUSED:
             remedy = REFUSAL_REMEDY
         assert remedy or not meaning.alarms, state

@@ -8,7 +8,8 @@ from rich.console import Console
 
 from tests.cluster.test_unknowns import list_alarms
 from tests.stacks.pacemaker.views import LINKED, A, B, healthy
-from tuchanka.cluster.health import against, list_findings
+from tuchanka.cluster.health import list_findings
+from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.state import ClusterState
 from tuchanka.node.links.settings import LinkState, lacks_clients
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
@@ -74,7 +75,9 @@ def test_a_link_that_was_removed_from_corosync_is_named():
 
 def test_no_switchover_leads_to_a_node_without_clients():
     state = observe({}, {**UNPLUGGED, "better_nodes": (A,)})
-    assert "has lost the client network" in str([*against(state, "krogan2", state.instances[0].copies[1])])
+    assert "has lost the client network" in str(
+        [*find_promotion_obstacles(state, "krogan2", state.instances[0].copies[1])]
+    )
 
 
 def test_status_and_the_diagram_show_the_links():

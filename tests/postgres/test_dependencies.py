@@ -170,7 +170,7 @@ def test_a_lack_is_held_against_the_node_that_would_serve_worse(
 @pytest.mark.parametrize("text", ["", "extension cube--1.5 db /x \nexten", "unread 3"])
 def test_an_incomplete_answer_is_unknown(text: str):
     inspected = Inspected(facts=Facts(170000, True), inventory=parse_inventory(text))
-    assert [reason.kind for reason in list_unchecked({"pg2": inspected})] == ["unknown"]
+    assert [reason.code for reason in list_unchecked({"pg2": inspected})] == ["unknown"]
 
 
 @pytest.mark.slow

@@ -81,7 +81,7 @@ def test_a_subscription_is_named_and_the_advice_corrects_it(server: Server) -> N
     (reason,) = find_unsafe()
     assert 'off for the subscription "Odd one" in the database' in reason.says
     assert not find_unsafe("synchronous_commit")
-    server.sql(*re.findall(r"'(.+?)'", reason.todo))
+    server.sql(*re.findall(r"'(.+?)'", reason.hint))
     assert not find_unsafe()
 
 

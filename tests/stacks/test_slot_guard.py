@@ -59,4 +59,4 @@ def test_a_crowded_disk_raises_the_alarm_before_half_of_the_limit(free: int, ala
     room = read_inspected({"disk shop": disks})["shop"].wal_room
     slot = {"name": "pg2", "status": "extended", "kept": 3 * GB, "safe": 22 * GB}
     reasons = list(of_machine(Inspected(Facts(17, in_recovery=False, slots=[slot]), wal_room=room), "a"))
-    assert [reason.kind for reason in reasons] == alarms * ["slot"]
+    assert [reason.code for reason in reasons] == alarms * ["slot"]

@@ -4,21 +4,21 @@ import asyncio
 import math
 import socket
 import time
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain
 
 from tuchanka.api.call import Call, by_hand
 from tuchanka.api.opening import open_as_described, select_clusters
+from tuchanka.base.findings import Finding
 from tuchanka.base.waiting import both, paced, together
 from tuchanka.cluster import blank
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.service_health import MachineHealth
-from tuchanka.cluster.findings import Finding, list_service_findings, stamp_findings
-from tuchanka.cluster.health import list_findings, with_findings_of
+from tuchanka.cluster.health import carry_over_checks, list_findings, list_service_findings
 from tuchanka.cluster.monitoring.view import list_service_problems
 from tuchanka.cluster.observations import Kept, describe_service, read_kept
 from tuchanka.cluster.outlook import list_warnings
@@ -86,7 +86,7 @@ class ClusterWatch:
             self._states = {state.name: state for state in states}
             self._looked = time.monotonic()
         else:
-            states = [with_findings_of(self._states.get(state.name), state) for state in await looks]
+            states = [carry_over_checks(self._states.get(state.name), state) for state in await looks]
         return self._judge(states)
 
     async def _find_blank(self, states: Sequence[ClusterState]) -> frozenset[str]:
@@ -103,7 +103,7 @@ class ClusterWatch:
         await read_kept(self.deployment, machines, self._kept)
 
     def _judge(self, states: Sequence[ClusterState], age_s: float | None = None) -> Seen:
-        stamp = partial(stamp_findings, observer=socket.gethostname(), observed_at=time.time() - (age_s or 0))
+        stamp = partial(_stamp_findings, observer=socket.gethostname(), observed_at=time.time() - (age_s or 0))
         findings, warnings, self.reasons = {}, {}, {}
         for cluster, state in zip(self.chosen, states, strict=True):
             own = list_findings(state, cluster)
@@ -188,6 +188,14 @@ class ClusterWatch:
             self._looked = -math.inf
             seen = await self.look(reads_kept=False)
         return seen
+
+
+def _stamp_findings(findings: Iterable[Finding], observer: str, observed_at: float) -> tuple[Finding, ...]:
+    """Complete the findings with the time of the reports, and with the machine that has compared those reports."""
+    return tuple(
+        replace(finding, observer=finding.observer or observer, observed_at=finding.observed_at or observed_at)
+        for finding in findings
+    )
 
 
 def omit_uncreated(deployment: Deployment, chosen: tuple[Cluster, ...]) -> tuple[Cluster, ...]:

@@ -10,7 +10,7 @@ Words = tuple[str, ...]
 class Advice(NamedTuple):
     """``remedy`` is empty if no single command helps. It never has a command that accepts a loss of data."""
 
-    todo: str = ""
+    hint: str = ""
     remedy: Words = ()
 
 

@@ -3,15 +3,17 @@
 import asyncio
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
+from itertools import takewhile
 
 from tuchanka.base.advice import advise, quote_command
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.findings import Finding
 from tuchanka.base.waiting import paced
 from tuchanka.cluster.deployment.model import Deployment, needed_by
 from tuchanka.cluster.deployment.record import RECORD
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.cluster.findings import Finding
-from tuchanka.cluster.health import OF_ABSENCE, RESTORE
+from tuchanka.cluster.health import ABSENCE_ALARMS, PAIR_CODES, RESTORE
 from tuchanka.cluster.state import ClusterState
 from tuchanka.services.node_package import HOME
 from tuchanka.topology.types import Cluster, Topology
@@ -21,7 +23,7 @@ SHOW_BLANK = f"[ -e {RECORD} ] || [ -e {HOME} ] || [ -e /etc/tuchanka ] || echo 
 IS_BLANK = "has none of tuchanka's files, as after a reinstallation"
 INSTALL = advise("run {} to install it", "tuchanka", "apply")
 OF_WRITES = ("writes-down", "writes-unknown")
-ABOUT_SERVICE = ("pair-", "commits")
+ABOUT_SERVICE = (*PAIR_CODES.values(), "commits")
 """The findings that name a node, and tell whether the instance serves."""
 
 
@@ -61,7 +63,7 @@ async def find_blank(deployment: Deployment, names: Collection[str]) -> set[str]
 async def refuse_blank(deployment: Deployment, name: str) -> None:
     """Raise ``DeploymentError`` if ``name`` is that of a blank server."""
     if deployment.topology.has_machine(name) and await find_blank(deployment, [name]):
-        raise DeploymentError(IS_BLANK, where=name, hint=INSTALL.todo, code="installation-lost")
+        raise DeploymentError(IS_BLANK, where=name, hint=INSTALL.hint, code="installation-lost")
 
 
 def replace_service_problems(
@@ -84,39 +86,45 @@ def correct_findings(
     """Replace what the probes have made of the blank machines by one finding for each of those machines. Pure."""
     names = [name for name in list_machines(topology, cluster) if name in blank]
     if all(node.name in names for node in cluster.nodes):
-        others = (finding for finding in findings if finding.code == "service" and finding.subject not in names)
+        services = (finding for finding in findings if finding.code == "service" and finding.subject not in names)
         loss = _describe_total_loss(topology, cluster)
         down = (
-            replace(own, says=f"writes to {own.subject} are DOWN, because {loss.says}", todo="", remedy=loss.remedy)
-            for own in findings
-            if own.code in OF_WRITES
+            replace(
+                finding,
+                says=f"writes to {finding.subject} are DOWN, because {loss.says}",
+                hint="",
+                remedy=loss.remedy,
+                cause=None,
+            )
+            for finding in findings
+            if finding.code in OF_WRITES
         )
-        return [*down, loss, *others]
-    missing = [
-        Finding("machine-blank", name, f"{name} {IS_BLANK}", *INSTALL, alarms=OF_ABSENCE, is_general=True)
-        for name in names
-    ]
-    kept = [*_keep_findings(findings, names)]
-    first = next((number for number, finding in enumerate(kept) if finding.code not in OF_WRITES), len(kept))
-    return [*kept[:first], *missing, *kept[first:]]
+        return [*down, loss, *services]
+    report = partial(Finding, alarms=ABSENCE_ALARMS, is_general=True)
+    missing = [report("machine-blank", f"{name} {IS_BLANK}", *INSTALL, subject=name) for name in names]
+    others = [*_correct_other_findings(findings, names)]
+    about_writes = [*takewhile(lambda finding: finding.code in OF_WRITES, others)]
+    return [*about_writes, *missing, *others[len(about_writes) :]]
 
 
-def _keep_findings(findings: Sequence[Finding], blank: Collection[str]) -> Iterator[Finding]:
+def _correct_other_findings(findings: Sequence[Finding], blank: Collection[str]) -> Iterator[Finding]:
+    """Yield the findings that are not about a blank machine; the advice to restore such a machine becomes "apply"."""
     for finding in findings:
-        if finding.subject.rpartition(" on ")[2] in blank and not finding.code.startswith(ABOUT_SERVICE):
+        if (finding.node or finding.subject) in blank and finding.code not in ABOUT_SERVICE:
             continue
         if any(finding.remedy == (*RESTORE, name) for name in blank):
-            todo = finding.todo.replace(quote_command(finding.remedy), quote_command(INSTALL.remedy))
-            yield replace(finding, todo=todo, remedy=INSTALL.remedy)
+            hint = finding.hint.replace(quote_command(finding.remedy), quote_command(INSTALL.remedy))
+            yield replace(finding, hint=hint, remedy=INSTALL.remedy)
         else:
             yield finding
 
 
 def _describe_total_loss(topology: Topology, cluster: Cluster) -> Finding:
+    """Return the finding for a cluster whose nodes are all blank."""
     template = "run {} to deploy an empty cluster"
     if topology.archive:
         recovery = quote_command((*RESTORE, cluster.name, "--from-archive"))
         template += f"; if the nodes were lost, {recovery} with --force then recovers the data"
     says = "no node has tuchanka's files"
     advice = advise(template, *INSTALL.remedy)
-    return Finding("cluster-blank", cluster.name, says, *advice, alarms=OF_ABSENCE, is_general=True)
+    return Finding("cluster-blank", says, *advice, subject=cluster.name, alarms=ABSENCE_ALARMS, is_general=True)

@@ -9,8 +9,8 @@ from functools import partial
 from itertools import pairwise
 
 from tuchanka.base.advice import Advice, advise
+from tuchanka.base.findings import Finding
 from tuchanka.base.sizes import size
-from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.state import ClusterState
 from tuchanka.services.monitor import OUTLOOK_DIRECTORY
 from tuchanka.topology.types import DAY_S, Cluster
@@ -44,16 +44,16 @@ def list_warnings(state: ClusterState, cluster: Cluster, outlooks: Mapping[str, 
     warnings = [warning for machine, text in outlooks.items() for warning in judge_outlook(cluster, machine, text)]
     for instance in state.instances:
         for node in (copy.node for copy in instance.copies if copy.gauges.get("instance_checks_late")):
-            about = f"{instance.name} on {node}"
-            says = f"{about} may have further problems, because a check has failed or timed out"
+            says = "may have further problems, because a check has failed or timed out"
             advice = advise("check the node's load and storage, and {}", "tuchanka", "logs", node)
-            warnings.append(Finding("check-failed", about, says, *advice, alarms=("ChecksLate",), observer=node))
+            warning = Finding("check-failed", says, *advice, alarms=("ChecksLate",), observer=node)
+            warnings.append(warning.attribute_to_copy(instance.name, node))
     return tuple(warnings)
 
 
 def judge_outlook(cluster: Cluster, machine: str, text: str) -> Iterator[Finding]:
     """Yield the warnings of one machine, by its own clock. A damaged line is skipped."""
-    warn = partial(Finding, observer=machine)
+    warn = partial(Finding, subject=machine, observer=machine)
     now, packages, disks = 0, [], defaultdict[str, list[tuple[int, int]]](list)
     for line in text.splitlines():
         match line.split(maxsplit=3):
@@ -65,19 +65,19 @@ def judge_outlook(cluster: Cluster, machine: str, text: str) -> Iterator[Finding
                 packages.append(package)
             case ["updates-unknown"]:
                 says = f"{machine} is not checked for security updates"
-                todo = "refresh its package lists, and correct what the package manager reports"
-                yield warn("check-failed", machine, says, todo, alarms=("UpdatesPending",))
+                hint = "refresh its package lists, and correct what the package manager reports"
+                yield warn("check-failed", says, hint, alarms=("UpdatesPending",))
     for mount, samples in disks.items():
         if (left_s := predict_full(samples, now)) is not None:
             sampled_at, free_bytes = max(samples)
             left = f"{left_s / DAY_S:.0f} days" if left_s > 2 * DAY_S else f"{left_s / HOUR_S:.1f} h"
             says = f"{machine} has {size(free_bytes)} free on {mount}, which lasts {left} at the present growth"
-            todo = "add disk space, or find out what grows"
-            yield warn("disk-filling", machine, says, todo, alarms=("DiskFilling",), observed_at=sampled_at)
+            hint = "add disk space, or find out what grows"
+            yield warn("disk-filling", says, hint, alarms=("DiskFilling",), observed_at=sampled_at)
     if packages:
         more = f" and {len(packages) - MOST_NAMES} more" if packages[MOST_NAMES:] else ""
         says = f"{machine} lacks security updates of {', '.join(packages[:MOST_NAMES])}{more}"
-        yield warn("updates-pending", machine, says, *_advise_update(cluster, machine), alarms=("UpdatesPending",))
+        yield warn("updates-pending", says, *_advise_update(cluster, machine), alarms=("UpdatesPending",))
 
 
 def _advise_update(cluster: Cluster, machine: str) -> Advice:

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from typing import ClassVar, Literal
 
 from tuchanka.base.advice import Words
+from tuchanka.base.findings import Finding
 from tuchanka.base.quorum import QuorumState
-from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.open_changes import OpenChange
 from tuchanka.machines.base import PowerState, WatchdogState
 from tuchanka.measure.events.journal import Fencing
@@ -18,7 +18,6 @@ from tuchanka.node.links.settings import LinkState
 from tuchanka.node.postgres.controldata import lsn
 from tuchanka.node.postgres.work_state import WorkState
 from tuchanka.postgres.logical_slots import SlotState
-from tuchanka.postgres.readiness import Reason
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +100,7 @@ class Copy:
     lag_s: float | None = None
     refused: str = ""
     received: str | None = None
-    found: tuple[Reason, ...] = ()
+    found: tuple[Finding, ...] = ()
     pending: tuple[str, ...] = ()
     closed: bool = False
     other_server: str = ""
@@ -131,12 +130,12 @@ class Copy:
         return ", ".join(filter(None, (self.state, self.sync_state))) or "not streaming"
 
     @property
-    def unelectable(self) -> Reason | None:
+    def unelectable(self) -> Finding | None:
         """Why the stack itself would not promote this standby yet."""
         return None
 
     @property
-    def passed_over(self) -> Reason | None:
+    def passed_over(self) -> Finding | None:
         """Why the stack would promote another standby instead, while all is as it should be."""
         return None
 
@@ -164,7 +163,7 @@ class PairState:
 
     ``node`` is the standby that commits wait for, the primary that is running ``alone``, or the node that the pair is
     ``waiting`` for; ``since`` is when that node began to run alone, in seconds since 1970. ``says`` completes a
-    sentence about the instance, and ``todo`` is empty unless something is wrong. ``held_back`` would not be promoted.
+    sentence about the instance, and ``hint`` is empty unless something is wrong. ``held_back`` would not be promoted.
     ``sole`` are the nodes that may have acknowledged commits which the other node lacks. ``blocked``: sessions
     have waited for a standby for longer than the fallback should take, whatever the mode is. ``time_alone`` has the
     nodes that have answered, if their stack records that time.
@@ -173,7 +172,7 @@ class PairState:
     mode: Literal["synchronous", "alone", "waiting"]
     node: str
     says: str
-    todo: str = ""
+    hint: str = ""
     remedy: Words = ()
     since: int | None = None
     held_back: str = ""
@@ -184,7 +183,7 @@ class PairState:
     @property
     def is_unhealthy(self) -> bool:
         """Whether the pair needs attention."""
-        return self.blocked or bool(self.todo)
+        return self.blocked or bool(self.hint)
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,7 +195,7 @@ class InstanceState:
 
     name: str
     copies: tuple[Copy, ...]
-    doubts: tuple[Reason, ...] = field(default=(), kw_only=True)
+    doubts: tuple[Finding, ...] = field(default=(), kw_only=True)
     pair: PairState | None = None
     slots: tuple[SlotState, ...] = field(default=(), kw_only=True)
 
@@ -360,7 +359,7 @@ class ClusterState:
         copies = [copy for instance in self.instances for copy in instance.copies if copy.node not in silent]
         asked = (copy for copy in copies if copy.role != "stopped" and not copy.refused)
         return any(copy.in_recovery is None or copy.role == "unknown" for copy in asked) or any(
-            reason.kind == "network" for copy in copies if self.node(copy.node).online for reason in copy.found
+            reason.code == "network" for copy in copies if self.node(copy.node).online for reason in copy.found
         )
 
     def explain_unknown(self) -> Iterator[str]:
@@ -372,6 +371,6 @@ class ClusterState:
         yield from ()
 
     @property
-    def counts(self) -> Mapping[str, int]:
-        """What monitoring is told of the stack's own, by the end of the figure's name."""
+    def stack_metrics(self) -> Mapping[str, int]:
+        """The name and the value of each metric that only this stack has."""
         return {}

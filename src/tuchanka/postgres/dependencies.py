@@ -12,10 +12,10 @@ from urllib.parse import unquote
 from tuchanka.base.connections import LIFT_TIMEOUTS, ON_STANDBY, format_environment
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import printable
+from tuchanka.base.findings import Finding
 from tuchanka.base.instance_paths import PG_SOCKETS
 from tuchanka.base.runner import Runner
 from tuchanka.node.postgres.psql import as_owner
-from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.inheritance import PRELOADED, split_list
 from tuchanka.topology.types import Instance
 
@@ -97,18 +97,18 @@ def parse_inventory(text: str) -> Inventory:
     )
 
 
-def report_lack(dependency: Dependency) -> Reason:
+def report_lack(dependency: Dependency) -> Finding:
     """Return the reason against a node that lacks a dependency."""
-    return Reason("dependency", f"lacks {dependency.description}", dependency.remedy)
+    return Finding("dependency", f"lacks {dependency.description}", dependency.remedy)
 
 
-def compare_inventories(node: str, primary: str | None, inventories: Mapping[str, Inventory]) -> Iterator[Reason]:
+def compare_inventories(node: str, primary: str | None, inventories: Mapping[str, Inventory]) -> Iterator[Finding]:
     """Yield what a node lacks. What the primary lacks too is not held against a standby, which would do no worse."""
     inventory, of_primary = (inventories.get(name or "", Inventory()) for name in (node, primary))
     if damaged := [name for name in inventory.damaged if name not in of_primary.damaged]:
         more = f" (and {len(damaged) - 1} more)" if damaged[1:] else ""
         says = printable(f"can't read the database {damaged[0]}{more}, whose files are damaged or were not restored")
-        yield Reason("dependency", says, "give that standby a new copy; see docs/how-to/trouble.md")
+        yield Finding("dependency", says, "give that standby a new copy; see docs/how-to/trouble.md")
     for own in inventory.dependencies:
         if own.kind in NEEDED_TO_START or (own.path and not own.checksum):
             continue
@@ -118,7 +118,7 @@ def compare_inventories(node: str, primary: str | None, inventories: Mapping[str
             continue
         if own.path:
             if on_primary and on_primary.checksum != own.checksum:
-                yield Reason("dependency", f"differs from the primary in {own.description}", own.remedy)
+                yield Finding("dependency", f"differs from the primary in {own.description}", own.remedy)
         elif own.kind in ESSENTIAL or any(found.path for found in others.values()):
             yield report_lack(own)
 

@@ -3,7 +3,8 @@
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from tuchanka.postgres.readiness import Facts, Reason
+from tuchanka.base.findings import Finding
+from tuchanka.postgres.readiness import Facts
 
 OF_ROLE = frozenset(
     {"primary_conninfo", "primary_slot_name", "synchronous_standby_names", "synchronized_standby_slots"}
@@ -14,7 +15,7 @@ OF_NODE = frozenset({"listen_addresses", "ssl_cert_file", "ssl_key_file"})
 """Parameters that may have another value on each node, as long as each node has one."""
 
 
-def find_drift(standby: Facts, primary: Facts, accepted: Collection[str] = ()) -> Iterator[Reason]:
+def find_drift(standby: Facts, primary: Facts, accepted: Collection[str] = ()) -> Iterator[Finding]:
     """Yield each parameter that ALTER SYSTEM has set on either server, and whose value differs on the other."""
     here, there = ((server.files or {}).get("settings") for server in (standby, primary))
     if here is None or there is None:
@@ -25,7 +26,7 @@ def find_drift(standby: Facts, primary: Facts, accepted: Collection[str] = ()) -
         if not altered or name.startswith("recovery_target") or (name in OF_NODE and len(altered) == 2):
             continue
         if (own.get("value"), own.get("digest")) != (other.get("value"), other.get("digest")):
-            yield Reason(
+            yield Finding(
                 "drift",
                 f"would change {name} in a failover{_format_values(other, own)}, because of ALTER SYSTEM on "
                 + " and ".join(altered),

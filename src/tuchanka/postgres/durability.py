@@ -3,13 +3,14 @@
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
+from tuchanka.base.findings import Finding
 from tuchanka.postgres.effective import GUARDED
-from tuchanka.postgres.readiness import Facts, Reason
+from tuchanka.postgres.readiness import Facts
 
 RELOAD = "'select pg_reload_conf()' on that server"
 
 
-def find_unsafe_settings(server: Facts, accepted: Collection[str] = ()) -> Iterator[Reason]:
+def find_unsafe_settings(server: Facts, accepted: Collection[str] = ()) -> Iterator[Finding]:
     """Yield each such setting with the command that removes it, except for the ``accepted`` parameters.
 
     The settings of roles, databases and subscriptions are replicated, so they are reported for the primary only.
@@ -26,19 +27,19 @@ def find_unsafe_settings(server: Facts, accepted: Collection[str] = ()) -> Itera
             continue
         reported.add((name, target))
         scope = "every role" if target == "role all" else f"the {target or 'whole server'}"
-        todo = f"run 'alter {target} reset {name}', then reconnect the clients" if target else _advise_reset(setting)
-        yield Reason("durability", f"has {name} = {value} for {scope} ({loss.consequence})", todo)
+        hint = f"run 'alter {target} reset {name}', then reconnect the clients" if target else _advise_reset(setting)
+        yield Finding("durability", f"has {name} = {value} for {scope} ({loss.consequence})", hint)
     if "synchronous_commit" not in accepted and not server.in_recovery:
         yield from _find_unsafe_subscriptions(server)
 
 
-def _find_unsafe_subscriptions(server: Facts) -> Iterator[Reason]:
+def _find_unsafe_subscriptions(server: Facts) -> Iterator[Finding]:
     """A subscription ignores the server's ``synchronous_commit``, and its own default is ``off``."""
     guarded = GUARDED["synchronous_commit"]
     for subscription in server.subscriptions:
         name, database, value = subscription["name"], subscription["database"], guarded.read(subscription["value"])
         if value in guarded.losses:
-            yield Reason(
+            yield Finding(
                 "durability",
                 f"has synchronous_commit = {value} for the subscription {name} in the database {database} (it "
                 "confirms rows before they are on a standby's disk, and its publisher does not send them again)",

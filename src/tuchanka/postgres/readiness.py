@@ -11,62 +11,14 @@ import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any
 
-from tuchanka.base.advice import Words
+from tuchanka.base.findings import Finding
 from tuchanka.base.sizes import size
 from tuchanka.node.postgres.streaming import STREAMS
 from tuchanka.node.postgres.written import OWN_SUBSCRIPTION
 from tuchanka.node.slots.rules import REPLICA_PREFIX
 
-Kind = Literal[
-    "settings",
-    "configuration",
-    "library",
-    "dependency",
-    "paused",
-    "delayed",
-    "query",
-    "behind",
-    "not-streaming",
-    "password",
-    "refused",
-    "network",
-    "data",
-    "wal",
-    "boot",
-    "room",
-    "file",
-    "certificate",
-    "constraint",
-    "quorum",
-    "alone",
-    "node",
-    "score",
-    "stopped",
-    "slot",
-    "read-only",
-    "commits",
-    "durability",
-    "drift",
-    "wraparound",
-    "checksum",
-    "backup",
-    "expiry",
-    "vacuum",
-    "freeze",
-    "archive",
-    "replica",
-    "cluster",
-    "service",
-    "sorting",
-    "closed",
-    "disk",
-    "memory",
-    "address",
-    "lost",
-    "unknown",
-]
 # Replay that is so late makes a promotion wait, and readers see old data: long after any busy minute.
 LATE_S = 15.0
 # A query that holds up replay for a shorter time is not reported.
@@ -234,20 +186,6 @@ FACTS, FILES = together(OF_SERVER), together(OF_FILES | {"settings": IN_FILES})
 
 
 @dataclass(frozen=True, slots=True)
-class Reason:
-    """Why a copy could not take over, or not start again.
-
-    ``kind`` is for programs. ``says`` completes "krogan2 on tuchanka2b …", ``todo`` is what puts it right,
-    and ``remedy`` is the command in that advice.
-    """
-
-    kind: Kind
-    says: str
-    todo: str
-    remedy: Words = ()
-
-
-@dataclass(frozen=True, slots=True)
 class Facts:
     """What a server says of itself; ``files`` is ``None`` where it wasn't asked as a superuser.
 
@@ -289,7 +227,7 @@ def read_facts(facts: str, files: str = "") -> Facts:
     return Facts(**told, files=json.loads(files) if files else None)
 
 
-def of_standby(standby: Facts, primary: Facts | None) -> Iterator[Reason]:
+def of_standby(standby: Facts, primary: Facts | None) -> Iterator[Finding]:
     """Yield why a standby would not take over, or late; ``primary`` is ``None`` where none answers."""
     lower = [
         f"{name} = {standby.settings[name]}, the primary has {needed}"
@@ -297,16 +235,16 @@ def of_standby(standby: Facts, primary: Facts | None) -> Iterator[Reason]:
         if name in standby.settings and standby.settings[name] < needed
     ]
     if lower:
-        yield Reason(
+        yield Finding(
             "settings",
             f"can't replay WAL or be promoted: {'; '.join(lower)}",
             "set at least the primary's value ('alter system set …' works on a standby), and restart the standby",
         )
     elif standby.paused:
         seen = f"; the last replayed commit is from {standby.replayed_at} UTC" if standby.replayed_at else ""
-        yield Reason("paused", f"has WAL replay paused{seen}", "run 'select pg_wal_replay_resume()' on the standby")
+        yield Finding("paused", f"has WAL replay paused{seen}", "run 'select pg_wal_replay_resume()' on the standby")
     if standby.sorts:
-        yield Reason(
+        yield Finding(
             "sorting",
             (
                 f"may return wrong results from indexes: {_databases(standby.sorts)} was indexed with another "
@@ -315,47 +253,47 @@ def of_standby(standby: Facts, primary: Facts | None) -> Iterator[Reason]:
             "install the primary's OS release on the standby; after a failover, run 'reindex database'",
         )
     if standby.delay_s:
-        yield Reason(
+        yield Finding(
             "delayed",
             f"delays WAL replay by {standby.delay_s} s (recovery_min_apply_delay)",
             "remove that setting, or don't rely on this standby for failover",
         )
     holding = max(standby.holders, key=lambda one: one["since_s"] or 0, default=None)
     if holding and (holding["since_s"] or 0) >= HOLDS_S:
-        yield Reason(
+        yield Finding(
             "query",
             f"has a query of {holding['user']} that blocks WAL replay, running for {holding['since_s']} s",
             f"wait for the query, or run 'select pg_terminate_backend({holding['pid']})' on the standby",
         )
 
 
-def of_any(server: Facts) -> Iterator[Reason]:
+def of_any(server: Facts) -> Iterator[Finding]:
     """Yield why a server would not start again, whatever its role is."""
     files = server.files or {}
     for wrong in files.get("wrong", ()):
-        yield Reason(
+        yield Finding(
             "configuration",
             f"would not start again: {wrong['file']}, line {wrong['line']}: {wrong['error']}",
             "correct that line, then run 'select pg_reload_conf()' on that server",
         )
     if target := files.get("target"):
-        yield Reason(
+        yield Finding(
             "configuration",
             f"would stop WAL replay early when it starts as a standby: {target}",
             "remove the recovery target ('alter system reset …')",
         )
     for library in files.get("missing", ()):
-        yield Reason(
+        yield Finding(
             "library",
             f"would not start again: the library {library} of shared_preload_libraries is not installed",
             "install its package on that node, or remove it from shared_preload_libraries",
         )
 
 
-def of_primary(server: Facts) -> Iterator[Reason]:
+def of_primary(server: Facts) -> Iterator[Finding]:
     """Yield what its clients suffer from already, or will after a crash: writes refused, WAL that is lost."""
     if server.sorts:
-        yield Reason(
+        yield Finding(
             "sorting",
             (
                 f"may miss rows and accept duplicates: {_databases(server.sorts)} was indexed with another version "
@@ -364,7 +302,7 @@ def of_primary(server: Facts) -> Iterator[Reason]:
             "run 'reindex database', then 'alter database … refresh collation version'",
         )
     if lacks := (server.files or {}).get("no_wal"):
-        yield Reason(
+        yield Finding(
             "wal",
             f"would not start again after a crash: a WAL segment was deleted (…{lacks})",
             "run 'select pg_switch_wal()' and 'checkpoint' on the primary, and never delete files in pg_wal; if the "
@@ -373,7 +311,7 @@ def of_primary(server: Facts) -> Iterator[Reason]:
     if server.read_only:
         yield refuses_writes(server)
     if server.sync_standbys < (wanted := awaited(server.sync_names)):
-        yield Reason(
+        yield Finding(
             "commits",
             (
                 f"blocks all commits: synchronous_standby_names = '{server.sync_names}' requires {wanted} of these "
@@ -384,7 +322,7 @@ def of_primary(server: Facts) -> Iterator[Reason]:
     if oldest := server.oldest:
         left, holder = (LAST_TRANSACTION - oldest["age"]) // 1_000_000, oldest["holder"]
         held = holder is not None and holder["age"] > oldest["age"] // 2
-        yield Reason(
+        yield Finding(
             "wraparound",
             f"will refuse writes after {left:,} million more transactions: no VACUUM has frozen the database "
             f"{oldest['database']} in time" + (f", because {holder['what']} needs its old rows" if held else ""),
@@ -394,13 +332,13 @@ def of_primary(server: Facts) -> Iterator[Reason]:
         if slot["status"] == "lost" or slot.get("why"):
             yield _lost(slot)
         elif slot["status"] == "unreserved":
-            yield Reason(
+            yield Finding(
                 "slot",
                 f"has the slot {slot['name']}, which is about to lose required WAL",
                 f"reconnect the slot's client, or run 'select pg_drop_replication_slot('{slot['name']}')'",
             )
         elif slot["name"].startswith(COPY_SLOT) and slot["kept"] and slot["kept"] > (slot["safe"] or MUCH_WAL):
-            yield Reason(
+            yield Finding(
                 "slot",
                 (
                     f"retains {size(slot['kept'])} of WAL in the slot {slot['name']}; after "
@@ -409,28 +347,29 @@ def of_primary(server: Facts) -> Iterator[Reason]:
                 "restore the standby's node, or raise max_slot_wal_keep_size if disk space allows",
             )
         elif not slot["active"] and slot["kept"] and slot["kept"] > (slot["safe"] or MUCH_WAL):
-            yield Reason(
+            yield Finding(
                 "slot",
                 f"retains {size(slot['kept'])} of WAL for the inactive slot {slot['name']}",
                 f"reconnect the slot's client, or run 'select pg_drop_replication_slot('{slot['name']}')'",
             )
 
 
-def refuses_writes(server: Facts) -> Reason:
+def refuses_writes(server: Facts) -> Finding:
     """Return what is wrong with a server whose sessions begin read-only, and who has set that."""
     whose, reset = {
         "database": ("in this database", "alter database … reset"),
         "global": ("for every role", "alter role all reset"),
     }.get(server.read_only_by, ("in every new session", "alter system reset"))
     reload = " and 'select pg_reload_conf()'" if "system" in reset else ""
-    return Reason(
+    return Finding(
         "read-only",
         f"refuses writes {whose} ({READ_ONLY})",
         f"unless this is intended, run '{reset} {READ_ONLY}'{reload}",
+        is_limited_to_database=server.read_only_by == "database",
     )
 
 
-def _lost(slot: Mapping[str, Any]) -> Reason:
+def _lost(slot: Mapping[str, Any]) -> Finding:
     """Return what can be done about a slot that has lost WAL: its client can't go on with it."""
     why = LOST.get(slot.get("why") or "", "has lost WAL that its client needs")
     anew = (
@@ -438,18 +377,18 @@ def _lost(slot: Mapping[str, Any]) -> Reason:
         if slot["type"] == "physical"
         else "have the slot's client create a new slot and resynchronize"
     )
-    return Reason(
+    return Finding(
         "slot",
         f"has the slot {slot['name']}, which {why}",
         f"the slot can't be recovered; run 'select pg_drop_replication_slot('{slot['name']}')', then {anew}",
     )
 
 
-def of_closed(primary: Facts | None) -> Reason:
+def of_closed(primary: Facts | None) -> Finding:
     """Return why a standby that streams refuses connections; its ``primary`` knows what it waits for."""
     writes = primary.writes if primary else None
     whose = f", probably that of {writes['user']}, pid {writes['pid']}, since {writes['since']} UTC" if writes else ""
-    return Reason(
+    return Finding(
         "closed",
         (
             "does not accept connections yet: when it started, a transaction with many savepoints was open on the "
@@ -474,3 +413,7 @@ def named(names: str) -> set[str]:
     """Return the standbys that ``synchronous_standby_names`` lists, in lower case as PostgreSQL compares them."""
     listed = re.sub(r"^\s*(?:(?:FIRST|ANY)\s+)?\d+\s*\((.*)\)\s*$", r"\1", names, flags=re.IGNORECASE | re.DOTALL)
     return {one.strip().strip('"').lower() for one in listed.split(",")} - {""}
+
+
+# The former names, until their last users have moved.
+Reason = Finding

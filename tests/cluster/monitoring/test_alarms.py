@@ -15,14 +15,14 @@ from tests.fake_machines import FakeMachine, FakeProvider, use_stack
 from tests.stacks.pacemaker.views import CLUSTER, LINKED, A, B, healthy
 from tests.stacks.patroni import test_reports
 from tuchanka.api.watching import ClusterWatch
-from tuchanka.cluster.alarm_rules import ALARMS
-from tuchanka.cluster.alarms import HELP, figures, figures_of, judged, measure_outlooks
-from tuchanka.cluster.health import ADVISORY, problems
+from tuchanka.base.findings import Code, Finding
+from tuchanka.cluster.alarm_rules import ADVISORY, ALARMS
+from tuchanka.cluster.alarms import HELP, judge_alarms, measure_cluster, measure_clusters, measure_outlooks
+from tuchanka.cluster.health import problems
 from tuchanka.cluster.monitoring.dashboard import dashboard
 from tuchanka.cluster.monitoring.exposition import as_figures
 from tuchanka.cluster.monitoring.prometheus import registry, rules
 from tuchanka.cluster.state import ClusterState, Copy, DeviceState, PairState, TimeAlone
-from tuchanka.postgres.readiness import Kind, Reason
 from tuchanka.services.zabbix.service import template
 from tuchanka.stacks.common import on_duty
 from tuchanka.stacks.common.hazards import read_hazards
@@ -33,7 +33,7 @@ HEALTHY = join_reports(CLUSTER, healthy())
 
 
 def alarms(state: ClusterState) -> list[tuple[str, str]]:
-    found = judged(figures(CLUSTER, state, {}))
+    found = judge_alarms(measure_cluster(CLUSTER, state, {}))
     return [(one.alarm.name, one.about) for one in found if one.on]
 
 
@@ -78,7 +78,7 @@ def test_one_cause_is_one_alarm(state: ClusterState, found: list[tuple[str, str]
 def test_a_service_that_fails_is_an_alarm_but_not_that_of_a_lost_node() -> None:
     lost = nodes(copies(**{B: GONE}), B, online=False)
     services = {"depot": ["the KDC gives no tickets"], B: ["it can't be asked"], A: []}
-    found = judged(figures(CLUSTER, lost, services))
+    found = judge_alarms(measure_cluster(CLUSTER, lost, services))
     assert [(one.alarm.name, one.about) for one in found if one.on] == [
         ("StandbyMissing", "krogan2"),
         ("ServiceFailing", "depot"),
@@ -91,7 +91,7 @@ def test_blocked_commits_of_a_pair_are_critical_in_any_mode(mode: Any, todo: str
     pair = PairState(mode, B, "blocks 3 commits", todo, blocked=True)
     state = replace(HEALTHY, instances=(replace(HEALTHY.instances[0], pair=pair),))
     (problem,) = problems(state, CLUSTER)
-    first = next(found for found in judged(figures(CLUSTER, state, {})) if found.on)
+    first = next(found for found in judge_alarms(measure_cluster(CLUSTER, state, {})) if found.on)
     assert (first.alarm.name, first.alarm.severity) == ("CommitsBlocked", "critical")
     assert problem.endswith(todo)
     assert first.causes == (problem,)
@@ -111,8 +111,8 @@ def test_every_figure_is_told_and_explained() -> None:
     seen.append(
         (replace(CLUSTER, rejoin="automatic"), copies(**{B: {"gauges": read_hazards("krogan2", checks).gauges}}))
     )
-    found = (*figures_of(seen, {"depot": ()}, {"krogan2": 0}), *measure_outlooks(CLUSTER, {A: ""}))
-    text = generate_latest(registry((*found, *as_figures(judged(found))))).decode()
+    found = (*measure_clusters(seen, {"depot": ()}, {"krogan2": 0}), *measure_outlooks(CLUSTER, {A: ""}))
+    text = generate_latest(registry((*found, *as_figures(judge_alarms(found))))).decode()
     for name in HELP:
         assert f"\n{name}{{" in text
     assert 'tuchanka_instance_primaries{cluster="tuchanka2",instance="krogan2"} 1.0' in text
@@ -127,7 +127,7 @@ def test_prometheus_gets_the_same_alarms() -> None:
 
 def test_zabbix_finds_every_label_that_it_uses() -> None:
     (one,) = template()["zabbix_export"]["templates"]
-    (alarm, *_) = as_figures(judged(figures(CLUSTER, HEALTHY, {})))
+    (alarm, *_) = as_figures(judge_alarms(measure_cluster(CLUSTER, HEALTHY, {})))
     for rule in one["discovery_rules"]:
         macros = {path["lld_macro"] for path in rule["lld_macro_paths"]}
         assert macros == {f"{{#{label.upper()}}}" for label in alarm.labels}
@@ -172,7 +172,7 @@ class Late:
 
 SILENT, DOWN = copies(**{A: {"in_recovery": None}}), copies(**{B: GONE})
 FROZEN = nodes(SILENT, A, silent=True)
-CUT_OFF = copies(**{B: {"found": (Reason("network", f"could not stream from {A}: timeout expired", "look"),)}})
+CUT_OFF = copies(**{B: {"found": (Finding("network", f"could not stream from {A}: timeout expired", "look"),)}})
 
 
 @pytest.mark.parametrize(
@@ -237,8 +237,8 @@ def test_the_services_of_a_node_that_is_off_are_not_mentioned(monkeypatch: pytes
 
 
 @pytest.mark.parametrize("kind", sorted(ADVISORY))
-def test_an_advisory_finding_is_no_false_alarm_in_a_trial(kind: Kind) -> None:
-    state = copies(**{B: {"found": (Reason(kind, "is at risk", "correct that"),)}})
+def test_an_advisory_finding_is_no_false_alarm_in_a_trial(kind: Code) -> None:
+    state = copies(**{B: {"found": (Finding(kind, "is at risk", "correct that"),)}})
     mock.patch.object(on_duty, "of_services", return_value={}).start()
     assert alarms(state)
     assert asyncio.run(on_duty.alarms(mock.Mock(topology=load(None)), CLUSTER, state)) == ([], ())
@@ -254,10 +254,10 @@ def test_an_advisory_finding_is_no_false_alarm_in_a_trial(kind: Kind) -> None:
 )
 def test_a_standby_that_does_not_stream_has_no_lag_of_zero(standby: dict[str, Any], lag: int | None) -> None:
     """A broken replication must not look like an idle one (postgres_exporter, issue 385)."""
-    values = {figure.name: figure.value for figure in figures(CLUSTER, copies(**{B: standby}), {})}
+    values = {figure.name: figure.value for figure in measure_cluster(CLUSTER, copies(**{B: standby}), {})}
     assert values.get("tuchanka_instance_lag_bytes") == lag
 
 
 def test_the_backlog_of_the_archive_is_unknown_while_no_server_answers() -> None:
     state = copies(**{node: GONE | {"waiting_bytes": None} for node in (A, B)})
-    assert "tuchanka_instance_waiting_bytes" not in {figure.name for figure in figures(CLUSTER, state, {})}
+    assert "tuchanka_instance_waiting_bytes" not in {figure.name for figure in measure_cluster(CLUSTER, state, {})}

@@ -12,7 +12,7 @@ from tests import clock
 from tests.cluster.monitoring.test_alarms import GONE, HEALTHY, NO_QUORUM, alarms, copies, nodes
 from tests.stacks.pacemaker.views import CLUSTER, A, B
 from tuchanka.api import watching
-from tuchanka.cluster.alarms import judged
+from tuchanka.cluster.alarms import judge_alarms
 from tuchanka.cluster.incidents.news import CopyNews
 from tuchanka.cluster.monitoring import reporter
 from tuchanka.cluster.monitoring.observation import Observation, format_observation, is_overloaded, parse_observation
@@ -84,7 +84,7 @@ def test_another_machines_problem_or_silence_is_an_alarm():
     settings = replace(make_settings(load(None), A), observers={"qw": "", "reports": "", "proxy": ""})
     reports = {A: "", B: "", "qw": "@@services\nits disk is full", "proxy": "@@services\n"}
     view = make_view(settings, lambda *_: HEALTHY, reports, {"reports": "no answer"})
-    assert [own.causes for own in judged(view.figures) if own.on] == [
+    assert [own.causes for own in judge_alarms(view.figures) if own.on] == [
         ("qw: its disk is full",),
         ("reports: no answer",),
     ]

@@ -14,8 +14,9 @@ from tests.refusals import raises_code
 from tuchanka.api.call import by_hand
 from tuchanka.base.errors import DeploymentError, NoRoot
 from tuchanka.base.instance_paths import InstancePaths
-from tuchanka.cluster.alarms import figures_of, judged
-from tuchanka.cluster.health import against, problems
+from tuchanka.cluster.alarms import judge_alarms, measure_clusters
+from tuchanka.cluster.health import problems
+from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.machines.servers import login_error
 from tuchanka.manage.adopt.failover import Entry, last_failover, read_entry
 from tuchanka.measure.events.journal import FENCING_DONE, PROMOTION_DONE, TOKEN_LOST, VIP_UP
@@ -42,7 +43,7 @@ def test_pacemakers_names_become_the_topologys() -> None:
     assert [copy.unelectable for copy in state.instance("books").copies] == [None] * 3
     blind = replace(state, nodes=(replace(state.nodes[0], why_silent="sudo is refused"), *state.nodes[1:]))
     raised = [
-        [alarm.about for alarm in judged(figures_of([(cluster, seen)], {}, {})) if alarm.on]
+        [alarm.about for alarm in judge_alarms(measure_clusters([(cluster, seen)], {}, {})) if alarm.on]
         for seen in (state, blind)
     ]
     assert raised == [["db2", "db3"], [cluster.name]]
@@ -59,7 +60,7 @@ def test_patroni_is_healthy_with_other_names_no_vip_and_a_dcs_that_is_not_seen()
     )
     state = patroni.join_reports(topology, cluster, {"pg-1": primary, "pg-2": standby, "pg-3": standby})
     assert (problems(state, cluster), state.vips, state.instances[0].primary) == ((), (), "pg-1")
-    assert not list(against(state, "main", state.instances[0].copies[1]))
+    assert not list(find_promotion_obstacles(state, "main", state.instances[0].copies[1]))
 
 
 def test_the_last_promotion_is_told_from_its_own_cause() -> None:

@@ -12,11 +12,11 @@ from tests import fake_machines
 from tests.made import make
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
+from tuchanka.base.findings import Finding
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.cluster.findings import Finding
 from tuchanka.manage.apply.acting.copies import refuse_foreign_data
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.rehearsal import rehearse_work
@@ -67,10 +67,10 @@ def test_a_lagging_standby_is_waited_for_and_any_other_problem_is_refused():
             return asyncio.run(rehearse_work(Transition(lab, {"": lab}), Plan(), work, Silent()))
 
     lab, work = make_lab(lambda _: None), replace(Work((), (), (), ()), serving=("tuchanka2",))
-    lag = Finding("behind", f"krogan2 on {B}", "is catching up")
+    lag = Finding("behind", "is catching up").locate_on_copy("krogan2", B)
     assert (rehearse_with(), rehearse_with(lag)) == ([], ["tuchanka2"])
     with pytest.raises(DeploymentError, match="witness is off"):
-        rehearse_with(lag, Finding("offline", "witness", "witness is off"))
+        rehearse_with(lag, Finding("node-off", "witness is off", subject="witness"))
 
 
 @pytest.mark.parametrize("trusting", [(A,), ()])

@@ -109,7 +109,7 @@ def test_a_name_that_leads_to_several_servers_is_no_primary():
 
 def test_a_slot_that_is_lost_is_no_reason_to_bring_its_client_back():
     (reason,) = judge([primary(slots=[SLOT]), standby()]).primary_reasons
-    assert "the slot can't be recovered" in reason.todo
+    assert "the slot can't be recovered" in reason.hint
 
 
 def test_who_refuses_questions_is_judged_by_the_primary_and_who_is_stopped_is_not():

@@ -11,8 +11,9 @@ import pytest
 
 from tests.measure.heartbeat.server import PASSWORD, USER, Server, binaries, created
 from tests.measure.session.replicated import PROGRAM, SECONDS, Standby, conninfo, pair, wait
+from tuchanka.base.findings import Finding
 from tuchanka.postgres.durability import find_unsafe_settings
-from tuchanka.postgres.readiness import FACTS, FILES, Reason, read_facts
+from tuchanka.postgres.readiness import FACTS, FILES, read_facts
 from tuchanka.ui.cli.main import main
 
 PROGRAMS = binaries()
@@ -81,7 +82,7 @@ def test_what_an_account_does_not_see_is_neither_good_nor_bad(two: tuple[Server,
     assert (status, "WRONG" in said, f"GRANT pg_monitor TO {PLAIN}" in said) == (1, False, True), said
 
 
-def find_unsafe(server: Server, accepted: str = "fsync") -> list[Reason]:
+def find_unsafe(server: Server, accepted: str = "fsync") -> list[Finding]:
     answers = [server.sql(f"{query}::text", database="postgres")[0][0] for query in (FACTS, FILES)]
     assert not any("\n" in answer for answer in answers), "status reads one line for each answer"
     return list(find_unsafe_settings(read_facts(*answers), [accepted]))
@@ -107,7 +108,7 @@ def test_a_weak_commit_level_is_named_and_the_advice_removes_it(
     (reason,) = find_unsafe(primary)
     assert reason.says.startswith(f"has synchronous_commit = {says} (")
     assert not find_unsafe(standby)
-    primary.sql(*re.findall(r"'(.+?)'", reason.todo), database="postgres")
+    primary.sql(*re.findall(r"'(.+?)'", reason.hint), database="postgres")
     assert not find_unsafe(primary)
     primary.sql('DROP ROLE "Odd one"', "ALTER ROLE postgres RESET ALL", database="postgres")
 
@@ -116,7 +117,7 @@ def test_fsync_off_is_named_on_a_standby(two: tuple[Server, Standby]):
     two[1].sql("ALTER SYSTEM SET fsync = off", database="postgres")
     (reason,) = find_unsafe(two[1], accepted="synchronous_commit")
     two[1].sql("ALTER SYSTEM RESET fsync", database="postgres")
-    assert "'alter system reset fsync'" in reason.todo
+    assert "'alter system reset fsync'" in reason.hint
 
 
 def test_a_service_is_meant_for_its_own_node(

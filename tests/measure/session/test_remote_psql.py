@@ -34,4 +34,4 @@ def test_a_row_and_a_refused_statement_are_answers():
 )
 def test_only_a_missing_server_counts_as_stopped(result: Completed | DeadlineExceeded, kind: str):
     (standby,) = asyncio.run(examine([make_visit(result)])).standbys
-    assert [reason.kind for reason in (*standby.reasons, *standby.unknown)] == [kind]
+    assert [reason.code for reason in (*standby.reasons, *standby.unknown)] == [kind]

@@ -12,8 +12,9 @@ from tests.refusals import raises_code
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, primary, standby, view
 from tests.stacks.pacemaker.views import look as looked
 from tuchanka.base.errors import DeploymentError, SwitchoverRefused
-from tuchanka.cluster.alarms import figures, figures_of, judged
-from tuchanka.cluster.health import against, list_reported_problems, problems, restarts, with_findings_of
+from tuchanka.cluster.alarms import judge_alarms, measure_cluster, measure_clusters
+from tuchanka.cluster.health import carry_over_checks, describe_pending_restarts, list_reported_problems, problems
+from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.state import ClusterState
 from tuchanka.postgres.dependencies import parse_inventory
 from tuchanka.postgres.readiness import read_facts
@@ -111,7 +112,7 @@ FOUND = [
 def test_nothing_is_found_against_copies_that_are_ready():
     state = seen()
     assert [copy.found for copy in state.instances[0].copies] == [(), ()]
-    assert list(against(state, "krogan2", state.instances[0].copies[1])) == []
+    assert list(find_promotion_obstacles(state, "krogan2", state.instances[0].copies[1])) == []
     assert problems(state, CLUSTER) == ()
 
 
@@ -126,7 +127,7 @@ def test_each_finding_is_a_problem_an_alarm_and_a_word_to_a_switchover(
     (problem,) = problems(state, CLUSTER)
     assert problem.startswith(f"krogan2 on {node} ")
     assert words in problem
-    on = [(one.alarm.name, one.about) for one in judged(figures(CLUSTER, state, {})) if one.on]
+    on = [(one.alarm.name, one.about) for one in judge_alarms(measure_cluster(CLUSTER, state, {})) if one.on]
     assert on == [("CommitsBlocked", "krogan2") if kind == "commits" else ("NotReady", f"krogan2 on {node}")]
     if refused:
         with pytest.raises(SwitchoverRefused, match=r"krogan2"):
@@ -149,7 +150,7 @@ def test_a_slot_that_loses_wal_is_an_alarm_of_its_own():
     slot = {"name": "debezium", "type": "logical", "active": False, "status": "lost", "kept": None}
     state = seen(A, inspected(A, [], [], slots=[slot]))
     assert "the slot debezium" in problems(state, CLUSTER)[0]
-    assert [one.alarm.name for one in judged(figures(CLUSTER, state, {})) if one.on] == ["SlotFailing"]
+    assert [one.alarm.name for one in judge_alarms(measure_cluster(CLUSTER, state, {})) if one.on] == ["SlotFailing"]
 
 
 def test_a_resource_that_nobody_looks_after_is_a_problem_unless_all_are():
@@ -200,7 +201,7 @@ def test_a_standby_that_streams_is_not_missing_though_nobody_lets_the_administra
         for node, text in ((A, said), (B, said + ends)):
             looks[node] = replace(looks[node], sql=read_answers({"sql krogan2": text}))
         state = join_reports(CLUSTER, looks)
-        on = {one.alarm.name for one in judged(figures(CLUSTER, state, {})) if one.on}
+        on = {one.alarm.name for one in judge_alarms(measure_cluster(CLUSTER, state, {})) if one.on}
         assert ("StandbyMissing" in on) is missing
 
 
@@ -221,7 +222,7 @@ def test_a_standby_that_lets_nobody_in_before_a_transaction_ends_says_so_and_wou
         assert problem in problems(state, CLUSTER)[0]
     looks[B] = replace(looks[B], sql=read_answers({"sql krogan2": f"{said}\nstreams"}))
     state = join_reports(CLUSTER, looks)
-    assert [one for one in judged(figures(CLUSTER, state, {})) if one.on] == []
+    assert [one for one in judge_alarms(measure_cluster(CLUSTER, state, {})) if one.on] == []
     assert choose_standby(state, CLUSTER.instance("krogan2")).target == B
 
 
@@ -236,22 +237,24 @@ def test_room_and_files_that_are_left_are_no_finding():
 def test_without_the_primary_s_node_there_would_be_no_quorum():
     state = seen()
     two_of_three = replace(state, quorum=replace(state.quorum, votes=2))
-    assert [one.kind for one in against(two_of_three, "krogan2", state.instances[0].copies[1])] == ["quorum"]
+    assert [one.kind for one in find_promotion_obstacles(two_of_three, "krogan2", state.instances[0].copies[1])] == [
+        "quorum"
+    ]
 
 
 def test_a_busy_host_is_no_loss_of_quorum():
     looks = {name: replace(one, quorum="") for name, one in healthy().items()}
     assert problems(join_reports(CLUSTER, looks), CLUSTER) == ()
     silent = join_reports(CLUSTER, dict.fromkeys((A, B), NodeReport("on", "armed", silent=True)))
-    on = [one.alarm.name for one in judged(figures_of([(CLUSTER, silent)], {}, {})) if one.on]
+    on = [one.alarm.name for one in judge_alarms(measure_clusters([(CLUSTER, silent)], {}, {})) if one.on]
     assert on == ["Unread"]
 
 
 def test_findings_stay_until_the_next_thorough_look():
     thorough = seen(B, inspected(B, [], [], paused=True), constraints=(BAN,))
     quick = join_reports(CLUSTER, healthy())
-    assert with_findings_of(thorough, quick) == thorough
-    assert with_findings_of(None, quick) == quick
+    assert carry_over_checks(thorough, quick) == thorough
+    assert carry_over_checks(None, quick) == quick
 
 
 CONSTRAINTS = """<constraints>
@@ -361,9 +364,9 @@ def test_a_refusal_is_told_in_the_server_s_words(text: str, words: str):
 def test_settings_that_wait_for_a_restart_are_named_and_are_no_fault():
     waits = seen(B, inspected(B, [], [], pending=["shared_buffers", "max_connections"]))
     said = "krogan2 on tuchanka2b has settings that are pending a restart: max_connections, shared_buffers"
-    assert [*restarts(waits)] == [said]
+    assert [*describe_pending_restarts(waits)] == [said]
     assert not problems(waits, CLUSTER)
-    assert [*restarts(with_findings_of(waits, join_reports(CLUSTER, healthy())))] == [said]
+    assert [*describe_pending_restarts(carry_over_checks(waits, join_reports(CLUSTER, healthy())))] == [said]
     console = Console(width=150, record=True, file=io.StringIO())
     console.print(state_view(waits, ()))
     assert said in console.export_text()
@@ -380,7 +383,7 @@ def test_a_role_that_commits_locally_is_reported_and_stops_no_operation():
     state = observe(synchronous=synchronous)
     (line,) = list_reported_problems(state, CLUSTER)
     assert "'alter role app reset synchronous_commit'" in line
-    (raised,) = (found for found in judged(figures_of([(CLUSTER, state)], {}, {})) if found.on)
+    (raised,) = (found for found in judge_alarms(measure_clusters([(CLUSTER, state)], {}, {})) if found.on)
     assert (raised.alarm.name, line in raised.causes) == ("CommitsAtRisk", True)
     assert problems(state, CLUSTER) == ()
     for intended in (observe(), observe(synchronous=synchronous, accept=("synchronous_commit",))):
@@ -397,4 +400,4 @@ def test_the_loss_of_a_pair_is_accepted_by_restore_and_not_by_a_score():
     survivor = looked(standby(), crm=crm, keepers={"krogan2": KeeperReport(runs=True)})
     state = join_reports(CLUSTER, {A: NodeReport("off", "absent"), B: survivor})
     (reason,) = state.instances[0].copies[1].found
-    assert reason.todo.endswith(f"'tuchanka restore {B} --force'")
+    assert reason.hint.endswith(f"'tuchanka restore {B} --force'")

@@ -12,11 +12,12 @@ import pytest
 from tests.manage.adopt.test_adoption import adopt, hosts_of
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, SwitchoverRefused
-from tuchanka.cluster.alarms import figures_of, judged
+from tuchanka.cluster.alarms import judge_alarms, measure_clusters
 from tuchanka.cluster.health import problems
 from tuchanka.stacks.patroni import planned_work
 from tuchanka.stacks.patroni.adopt.stack import refuse_base_backup
-from tuchanka.stacks.patroni.reports import NodeReport, PatroniState, join_reports
+from tuchanka.stacks.patroni.reports import NodeReport, join_reports
+from tuchanka.stacks.patroni.state import PatroniState
 
 HOSTS = hosts_of("pat")
 TOPOLOGY = adopt(HOSTS).topology
@@ -57,9 +58,9 @@ def test_views_that_disagree_are_unknown_in_any_order(other: dict[str, Any], sub
         state = join_views(*views)
         assert {copy.role for copy in state.instance("main").copies} == {"unknown"}
         assert f"disagree about the {subject}" in problems(state, CLUSTER)[0]
-        assert [found.alarm.name for found in judged(figures_of([(CLUSTER, state)], {}, {})) if found.on] == [
-            "Unread"
-        ]
+        assert [
+            found.alarm.name for found in judge_alarms(measure_clusters([(CLUSTER, state)], {}, {})) if found.on
+        ] == ["Unread"]
 
 
 def test_a_missing_view_or_another_lag_is_no_disagreement() -> None:
@@ -70,7 +71,9 @@ def test_a_missing_view_or_another_lag_is_no_disagreement() -> None:
 def test_two_writable_servers_are_still_reported() -> None:
     state = join_views(STALE, CURRENT, CURRENT, writable=("pat1", "pat2"))
     assert "two primaries" in problems(state, CLUSTER)[1]
-    assert "NoPrimary" in [found.alarm.name for found in judged(figures_of([(CLUSTER, state)], {}, {})) if found.on]
+    assert "NoPrimary" in [
+        found.alarm.name for found in judge_alarms(measure_clusters([(CLUSTER, state)], {}, {})) if found.on
+    ]
 
 
 def test_no_work_rests_on_a_disputed_view(monkeypatch: pytest.MonkeyPatch) -> None:

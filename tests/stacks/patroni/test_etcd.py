@@ -16,7 +16,7 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.stacks.patroni import operate
 from tuchanka.stacks.patroni.etcd import in_turn, make_room
-from tuchanka.stacks.patroni.reports import PatroniState
+from tuchanka.stacks.patroni.state import PatroniState
 
 TOPOLOGY = example()
 (CLUSTER,) = TOPOLOGY.clusters

@@ -19,7 +19,8 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.stacks.common.readiness import Inspected
 from tuchanka.stacks.patroni import operate, planned_work
-from tuchanka.stacks.patroni.reports import NodeReport, PatroniState, join_reports
+from tuchanka.stacks.patroni.reports import NodeReport, join_reports
+from tuchanka.stacks.patroni.state import PatroniState
 from tuchanka.topology.types import Cluster
 
 SECOND = """

@@ -10,14 +10,16 @@ from tests.refusals import raises_code
 from tests.stacks.patroni.clusters import example
 from tests.stacks.patroni.test_reports import CLUSTER, PRIMARY, STANDBY, A, B, seen
 from tuchanka.base.errors import SwitchoverRefused
-from tuchanka.cluster.alarms import figures, judged
-from tuchanka.cluster.health import against, problems
+from tuchanka.cluster.alarms import judge_alarms, measure_cluster
+from tuchanka.cluster.health import problems
+from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.postgres.readiness import Facts
 from tuchanka.stacks.common.readiness import Inspected, read_places
 from tuchanka.stacks.patroni.names import InstanceNames
 from tuchanka.stacks.patroni.planned_work import choose
 from tuchanka.stacks.patroni.promotion import Race
-from tuchanka.stacks.patroni.reports import PatroniState, Store, read_report
+from tuchanka.stacks.patroni.reports import Store, read_report
+from tuchanka.stacks.patroni.state import PatroniState
 
 HERE = "/postgresql-common/17-krogan2"
 INSTANCE = example().clusters[0].instances[0]
@@ -37,7 +39,7 @@ def why_not(state: PatroniState, *, planned: bool = False) -> list[str]:
     """Everything against the standby."""
     copy = state.instance("krogan2").copy(B)
     assert copy is not None
-    return [one.says for one in against(state, "krogan2", copy, planned=planned)]
+    return [one.says for one in find_promotion_obstacles(state, "krogan2", copy, planned=planned)]
 
 
 def test_a_standby_that_has_everything_is_ready() -> None:
@@ -96,7 +98,7 @@ def test_an_etcd_that_takes_no_writes_is_seen_before_the_primary_is_lost() -> No
     )
     assert problems(full, CLUSTER) == (told,)
     assert why_not(full) == why_not(full, planned=True) == ["can't be promoted: etcd rejects writes"]
-    assert {one.alarm.name for one in judged(figures(CLUSTER, full, {})) if one.on} >= {"EtcdFull"}
+    assert {one.alarm.name for one in judge_alarms(measure_cluster(CLUSTER, full, {})) if one.on} >= {"EtcdFull"}
     filling = state(Store(7 << 28))
     assert problems(filling, CLUSTER)[0].startswith("etcd uses 1.8 GiB of its quota of 2.0 GiB")
     assert why_not(filling) == []

@@ -7,14 +7,16 @@ from dataclasses import replace
 from pathlib import Path
 
 from tests.stacks.patroni.clusters import VIP, changed, example, many
-from tuchanka.cluster.alarms import figures, judged
-from tuchanka.cluster.health import against, problems
+from tuchanka.cluster.alarms import judge_alarms, measure_cluster
+from tuchanka.cluster.health import problems
+from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.postgres.readiness import Facts
 from tuchanka.stacks.common.readiness import Inspected
 from tuchanka.stacks.patroni.audit_facts import read
 from tuchanka.stacks.patroni.names import voters
 from tuchanka.stacks.patroni.operate import missing
-from tuchanka.stacks.patroni.reports import NodeReport, PatroniState, join_reports, read_report, report_script
+from tuchanka.stacks.patroni.reports import NodeReport, join_reports, read_report, report_script
+from tuchanka.stacks.patroni.state import PatroniState
 
 SEEN = Path(__file__).parent / "seen"
 TOPOLOGY = example()
@@ -87,7 +89,7 @@ def test_a_member_of_etcd_that_is_silent_is_an_alarm() -> None:
                 for one in (PRIMARY, STANDBY)
             )
         )
-        found = judged(figures(CLUSTER, state, {}))
+        found = judge_alarms(measure_cluster(CLUSTER, state, {}))
         assert [one.alarm.name for one in found if one.on] == [alarm]
 
 
@@ -141,9 +143,9 @@ def test_a_standby_that_would_not_take_over_says_why() -> None:
     paused = Inspected(Facts(170000, in_recovery=True, paused=True), free=1, disk=100)
     state = seen(standby=replace(STANDBY, inspected={"krogan2": paused}))
     (instance,) = state.instances
-    assert [[reason.kind for reason in copy.found] for copy in instance.copies] == [[], ["paused", "room"]]
+    assert [[reason.code for reason in copy.found] for copy in instance.copies] == [[], ["paused", "room"]]
     assert any(line.startswith(f"krogan2 on {B} has WAL replay paused") for line in problems(state, CLUSTER))
-    found = judged(figures(CLUSTER, state, {}))
+    found = judge_alarms(measure_cluster(CLUSTER, state, {}))
     assert [(one.alarm.name, one.about) for one in found if one.on] == [("NotReady", f"krogan2 on {B}")]
 
 
@@ -167,4 +169,4 @@ def test_a_standby_is_ready_while_the_quorum_would_outlast_the_node_of_the_prima
         answering = {address: leads for address, leads in PRIMARY.etcds.items() if address != silent}
         state = seen(replace(PRIMARY, etcds=answering), replace(STANDBY, etcds=answering))
         standby = state.instances[0].copies[1]
-        assert [reason.kind for reason in against(state, "krogan2", standby)] == kinds
+        assert [reason.code for reason in find_promotion_obstacles(state, "krogan2", standby)] == kinds

@@ -5,16 +5,16 @@ from collections.abc import Iterable, Sequence
 from xml.etree.ElementTree import ParseError
 
 from tuchanka.base.errors import TuchankaError
-from tuchanka.cluster.alarms import HELP, Figure, Judged, judged
+from tuchanka.cluster.alarms import HELP, Judged, Metric, judge_alarms
 
 UNREADABLE = (TuchankaError, OSError, ValueError, LookupError, TypeError, AttributeError, ParseError)
 """The exceptions raised when a cluster can't be queried, or its answer can't be parsed."""
 
 
-def as_figures(found: Iterable[Judged]) -> tuple[Figure, ...]:
+def as_figures(found: Iterable[Judged]) -> tuple[Metric, ...]:
     """Return the alarms as figures, so that what monitors need not know what is behind them."""
     return tuple(
-        Figure(
+        Metric(
             "tuchanka_alarm",
             {
                 "cluster": one.cluster,
@@ -30,12 +30,12 @@ def as_figures(found: Iterable[Judged]) -> tuple[Figure, ...]:
     )
 
 
-def with_alarms(found: Sequence[Figure]) -> tuple[Figure, ...]:
+def with_alarms(found: Sequence[Metric]) -> tuple[Metric, ...]:
     """Return the figures, and behind them the alarms that they are cause for."""
-    return (*found, *as_figures(judged(found)))
+    return (*found, *as_figures(judge_alarms(found)))
 
 
-def format_metrics(figures: Sequence[Figure], node: str) -> str:
+def format_metrics(figures: Sequence[Metric], node: str) -> str:
     """Return Prometheus's text format. The label ``seen_by`` keeps the series of two nodes apart."""
     lines: list[str] = []
     for name, meaning in HELP.items():

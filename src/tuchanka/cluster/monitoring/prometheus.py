@@ -10,13 +10,13 @@ from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from tuchanka.cluster.alarm_rules import ALARMS, Alarm
-from tuchanka.cluster.alarms import HELP, Figure
+from tuchanka.cluster.alarms import HELP, Metric
 
 
 class Told(Collector):
     """Figures as ``prometheus_client`` writes and serves them."""
 
-    def __init__(self, found: Iterable[Figure]) -> None:
+    def __init__(self, found: Iterable[Metric]) -> None:
         self.found = tuple(found)
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
@@ -30,7 +30,7 @@ class Told(Collector):
                 yield family
 
 
-def registry(found: Iterable[Figure]) -> CollectorRegistry:
+def registry(found: Iterable[Metric]) -> CollectorRegistry:
     """Return the figures, ready for ``prometheus_client``."""
     made = CollectorRegistry()
     made.register(Told(found))
@@ -60,7 +60,7 @@ def rules(alarms: Sequence[Alarm] = ALARMS) -> dict[str, Any]:
             "labels": {"severity": alarm.severity},
             "annotations": {
                 "summary": "{{ $labels.cluster }}: {{ $labels.about }} " + alarm.says,
-                "description": alarm.fill_names("{{ $labels.cluster }}", "{{ $labels.about }}").todo,
+                "description": alarm.fill_names("{{ $labels.cluster }}", "{{ $labels.about }}").hint,
             },
         }
         for alarm in alarms
@@ -70,7 +70,7 @@ def rules(alarms: Sequence[Alarm] = ALARMS) -> dict[str, Any]:
 
 # The state of live clusters by HTTP, for Prometheus and Zabbix.
 
-Look = Callable[[], Iterable[Figure]]
+Look = Callable[[], Iterable[Metric]]
 
 
 class _Live(Collector):

@@ -3,12 +3,12 @@
 from dataclasses import replace
 
 from tuchanka.base.advice import advise
+from tuchanka.base.findings import Finding
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
 from tuchanka.node.postgres.discarded_wal import ALL_WAL, find_discarded
 from tuchanka.postgres.lost_commits import Loss, count_loss, count_saved_losses
-from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.types import Cluster, Instance
 
 
@@ -48,9 +48,11 @@ async def add_loss_findings(deployment: Deployment, cluster: Cluster, state: Clu
     """Return the state with a finding for each stopped copy that has commits which the primary has not."""
 
     def with_finding(copy: Copy, losses: list[Loss]) -> Copy:
-        todo = advise("run {}, which saves that WAL and then discards it", "tuchanka", "restore", copy.node)
+        advice = advise("run {}, which saves that WAL and then discards it", "tuchanka", "restore", copy.node)
         own = (loss for loss in losses if loss.node == copy.node)
-        found = (Reason("lost", f"has commits that were lost in the failover: {loss.amount}", *todo) for loss in own)
+        found = (
+            Finding("lost", f"has commits that were lost in the failover: {loss.amount}", *advice) for loss in own
+        )
         return replace(copy, found=(*copy.found, *found))
 
     instances: list[InstanceState] = []

@@ -73,7 +73,7 @@ async def _check_dependencies(deployment: Deployment, instance: Instance, switch
     nodes = (switch.source, switch.target)
     source, target = await together(*(read_inventory(deployment.machine(node), instance) for node in nodes))
     for reason in compare_inventories(switch.target, switch.source, {switch.source: source, switch.target: target}):
-        raise SwitchoverRefused(reason.says, where=switch.target, hint=reason.todo, code="no-promotable-standby")
+        raise SwitchoverRefused(reason.says, where=switch.target, hint=reason.hint, code="no-promotable-standby")
     if target.unknown:
         with progress.step("dependencies", switch.target) as note:
             note(f"unknown: {target.unknown}")

@@ -12,13 +12,14 @@ from typing import Any
 
 from psycopg import OperationalError, pq
 
+from tuchanka.base.findings import Finding
 from tuchanka.base.sizes import size
 from tuchanka.measure.client.identity import rivals, servers
 from tuchanka.measure.session.facts import MONITOR, ONE_STORAGE, Seen
 from tuchanka.postgres.crash_recovery import CrashRecovery, predict_recoveries
 from tuchanka.postgres.dependencies import Dependency, Inventory, compare_inventories, report_lack
 from tuchanka.postgres.durability import find_unsafe_settings
-from tuchanka.postgres.readiness import Reason, awaited, named, of_any, of_primary, of_standby, refuses_writes
+from tuchanka.postgres.readiness import awaited, named, of_any, of_primary, of_standby, refuses_writes
 from tuchanka.topology.types import Instance
 
 # An archive that failed just now may work the next time.
@@ -46,11 +47,11 @@ class Standby:
     """
 
     name: str
-    reasons: tuple[Reason, ...]
+    reasons: tuple[Finding, ...]
     behind: int | None = None
     sync: str = ""
     asked: bool = True
-    unknown: tuple[Reason, ...] = ()
+    unknown: tuple[Finding, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,11 +65,11 @@ class Readiness:
     primaries: tuple[str, ...]
     standbys: tuple[Standby, ...]
     unseen: tuple[str, ...]
-    problems: tuple[Reason, ...] = field(default=())
-    primary_reasons: tuple[Reason, ...] = field(default=())
-    primary_unknown: tuple[Reason, ...] = field(default=())
+    problems: tuple[Finding, ...] = field(default=())
+    primary_reasons: tuple[Finding, ...] = field(default=())
+    primary_unknown: tuple[Finding, ...] = field(default=())
     also: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    warnings: tuple[Reason, ...] = ()
+    warnings: tuple[Finding, ...] = ()
     crash_recovery: tuple[CrashRecovery, ...] = ()
 
     @property
@@ -80,7 +81,7 @@ class Readiness:
     @property
     def waits(self) -> bool:
         """Whether something may just be on its way to a standby."""
-        kinds = {reason.kind for one in self.standbys for reason in one.reasons}
+        kinds = {reason.code for one in self.standbys for reason in one.reasons}
         return not self.problems and not kinds.isdisjoint(ON_THE_WAY)
 
 
@@ -139,15 +140,15 @@ def judge(seen: Sequence[Seen], instance: Instance | None = None) -> Readiness:
 def add_dependencies(found: Readiness, primary: str | None, inventories: Mapping[str, Inventory]) -> Readiness:
     """Return the verdict with the comparison of the nodes' inventories in place of what SQL has shown of that."""
 
-    def merge(node: str, reasons: tuple[Reason, ...]) -> tuple[Reason, ...]:
+    def merge(node: str, reasons: tuple[Finding, ...]) -> tuple[Finding, ...]:
         if compared := tuple(compare_inventories(node, primary, inventories)):
-            return (*(reason for reason in reasons if reason.kind != "dependency"), *compared)
+            return (*(reason for reason in reasons if reason.code != "dependency"), *compared)
         return reasons
 
     standbys = []
     for standby in found.standbys:
         why = inventories.get(standby.name, Inventory()).unknown
-        doubts = (Reason("unknown", f"has unknown dependencies: {why}", "repeat the command"),) if why else ()
+        doubts = (Finding("unknown", f"has unknown dependencies: {why}", "repeat the command"),) if why else ()
         reasons = merge(standby.name, standby.reasons)
         standbys.append(replace(standby, reasons=reasons, unknown=(*standby.unknown, *doubts)))
     return replace(
@@ -158,7 +159,7 @@ def add_dependencies(found: Readiness, primary: str | None, inventories: Mapping
     )
 
 
-def _find_risks(known: Sequence[Seen], instance: Instance | None) -> tuple[Reason, ...]:
+def _find_risks(known: Sequence[Seen], instance: Instance | None) -> tuple[Finding, ...]:
     """Return the settings that defeat synchronous replication, if the servers use it."""
     has_names = any(seen.facts.get("standby_names") for seen in known)
     if not has_names and not (instance and instance.synchronous):
@@ -241,7 +242,7 @@ def _told_of(fed: Fed, primary: Seen | None) -> Standby:
     """Judge a standby by what is seen of it at the server that feeds it."""
     state, replayed = fed.row["state"], fed.row["replayed"]
     if not fed.source.monitor:
-        what = Reason(
+        what = Finding(
             "not-streaming",
             "only the primary was queried, and it does not show this standby's state",
             fed.source.granted(),
@@ -251,7 +252,7 @@ def _told_of(fed: Fed, primary: Seen | None) -> Standby:
     reasons = []
     if state != "streaming":
         reasons.append(
-            Reason(
+            Finding(
                 "not-streaming", f"is in state {state!r} according to the primary", "wait, or check the standby's log"
             )
         )
@@ -262,8 +263,8 @@ def _told_of(fed: Fed, primary: Seen | None) -> Standby:
     return Standby(fed.name, tuple(reasons), behind, fed.row["sync"] or "", asked=False, unknown=unknown)
 
 
-def _late(lacks: int, more: str = "") -> Reason:
-    return Reason(
+def _late(lacks: int, more: str = "") -> Finding:
+    return Finding(
         "behind", f"has {size(lacks)} of the primary's WAL left to replay", f"wait, or find the cause{more}"
     )
 
@@ -272,12 +273,12 @@ def _judge_unqueried(seen: Seen) -> Standby:
     """Judge a server that told nothing; only a refused connection shows that it is stopped."""
     told = f"can't be queried: {seen.error}"
     if seen.refused:  # it runs, and more isn't known
-        todo = "allow this account to connect, or use another account; the primary may show more"
-        return Standby(seen.name, (), unknown=(Reason("refused", told, todo),))
+        hint = "allow this account to connect, or use another account; the primary may show more"
+        return Standby(seen.name, (), unknown=(Finding("refused", told, hint),))
     if seen.silent:
-        todo = "check the host, its load and the network, then try again"
-        return Standby(seen.name, (), unknown=(Reason("unknown", told, todo),))
-    return Standby(seen.name, (Reason("stopped", told, "start the server, or check why it refuses connections"),))
+        hint = "check the host, its load and the network, then try again"
+        return Standby(seen.name, (), unknown=(Finding("unknown", told, hint),))
+    return Standby(seen.name, (Finding("stopped", told, "start the server, or check why it refuses connections"),))
 
 
 def _standby(one: Seen, primary: Seen | None, fed: Sequence[Fed], *, alone: bool, is_pair: bool) -> Standby:
@@ -285,15 +286,15 @@ def _standby(one: Seen, primary: Seen | None, fed: Sequence[Fed], *, alone: bool
     if one.identity is None:
         return _judge_unqueried(one)
     if one.several:
-        what = Reason("cluster", "connects to a different server each time", "list each server separately")
+        what = Finding("cluster", "connects to a different server each time", "list each server separately")
         return Standby(one.name, (), unknown=(what,))
     if alone and primary is None:
-        other = Reason(
+        other = Finding(
             "cluster", "belongs to a different cluster than the primary", "list the hosts of a single cluster"
         )
         return Standby(one.name, (other,))
     if one.facts.get("service") in ONE_STORAGE:
-        what = Reason(
+        what = Finding(
             "service",
             f"is promoted by {one.facts['service']} itself, which can't be checked with SQL",
             "test a failover",
@@ -314,28 +315,28 @@ def _got(one: Seen) -> int | None:
     return max((one.facts[key] for key in ("received", "replayed") if one.facts.get(key) is not None), default=None)
 
 
-def _arrives(one: Seen, primary: Seen | None, *, held: bool) -> Iterator[Reason]:
+def _arrives(one: Seen, primary: Seen | None, *, held: bool) -> Iterator[Finding]:
     """Yield why a standby doesn't get what its primary writes, or doesn't replay it; ``held``: it is known why."""
     receiver, got = one.facts.get("receiver"), _got(one)
     marked = primary.marked if primary else None
     if primary is None:
         return  # it has nothing to follow, and may be the one to promote
     if receiver is None and "receiver" in one.facts and (marked is None or got is None or got <= marked):
-        todo = "check its log for a wrong primary address, a wrong password or removed WAL"
-        yield Reason("not-streaming", "receives no WAL from any primary", todo)
+        hint = "check its log for a wrong primary address, a wrong password or removed WAL"
+        yield Finding("not-streaming", "receives no WAL from any primary", hint)
     elif primary.identity and got is not None and marked is not None:
         at = f" {receiver['host']}:{receiver['port']}" if receiver and receiver["host"] else ""
         follows, writes = (receiver or {}).get("timeline"), primary.identity.timeline
         if (follows and writes and follows != writes) or got > (primary.written or got):
             line = f", on timeline {follows}, not {writes}" if follows and follows != writes else ""
-            yield Reason(
+            yield Finding(
                 "not-streaming",
                 f"follows a server other than {primary.name}{at and ':'}{at}{line}",
                 f"point primary_conninfo at {primary.name}, or rebuild the standby",
             )
         elif got <= marked:
             to = f"; it is connected to{at}" if at else ""
-            yield Reason(
+            yield Finding(
                 "not-streaming",
                 f"does not receive WAL from {primary.name}, and is {size(marked - got)} behind{to}",
                 "check the network between the two servers, and primary_conninfo",
@@ -343,7 +344,7 @@ def _arrives(one: Seen, primary: Seen | None, *, held: bool) -> Iterator[Reason]
         elif not held and (one.facts.get("replayed") or got) <= marked:
             yield _late(got - one.facts["replayed"], "" if one.monitor else f": {one.granted()}")
     elif not held and _has_commit(one, primary) is False:
-        yield Reason(
+        yield Finding(
             "not-streaming",
             f"does not show the commits of {primary.name}",
             "check the network between the two servers, and primary_conninfo",
@@ -356,21 +357,21 @@ def _has_commit(standby: Seen, primary: Seen) -> bool | None:
     return None if xmax is None or primary.xid is None else xmax > primary.xid
 
 
-def _check_pair(primary: Seen | None) -> Iterator[Reason]:
+def _check_pair(primary: Seen | None) -> Iterator[Finding]:
     """Yield why the standby of a synchronous pair would not be promoted; once promoted, it needs no standby."""
     if primary and primary.facts.get("standby_names") == "":
         says = f"would not be promoted: {primary.name} is running alone"
-        yield Reason("alone", says, "wait until the standby has caught up; 'tuchanka status' shows the cause")
+        yield Finding("alone", says, "wait until the standby has caught up; 'tuchanka status' shows the cause")
 
 
-def _check_standbys_left(one: Seen, fed: Sequence[Fed]) -> Iterator[Reason]:
+def _check_standbys_left(one: Seen, fed: Sequence[Fed]) -> Iterator[Finding]:
     """Yield a reason if a standby would have too few synchronous standbys after its promotion."""
     names = one.facts.get("sync_names") or ""
     listed, own = named(names), _called(one)
     there = [row.name for row in fed if "*" in listed or row.name.lower() in listed]
     left, wanted = max(0, len(there) - (not own or own in there)), awaited(names)
     if wanted > left:
-        yield Reason(
+        yield Finding(
             "commits",
             (
                 f"as a primary it would block all commits: synchronous_standby_names = '{names}' requires {wanted} "
@@ -380,7 +381,7 @@ def _check_standbys_left(one: Seen, fed: Sequence[Fed]) -> Iterator[Reason]:
         )
 
 
-def _list_lacks(server: Seen) -> Iterator[Reason]:
+def _list_lacks(server: Seen) -> Iterator[Finding]:
     """Yield the missing dependencies that one connection shows."""
     if locale := server.facts.get("lacks_locale"):
         yield report_lack(Dependency("locale", locale, "a database"))
@@ -388,7 +389,7 @@ def _list_lacks(server: Seen) -> Iterator[Reason]:
         yield report_lack(Dependency("extension", name, "this database"))
 
 
-def _as_primary(one: Seen, primary: Seen | None) -> Iterator[Reason]:
+def _as_primary(one: Seen, primary: Seen | None) -> Iterator[Finding]:
     """Yield what would keep a standby from serving once it is the primary, or from starting again before."""
     yield from _list_lacks(one)
     if one.server.read_only:
@@ -401,25 +402,25 @@ def _as_primary(one: Seen, primary: Seen | None) -> Iterator[Reason]:
         if name in coming and int(coming[name]) < needed
     ]
     if lower:
-        yield Reason(
+        yield Finding(
             "settings",
             f"would not start again as a standby: {'; '.join(lower)}",
             "set at least the primary's value ('alter system set …' works on a standby)",
         )
 
 
-def _unsure(one: Seen, primary: Seen | None) -> Iterator[Reason]:
+def _unsure(one: Seen, primary: Seen | None) -> Iterator[Finding]:
     """Yield what a standby doesn't tell this account, and what may keep it from taking over."""
     if primary is None:
         last = f"of {one.facts['replayed_at']} UTC" if one.facts.get("replayed_at") else "not known"
-        yield Reason(
+        yield Finding(
             "alone",
             f"its lag is unknown without a primary: its last commit is {last}",
             "check the primary first: a primary that does not answer may still accept writes",
         )
     needed = set(primary.server.settings) if primary else set()
     if waits := needed & set(one.facts.get("pending", ())) if "next" in one.hidden else set():
-        yield Reason(
+        yield Finding(
             "settings",
             (
                 f"would restart with a different {', '.join(sorted(waits))}: only superusers can see whether the "
@@ -428,20 +429,20 @@ def _unsure(one: Seen, primary: Seen | None) -> Iterator[Reason]:
             "compare the value with the primary's, or connect as a superuser",
         )
     if "receiver" in one.hidden and _got(one) is None:
-        yield Reason("not-streaming", "does not show whether it receives WAL", one.granted())
+        yield Finding("not-streaming", "does not show whether it receives WAL", one.granted())
     elif primary and None in {primary.marked, _got(one)} and _has_commit(one, primary) is None:
         yield _no_position(primary)
 
 
-def _no_position(primary: Seen) -> Reason:
-    return Reason(
+def _no_position(primary: Seen) -> Finding:
+    return Finding(
         "behind",
         f"may not be receiving WAL from {primary.name}: the WAL positions are not visible",
         f"list every host, or {primary.granted('EXECUTE ON FUNCTION pg_current_wal_lsn()')}",
     )
 
 
-def _against(primary: Seen) -> Iterator[Reason]:
+def _against(primary: Seen) -> Iterator[Finding]:
     """Yield what is wrong with a primary."""
     yield from of_any(primary.server)
     yield from _list_lacks(primary)
@@ -449,44 +450,44 @@ def _against(primary: Seen) -> Iterator[Reason]:
     archive = primary.facts.get("archive")
     if archive and archive["fails_s"] >= FAILS_S:
         last = f"since {archive['last']} UTC" if archive["last"] else "at all"
-        yield Reason(
+        yield Finding(
             "archive",
             f"has archived nothing {last}: {archive['file']} fails",
             "check its log; until archiving works, WAL accumulates and fills the disk",
         )
 
 
-def _unknown(primary: Seen, standbys: Sequence[Standby]) -> Iterator[Reason]:
+def _unknown(primary: Seen, standbys: Sequence[Standby]) -> Iterator[Finding]:
     """Yield what a primary doesn't tell this account."""
     names = primary.facts.get("sync_names")
     if names and not primary.monitor:
-        yield Reason(
+        yield Finding(
             "commits",
             f"doesn't show whether commits wait: synchronous_standby_names = '{names}'",
             primary.granted(),
         )
     if not standbys and (service := primary.facts.get("service")):
-        yield Reason(
+        yield Finding(
             "service",
             f"may have a standby that {service} doesn't show to SQL",
             "check the service's console, and test a failover",
         )
 
 
-def _problems(primaries: Sequence[Seen], standbys: Sequence[Standby]) -> Iterator[Reason]:
+def _problems(primaries: Sequence[Seen], standbys: Sequence[Standby]) -> Iterator[Finding]:
     names = " and ".join(one.name for one in primaries)
     if len(primaries) > 1:
         if rivals({one.name: one.identity for one in primaries if one.identity}):
-            todo = "stop the wrong primary before clients write to it"
-            yield Reason("stopped", f"{names} are both primaries", todo)
+            hint = "stop the wrong primary before clients write to it"
+            yield Finding("stopped", f"{names} are both primaries", hint)
         else:
-            yield Reason("cluster", f"{names} are primaries of different clusters", "check one cluster at a time")
+            yield Finding("cluster", f"{names} are primaries of different clusters", "check one cluster at a time")
     elif not primaries:
-        yield Reason("stopped", "no primary answers", "list every host: host=pg1,pg2,pg3")
+        yield Finding("stopped", "no primary answers", "list every host: host=pg1,pg2,pg3")
     elif not standbys and not primaries[0].facts.get("service"):
         others = ", ".join(row["name"] for row in primaries[0].facts.get("fed", ()) if row["name"])
         feeds = f"; {others} can't take over" if others else ""
-        yield Reason("stopped", f"{names} has no standby to fail over to{feeds}", "list the hosts of its standbys")
+        yield Finding("stopped", f"{names} has no standby to fail over to{feeds}", "list the hosts of its standbys")
 
 
 def _unseen(seen: Sequence[Seen], standbys: Sequence[Standby]) -> list[str]:

@@ -126,11 +126,11 @@ class Healer:
 
     def _report(self, reason: str) -> None:
         settings, meaning = self.observer.settings, self.state.value
-        todo, *remedy = (
+        hint, *remedy = (
             part.format(node=settings.node, cluster=settings.cluster)
-            for part in (meaning.advice.todo, *meaning.advice.remedy)
+            for part in (meaning.advice.hint, *meaning.advice.remedy)
         )
-        reason += todo and f"; {todo}"
+        reason += hint and f"; {hint}"
         report = RejoinReport(reason, meaning.alarms, self.state.label, meaning.owner, tuple(remedy))
         text = report.text
         if settings.rejoins:

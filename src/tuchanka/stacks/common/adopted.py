@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from tuchanka.base.advice import advise
+from tuchanka.base.findings import Finding
 from tuchanka.base.sections import limited, read_sections, side_by_side
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
@@ -14,7 +15,6 @@ from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
 from tuchanka.measure.events.kinds import Event
-from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.found import FoundCluster, FoundInstance
 from tuchanka.topology.types import Cluster
 
@@ -23,19 +23,19 @@ BOOT_UNITS = Path(__file__).with_name("boot_units.sh").read_text(encoding="utf-8
 ASK_S = 8.0
 
 
-def _doubts(cluster: Cluster, instance: InstanceState) -> Iterator[Reason]:
+def _doubts(cluster: Cluster, instance: InstanceState) -> Iterator[Finding]:
     found = cluster.found or FoundCluster()
     if why := found.no_failover.get(instance.primary or ""):
-        todo = "correct that, then run 'tuchanka adopt HOST' again"
-        yield Reason("cluster", f"would not fail over from {instance.primary}: {why}", todo)
+        hint = "correct that, then run 'tuchanka adopt HOST' again"
+        yield Finding("cluster", f"would not fail over from {instance.primary}: {why}", hint)
     for entry in found.unknown:
-        yield Reason("unknown", f"may not fail over: {entry}", "see found.unknown in the topology")
+        yield Finding("unknown", f"may not fail over: {entry}", "see found.unknown in the topology")
 
 
-def _applies(reason: Reason, found: FoundInstance) -> bool:
+def _applies(reason: Finding, found: FoundInstance) -> bool:
     """Say whether a finding that assumes tuchanka's own layout holds for an adopted instance."""
     is_exempt = {"address": found.routed_vips, "memory": found.user != "postgres"}
-    return not is_exempt.get(reason.kind)
+    return not is_exempt.get(reason.code)
 
 
 async def complete_state(deployment: Deployment, cluster: Cluster, state: State) -> State:
@@ -58,7 +58,7 @@ async def complete_state(deployment: Deployment, cluster: Cluster, state: State)
         reasons = [reason for reason in copy.found if _applies(reason, found)]
         for unit in dict.fromkeys(units.get((name, copy.node), ())):
             why = f"is started by {unit} at boot, when the cluster may already run another primary"
-            reasons.append(Reason("boot", why, *advise("run {} on that node", "systemctl", "disable", unit)))
+            reasons.append(Finding("boot", why, *advise("run {} on that node", "systemctl", "disable", unit)))
         return replace(copy, found=tuple(reasons))
 
     instances = tuple(

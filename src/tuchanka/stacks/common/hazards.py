@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from tuchanka.base.advice import Advice, advise
+from tuchanka.base.findings import Finding
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.node.archive.paths import CHECKER, FIRST, SECOND, STORE_CA, Repository
 from tuchanka.node.postgres.psql import as_owner, command
-from tuchanka.postgres.readiness import Reason
 from tuchanka.services.base import DIRECTORY_CA, EXPIRY_S, TLS_CERTIFICATE
 from tuchanka.topology.types import Instance
 
@@ -59,7 +59,7 @@ TITLES = {"verify": "verification", "restore": "test restore"}
 class Hazards:
     """What was found on one copy; ``gauges`` are those of ``Copy``."""
 
-    reasons: tuple[Reason, ...] = ()
+    reasons: tuple[Finding, ...] = ()
     gauges: Mapping[str, float] = field(default_factory=dict)
 
 
@@ -74,7 +74,7 @@ def render_hazards_probe(instance: Instance) -> str:
 
 def read_hazards(instance: str, output: str, *, has_failed: bool = False) -> Hazards:
     """Judge the probe's output, by the node's own clock. ``has_failed``: another check of the copy has."""
-    reasons, gauges, now = list[Reason](), dict[str, float](), 0
+    reasons, gauges, now = list[Finding](), dict[str, float](), 0
     for keyword, _, text in (line.partition(" ") for line in output.removesuffix(TIMED_OUT).splitlines()):
         if keyword == "now" and text.isdecimal():
             now = int(text)
@@ -98,63 +98,63 @@ def read_hazards(instance: str, output: str, *, has_failed: bool = False) -> Haz
     return Hazards(tuple(reasons), gauges)
 
 
-def _judge_archive(instance: str, repository: Repository, report: str, text: str) -> Iterator[Reason]:
+def _judge_archive(instance: str, repository: Repository, report: str, text: str) -> Iterator[Finding]:
     where, option = ("", []) if repository == FIRST else (f" in {repository}", ["--repository", repository.name])
     if report == "faulty":
         backup = ("tuchanka", "archive", "backup", instance, "--full", *option)
-        todo = advise("repair the data, then run {}; good backups are kept", *backup)
-        yield Reason("backup", f"has pages with wrong checksums in the backup {text}{where}", *todo)
+        advice = advise("repair the data, then run {}; good backups are kept", *backup)
+        yield Finding("backup", f"has pages with wrong checksums in the backup {text}{where}", *advice)
     elif report == "failed":
-        yield Reason(
+        yield Finding(
             "backup", f"has a failing archive{where} ({text})", *advise("run {}", "tuchanka", "archive", "status")
         )
     elif report in TITLES and text.endswith("}") and (problem := json.loads(text)["problem"]):
         check = (CHECKER, repository.qualify(instance), "--now")
-        todo = advise("correct the cause or take a full backup, then run {} on that node", *check)
-        yield Reason("backup", f"has an archive whose {TITLES[report]} has failed{where} ({problem})", *todo)
+        advice = advise("correct the cause or take a full backup, then run {} on that node", *check)
+        yield Finding("backup", f"has an archive whose {TITLES[report]} has failed{where} ({problem})", *advice)
 
 
-def _describe_replica(finding: str) -> Reason:
+def _describe_replica(finding: str) -> Finding:
     """Word a line of the node's watch; there is no line if the watch has stopped."""
     if not finding:
-        return Reason(
+        return Finding(
             "replica",
             "has replicas that are not watched",
             *advise("run {} there", "systemctl", "status", "replica-watch"),
         )
     name, _, problem = finding.partition(" ")
-    return Reason(
+    return Finding(
         "replica", f"has the replica {name}, which {problem}", *advise("run {} for the cause", "tuchanka", "replicas")
     )
 
 
-def _judge_backlog(age_s: float, failure: str) -> Iterator[Reason]:
+def _judge_backlog(age_s: float, failure: str) -> Iterator[Finding]:
     """An idle server has no segment that waits, however long ago it last archived."""
     if age_s > UNARCHIVED_S:
         says = f"has WAL that has waited {age_s / 60:.0f} min for the archive{failure and f' ({failure})'}"
-        yield Reason(
+        yield Finding(
             "archive",
             says,
             *advise("check the repository's free space and link, then run {}", "tuchanka", "archive", "status"),
         )
 
 
-def _judge_server(server: Mapping[str, Any]) -> Iterator[Reason]:
+def _judge_server(server: Mapping[str, Any]) -> Iterator[Finding]:
     for database in server["damaged"]:
-        todo = "check the disk, and replace this copy; the server's log names the file"
-        yield Reason("checksum", f"has read pages with wrong checksums in {database}", todo)
+        hint = "check the disk, and replace this copy; the server's log names the file"
+        yield Finding("checksum", f"has read pages with wrong checksums in {database}", hint)
     for database, age in (server.get("unfrozen") or {}).items():
         says = f"has not frozen the database {database} for {age // 10**6:,} million transactions"
-        yield Reason("freeze", says, "end old transactions and drop unused slots, then run VACUUM (FREEZE) there")
+        yield Finding("freeze", says, "end old transactions and drop unused slots, then run VACUUM (FREEZE) there")
     for slot in server["slots"]:
         is_abandoned = (slot["idle_s"] or 0) >= (UNUSED_S if slot["left"] else HOUR_S) and slot["age"] > 0
         if is_abandoned or slot["age"] >= (ACTIVE_AGE if slot["active"] else INACTIVE_AGE):
             says = f"has the slot {slot['name']}, which holds back VACUUM by {slot['age']:,} transactions"
-            todo = f"let the slot's client catch up, or run 'select pg_drop_replication_slot('{slot['name']}')' there"
-            yield Reason("vacuum", says, todo)
+            hint = f"let the slot's client catch up, or run 'select pg_drop_replication_slot('{slot['name']}')' there"
+            yield Finding("vacuum", says, hint)
 
 
-def _judge_certificates(keyword: str, text: str, now: int) -> Iterator[Reason]:
+def _judge_certificates(keyword: str, text: str, now: int) -> Iterator[Finding]:
     """A chain ends with its first certificate to expire, and a file of authorities with its last.
 
     A short-lived certificate is reported only in the last quarter of its life, when its renewal is overdue.
@@ -168,9 +168,9 @@ def _judge_certificates(keyword: str, text: str, now: int) -> Iterator[Reason]:
     end = max(ends) if keyword == "authority" else min(ends)
     when = f"{'expires' if end > now else 'expired'} at {datetime.fromtimestamp(end, UTC):%Y-%m-%d %H:%M} UTC"
     if keyword == "served":
-        yield Reason("expiry", f"still presents a certificate that {when}", f"reload the server to use {file}")
+        yield Finding("expiry", f"still presents a certificate that {when}", f"reload the server to use {file}")
         return
-    todo = Advice("renew it, and reload the server")
+    advice = Advice("renew it, and reload the server")
     if file == TLS_CERTIFICATE:
-        todo = advise("run {}", "tuchanka", "apply", "--renew", "certificates")
-    yield Reason("expiry", f"has a certificate in {file} that {when}", *todo)
+        advice = advise("run {}", "tuchanka", "apply", "--renew", "certificates")
+    yield Finding("expiry", f"has a certificate in {file} that {when}", *advice)

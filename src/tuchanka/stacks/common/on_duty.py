@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from tuchanka.cluster.alarms import COUNTED, figures, judged
+from tuchanka.cluster.alarms import COUNTED_ALARMS, judge_alarms, measure_cluster
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.service_health import around
 from tuchanka.cluster.deployment.service_health import problems as of_services
@@ -26,7 +26,7 @@ async def alarms(
     wrong += tuple(finding.text for finding in find_link_problems(state, cluster))
     found = [
         alarm
-        for alarm in judged(figures(cluster, state, services))
-        if alarm.alarm.name not in {*COUNTED, "ChecksLate"}
+        for alarm in judge_alarms(measure_cluster(cluster, state, services))
+        if alarm.alarm.name not in {*COUNTED_ALARMS, "ChecksLate"}
     ]
     return [f"{one.alarm.name} ({one.about})" for one in found if one.on], wrong

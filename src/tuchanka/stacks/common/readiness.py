@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from tuchanka.base.advice import advise
+from tuchanka.base.findings import Finding
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import paced
@@ -27,7 +28,6 @@ from tuchanka.postgres.readiness import (
     FILES,
     LATE_S,
     Facts,
-    Reason,
     of_any,
     of_closed,
     of_primary,
@@ -144,17 +144,17 @@ def places(written: Iterable[str], needing: Iterable[str]) -> str:
     return f"for one in {' '.join(written)}; do {check}; done; {left} | tail -n +2"
 
 
-def read_places(text: str) -> Iterator[Reason]:
+def read_places(text: str) -> Iterator[Finding]:
     """Yield what that shows against the node."""
     for free, _, place in (line.strip().partition(" ") for line in text.splitlines()):
         if free == "missing":
-            todo = "if the node was reinstalled, run 'tuchanka apply'; otherwise check its disks and mounts"
-            yield Reason("disk", f"lacks the directory {place}", todo)
+            hint = "if the node was reinstalled, run 'tuchanka apply'; otherwise check its disks and mounts"
+            yield Finding("disk", f"lacks the directory {place}", hint)
         elif not free.isdecimal():
-            todo = "check 'dmesg' on the node, repair the disk, and reboot the node"
-            yield Reason("disk", f"has a system disk that is no longer writable ({free})", todo)
+            hint = "check 'dmesg' on the node, repair the disk, and reboot the node"
+            yield Finding("disk", f"has a system disk that is no longer writable ({free})", hint)
         elif int(free) < PLACES.get(place, 0):
-            yield Reason(
+            yield Finding(
                 "room",
                 f"has only {size(int(free))} free on {place}, where the cluster needs disk space",
                 "free disk space on that node",
@@ -260,7 +260,7 @@ def last_words(journal: str) -> str:
     return f"{ends[-1].level}: {ends[-1].words}" if ends else ""
 
 
-def of_server(copy: Copy, facts: Facts | None, primary: Facts | None) -> Iterator[Reason]:
+def of_server(copy: Copy, facts: Facts | None, primary: Facts | None) -> Iterator[Finding]:
     """Yield what SQL tells against a copy; ``primary`` is what the primary's server says of itself."""
     if copy.closed:
         yield of_closed(primary)
@@ -271,7 +271,7 @@ def of_server(copy: Copy, facts: Facts | None, primary: Facts | None) -> Iterato
     if facts and copy.role == "primary":
         yield from of_primary(facts)
     if copy.role == "standby" and (copy.lag_s or 0) > LATE_S and not (facts and facts.paused):
-        yield Reason(
+        yield Finding(
             "behind",
             f"has a replay lag of {copy.lag_s:.0f} s",
             "check the standby's disk I/O and long-running queries",
@@ -285,7 +285,7 @@ def has_late_server(answers: Mapping[str, Answer], inspected: Mapping[str, Inspe
     )
 
 
-def list_unchecked(inspected: Mapping[str, Inspected]) -> tuple[Reason, ...]:
+def list_unchecked(inspected: Mapping[str, Inspected]) -> tuple[Finding, ...]:
     """Return an instance's doubts about the nodes whose running server could not be checked completely."""
     doubts = []
     for node, here in inspected.items():
@@ -293,10 +293,10 @@ def list_unchecked(inspected: Mapping[str, Inspected]) -> tuple[Reason, ...]:
             doubts.append(f"was not checked on {node}: the server did not answer in time")
         elif here.facts and here.inventory and here.inventory.unknown:
             doubts.append(f"has unknown dependencies on {node}: {here.inventory.unknown}")
-    return tuple(Reason("unknown", doubt, "repeat the command") for doubt in doubts)
+    return tuple(Finding("unknown", doubt, "repeat the command") for doubt in doubts)
 
 
-def check_dependencies(node: str, primary: str | None, inspected: Mapping[str, Inspected]) -> Iterator[Reason]:
+def check_dependencies(node: str, primary: str | None, inspected: Mapping[str, Inspected]) -> Iterator[Finding]:
     """Yield the extensions, libraries, locales and files that the databases need and the node lacks."""
     inventories = {name: here.inventory for name, here in inspected.items() if here.inventory}
     return compare_inventories(node, primary, inventories)
@@ -311,7 +311,7 @@ def list_slots(instance: Instance, primary: str | None, inspected: Mapping[str, 
     return judge_slots(instance, facts[primary].slots, standbys)
 
 
-def check_durability(instance: Instance, here: Inspected | None) -> Iterator[Reason]:
+def check_durability(instance: Instance, here: Inspected | None) -> Iterator[Finding]:
     """Yield the settings of a copy that defeat synchronous replication, unless the topology accepts them."""
     if instance.synchronous and here and here.facts:
         yield from find_unsafe_settings(here.facts, instance.accept)
@@ -319,58 +319,58 @@ def check_durability(instance: Instance, here: Inspected | None) -> Iterator[Rea
 
 def check_drift(
     instance: Instance, copy: Copy, primary: str | None, inspected: Mapping[str, Inspected]
-) -> Iterator[Reason]:
+) -> Iterator[Finding]:
     """Yield the settings that a failover to a standby would change, unless the topology accepts them."""
     here, there = (inspected.get(node or "", Inspected()).facts for node in (copy.node, primary))
     if copy.role == "standby" and here and there:
         yield from find_drift(here, there, instance.accept)
 
 
-def of_machine(here: Inspected, node: str) -> Iterator[Reason]:
+def of_machine(here: Inspected, node: str) -> Iterator[Finding]:
     """Yield what its machine has against a copy."""
     if here.refusal and here.refusal not in here.last_words and not (here.facts and any(of_any(here.facts))):
-        yield Reason("configuration", f"would not start again: {here.refusal}", "correct the cause on that node")
+        yield Finding("configuration", f"would not start again: {here.refusal}", "correct the cause on that node")
     for claim in here.claims:
-        yield Reason("boot", f"would not start after a reboot: {claim.problem}", claim.remedy)
+        yield Finding("boot", f"would not start after a reboot: {claim.problem}", claim.remedy)
     if here.gone:
-        yield Reason(
+        yield Finding(
             "data",
             f"has no data: {here.gone} is empty or missing",
             *advise("run {} to copy the data to the node", "tuchanka", "restore", node),
         )
     if here.mode:
-        yield Reason(
+        yield Finding(
             "configuration",
             f"would not start again: its data directory has mode {here.mode}, which is too permissive",
             "run 'chmod 700' on the directory",
         )
     if here.disk and here.free < ROOM * here.disk:
-        yield Reason(
+        yield Finding(
             "room", f"has only {size(here.free)} free on {here.mount or 'its disk'}", "free disk space on that node"
         )
     yield from _of_slots(here)
     yield from here.hazards.reasons
     if here.no_files:
-        todo = "find and delete the many small files ('df --inodes' shows the free inodes)"
-        yield Reason("room", f"is running out of inodes on {here.no_files}", todo)
+        hint = "find and delete the many small files ('df --inodes' shows the free inodes)"
+        yield Finding("room", f"is running out of inodes on {here.no_files}", hint)
     if here.foreign:
-        yield Reason(
+        yield Finding(
             "file",
             f"can't be copied: {here.foreign} belongs to another user",
             "remove the file, or make postgres its owner",
         )
     if here.certificate:
-        yield Reason("certificate", f"has a certificate that expires on {here.certificate}", "renew it")
+        yield Finding("certificate", f"has a certificate that expires on {here.certificate}", "renew it")
 
 
-def _of_slots(here: Inspected) -> Iterator[Reason]:
+def _of_slots(here: Inspected) -> Iterator[Finding]:
     """Yield the slots that have used half of the disk's space for WAL, where that ends before their own limit."""
     if here.facts is None or here.wal_room is None:
         return
     for slot in here.facts.slots:
         is_limit_later = slot["safe"] is None or slot["safe"] > here.wal_room
         if slot["status"] == "extended" and is_limit_later and (slot["kept"] or 0) > here.wal_room:
-            yield Reason(
+            yield Finding(
                 "slot",
                 f"retains {size(slot['kept'])} of WAL in the slot {slot['name']}, and its disk has space for only "
                 f"{size(here.wal_room)} more",
@@ -378,11 +378,11 @@ def _of_slots(here: Inspected) -> Iterator[Reason]:
             )
 
 
-def of_last_words(copy: Copy, here: Inspected, primary: str | None) -> Iterator[Reason]:
+def of_last_words(copy: Copy, here: Inspected, primary: str | None) -> Iterator[Finding]:
     """Yield why a copy streams nothing, or is stopped, in its server's words."""
     if copy.role == "standby" and primary and copy.state != "streaming" and "ERROR:" in here.last_words:
-        todo = advise("run {} to resynchronize the standby", "tuchanka", "restore", copy.node)
-        yield Reason("not-streaming", f'receives no WAL: "{here.last_words}"', *todo)
+        advice = advise("run {} to resynchronize the standby", "tuchanka", "restore", copy.node)
+        yield Finding("not-streaming", f'receives no WAL: "{here.last_words}"', *advice)
     if copy.role == "stopped" and here.last_words:
         back = advise("correct the cause, then run {}", "tuchanka", "restore", copy.node)
-        yield Reason("stopped", f'stopped with "{here.last_words}"', *back)
+        yield Finding("stopped", f'stopped with "{here.last_words}"', *back)

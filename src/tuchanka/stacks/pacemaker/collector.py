@@ -14,7 +14,7 @@ from pathlib import Path
 from zoneinfo import ZoneInfo
 
 from tuchanka.base.sections import read_sections
-from tuchanka.cluster.alarms import Figure, figures_of
+from tuchanka.cluster.alarms import Metric, measure_clusters
 from tuchanka.cluster.monitoring.exposition import UNREADABLE, with_alarms
 from tuchanka.cluster.monitoring.prometheus import serve
 from tuchanka.postgres.jobs import read_jobs, stuck
@@ -36,7 +36,7 @@ def main() -> int:
     return 0
 
 
-def state(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Figure, ...]:
+def state(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Metric, ...]:
     """Return the figures of all clusters, and the alarms. Pure.
 
     ``shown`` maps machines to what their agents say, ``now`` is in the clusters' time zone.
@@ -44,7 +44,7 @@ def state(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Fig
     return with_alarms(_figures(told, shown, now))
 
 
-def _figures(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Figure, ...]:
+def _figures(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Metric, ...]:
     """Return what there is to tell of the clusters; one that can't be read hides no other."""
     try:
         return _read(told, shown, now)
@@ -52,12 +52,12 @@ def _figures(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[
         if len(told.clusters) == 1:
             name = told.clusters[0].name
             sys.stderr.write(f"{name} can't be read: {error!r}\n")
-            return figures_of((), {}, {}, unread=[name])
+            return measure_clusters((), {}, {}, unread=[name])
     each = [_figures(replace(told, clusters=(cluster,)), shown, now) for cluster in told.clusters]
     return tuple(chain.from_iterable(each))
 
 
-def _read(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Figure, ...]:
+def _read(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Metric, ...]:
     seen = [
         (
             cluster,
@@ -78,7 +78,7 @@ def _read(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Fig
         for instance in seen_cluster.instances
         if instance.primary and (text := read_sections(shown[instance.primary]).get(jobs_section(instance.name), ""))
     }
-    return figures_of(seen, services, jobs)
+    return measure_clusters(seen, services, jobs)
 
 
 def ask_all(machines: Mapping[str, str]) -> dict[str, str]:

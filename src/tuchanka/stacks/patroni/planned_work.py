@@ -9,8 +9,9 @@ from tuchanka.base.waiting import UNLIMITED_S, wait_until
 from tuchanka.cluster.contract.operate import Switch, Unfinished, make_switchover_refusal
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
+from tuchanka.cluster.health import CAUGHT_UP_BYTES
 from tuchanka.cluster.logical_slots import wait_for_node_slots
+from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.proxies import pause_clients
 from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
 from tuchanka.node.postgres.controldata import lsn
@@ -20,8 +21,8 @@ from tuchanka.services.proxy.service import is_pooled
 from tuchanka.stacks.common.server_progress import ServerProgress, watch_servers
 from tuchanka.stacks.patroni.api import CHECK_DCS
 from tuchanka.stacks.patroni.operate import observe, patronictl, start_on, stop, wait_healthy
-from tuchanka.stacks.patroni.reports import PatroniState
 from tuchanka.stacks.patroni.restarting import restart_patroni
+from tuchanka.stacks.patroni.state import PatroniState
 from tuchanka.stacks.patroni.switchover_request import request_switchover
 from tuchanka.topology.types import Cluster, Instance
 
@@ -54,7 +55,9 @@ def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
     if to == source.node:
         return Switch(instance.name, source.node, to, source.lsn)
     others = [copy for copy in seen.copies if copy is not source and to in {None, copy.node}]
-    why = {copy.node: next(against(state, instance.name, copy, planned=True), None) for copy in others}
+    why = {
+        copy.node: next(find_promotion_obstacles(state, instance.name, copy, planned=True), None) for copy in others
+    }
     fit = [copy for copy in others if why[copy.node] is None]
     if not fit:
         reasons = ", ".join(f"{node} {reason.says}" for node, reason in why.items() if reason) or "it has none"

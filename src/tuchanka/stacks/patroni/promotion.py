@@ -10,11 +10,11 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from tuchanka.base.advice import advise
+from tuchanka.base.findings import Finding
 from tuchanka.base.sizes import size
 from tuchanka.cluster.state import PairState
 from tuchanka.node.guard.values import barring, is_on, read_most_lag
 from tuchanka.node.postgres.controldata import lsn
-from tuchanka.postgres.readiness import Reason
 from tuchanka.stacks.patroni.names import NAMESPACE, InstanceNames
 
 Value = Mapping[str, Any]
@@ -66,22 +66,22 @@ class Race:
             return PairState("alone", leader, f"is running alone on {leader}", sole=instance.nodes)
         if self.awaits:
             return None  # a failover is under way
-        todo = advise("{} brings that node back", "tuchanka", "restore", "CLUSTER")
-        return PairState("waiting", last, f"is waiting for {last}, which ran alone", *todo, sole=instance.nodes)
+        advice = advise("{} brings that node back", "tuchanka", "restore", "CLUSTER")
+        return PairState("waiting", last, f"is waiting for {last}, which ran alone", *advice, sole=instance.nodes)
 
-    def against(self, node: str, received: str | None) -> Iterator[Reason]:
+    def against(self, node: str, received: str | None) -> Iterator[Finding]:
         """Yield what keeps the standby there from being promoted, however healthy it is."""
         if (tag := self._barring(node)) and not self._is_meant(node):
-            todo = advise(
+            advice = advise(
                 f"remove the tag from {self.names.config}, then run {{}}", "systemctl", "reload", self.names.patroni
             )
-            yield Reason("score", f"is never promoted: its Patroni has the tag {tag}", *todo)
+            yield Finding("score", f"is never promoted: its Patroni has the tag {tag}", *advice)
         most = read_most_lag(self.config)
         lacks = int(self.status.get("optime") or 0) - lsn(received) if received else 0
         if isinstance(told := self.members.get(node, {}).get("lag"), int):  # by the REST API
             lacks = told
         if lacks > most:
-            yield Reason(
+            yield Finding(
                 "behind",
                 f"lacks {size(lacks)} of WAL, more than Patroni's maximum_lag_on_failover of {size(most)}",
                 (
@@ -98,16 +98,18 @@ class Race:
         found = self.names.instance.found
         return found is not None and node in found.never_promoted
 
-    def passes_over(self, node: str) -> Reason | None:
+    def passes_over(self, node: str) -> Finding | None:
         """Return why Patroni would promote another standby, as it should."""
         if (tag := self._barring(node)) and self._is_meant(node):
-            return Reason("score", f"is never promoted: its Patroni has the tag {tag}", "switch over to another node")
+            return Finding(
+                "score", f"is never promoted: its Patroni has the tag {tag}", "switch over to another node"
+            )
         if not self.awaits or node in self.awaits:
             return None
         others = " or ".join(self.awaits)
-        return Reason("score", f"isn't synchronous: Patroni promotes {others}", f"switch over to {others}")
+        return Finding("score", f"isn't synchronous: Patroni promotes {others}", f"switch over to {others}")
 
-    def dropped(self, slots: Iterable[Mapping[str, Any]]) -> Iterator[Reason]:
+    def dropped(self, slots: Iterable[Mapping[str, Any]]) -> Iterator[Finding]:
         """Yield the slots of a primary that Patroni would drop when the server restarts, or has another role."""
         if not self.config.get("postgresql", {}).get("use_slots", True):
             return
@@ -117,7 +119,7 @@ class Race:
             name, kind = str(slot["name"]), str(slot["type"])
             if name not in own and name not in self.config.get("slots", {}) and not self._ignores(name, kind):
                 keep = f"slots.{name}.type=physical" if kind == "physical" else "ignore_slots=[{type: logical}]"
-                yield Reason(
+                yield Finding(
                     "slot",
                     f"has the slot {name}, which Patroni drops at the next restart: its client would lose WAL",
                     f"to keep the slot, run 'patronictl -c {self.names.config} edit-config --force -s \"{keep}\"'",

@@ -7,28 +7,28 @@ import base64
 import contextlib
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, ClassVar
+from itertools import chain
+from typing import Any
 
 from tuchanka.base.advice import advise
+from tuchanka.base.findings import Finding
 from tuchanka.base.quorum import QuorumState
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited, read_sections, side_by_side
 from tuchanka.base.sizes import size
 from tuchanka.base.system_paths import PATHS
 from tuchanka.base.waiting import paced
-from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.open_changes import join_changes
-from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState, VipState
+from tuchanka.cluster.state import InstanceState, NodeState, VipState
 from tuchanka.machines.base import PowerState
 from tuchanka.node.links.settings import LinkState, parse_links
 from tuchanka.node.postgres.psql import as_owner
 from tuchanka.node.postgres.work_state import WorkState, read_running
-from tuchanka.postgres.readiness import Reason
 from tuchanka.stacks.common import readiness
 from tuchanka.stacks.common.copies import Answer, copies, find_base_backups, read_answers
-from tuchanka.stacks.common.copies import sections as of_copies
-from tuchanka.stacks.patroni.api import CHECK_DCS, as_keys, ask_api, describe_disagreement, read_api
+from tuchanka.stacks.common.copies import sections as list_copy_sections
+from tuchanka.stacks.patroni.api import as_keys, ask_api, describe_disagreement, read_api
 from tuchanka.stacks.patroni.names import (
     AS_ETCD_CLIENT,
     CLIENT_PORT,
@@ -45,6 +45,8 @@ from tuchanka.stacks.patroni.names import (
     voters,
 )
 from tuchanka.stacks.patroni.promotion import Race, read_race, value
+from tuchanka.stacks.patroni.state import PatroniCopy as PatroniCopy  # noqa: PLC0414 - its former place
+from tuchanka.stacks.patroni.state import PatroniState as PatroniState  # noqa: PLC0414 - its former place
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 ETCD_S = 2
@@ -59,115 +61,6 @@ FILLING = 0.8
 
 
 @dataclass(frozen=True, slots=True)
-class PatroniCopy(Copy):
-    """``doing`` is what Patroni says of it: ``running``, ``streaming``, ``creating replica`` …
-
-    ``outranked``: see ``Copy.passed_over``.
-    """
-
-    COPYING: ClassVar[str] = "creating replica"
-
-    doing: str = ""
-    outranked: Reason | None = None
-
-    @property
-    def passed_over(self) -> Reason | None:
-        """Why Patroni would promote another one."""
-        return self.outranked
-
-    @property
-    def stopped(self) -> str:
-        """What Patroni says."""
-        return {
-            self.COPYING: "is being copied from the primary",
-            "start failed": "doesn't start",
-            "crashed": "has crashed",
-            "starting": "is starting",
-        }.get(self.doing, "is stopped")
-
-
-@dataclass(frozen=True, slots=True)
-class PatroniState(ClusterState):
-    """``absent`` are the machines whose etcd doesn't answer although others do.
-
-    ``unsynchronised`` are the synchronous instances for which Patroni has named no synchronous standby. It does so
-    some seconds after their start. ``paused`` are those for which it reacts to nothing; if it does so for all, the
-    cluster is in maintenance; ``unaware`` are the nodes whose Patroni hasn't heard of it yet. ``full`` says why etcd
-    takes no writes, or soon won't. ``leaderless``: a member of etcd reports that it has no leader.
-    ``disagreement`` says how the nodes' views contradict each other; the state is then not ``known``.
-    """
-
-    SOFTWARE: ClassVar[str] = "etcd"
-
-    absent: tuple[str, ...] = ()
-    unsynchronised: tuple[str, ...] = ()
-    paused: tuple[str, ...] = ()
-    unaware: tuple[str, ...] = ()
-    full: str = ""
-    leaderless: bool = False
-    disagreement: str = ""
-
-    @property
-    def is_undetermined(self) -> bool:
-        """Without quorum etcd answers no read either, but its members then say so."""
-        return bool(self.disagreement) or (super(PatroniState, self).is_undetermined and not self.leaderless)
-
-    @property
-    def counts(self) -> Mapping[str, int]:
-        """How many members of etcd don't answer, and whether it has no room."""
-        return {"etcd_silent": len(self.absent), "etcd_full": int(bool(self.full))}
-
-    @property
-    def copying(self) -> frozenset[tuple[str, str]]:
-        """The instances and nodes of the copies that Patroni is making."""
-        return frozenset(
-            (instance.name, copy.node)
-            for instance in self.instances
-            for copy in instance.copies
-            if isinstance(copy, PatroniCopy) and copy.doing == copy.COPYING
-        )
-
-    @property
-    def late(self) -> bool:
-        """Whether a machine, a server or etcd, which runs, said nothing in time."""
-        return super(PatroniState, self).late or (self.running and (not self.known or self.coordinator is None))
-
-    def complaints(self) -> Iterator[Finding]:
-        """Yield what is wrong with etcd, who has no successor, and a second primary, which only Patroni stops."""
-        for name in self.absent:
-            advice = advise("if it has stopped, run {}", "tuchanka", "restore", self.name)
-            says, alarms = f"etcd on {name} does not answer", ("EtcdSilent", "NoQuorum")
-            yield Finding("etcd-silent", name, says, *advice, alarms=alarms, is_general=True)
-        if self.full:
-            advice = advise("run {} to free space", "tuchanka", "restore", self.name)
-            yield Finding("etcd-full", self.name, self.full, *advice, alarms=("EtcdFull",))
-        for name in self.paused if not self.maintenance else ():
-            advice = advise("run {}", "tuchanka", "maintenance", "off", self.name)
-            says = f"{name} is paused, so Patroni does not fail over"
-            yield Finding("maintenance", name, says, *advice, alarms=("NoPrimary",))
-        for name in self.unsynchronised:
-            yield Finding(
-                "no-synchronous-standby", name, f"{name} has no synchronous standby: Patroni would not fail over"
-            )
-        yield from self._find_second_primaries()
-
-    def explain_unknown(self) -> Iterator[str]:
-        """Yield the disagreement, if there is one, and what the servers themselves prove."""
-        if self.disagreement:
-            yield f"{self.disagreement}: {CHECK_DCS}"
-            yield from (finding.text for finding in self._find_second_primaries())
-        else:
-            yield from super(PatroniState, self).explain_unknown()
-
-    def _find_second_primaries(self) -> Iterator[Finding]:
-        for instance in self.instances:
-            writable = [copy.node for copy in instance.copies if copy.in_recovery is False]
-            if len(writable) > 1:
-                text = f"{instance.name} accepts writes on {' and '.join(writable)}: two primaries"
-                yield Finding("two-primaries", instance.name, text, alarms=("NoPrimary",))
-
-
-@dataclass(frozen=True, slots=True)
 class Store:
     """What a member of etcd says of its store: its size in bytes, and the alarms that are on, of any member."""
 
@@ -177,15 +70,17 @@ class Store:
 
 @dataclass(frozen=True, slots=True)
 class NodeReport:
-    """What one node showed.
+    """What one node has shown.
 
     ``units`` maps a unit to ``active``, or to whether it starts on boot: ``enabled``, ``disabled``, or on an adopted
-    node ``standby``. ``keys`` is what etcd has below ``NAMESPACE``, ``None`` where it doesn't answer.
-    ``etcds`` maps the addresses of those members of
-    etcd that answer to whether they lead, ``stores`` to their stores, none of which may be larger than ``quota``.
-    ``inspected`` maps an instance to what a thorough look found, ``places`` is what that has against the node itself.
-    ``unwatched`` are the instances whose Patroni requires a watchdog and can't open it. On servers ``views`` maps
-    an instance to what Patroni's API tells, in place of ``keys``. ``leaderless``: see ``PatroniState``.
+    node ``standby``. ``keys`` is what etcd has below ``NAMESPACE``, ``None`` if it doesn't answer. On adopted nodes,
+    ``views`` maps an instance to the answer of Patroni's API, in place of ``keys``.
+
+    ``etcds`` maps the address of each answering etcd member to whether it leads, and ``stores`` to its store, which
+    may grow to ``quota`` bytes. ``leaderless``: a member reports that it has no leader.
+
+    Only a thorough report has ``inspected`` (by instance), the findings about the node's directories (``places``),
+    and the ``unwatched`` instances, whose Patroni requires a watchdog and can't open it.
     """
 
     power: PowerState
@@ -198,7 +93,7 @@ class NodeReport:
     addresses: tuple[str, ...] = ()
     answers: Mapping[str, Answer] = field(default_factory=dict)
     inspected: Mapping[str, readiness.Inspected] = field(default_factory=dict)
-    places: tuple[Reason, ...] = ()
+    places: tuple[Finding, ...] = ()
     unwatched: frozenset[str] = frozenset()
     views: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     why_silent: str = ""
@@ -214,169 +109,194 @@ class NodeReport:
 
 
 def report_script(topology: Topology, cluster: Cluster, node: str, *, thorough: bool = False) -> str:
-    """Return the shell script that shows how a node is; ``thorough``: also whether its copies are ready."""
+    """Return the shell script that prints a node's report; a ``thorough`` one also shows if its copies are ready."""
+    probes = _list_stack_probes(topology, cluster, node)
+    sections = {name: f"{limited(ETCD_S + 1, command)}; {MARK_TIMEOUT}" for name, command in probes.items()}
+    sections |= list_copy_sections(cluster, node)
+    if thorough:
+        sections |= _list_readiness_sections(topology, cluster, node)
+    return ("" if cluster.found else AS_ETCD_CLIENT) + side_by_side(sections)
+
+
+def _list_stack_probes(topology: Topology, cluster: Cluster, node: str) -> dict[str, str]:
+    """Return section → the command that asks systemd, etcd or Patroni's API, or lists the node's addresses."""
     etcdctl = f"etcdctl --dial-timeout={paced(1):g}s --command-timeout={paced(ETCD_S):g}s --write-out=json"
-    every = endpoints(topology, cluster)
-    asked = {
+    members = endpoints(topology, cluster)
+    probes = {
         "units": "systemctl show --property=Id,ActiveState,UnitFileState,DropInPaths "
         + " ".join(units(topology, node)),
-        "keys": f"{etcdctl} --endpoints={every} get --prefix {NAMESPACE}",
+        "keys": f"{etcdctl} --endpoints={members} get --prefix {NAMESPACE}",
         # Given several members, etcdctl waits for each in turn, and prints nothing before the last has answered.
-        **{f"etcds {at}": f"{etcdctl} --endpoints={at} endpoint status" for at in filter(None, every.split(","))},
+        **{f"etcds {url}": f"{etcdctl} --endpoints={url} endpoint status" for url in members.split(",") if url},
         "quota": QUOTA_OF,
         "addresses": "ip -4 -oneline address show",
     }
     if cluster.found:
-        del asked["keys"]
+        del probes["keys"]
     for instance in instances_on(cluster, node):
         if instance.found and instance.found.api:
-            asked[f"api {instance.name}"] = ask_api(instance.found.api.format(cluster.node(node).address))
-    found = {name: f"{limited(ETCD_S + 1, text)}; {MARK_TIMEOUT}" for name, text in asked.items()} | of_copies(
-        cluster, node
-    )
-    if thorough:
-        found["places"] = readiness.places(["/run"] if cluster.found else WRITTEN, FILLED)
-    for instance in instances_on(cluster, node) if thorough else ():
-        of_etcd = (CLIENT_PORT, PEER_PORT) if node in voters(topology, cluster) else ()
-        found |= readiness.sections(instance, (InstanceNames(instance).api_port, *of_etcd))
-        required = f"grep -qx '  mode: .required.' {InstanceNames(instance).config}"
-        found[f"watchdog {instance.name}"] = (
-            f"{required} && ! {as_owner(instance.paths)} test -w {WATCHDOG} && echo none"
-        )
-    return ("" if cluster.found else AS_ETCD_CLIENT) + side_by_side(found)
+            probes[f"api {instance.name}"] = ask_api(instance.found.api.format(cluster.node(node).address))
+    return probes
+
+
+def _list_readiness_sections(topology: Topology, cluster: Cluster, node: str) -> dict[str, str]:
+    """Return section → the command that checks a node's directories, its copies, and their access to the watchdog."""
+    sections = {"places": readiness.places(["/run"] if cluster.found else WRITTEN, FILLED)}
+    etcd_ports = (CLIENT_PORT, PEER_PORT) if node in voters(topology, cluster) else ()
+    for instance in instances_on(cluster, node):
+        names = InstanceNames(instance)
+        sections |= readiness.sections(instance, (names.api_port, *etcd_ports))
+        is_required = f"grep -qx '  mode: .required.' {names.config}"
+        is_writable = f"{as_owner(instance.paths)} test -w {WATCHDOG}"
+        sections[f"watchdog {instance.name}"] = f"{is_required} && ! {is_writable} && echo none"
+    return sections
 
 
 def read_report(text: str, power: PowerState = "on") -> NodeReport:
-    """Read what the node's script wrote."""
-    shown = read_sections(text)
-    late = {name.partition(" ")[0] for name, body in shown.items() if TIMED_OUT in body}
-    is_api_needed = not shown.get("units")
-    views = {name.removeprefix("api "): read_api(shown[name]) for name in shown if name.startswith("api ")}
-    statuses = [shown[name] for name in shown if name.startswith("etcds")]
+    """Parse the output of ``report_script``."""
+    sections = read_sections(text)
+    timed_out = {name.partition(" ")[0] for name, body in sections.items() if TIMED_OUT in body}
+    views = {name.removeprefix("api "): read_api(body) for name, body in sections.items() if name.startswith("api ")}
+    # Without systemd's answer, only Patroni's API shows whether the node runs the cluster.
+    is_stack_unknown = not sections.get("units") and (not views or "api" in timed_out)
+    statuses = [body for name, body in sections.items() if name.startswith("etcds")]
+    quota = sections.get("quota", "")
     return NodeReport(
         power,
-        silent=bool(late & {"units", "addresses"}) or (is_api_needed and (not views or "api" in late)),
+        silent=bool(timed_out & {"units", "addresses"}) or is_stack_unknown,
         leaderless=any("etcdserver: no leader" in status for status in statuses),
         views=views,
-        is_api_late="api" in late,
-        units=_units(shown.get("units", "")),
-        keys=read_keys(shown.get("keys", "")),
-        etcds={at: leads for status in statuses for at, leads in _etcds(status).items()},
-        stores={at: store for status in statuses for at, store in read_stores(status).items()},
-        quota=int(quota) if (quota := shown.get("quota", "")).isdecimal() else QUOTA,
-        addresses=tuple(re.findall(r"\binet ([0-9.]+)", shown.get("addresses", ""))),
-        answers=read_answers(shown),
-        links=parse_links(shown.get("links", "")),
-        changes=shown.get("changes", ""),
-        work=read_running(shown.get("work", "")),
-        inspected=readiness.read_inspected(shown),
-        places=tuple(readiness.read_places(shown.get("places", ""))),
-        unwatched=frozenset(one.removeprefix("watchdog ") for one in shown if shown[one] == "none"),
+        is_api_late="api" in timed_out,
+        units=_read_units(sections.get("units", "")),
+        keys=read_keys(sections.get("keys", "")),
+        etcds={address: leads for status in statuses for address, leads in _read_leadership(status).items()},
+        stores={address: store for status in statuses for address, store in read_stores(status).items()},
+        quota=int(quota) if quota.isdecimal() else QUOTA,
+        addresses=tuple(re.findall(r"\binet ([0-9.]+)", sections.get("addresses", ""))),
+        answers=read_answers(sections),
+        links=parse_links(sections.get("links", "")),
+        changes=sections.get("changes", ""),
+        work=read_running(sections.get("work", "")),
+        inspected=readiness.read_inspected(sections),
+        places=tuple(readiness.read_places(sections.get("places", ""))),
+        unwatched=frozenset(name.removeprefix("watchdog ") for name, body in sections.items() if body == "none"),
     )
 
 
-def _units(text: str) -> dict[str, str]:
-    blocks = (dict(line.split("=", 1) for line in block.splitlines() if "=" in line) for block in text.split("\n\n"))
-
-    def state(block: Mapping[str, str]) -> str:
-        if block.get("ActiveState") == "active":
-            return "active"
-        return "standby" if STANDBY_DROP_IN in block.get("DropInPaths", "") else block.get("UnitFileState", "")
-
-    return {block["Id"]: state(block) for block in blocks if "Id" in block}
+def _read_units(text: str) -> dict[str, str]:
+    """Return unit → ``active``, ``standby`` or its ``UnitFileState``, from the output of ``systemctl show``."""
+    states = {}
+    for block in text.split("\n\n"):
+        unit = dict(line.split("=", 1) for line in block.splitlines() if "=" in line)
+        if "Id" not in unit:
+            continue
+        if unit.get("ActiveState") == "active":
+            states[unit["Id"]] = "active"
+        elif STANDBY_DROP_IN in unit.get("DropInPaths", ""):
+            states[unit["Id"]] = "standby"
+        else:
+            states[unit["Id"]] = unit.get("UnitFileState", "")
+    return states
 
 
 def read_keys(text: str) -> dict[str, str] | None:
-    """Return key → value of what etcdctl wrote; ``None`` where etcd didn't answer."""
+    """Return key → value from the JSON of ``etcdctl get``; ``None`` if etcd did not answer."""
     try:
         answer = json.loads(text)
     except ValueError:
         return None
     if "header" not in answer:
         return None
+    return {
+        base64.b64decode(entry["key"]).decode(): base64.b64decode(entry.get("value", "")).decode()
+        for entry in answer.get("kvs", ())
+    }
 
-    def plain(coded: str) -> str:
-        return base64.b64decode(coded).decode()
 
-    return {plain(one["key"]): plain(one.get("value", "")) for one in answer.get("kvs", ())}
-
-
-def _etcds(text: str) -> dict[str, bool]:
+def _read_leadership(text: str) -> dict[str, bool]:
+    """Return address → whether that member leads, from ``etcdctl endpoint status``; empty without an answer."""
     with contextlib.suppress(ValueError, KeyError, TypeError):
+        statuses = {member["Endpoint"].rpartition(":")[0]: member["Status"] for member in json.loads(text)}
         return {
-            one["Endpoint"].rpartition(":")[0]: one["Status"]["header"]["member_id"] == one["Status"].get("leader")
-            for one in json.loads(text)
+            address: status["header"]["member_id"] == status.get("leader") for address, status in statuses.items()
         }
     return {}
 
 
 def read_stores(text: str) -> dict[str, Store]:
-    """Return address → store, from what etcdctl writes about the members that answer."""
+    """Return address → that member's store, from ``etcdctl endpoint status``; empty without an answer."""
     with contextlib.suppress(ValueError, KeyError, TypeError):
         return {
-            one["Endpoint"].rpartition(":")[0]: Store(
-                one["Status"].get("dbSize", 0),
-                frozenset(re.findall(r"alarm:([A-Z]+)", " ".join(one["Status"].get("errors", ())))),
+            member["Endpoint"].rpartition(":")[0]: Store(
+                member["Status"].get("dbSize", 0),
+                frozenset(re.findall(r"alarm:([A-Z]+)", " ".join(member["Status"].get("errors", ())))),
             )
-            for one in json.loads(text)
+            for member in json.loads(text)
         }
     return {}
 
 
-def fullness(stores: Mapping[str, Store], quota: int) -> str:
-    """Return why etcd takes no writes, or soon won't; empty where it has room."""
-    if alarms := sorted({alarm for store in stores.values() for alarm in store.alarms}):
-        return f"etcd rejects writes (alarm {', '.join(alarms)}), so Patroni cannot promote a standby"
-    largest = max((store.size for store in stores.values()), default=0)
-    if largest > FILLING * quota:
-        return f"etcd uses {size(largest)} of its quota of {size(quota)}, beyond which Patroni cannot fail over"
-    return ""
+@dataclass(frozen=True, slots=True)
+class EtcdView:
+    """What all nodes together have seen of etcd.
+
+    ``voters`` maps the machine of each configured member to its address. ``leads`` and ``stores`` have the addresses
+    of the members that answer. ``keys`` is ``None`` if no node could read them, or if the nodes disagree.
+    """
+
+    voters: Mapping[str, str]
+    leads: Mapping[str, bool]
+    stores: Mapping[str, Store]
+    quota: int
+    keys: Mapping[str, str] | None
+
+    @property
+    def alarms(self) -> list[str]:
+        """The active alarms of all members, such as ``NOSPACE``; with any of them, etcd rejects writes."""
+        return sorted({alarm for store in self.stores.values() for alarm in store.alarms})
+
+    def list_silent_members(self) -> tuple[str, ...]:
+        """Return the machines whose member does not answer; none if no member answers, since that proves nothing."""
+        return tuple(name for name, address in self.voters.items() if self.leads and address not in self.leads)
+
+    def describe_fullness(self) -> str:
+        """Say why etcd rejects writes, or soon will; empty if it has enough space."""
+        if self.alarms:
+            return f"etcd rejects writes (alarm {', '.join(self.alarms)}), so Patroni cannot promote a standby"
+        largest = max((store.size for store in self.stores.values()), default=0)
+        if largest <= FILLING * self.quota:
+            return ""
+        return f"etcd uses {size(largest)} of its quota of {size(self.quota)}, beyond which Patroni cannot fail over"
 
 
 def join_reports(topology: HasWitness, cluster: Cluster, reports: Mapping[str, NodeReport]) -> PatroniState:
-    """Make one state of what the nodes showed."""
+    """Return the state of a cluster, given node → report for each of its nodes."""
     disagreement = _find_disagreement(cluster, reports)
-    known = None if disagreement else _keys(cluster, reports)
-    keys, etcds = known or {}, voters(topology, cluster)
-    unseen = cluster.found.dcs if cluster.found and known and not etcds else None
-    leads = {at: leader for report in reports.values() for at, leader in report.etcds.items()}
-    if known is not None and etcds and leads.keys() >= {*etcds.values()}:
-        unseen = "another member of etcd"  # a read needs a leader, and members come and go
-    races = {one.name: read_race(keys, InstanceNames(one)) for one in cluster.instances}
-    paused = tuple(name for name, race in races.items() if race.paused)
-    whole = len(paused) == len(cluster.instances)
-    stores = {at: store for report in reports.values() for at, store in report.stores.items()}
-    full = fullness(stores, min(report.quota for report in reports.values()))
-    stuck = any(store.alarms for store in stores.values())
-    # Patroni makes its copies itself, so only the primary knows how far they are.
-    answers = [report.answers for report in reports.values()]
-    copying = {node.name: find_base_backups(answers, str(node.address)) for node in cluster.nodes}
-    reports = {name: replace(report, work=report.work or copying.get(name, ())) for name, report in reports.items()}
+    etcd = EtcdView(
+        voters=voters(topology, cluster),
+        leads={address: leads for report in reports.values() for address, leads in report.etcds.items()},
+        stores={address: store for report in reports.values() for address, store in report.stores.items()},
+        quota=min(report.quota for report in reports.values()),
+        keys=None if disagreement else _choose_keys(cluster, reports),
+    )
+    races = [read_race(etcd.keys or {}, InstanceNames(instance)) for instance in cluster.instances]
+    in_maintenance = all(race.paused for race in races)
     return PatroniState(
         name=cluster.name,
-        nodes=tuple(_node(cluster, node.name, node.site, reports[node.name], keys, whole) for node in cluster.nodes),
-        quorum=_quorum(etcds, cluster, leads, reports, quorate=known is not None),
-        instances=tuple(_instance(cluster, one, reports, known, stuck=stuck, whole=whole) for one in races.values()),
-        vips=tuple(_vip(one, reports) for one in cluster.instances if one.vips),
-        coordinator=next((name for name, at in etcds.items() if leads.get(at)), unseen),
+        nodes=tuple(_join_node(cluster, node.name, reports, etcd, in_maintenance) for node in cluster.nodes),
+        quorum=_join_quorum(cluster, reports, etcd),
+        instances=tuple(_join_instance(cluster, race, reports, etcd, in_maintenance) for race in races),
+        vips=tuple(_join_vip(instance, reports) for instance in cluster.instances if instance.vips),
+        coordinator=_name_etcd_leader(cluster, etcd),
         fencing=None,
-        maintenance=whole,
-        known=known is not None,
+        maintenance=in_maintenance,
+        known=etcd.keys is not None,
         changes=join_changes(cluster.name, (report.changes for report in reports.values())),
-        absent=tuple(name for name, at in etcds.items() if leads and at not in leads),
-        unsynchronised=tuple(
-            one.name
-            for one in cluster.instances
-            if known and one.synchronous and not races[one.name].sync.get("sync_standby")
-        ),
-        paused=paused,
-        unaware=tuple(
-            node
-            for race in races.values()
-            for node, said in race.members.items()
-            if said and race.paused != bool(said.get("pause"))
-        ),
-        full=full,
+        absent=etcd.list_silent_members(),
+        unsynchronised=_list_unsynchronised(races) if etcd.keys else (),
+        paused=tuple(race.names.instance.name for race in races if race.paused),
+        unaware=_list_unaware_nodes(races),
+        full=etcd.describe_fullness(),
         disagreement=disagreement,
         leaderless=any(report.leaderless for report in reports.values()),
     )
@@ -384,18 +304,20 @@ def join_reports(topology: HasWitness, cluster: Cluster, reports: Mapping[str, N
 
 def find_incomplete(topology: HasWitness, cluster: Cluster, reports: Mapping[str, NodeReport]) -> Iterator[str]:
     """Yield the nodes that owe an answer. A node that is cut off from etcd's majority can't read the keys."""
-    is_known = _keys(cluster, reports) is not None
-    etcds = {} if cluster.found else voters(topology, cluster)  # an adopted etcd may refuse us
+    is_known = _choose_keys(cluster, reports) is not None
+    members = {} if cluster.found else voters(topology, cluster)  # an adopted etcd may refuse us
     answering = {address for report in reports.values() for address in report.etcds}
     for name, report in reports.items():
-        runs_etcd = report.units.get(ETCD) == "active" and etcds.get(name) in report.addresses
-        owes_status = runs_etcd and etcds[name] not in answering
-        owes_keys = not is_known and (report.is_api_late or 0 < len(etcds) < 2 * len(report.etcds))
+        runs_etcd = report.units.get(ETCD) == "active" and members.get(name) in report.addresses
+        owes_status = runs_etcd and members[name] not in answering
+        reaches_majority = 0 < len(members) < 2 * len(report.etcds)
+        owes_keys = not is_known and (report.is_api_late or reaches_majority)
         if report.silent or owes_status or owes_keys or readiness.has_late_server(report.answers, report.inspected):
             yield name
 
 
 def _find_disagreement(cluster: Cluster, reports: Mapping[str, NodeReport]) -> str:
+    """Say how the nodes' Patronis contradict each other about an instance; empty if they agree on all instances."""
     for instance in cluster.instances:
         views = {node: report.views.get(instance.name, {}) for node, report in reports.items()}
         if disagreement := describe_disagreement(views):
@@ -403,8 +325,8 @@ def _find_disagreement(cluster: Cluster, reports: Mapping[str, NodeReport]) -> s
     return ""
 
 
-def _keys(cluster: Cluster, reports: Mapping[str, NodeReport]) -> Mapping[str, str] | None:
-    """Return what the DCS has, if any node has heard from it."""
+def _choose_keys(cluster: Cluster, reports: Mapping[str, NodeReport]) -> Mapping[str, str] | None:
+    """Return the keys of the DCS as the first node has read them, by Patroni's API or from etcd; else ``None``."""
     keys: dict[str, str] = {}
     for instance in cluster.instances:
         if view := next(filter(None, (report.views.get(instance.name) for report in reports.values())), None):
@@ -412,152 +334,162 @@ def _keys(cluster: Cluster, reports: Mapping[str, NodeReport]) -> Mapping[str, s
     return keys or next((report.keys for report in reports.values() if report.keys is not None), None)
 
 
-def _node(
-    cluster: Cluster, name: str, site: str, report: NodeReport, keys: Mapping[str, str], paused: bool
+def _name_etcd_leader(cluster: Cluster, etcd: EtcdView) -> str | None:
+    """Return the machine that leads etcd, or words for a leader that only a successful read proves; else ``None``."""
+    for name, address in etcd.voters.items():
+        if etcd.leads.get(address):
+            return name
+    if not etcd.voters:
+        return cluster.found.dcs if cluster.found and etcd.keys else None
+    have_all_answered = etcd.leads.keys() >= {*etcd.voters.values()}
+    if etcd.keys is not None and have_all_answered:
+        return "another member of etcd"  # a read needs a leader, and members come and go
+    return None
+
+
+def _list_unsynchronised(races: Iterable[Race]) -> tuple[str, ...]:
+    """Return the synchronous instances for which Patroni has named no synchronous standby."""
+    instances = (race.names.instance for race in races if not race.sync.get("sync_standby"))
+    return tuple(instance.name for instance in instances if instance.synchronous)
+
+
+def _list_unaware_nodes(races: Iterable[Race]) -> tuple[str, ...]:
+    """Return the nodes whose Patroni has not yet noticed that its instance was paused or resumed."""
+    return tuple(
+        node
+        for race in races
+        for node, member in race.members.items()
+        if member and race.paused != bool(member.get("pause"))
+    )
+
+
+def _join_node(
+    cluster: Cluster, name: str, reports: Mapping[str, NodeReport], etcd: EtcdView, in_maintenance: bool
 ) -> NodeState:
-    own = [value(keys, InstanceNames(instance), f"members/{name}") for instance in instances_on(cluster, name)]
-    # Taken off the service by hand, while its etcd goes on voting: see ``planned_work.put_in_standby``.
-    others = {state for unit, state in report.units.items() if unit != ETCD}
-    standby = (report.units.get(ETCD) == "active" and others == {"disabled"}) or "standby" in others
+    """Return a node's state. The node is online if it is in standby, or if the DCS lists it for all its instances."""
+    report, instances = reports[name], instances_on(cluster, name)
+    is_member = all(value(etcd.keys or {}, InstanceNames(instance), f"members/{name}") for instance in instances)
+    # In standby, only the node's etcd runs, and goes on voting: see ``planned_work.put_in_standby``.
+    other_units = {state for unit, state in report.units.items() if unit != ETCD}
+    is_standby = (report.units.get(ETCD) == "active" and other_units == {"disabled"}) or "standby" in other_units
+    runs_stack = {*report.units.values()} == {"active"} if report.units else any(report.views.values())
+    # Patroni takes its base backups itself, so only the primary knows how far they are.
+    answers = (peer.answers for peer in reports.values())
     return NodeState(
         name=name,
-        site=site,
+        site=cluster.node(name).site,
         power=report.power,
-        stack_running=standby
-        or ({*report.units.values()} == {"active"} if report.units else any(report.views.values())),
-        online=standby or all(own),
-        standby=standby,
-        maintenance=paused,
+        stack_running=is_standby or runs_stack,
+        online=is_standby or is_member,
+        standby=is_standby,
+        maintenance=in_maintenance,
         unclean=False,
         watchdog="unknown",
         silent=report.silent and report.power == "on",
         why_silent=report.why_silent,
-        work=report.work,
+        work=report.work or find_base_backups(answers, str(cluster.node(name).address)),
         links=report.links,
-        stays_stopped=others == {"disabled"},
+        stays_stopped=other_units == {"disabled"},
     )
 
 
-def _quorum(
-    etcds: Mapping[str, str],
-    cluster: Cluster,
-    leads: Mapping[str, bool],
-    reports: Mapping[str, NodeReport],
-    *,
-    quorate: bool,
-) -> QuorumState:
-    own = {node.name for node in cluster.nodes}
-    witness = next((at in leads for name, at in etcds.items() if cluster.witness and name not in own), None)
-    if quorate and not leads:
-        witness = None  # etcd has answered a read, so its members were only late
-    voting = {name for name, at in etcds.items() if at in leads}
+def _join_quorum(cluster: Cluster, reports: Mapping[str, NodeReport], etcd: EtcdView) -> QuorumState:
+    """Return etcd's quorum: a successful read proves it, and each member that answers counts as a vote."""
+    is_quorate, expected, nodes = etcd.keys is not None, len(etcd.voters), {node.name for node in cluster.nodes}
+    voting = {name for name, address in etcd.voters.items() if address in etcd.leads}
+    witness = next((name for name in etcd.voters if cluster.witness and name not in nodes), None)
+    are_members_late = is_quorate and not etcd.leads  # etcd has answered a read, so they are not down
+    witness_votes = None if witness is None or are_members_late else witness in voting
     # An adopted member that is known only by a host name may run on any node.
-    is_located = not cluster.found or all(name in own or re.fullmatch(r"[0-9.]+", name) for name in voting)
+    is_located = not cluster.found or all(name in nodes or re.fullmatch(r"[0-9.]+", name) for name in voting)
     voteless = tuple(
         name for name, report in reports.items() if is_located and voting.isdisjoint((name, *report.addresses))
     )
-    return QuorumState(quorate, len(voting), len(etcds), witness, len(etcds) // 2 + 1, voteless=voteless)
+    return QuorumState(is_quorate, len(voting), expected, witness_votes, expected // 2 + 1, voteless=voteless)
 
 
-def _vip(instance: Instance, reports: Mapping[str, NodeReport]) -> VipState:
+def _join_vip(instance: Instance, reports: Mapping[str, NodeReport]) -> VipState:
+    """Return the nodes that hold an instance's primary VIP, and those that can't reach it."""
     vip = instance.primary_vip
-    here = tuple(name for name in instance.nodes if str(vip.address) in reports[name].addresses)
-    state = VipState(vip.name, str(vip.address), instance.name, "primary", here)
+    holders = tuple(name for name in instance.nodes if str(vip.address) in reports[name].addresses)
+    state = VipState(vip.name, str(vip.address), instance.name, "primary", holders)
     return readiness.with_reachability(state, {name: report.inspected for name, report in reports.items()})
 
 
-def _instance(
-    cluster: Cluster,
-    race: Race,
-    reports: Mapping[str, NodeReport],
-    keys: Mapping[str, str] | None,
-    *,
-    stuck: bool,
-    whole: bool,
+def _join_instance(
+    cluster: Cluster, race: Race, reports: Mapping[str, NodeReport], etcd: EtcdView, in_maintenance: bool
 ) -> InstanceState:
-    """The one that holds the lease is the primary; another member that answers is a standby, whatever it says.
-
-    ``stuck``: etcd takes no writes. ``whole``: all of the cluster is in maintenance, which its nodes say.
-    """
-    instance, names = race.names.instance, race.names
-    leader = (keys or {}).get(names.leader_key)
-    doing = {name: str(race.members.get(name, {}).get("state", "")) for name in instance.nodes}
-
-    def role(name: str) -> str:
-        if keys is None and (reports[name].may_run(names.patroni) or reports[name].views.get(instance.name)):
-            return "unknown"
-        if doing[name] and name == leader:
-            return "primary"
-        return "standby" if doing[name] in {"running", "streaming", "in archive recovery"} else "stopped"
-
-    answers = {
-        name: reports[name].answers.get(instance.name, {"silent": reports[name].silent}) for name in instance.nodes
-    }
-    said = copies(cluster, instance, answers, leader)
-    seen = tuple(
-        PatroniCopy(
-            role=role(name),
-            doing=doing[name],
-            outranked=race.passes_over(name) if role(name) == "standby" else None,
-            **said[name],
-        )
-        for name in instance.nodes
-    )
-    looks = {name: found for name in instance.nodes if (found := reports[name].inspected.get(instance.name))}
-
-    def looked(one: PatroniCopy) -> PatroniCopy:
-        found = (*_of_etcd(one, race, stuck=stuck, whole=whole), *_of_node(one, race, reports[one.node]))
-        found += tuple(_findings(one, race, looks, leader))
-        here = looks.get(one.node, readiness.Inspected())
-        return replace(one, found=found, pending=readiness.pending(here), gauges=here.hazards.gauges)
-
+    """Return an instance's state: each copy's role in Patroni, what its server says, and the findings about it."""
+    instance, nodes = race.names.instance, race.names.instance.nodes
+    leader = (etcd.keys or {}).get(race.names.leader_key)
+    answers = {node: reports[node].answers.get(instance.name, {"silent": reports[node].silent}) for node in nodes}
+    inspections = {node: inspection for node in nodes if (inspection := reports[node].inspected.get(instance.name))}
+    server_facts, joined = copies(cluster, instance, answers, leader), []
+    for node in nodes:
+        role = _decide_role(race, node, reports[node], etcd)
+        copy = PatroniCopy(role=role, doing=_get_patroni_state(race, node), **server_facts[node])
+        findings = _check_copy(copy, race, reports[node], inspections, leader)
+        if role == "standby":
+            copy = replace(copy, outranked=race.passes_over(node))
+            findings = chain(_check_election(copy, race, etcd, in_maintenance), findings)
+        inspection = inspections.get(node, readiness.Inspected())
+        pending, gauges = readiness.pending(inspection), inspection.hazards.gauges
+        joined.append(replace(copy, found=tuple(findings), pending=pending, gauges=gauges))
     return InstanceState(
         instance.name,
-        tuple(map(looked, seen)),
+        tuple(joined),
         pair=race.judge_pair(leader),
-        doubts=readiness.list_unchecked(looks),
-        slots=readiness.list_slots(instance, leader, looks),
+        doubts=readiness.list_unchecked(inspections),
+        slots=readiness.list_slots(instance, leader, inspections),
     )
 
 
-def _of_etcd(copy: PatroniCopy, race: Race, *, stuck: bool, whole: bool) -> Iterator[Reason]:
-    """Yield why Patroni would not promote a standby, by what etcd has; any look finds that."""
-    if copy.role != "standby":
-        return
-    if stuck:
-        yield Reason(
-            "constraint",
-            "can't be promoted: etcd rejects writes",
-            *advise("run {} to free space", "tuchanka", "restore", "CLUSTER"),
-        )
-    if race.paused and not whole:
-        yield Reason(
-            "constraint",
-            "is paused: Patroni does not fail over",
-            *advise("run {}", "tuchanka", "maintenance", "off", "CLUSTER"),
-        )
-    yield from race.against(copy.node, copy.received)
+def _get_patroni_state(race: Race, node: str) -> str:
+    """Return the state that a node's Patroni has written to the DCS, such as ``running``; empty without an entry."""
+    return str(race.members.get(node, {}).get("state", ""))
 
 
-def _of_node(copy: PatroniCopy, race: Race, report: NodeReport) -> Iterator[Reason]:
-    """Yield what a thorough look has against the node of a copy."""
+def _decide_role(race: Race, node: str, report: NodeReport, etcd: EtcdView) -> str:
+    """Return a copy's role in Patroni: the lease's holder is the primary, and any other running member a standby."""
+    names, state = race.names, _get_patroni_state(race, node)
+    if etcd.keys is None:
+        may_run = report.may_run(names.patroni) or report.views.get(names.instance.name)
+        return "unknown" if may_run else "stopped"
+    if state and node == etcd.keys.get(names.leader_key):
+        return "primary"
+    return "standby" if state in {"running", "streaming", "in archive recovery"} else "stopped"
+
+
+def _check_election(standby: PatroniCopy, race: Race, etcd: EtcdView, in_maintenance: bool) -> Iterator[Finding]:
+    """Yield why Patroni would not promote a standby, as far as etcd shows that; it needs no thorough report."""
+    if etcd.alarms:
+        advice = advise("run {} to free space", "tuchanka", "restore", "CLUSTER")
+        yield Finding("constraint", "can't be promoted: etcd rejects writes", *advice)
+    if race.paused and not in_maintenance:  # the nodes report the maintenance of a whole cluster
+        advice = advise("run {}", "tuchanka", "maintenance", "off", "CLUSTER")
+        yield Finding("constraint", "is paused: Patroni does not fail over", *advice)
+    yield from race.against(standby.node, standby.received)
+
+
+def _check_copy(
+    copy: PatroniCopy,
+    race: Race,
+    report: NodeReport,
+    inspections: Mapping[str, readiness.Inspected],
+    leader: str | None,
+) -> Iterator[Finding]:
+    """Yield what thorough reports show against a copy and its node; ``inspections`` has those of all the copies."""
+    instance, nothing = race.names.instance, readiness.Inspected()
+    inspection = inspections.get(copy.node, nothing)
     yield from report.places
-    if copy.role == "standby" and race.names.instance.name in report.unwatched:
-        todo = advise(f"check that {WATCHDOG} exists, then run {{}}", "systemctl", "restart", race.names.patroni)
-        yield Reason("score", "can't be promoted: Patroni requires a watchdog, and can't open it", *todo)
-
-
-def _findings(
-    copy: PatroniCopy, race: Race, looks: Mapping[str, readiness.Inspected], leader: str | None
-) -> Iterator[Reason]:
-    """Yield what a thorough look has against a copy, and against the primary itself."""
-    nothing = readiness.Inspected()
-    here = looks.get(copy.node, nothing)
-    yield from readiness.of_server(copy, here.facts, looks.get(leader or "", nothing).facts)
-    if copy.role == "primary" and here.facts:
-        yield from race.dropped(here.facts.slots)
-    yield from readiness.check_durability(race.names.instance, here)
-    yield from readiness.check_drift(race.names.instance, copy, leader, looks)
-    yield from readiness.of_machine(here, copy.node)
-    yield from readiness.check_dependencies(copy.node, leader, looks)
-    yield from readiness.of_last_words(copy, here, leader)
+    if copy.role == "standby" and instance.name in report.unwatched:
+        advice = advise(f"check that {WATCHDOG} exists, then run {{}}", "systemctl", "restart", race.names.patroni)
+        yield Finding("score", "can't be promoted: Patroni requires a watchdog, and can't open it", *advice)
+    yield from readiness.of_server(copy, inspection.facts, inspections.get(leader or "", nothing).facts)
+    if copy.role == "primary" and inspection.facts:
+        yield from race.dropped(inspection.facts.slots)
+    yield from readiness.check_durability(instance, inspection)
+    yield from readiness.check_drift(instance, copy, leader, inspections)
+    yield from readiness.of_machine(inspection, copy.node)
+    yield from readiness.check_dependencies(copy.node, leader, inspections)
+    yield from readiness.of_last_words(copy, inspection, leader)

@@ -25,7 +25,8 @@ from tuchanka.stacks.patroni import audit_facts, from_archive, operate, planned_
 from tuchanka.stacks.patroni.event_rules import EVENT_RULES
 from tuchanka.stacks.patroni.evidence import EVIDENCE
 from tuchanka.stacks.patroni.names import InstanceNames
-from tuchanka.stacks.patroni.reports import PatroniState, find_incomplete, join_reports, read_report, report_script
+from tuchanka.stacks.patroni.reports import find_incomplete, join_reports, read_report, report_script
+from tuchanka.stacks.patroni.state import PatroniState
 from tuchanka.topology.prediction import Prediction, Reaction
 from tuchanka.topology.types import Cluster, Instance, Topology
 

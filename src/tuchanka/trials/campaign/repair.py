@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from tuchanka.base.advice import Words, quote_command
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.waiting import paced, together, wait_until
-from tuchanka.cluster.alarms import figures_of, judged
+from tuchanka.cluster.alarms import judge_alarms, measure_clusters
 from tuchanka.cluster.contract.stack import observe_for_decision
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
@@ -25,7 +25,9 @@ MOST_COMMANDS = 3
 
 def list_repairs(state: ClusterState, cluster: Cluster) -> Iterator[Words]:
     """Yield the advised commands that repair copies: those of the alarms, the worst first, then those of status."""
-    of_alarms = (found.alarm.advice.remedy for found in judged(figures_of([(cluster, state)], {}, {})) if found.on)
+    of_alarms = (
+        found.alarm.advice.remedy for found in judge_alarms(measure_clusters([(cluster, state)], {}, {})) if found.on
+    )
     for remedy in (*of_alarms, *(finding.remedy for finding in list_findings(state, cluster))):
         if remedy[:-1] in {("tuchanka", "restore"), ("tuchanka", "up")}:
             yield remedy

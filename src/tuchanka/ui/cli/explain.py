@@ -26,7 +26,7 @@ from tuchanka.measure.events.history import FILE
 from tuchanka.postgres.lost_commits import Loss
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import moment_of, settings
-from tuchanka.ui.cli.output import show, show_json
+from tuchanka.ui.cli.output import dump_state, show, show_json
 from tuchanka.ui.report.runs import ReportedTrial, read_report
 from tuchanka.ui.report.story import SAID, Happening, Story, story
 from tuchanka.ui.report.wording import clean, title
@@ -94,7 +94,7 @@ def _explain_failovers(context: typer.Context, since: float) -> None:
             began = min((entry.t for entry in points.values()), default=None)
             told = _failover_story(instance, points, began or 0.0)
             losses, pair = run_to_end(_examine(deployment, instance, began or since))
-            found = {"lost": [*map(asdict, losses)], "pair": pair and asdict(pair)}
+            found = {"lost": [*map(asdict, losses)], "pair": pair and dump_state(pair)}
             data.append({"instance": instance, "began": began, **asdict(told), **found})
             if not settings(context).json:
                 when = f"{datetime.fromtimestamp(began or since, UTC):%Y-%m-%d %H:%M:%S} UTC"

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Iterable
-from dataclasses import asdict
 from itertools import chain
 from typing import Annotated, Literal
 from zoneinfo import ZoneInfo
@@ -17,7 +16,7 @@ from tuchanka.api.running import run
 from tuchanka.api.watching import ClusterWatch, omit_uncreated
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, InputError, MachineError
 from tuchanka.base.waiting import together
-from tuchanka.cluster.alarms import Figure, figures_of, judged, measure_outlooks
+from tuchanka.cluster.alarms import Judged, Metric, judge_alarms, measure_clusters, measure_outlooks
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.monitoring.dashboard import dashboard
 from tuchanka.cluster.monitoring.exposition import UNREADABLE, with_alarms
@@ -43,6 +42,15 @@ def add_to(app: typer.Typer) -> None:
         app.command()(command)
 
 
+def _dump_alarm(judged: Judged) -> dict[str, object]:
+    """Return an active alarm and its rule as the data of ``--json``."""
+    alarm = judged.alarm
+    rule = {"figure": alarm.metric, "compares": alarm.compares, "with_": alarm.threshold, "seconds": alarm.seconds}
+    advice = {"says": alarm.says, "advice": alarm.advice, "unless": alarm.unless}
+    place = {"cluster": judged.cluster, "about": judged.about}
+    return {"name": alarm.name, "severity": alarm.severity, **rule, **advice, **place}
+
+
 def _watch(context: typer.Context, clusters: list[str] | None) -> ClusterWatch:
     deployment = open_as_described(call_of(context))
     return ClusterWatch(
@@ -53,7 +61,7 @@ def _watch(context: typer.Context, clusters: list[str] | None) -> ClusterWatch:
     )
 
 
-async def _figures(watching: ClusterWatch, *, once: bool = True) -> tuple[Figure, ...]:
+async def _figures(watching: ClusterWatch, *, once: bool = True) -> tuple[Metric, ...]:
     """Return what there is to tell of the clusters; one that can't be read hides no other.
 
     Prometheus looks ``once`` each time, and waits itself whether a finding lasts.
@@ -62,12 +70,15 @@ async def _figures(watching: ClusterWatch, *, once: bool = True) -> tuple[Figure
         seen = await (watching.look() if once else watching.look_twice())
         states = tuple(zip(watching.chosen, seen.states, strict=True))
         outlooks = (measure_outlooks(cluster, watching.get_outlooks(cluster)) for cluster in watching.chosen)
-        return (*figures_of(states, seen.found, await stuck_jobs(watching.deployment, states)), *chain(*outlooks))
+        return (
+            *measure_clusters(states, seen.found, await stuck_jobs(watching.deployment, states)),
+            *chain(*outlooks),
+        )
     except UNREADABLE as error:
         if len(watching.chosen) == 1:
             name = watching.chosen[0].name
             typer.echo(f"{name} can't be read: {str(error) or type(error).__name__}", err=True)
-            return figures_of((), {}, {}, unread=[name])
+            return measure_clusters((), {}, {}, unread=[name])
     each = [await _figures(ClusterWatch(watching.deployment, (cluster,)), once=once) for cluster in watching.chosen]
     return tuple(chain.from_iterable(each))
 
@@ -102,19 +113,18 @@ def alarms(context: typer.Context, clusters: Clusters = None) -> None:
     The exit status is 1 if an alarm is active.
     """
     watching = _watch(context, clusters)
-    found = [one for one in judged(run(_figures(watching, once=False))) if one.on]
+    found = [one for one in judge_alarms(run(_figures(watching, once=False))) if one.on]
     why = [[*map(watching.here, alarm.causes)] for alarm in found]
     if settings(context).json:
-        rows = [{**asdict(one.alarm), "cluster": one.cluster, "about": one.about} for one in found]
-        show_json([{**row, "why": lines} for row, lines in zip(rows, why, strict=True)])
+        show_json([{**_dump_alarm(judged), "why": lines} for judged, lines in zip(found, why, strict=True)])
     elif not found:
         show("no alarm is raised")
     else:
         table = Table(box=None, padding=(0, 1), show_header=False)
         for one, lines in zip(found, why, strict=True):
             severity = Text(one.alarm.severity, COLOURS[one.alarm.severity])
-            says, todo = "\n".join((one.headline, *lines)), one.remedy
-            texts = (Text(worded(settings(context), text), style) for text, style in ((says, ""), (todo, "dim")))
+            says, hint = "\n".join((one.headline, *lines)), one.remedy
+            texts = (Text(worded(settings(context), text), style) for text, style in ((says, ""), (hint, "dim")))
             table.add_row(severity, one.cluster, *texts)
         show(table)
     if found:

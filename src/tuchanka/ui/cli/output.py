@@ -4,6 +4,7 @@ import json
 import shutil
 import sys
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import asdict, fields
 from datetime import datetime
 from pathlib import Path
 from typing import Annotated, Any
@@ -17,10 +18,13 @@ from rich.table import Column, Table
 from rich.text import Text
 
 from tuchanka.base.errors import InputError
+from tuchanka.base.findings import Finding
 
 READABLE = 20
 """Characters of a line that still reads well; text that has fewer beside other columns is shown below them."""
 INDENT = 4
+JSON_KEYS = {"code": "kind", "hint": "todo"}
+"""The name of a field in an observed state → its key in the JSON output."""
 
 
 def fitted(what: RenderableType, console: Console) -> RenderableType:
@@ -126,6 +130,17 @@ def show(what: RenderableType) -> None:
 def show_json(value: Any) -> None:
     """Print something for programs."""
     _Console(highlight=False, soft_wrap=True, markup=False).print(json.dumps(value, indent=1, default=str))
+
+
+def dump_state(state: Any) -> dict[str, Any]:
+    """Return a dataclass as the data of ``--json``. Of a finding inside it, only the words and the code are shown."""
+
+    def convert(members: list[tuple[str, Any]]) -> dict[str, Any]:
+        data = {JSON_KEYS.get(name, name): value for name, value in members}
+        is_finding = [name for name, _ in members] == [field.name for field in fields(Finding)]
+        return {key: data[key] for key in ("kind", "says", "todo", "remedy")} if is_finding else data
+
+    return asdict(state, dict_factory=convert)
 
 
 def write_files(folder: Path, files: Mapping[str, str]) -> None:

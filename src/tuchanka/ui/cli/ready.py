@@ -2,20 +2,19 @@
 
 import asyncio
 from collections.abc import Iterable
-from dataclasses import asdict
 from typing import Annotated
 
 import typer
 
+from tuchanka.base.findings import Finding
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.session.look import look
 from tuchanka.measure.session.ready import Readiness, Standby
 from tuchanka.postgres.crash_recovery import HEADING
-from tuchanka.postgres.readiness import Reason
 from tuchanka.ui.cli.adopted import load_server_topology
 from tuchanka.ui.cli.measure import CONNINFO, as_node
 from tuchanka.ui.cli.options import settings
-from tuchanka.ui.cli.output import show, show_json
+from tuchanka.ui.cli.output import dump_state, show, show_json
 
 
 def add_to(app: typer.Typer) -> None:
@@ -45,7 +44,7 @@ def ready(
         target = Target.of(conninfo)
         found = asyncio.run(look(nodes or target.every()))
     if settings(context).json:
-        show_json({**asdict(found), "ready": found.holds})
+        show_json({**dump_state(found), "ready": found.holds})
     else:
         for line in lines(found):
             show(line)
@@ -58,9 +57,9 @@ def lines(found: Readiness) -> list[str]:
     width = max(map(len, (*found.primaries, *(one.name for one in found.standbys))), default=0)
     told: list[str] = []
 
-    def tell(name: str, verdict: str, reasons: Iterable[Reason]) -> None:
+    def tell(name: str, verdict: str, reasons: Iterable[Finding]) -> None:
         for reason in reasons:
-            told.extend((f"{name:<{width}}  {verdict}: {reason.says}", f"{'':<{width}}  {reason.todo}"))
+            told.extend((f"{name:<{width}}  {verdict}: {reason.says}", f"{'':<{width}}  {reason.hint}"))
 
     for name in found.primaries:
         told.append(f"{name:<{width}}  primary{_also(found, name)}")
@@ -72,9 +71,9 @@ def lines(found: Readiness) -> list[str]:
         tell(one.name, "NOT READY", one.reasons)
         tell(one.name, "CAN'T TELL", one.unknown)
     for problem in found.problems:
-        told += [problem.says, f"  {problem.todo}"]
+        told += [problem.says, f"  {problem.hint}"]
     for warning in found.warnings:
-        told += [f"WARNING: {warning.says}", f"  {warning.todo}"]
+        told += [f"WARNING: {warning.says}", f"  {warning.hint}"]
     if found.crash_recovery:
         told += [HEADING, *(f"- {recovery}" for recovery in found.crash_recovery)]
     return [*told, "Not seen from here:", *(f"- {one}" for one in found.unseen)]

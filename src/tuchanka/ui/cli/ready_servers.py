@@ -8,9 +8,10 @@ from psycopg.conninfo import conninfo_to_dict
 
 from tuchanka.api.opening import open_as_described
 from tuchanka.api.running import run
+from tuchanka.base.findings import Finding
 from tuchanka.base.waiting import together
-from tuchanka.cluster import health
 from tuchanka.cluster.contract.stack import stack_of
+from tuchanka.cluster.health import list_problems
 from tuchanka.cluster.state import InstanceState
 from tuchanka.measure.client.target import Target
 from tuchanka.measure.session.facts import Seen
@@ -19,10 +20,12 @@ from tuchanka.measure.session.ready import Readiness, add_dependencies
 from tuchanka.measure.session.remote_psql import RemotePsql
 from tuchanka.node.postgres.identity import STOP_IT, describe_other_server
 from tuchanka.postgres.dependencies import read_inventory
-from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.types import Topology
 from tuchanka.ui.cli.adopted import choose_instance
 from tuchanka.ui.cli.context import call_of
+
+NEIGHBOUR_CODES = ("boot", "other-server")
+"""The findings that ``_find_neighbours`` reports in its own words."""
 
 
 def check_servers(
@@ -50,20 +53,22 @@ def check_servers(
     problems = list(found.problems)
     for cluster in () if topology.adopted else topology.clusters:
         state = run(stack_of(cluster).observe(servers, cluster, thorough=True))
-        neighbours = [reason for seen in state.instances for reason in _find_neighbours(seen)]
-        problems += neighbours
+        problems += (finding for observed in state.instances for finding in _find_neighbours(observed))
         if instance and instance in cluster.instances:
             vips = tuple(vip for vip in state.vips if vip.instance == instance.name)
-            texts = health.problems(replace(state, instances=(state.instance(instance.name),), vips=vips), cluster)
-            others = (text for text in texts if not text.startswith(tuple(reason.says for reason in neighbours)))
-            problems += (Reason("cluster", text, "run 'tuchanka status' for details") for text in others)
+            narrowed = replace(state, instances=(state.instance(instance.name),), vips=vips)
+            problems += (
+                Finding("cluster", problem.text, "run 'tuchanka status' for details")
+                for problem in list_problems(narrowed, cluster)
+                if problem.code not in NEIGHBOUR_CODES
+            )
     return replace(found, problems=tuple(problems))
 
 
-def _find_neighbours(instance: InstanceState) -> Iterator[Reason]:
+def _find_neighbours(instance: InstanceState) -> Iterator[Finding]:
     """Yield the programs that have a port of the instance, or would take one at a boot."""
     for copy in instance.copies:
-        reasons = [reason for reason in copy.found if reason.kind == "boot"]
+        reasons = [reason for reason in copy.found if reason.code == "boot"]
         if copy.other_server:
-            reasons.append(Reason("node", describe_other_server(copy.other_server), STOP_IT))
-        yield from (replace(reason, says=f"{instance.name} on {copy.node} {reason.says}") for reason in reasons)
+            reasons.append(Finding("node", describe_other_server(copy.other_server), STOP_IT))
+        yield from (reason.attribute_to_copy(instance.name, copy.node) for reason in reasons)

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import asdict, replace
 from functools import partial
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import typer
 
@@ -11,18 +11,16 @@ from tuchanka.api.call import by_hand
 from tuchanka.api.deployment import Output, open_for_command
 from tuchanka.api.watching import Seen
 from tuchanka.base.advice import quote_command
+from tuchanka.base.findings import Finding
 from tuchanka.cluster.blank import INSTALL, IS_BLANK
-from tuchanka.cluster.findings import Finding
-from tuchanka.cluster.health import against
+from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.state import ClusterState
-from tuchanka.postgres.readiness import Reason
 from tuchanka.ui.cli.context import Clusters, call_of
 from tuchanka.ui.cli.options import Globals, settings, worded
-from tuchanka.ui.cli.output import show, show_json
+from tuchanka.ui.cli.output import dump_state, show, show_json
 from tuchanka.ui.tui.cluster_state import service_table, state_view
 
 FINDING_KEYS = ("code", "subject", "observer", "observed_at", "remedy", "text")
-Advised = TypeVar("Advised", Finding, Reason)
 
 
 def add_to(app: typer.Typer) -> None:
@@ -64,11 +62,11 @@ class _StatusOutput(Output):
         if seen.services:
             show(service_table(seen.services))
 
-    def _adapt(self, advised: Advised) -> Advised:
+    def _adapt(self, finding: Finding) -> Finding:
         """Drop the advice of a command that an adopted cluster does not have."""
         adapt = partial(by_hand, managed=self.options.managed) if self.options.adopted else str
-        command = quote_command(advised.remedy)
-        return replace(advised, todo=adapt(advised.todo), remedy=advised.remedy if adapt(command) == command else ())
+        command = quote_command(finding.remedy)
+        return replace(finding, hint=adapt(finding.hint), remedy=finding.remedy if adapt(command) == command else ())
 
     def _describe_findings(self, findings: Iterable[Finding]) -> list[dict[str, Any]]:
         return [{key: getattr(finding, key) for key in FINDING_KEYS} for finding in map(self._adapt, findings)]
@@ -77,15 +75,15 @@ class _StatusOutput(Output):
         readiness = []
         for instance in state.instances:
             for copy in (copy for copy in instance.copies if copy.role != "primary"):
-                found = [*against(state, instance.name, copy)]
+                obstacles = [*find_promotion_obstacles(state, instance.name, copy)]
                 if copy.node in seen.blank:
-                    found = [Reason("node", IS_BLANK, *INSTALL)]
-                reasons = [asdict(self._adapt(reason)) for reason in found]
+                    obstacles = [Finding("node", IS_BLANK, *INSTALL)]
+                reasons = [dump_state(self._adapt(reason)) for reason in obstacles]
                 readiness.append(
                     {"instance": instance.name, "node": copy.node, "ready": not reasons, "reasons": reasons}
                 )
         return {
-            **asdict(state),
+            **dump_state(state),
             "healthy": not seen.reasons[state.name],
             "problems": seen.reasons[state.name],
             "findings": self._describe_findings(seen.findings.get(state.name, ())),

@@ -8,7 +8,8 @@ from rich.table import Table
 from rich.text import Text
 
 from tuchanka.cluster.deployment.service_health import MachineHealth
-from tuchanka.cluster.health import against, describe_changes, describe_pairs, restarts
+from tuchanka.cluster.health import describe_changes, describe_pairs, describe_pending_restarts
+from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.state import ClusterState, Copy, NodeState
 
 # The program that wanted a node fenced, where that is the cluster itself; nothing where no line tells it yet.
@@ -45,7 +46,7 @@ def state_view(
             Text(f"  - {own.name} {doubt.says}", "yellow")
             for own in state.instances
             for doubt in own.doubts
-            if doubt.kind == "unknown"
+            if doubt.code == "unknown"
         ),
         *(Text(f"  {change}", "yellow") for change in describe_changes(state, problems)),
         *(Text(f"  {pair}") for pair in describe_pairs(state)),
@@ -54,7 +55,7 @@ def state_view(
             for instance in state.instances
             for slot in instance.slots
         ),
-        *(Text(f"  - {waits}", "yellow") for waits in restarts(state)),
+        *(Text(f"  - {waits}", "yellow") for waits in describe_pending_restarts(state)),
         *(Text(f"  - {node.name}: {work}", "yellow") for node in state.nodes for work in node.work),
         Text(f"  {summary}", "dim"),
         _nodes(state),
@@ -160,7 +161,7 @@ def _readiness(state: ClusterState, instance: str, copy: Copy) -> Text:
     """Say whether a standby would be promoted if the primary were lost now."""
     if copy.role == "primary":
         return Text("-")
-    kinds = {reason.kind for reason in against(state, instance, copy)}
+    kinds = {reason.code for reason in find_promotion_obstacles(state, instance, copy)}
     if kinds == {"unknown"}:
         return Text("unknown", "yellow")
     return Text("no", "red") if kinds else Text("yes", "green")

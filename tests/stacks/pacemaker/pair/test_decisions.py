@@ -72,7 +72,7 @@ def test_a_crash_recovery_is_not_blamed_on_the_standby():
     primary, standby = instance("primary", None).copies
     recovering = replace(primary, in_recovery=None, replaying=f"{1:08X}{5:016X}")
     pair = judge_pair(InstanceState("shop", (recovering, standby)), {A: READY, B: READY})
-    assert (pair.says, pair.todo) == (f"is waiting for the crash recovery on {A}", "")
+    assert (pair.says, pair.hint) == (f"is waiting for the crash recovery on {A}", "")
 
 
 def test_a_keeper_that_does_not_run_leaves_only_its_mark():

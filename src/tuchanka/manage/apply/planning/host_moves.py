@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator, Sequence
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.cluster.findings import Finding
+from tuchanka.base.findings import Finding
 from tuchanka.cluster.state import ClusterState
 from tuchanka.manage.apply.planning.archive_removal import is_first_exchanged
 from tuchanka.manage.apply.planning.model import Plan
@@ -99,9 +99,9 @@ def find_vote_obstacles(state: ClusterState) -> Iterator[Finding]:
     for node in state.nodes:
         if node.silent or not (node.online and node.stack_running):
             says = f"{node.name} is not online, and the witness can move only while all nodes vote"
-            yield Finding("node-offline", node.name, says)
+            yield Finding("node-offline", says, subject=node.name)
     if not state.quorum.quorate:
-        yield Finding("no-quorum", state.name, "no quorum")
+        yield Finding("no-quorum", "no quorum", subject=state.name)
     for instance in state.instances:
         if not instance.primary:
-            yield Finding("no-primary", instance.name, f"{instance.name} has no primary")
+            yield Finding("no-primary", f"{instance.name} has no primary", subject=instance.name)

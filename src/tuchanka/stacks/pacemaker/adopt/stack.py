@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Literal
 
 from tuchanka.base.errors import SwitchoverRefused
+from tuchanka.base.findings import Finding
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.contract.operate import Operation, Switch, Unfinished
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Restore
@@ -13,7 +14,6 @@ from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress, Silent
 from tuchanka.node import crm
-from tuchanka.postgres.readiness import Reason
 from tuchanka.stacks.common.adopted import ASK_S, begin_empty_audit, complete_state
 from tuchanka.stacks.pacemaker.adopt.rejoin import AdoptedRestorer
 from tuchanka.stacks.pacemaker.adopt.tools import Tools, clone_of, has_lock_file
@@ -28,13 +28,13 @@ async def _with_followers(deployment: Deployment, cluster: Cluster, state: Pacem
     """Return the state with a finding for each further resource that clients need and the primary's node lacks."""
     instances = []
     for seen in state.instances:
-        found, primary, lacking = cluster.instance(seen.name).found, seen.primary, list[Reason]()
+        found, primary, lacking = cluster.instance(seen.name).found, seen.primary, list[Finding]()
         if found and found.followers and primary and not state.node(primary).silent:
             answers, _ = await apart(ask(deployment.machine(primary), "crm_mon --output-as=xml", timeout=ASK_S))
             for view in filter(None, (crm.parse(answer.stdout, cluster.node_names) for answer in answers)):
                 absent = (name for name in found.followers if (name, primary) not in view.roles)
                 lacking += (
-                    Reason("address", f"runs without {name}", "run 'crm_mon' for the cause") for name in absent
+                    Finding("address", f"runs without {name}", "run 'crm_mon' for the cause") for name in absent
                 )
         copies = (
             replace(copy, found=(*copy.found, *lacking)) if copy.node == primary else copy for copy in seen.copies

@@ -84,8 +84,8 @@ def judge_pair(instance: InstanceState, keepers: Mapping[str, KeeperReport]) -> 
         says = "blocks commits"
         if found.mode == "alone":
             says = f"is running alone on {found.node}, but each commit waits until pair-keeper cancels the wait"
-        todo, remedy = advise(f"correct the cause; {{}} on {instance.primary} has the details", *JOURNAL)
-        found = replace(found, says=f"{says} ({cause})", todo=todo, remedy=remedy, blocked=True)
+        hint, remedy = advise(f"correct the cause; {{}} on {instance.primary} has the details", *JOURNAL)
+        found = replace(found, says=f"{says} ({cause})", hint=hint, remedy=remedy, blocked=True)
     time_alone = {node: keeper.time_alone for node, keeper in keepers.items() if keeper.time_alone}
     return found and replace(found, sole=sole, time_alone=time_alone)
 
@@ -108,8 +108,8 @@ def _judge_with_primary(
     if any(copy.replaying for copy in instance.copies if copy.node == primary):
         return PairState("waiting", primary, f"is waiting for the crash recovery on {primary}")
     if standby.state != "streaming":
-        todo = advise(f"see {quote_command(JOURNAL)} on {primary}, or run {{}}", "tuchanka", "restore", name)
-        return PairState("waiting", name, f"blocks commits: they wait for {name}", *todo)
+        advice = advise(f"see {quote_command(JOURNAL)} on {primary}, or run {{}}", "tuchanka", "restore", name)
+        return PairState("waiting", name, f"blocks commits: they wait for {name}", *advice)
     return _judge_synchronous(primary, own, name, other)
 
 
@@ -117,8 +117,8 @@ def _judge_synchronous(primary: str, own: KeeperReport, name: str, other: Keeper
     for node, keeper, consequence in ((name, other, "take over"), (primary, own, "go on alone")):
         if why := _find_weakness(keeper):
             says = f"is synchronous, but {node} could not {consequence} ({why})"
-            todo = advise(f"see {{}} on {node}", *JOURNAL, "-t", "corosync-qdevice")
-            return PairState("synchronous", name, says, *todo, held_back=name if node == name else "")
+            advice = advise(f"see {{}} on {node}", *JOURNAL, "-t", "corosync-qdevice")
+            return PairState("synchronous", name, says, *advice, held_back=name if node == name else "")
     if own.lacks_lease:
         says = f"is synchronous, but a failover would wait for ordinary fencing ({primary} has no lease)"
         return PairState("synchronous", name, says, *advise(f"see {{}} on {primary}", *JOURNAL))
@@ -151,7 +151,7 @@ def _judge_without_primary(
     says = f"is waiting for {awaited}, which {why}"
     if not (sole or silent or runs):
         says = "is waiting for the cluster to start"
-    todo = advise("{} brings that node back; if its data is lost, add --force to accept the loss", *RESTORE)
+    advice = advise("{} brings that node back; if its data is lost, add --force to accept the loss", *RESTORE)
     held_back = next((node for node in nodes if node != awaited), "")
     since = keepers[awaited].sole_since if sole else None
-    return PairState("waiting", awaited, says, *todo, since, held_back)
+    return PairState("waiting", awaited, says, *advice, since, held_back)

@@ -11,6 +11,7 @@ from xml.etree import ElementTree
 
 from tuchanka.base.advice import advise
 from tuchanka.base.connections import format_environment
+from tuchanka.base.findings import Code, Finding
 from tuchanka.base.instance_paths import HELPERS_RUN, REPLICATOR, ROLE_PREFIX, SPARE_PGPASS, locate_pgpass
 from tuchanka.base.sections import knock, limited
 from tuchanka.base.waiting import paced
@@ -20,7 +21,6 @@ from tuchanka.node.crm import CIB, COMMIT_AGENT
 from tuchanka.node.pair.firewall import COROSYNC_PORT
 from tuchanka.node.postgres.psql import AS_POSTGRES
 from tuchanka.node.postgres.replicator import trust_file, verifying, why_not_in
-from tuchanka.postgres.readiness import Kind, Reason
 from tuchanka.stacks.common import readiness
 from tuchanka.stacks.common.readiness import places, read_places
 from tuchanka.stacks.pacemaker.observe.state import Constraint, PacemakerCopy
@@ -49,7 +49,7 @@ EVERYWHERE = frozenset({"*", "0.0.0.0"})  # noqa: S104 - what is expected, not w
 NEVER_BACK = frozenset({"configuration", "library", "password", "refused", "network"})
 FIND_PREFIX = f"grep -qs :{ROLE_PREFIX}{REPLICATOR}: {SPARE_PGPASS} && echo {ROLE_PREFIX}"
 """The node has to tell the prefix of its roles, because ``status`` works without the deployment's state."""
-LOGIN: tuple[tuple[str, Kind, str], ...] = (
+LOGIN: tuple[tuple[str, Code, str], ...] = (
     ("no password supplied", "password", "copy {file} from another node"),
     ("not permitted to log in", "password", "run 'alter role {role} login' on the primary"),
     (
@@ -84,7 +84,7 @@ class Inspected(readiness.Inspected):
     unseen: str = ""
     corosync: str = ""
     unit: str = ""
-    places: tuple[Reason, ...] = ()
+    places: tuple[Finding, ...] = ()
     removes: bool = False
     strange: tuple[str, ...] = ()
     lacks_last: bool = False
@@ -185,7 +185,7 @@ def read_constraints(text: str) -> tuple[Constraint, ...]:
     return tuple(found)
 
 
-def _of_withheld_promotion(instance: InstanceState, copy: Copy, here: Inspected) -> Iterator[Reason]:
+def _of_withheld_promotion(instance: InstanceState, copy: Copy, here: Inspected) -> Iterator[Finding]:
     """Yield why a standby is not promoted although its instance has no primary."""
     if instance.is_primary_unknown:
         return
@@ -202,8 +202,8 @@ def _of_withheld_promotion(instance: InstanceState, copy: Copy, here: Inspected)
             back = "start the primary's node, and run 'tuchanka restore NODE --standalone' for that node"
     elif instance.pair:  # its keeper refuses a promotion by score
         anyway = f"tuchanka restore {copy.node} --force"
-    todo = f"{back}, or accept the loss with '{anyway}'"
-    yield Reason("behind", f"is not promoted: {why}", todo)
+    hint = f"{back}, or accept the loss with '{anyway}'"
+    yield Finding("behind", f"is not promoted: {why}", hint)
 
 
 def findings(
@@ -213,19 +213,19 @@ def findings(
     constraints: tuple[Constraint, ...],
     found: FoundInstance | None = None,
     wanted_listens: str = "*",
-) -> Iterator[Reason]:
+) -> Iterator[Finding]:
     """Yield what a thorough look has against a copy; ``inspected`` maps nodes to what was found there."""
     here = inspected.get(copy.node, Inspected())
     own = {instance.name, f"{instance.name}-clone", *((found.resource, found.clone) if found else ())}
     for one in constraints:
         if one.forbids and one.node == copy.node and one.resource in own:
-            yield Reason(
+            yield Finding(
                 "constraint",
                 f"can't take over: the constraint {one.name} forbids it",
                 *advise("run {} on a node", "pcs", "resource", "clear", one.resource),
             )
     if here.unseen and instance.primary is None:
-        yield Reason(
+        yield Finding(
             "alone",
             f"is not promoted: it started without {here.unseen}, which may have newer data",
             *advise("run {} to see what may be missing", "tuchanka", "restore", copy.node),
@@ -234,7 +234,7 @@ def findings(
         yield from _of_withheld_promotion(instance, copy, here)
     yield from readiness.of_server(copy, here.facts, inspected.get(instance.primary or "", Inspected()).facts)
     if moved := ", ".join(sorted(WHERE.intersection(here.facts.pending if here.facts else ()))):
-        yield Reason(
+        yield Finding(
             "configuration",
             f"would restart where the cluster can't find it: {moved} was changed",
             "revert the change, then run 'select pg_reload_conf()' on that server",
@@ -245,23 +245,23 @@ def findings(
         and listens != wanted_listens
         and not EVERYWHERE.intersection(listens.replace(" ", "").split(","))
     ):
-        yield Reason(
+        yield Finding(
             "configuration",
             f"would be unreachable for clients after a restart: listen_addresses = '{listens}'",
             f"set it to '{wanted_listens}' on that server",
         )
     if here.unit:
         why = f"is started by {here.unit} at boot, when Pacemaker may already run another primary"
-        yield Reason("boot", why, *advise("run {} on that node", "systemctl", "disable", here.unit))
+        yield Finding("boot", why, *advise("run {} on that node", "systemctl", "disable", here.unit))
     yield from here.places
     if here.strange:
-        yield Reason(
+        yield Finding(
             "address",
             f"can't hold the address {here.strange[0]}: its node has no interface in that network",
             "compare 'ip address' and 'ip route' on that node and on the others",
         )
     if here.removes:
-        yield Reason(
+        yield Finding(
             "memory",
             (
                 "will lose its shared memory and refuse connections when a job or login session of the user "
@@ -279,24 +279,24 @@ def findings(
     yield from readiness.of_last_words(copy, here, instance.primary)
 
 
-def _of_logins(here: Inspected, inspected: Mapping[str, Inspected]) -> Iterator[Reason]:
+def _of_logins(here: Inspected, inspected: Mapping[str, Inspected]) -> Iterator[Finding]:
     for other, said in here.logins.items():
         known = next((one for one in LOGIN if re.search(one[0], said)), None)
         if known:
             if not here.gone:
                 remedy = known[2].format(role=here.role_prefix + REPLICATOR, file=locate_pgpass(here.role_prefix))
-                yield Reason(known[1], f"could not stream from {other}: {said}", remedy)
+                yield Finding(known[1], f"could not stream from {other}: {said}", remedy)
         elif inspected.get(other, Inspected()).facts:
             # A firewall that drops packets and a busy node look alike.
             first = "repeat the command; if there is still no answer, " if "timeout" in said else ""
-            yield Reason(
+            yield Finding(
                 "network",
                 f"could not stream from {other}, although a server is running there: {said}",
                 f"{first}check the firewall between the two nodes, and listen_addresses",
             )
 
 
-def _of_corosync(here: Inspected, inspected: Mapping[str, Inspected]) -> Iterator[Reason]:
+def _of_corosync(here: Inspected, inspected: Mapping[str, Inspected]) -> Iterator[Finding]:
     """Compare the node's file with the oldest one: who changes it in one place changes the newest."""
     # A reinstalled node has no data, and the package's example, which is older than any file of ours.
     files = {node: one.corosync.splitlines() for node, one in inspected.items() if one.corosync and not one.gone}
@@ -306,7 +306,7 @@ def _of_corosync(here: Inspected, inspected: Mapping[str, Inspected]) -> Iterato
     then, now = files[first][1:], here.corosync.splitlines()[1:]
     if then != now:
         changed = next((line.strip() for line in now if line not in then), "lines are missing")
-        yield Reason(
+        yield Finding(
             "boot",
             f"may not rejoin after a reboot: its corosync.conf differs from that of {first} ({changed})",
             *advise("make that file identical on all nodes, then run {} on one node", "corosync-cfgtool", "-R"),

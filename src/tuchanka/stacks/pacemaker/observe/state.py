@@ -5,16 +5,15 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 from tuchanka.base.advice import advise
-from tuchanka.cluster.findings import Finding
+from tuchanka.base.findings import Finding
 from tuchanka.cluster.state import ClusterState, Copy, NodeState
-from tuchanka.postgres.readiness import Reason
 
 MIB = 1 << 20
 """The least ``max_lag``. A standby that has just connected has a negative score, too, until the next monitor."""
-OVER_MAX_LAG = Reason(
+OVER_MAX_LAG = Finding(
     "score", "would not be promoted: it is more than max_lag behind", "check the standby's network connection"
 )
-NO_SCORE = Reason("score", "has no promotion score yet", "wait for the primary's next monitor operation")
+NO_SCORE = Finding("score", "has no promotion score yet", "wait for the primary's next monitor operation")
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,17 +57,17 @@ class PacemakerCopy(Copy):
     data_status: str = ""
 
     @property
-    def unelectable(self) -> Reason | None:
+    def unelectable(self) -> Finding | None:
         """A loss of the primary before its next monitor would find no standby to promote."""
         if (self.score or 0) < 0 and self.state == "streaming" and (self.lag_bytes or 0) >= MIB:
             return OVER_MAX_LAG
         return NO_SCORE if (self.score or 0) <= 0 and not self.data_status.startswith("STREAMING") else None
 
     @property
-    def passed_over(self) -> Reason | None:
+    def passed_over(self) -> Finding | None:
         """The agent pgsql promotes the synchronous standby."""
         spare = self.data_status == "STREAMING|POTENTIAL"
-        return Reason("score", "isn't synchronous", "switch over to the synchronous standby") if spare else None
+        return Finding("score", "isn't synchronous", "switch over to the synchronous standby") if spare else None
 
     @property
     def rank(self) -> str:
@@ -105,26 +104,29 @@ class PacemakerState(ClusterState):
     reaches_witness: bool = False
 
     def complaints(self) -> Iterator[Finding]:
-        """Yield what commands have left behind."""
+        """Yield the nodes that run only Corosync, unmanaged or unprotected resources, and leftover constraints."""
         yield from self._find_pending_nodes()
         for name in self.unmanaged:
             says = f"{name} is not managed, so Pacemaker won't recover it"
             advice = advise("run {} on a node", "pcs", "resource", "manage", name)
-            yield Finding("unmanaged", self.name, says, *advice, alarms=("Unmanaged",))
+            yield Finding("unmanaged", says, *advice, subject=self.name, alarms=("Unmanaged",))
         if names := ", ".join(self.unprotected):
             says = f"the commit fence does not protect {names}, so a failover waits for the next fencing level"
-            todo = "remove what is unprotected from the CIB, or set commit_fence = false"
-            yield Finding("unprotected", self.name, says, todo)
-        for one in self.constraints:
-            does = "keeps" if one.forbids else "pulls"
-            way = f"off {one.node}" if one.forbids else f"to {one.node}"
-            says = f"the leftover constraint {one.name} {does} {one.resource} {way}"
-            advice = advise("run {} on a node", "pcs", "resource", "clear", one.resource)
+            hint = "remove what is unprotected from the CIB, or set commit_fence = false"
+            yield Finding("unprotected", says, hint, subject=self.name)
+        for constraint in self.constraints:
+            verb, direction = ("keeps", "off") if constraint.forbids else ("pulls", "to")
+            effect = f"{verb} {constraint.resource} {direction} {constraint.node}"
+            says = f"the leftover constraint {constraint.name} {effect}"
+            advice = advise("run {} on a node", "pcs", "resource", "clear", constraint.resource)
             alarms = ("ConstraintLeft", "NoPrimary")
-            yield Finding("constraint", self.name, says, *advice, alarms=alarms, is_general=True)
+            yield Finding("constraint", says, *advice, subject=self.name, alarms=alarms, is_general=True)
 
     def _find_pending_nodes(self) -> Iterator[Finding]:
-        """Such a node may need hours for its restore, so it should leave, unless the quorum needs its vote."""
+        """Yield the nodes that run Corosync without Pacemaker, if a primary or a VIP is missing.
+
+        Such a node may need hours for its restore, so it should leave, unless the quorum needs its vote.
+        """
         if all(instance.primary for instance in self.instances) and all(vip.nodes for vip in self.vips):
             return
         # The witness gives no vote as long as a member runs without its quorum device.
@@ -134,9 +136,13 @@ class PacemakerState(ClusterState):
             advice = advise("run {}", "tuchanka", "restore", name)
             if can_leave:
                 advice = advise(f"run {{}} on {name}", "systemctl", "stop", "corosync")
-            yield Finding("node-pending", name, says, *advice, alarms=("NoPrimary", "VipAway"), is_general=True)
+            alarms = ("NoPrimary", "VipAway")
+            yield Finding("node-pending", says, *advice, subject=name, alarms=alarms, is_general=True)
 
     @property
-    def counts(self) -> Mapping[str, int]:
-        """How many of each."""
-        return {"constraints": len(self.constraints), "unmanaged": len(self.unmanaged)}
+    def stack_metrics(self) -> Mapping[str, int]:
+        """The numbers of leftover constraints and of unmanaged resources."""
+        return {
+            "tuchanka_cluster_constraints": len(self.constraints),
+            "tuchanka_cluster_unmanaged": len(self.unmanaged),
+        }

@@ -20,7 +20,8 @@ from tuchanka.base.waiting import paced, wait_until
 from tuchanka.cluster.contract.operate import Switch, make_switchover_refusal
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.cluster.health import CAUGHT_UP_BYTES, against
+from tuchanka.cluster.health import CAUGHT_UP_BYTES
+from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.proxies import is_paused, pause_clients
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState
 from tuchanka.node.crm import make_score_command
@@ -104,13 +105,16 @@ def _against_any(state: PacemakerState, seen: InstanceState) -> Iterator[str]:
             yield f"the primary on {copy.node} {copy.refused or 'does not answer'}"
         if copy.node == seen.primary:
             yield from (
-                f"{copy.node} {reason.says}: {reason.todo}" for reason in copy.found if reason.kind in NEVER_BACK
+                f"{copy.node} {reason.says}: {reason.hint}" for reason in copy.found if reason.code in NEVER_BACK
             )
 
 
 def unfitness(state: ClusterState, instance: str, copy: Copy) -> str:
     """Return the first reason why a copy may not become primary in a switchover; empty if it may."""
-    return next((f"{reason.says}: {reason.todo}" for reason in against(state, instance, copy, planned=True)), "")
+    return next(
+        (f"{reason.says}: {reason.hint}" for reason in find_promotion_obstacles(state, instance, copy, planned=True)),
+        "",
+    )
 
 
 def _rank(copy: Copy, instance: Instance) -> tuple[bool, bool, bool, int]:

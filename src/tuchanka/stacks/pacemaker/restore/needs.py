@@ -85,7 +85,7 @@ def _waits_in_vain(state: ClusterState) -> bool:
 def _waits_for_somebody(state: ClusterState) -> bool:
     """Return whether every instance has a copy that started without the others, and isn't promoted unasked."""
     return all(
-        any(reason.kind == "alone" for copy in instance.copies for reason in copy.found)
+        any(reason.code == "alone" for copy in instance.copies for reason in copy.found)
         for instance in state.instances
     )
 
@@ -99,6 +99,6 @@ def refuse_forbidden(state: ClusterState) -> None:
     for instance in state.instances:
         for copy in instance.copies:
             for reason in copy.found if copy.role == "standby" else ():
-                if reason.kind == "constraint":
+                if reason.code == "constraint":
                     what = f"{instance.name} on {copy.node} {reason.says}"
-                    raise DeploymentError(what, where=state.name, hint=f"{reason.todo}; then the cluster promotes it")
+                    raise DeploymentError(what, where=state.name, hint=f"{reason.hint}; then the cluster promotes it")

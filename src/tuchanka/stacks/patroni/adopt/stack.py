@@ -19,9 +19,9 @@ from tuchanka.stacks.common.adopted import begin_empty_audit, complete_state
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.stacks.patroni import operate, planned_work
 from tuchanka.stacks.patroni.names import STANDBY_DROP_IN, InstanceNames, instances_on, units
-from tuchanka.stacks.patroni.reports import PatroniCopy, PatroniState
 from tuchanka.stacks.patroni.settings import settings_of
 from tuchanka.stacks.patroni.stack import Patroni
+from tuchanka.stacks.patroni.state import PatroniCopy, PatroniState
 from tuchanka.topology.types import Cluster, Instance
 
 REWIND_LOOPS = 3
