@@ -1,8 +1,12 @@
 """Who fenced whom, how and how long it took, from lines as Pacemaker 3.0.0 and the agents write them."""
 
+import subprocess
+
 import pytest
 
-from tuchanka.stacks.pacemaker.observe.evidence import recent_fencings
+from tuchanka.node.events.rules import join_messages
+from tuchanka.stacks.pacemaker.observe.event_rules import FENCINGS
+from tuchanka.stacks.pacemaker.observe.evidence import LINE, recent_fencings
 
 T = 1764204
 F, E = "b pacemaker-fenced[298]:  notice:", "b pacemaker-fenced[298]:  error:"
@@ -144,3 +148,12 @@ def test_the_last_are_shown_in_their_order():
 
 def test_lines_of_something_else_say_nothing():
     assert recent_fencings(["", "nonsense", "-- No entries --", "1764204517.7 b sshd[1]: targeting a"]) == ()
+
+
+@pytest.mark.parametrize("text", [BY_DEVICE, BY_WATCHDOG, AT_ONCE, FAILED, FORWARDED + FORWARDS, ALONE + PANICS])
+def test_the_search_of_the_journal_keeps_every_line_that_counts(text: str):
+    def is_kept(line: str) -> bool:
+        message = LINE.sub(r"\g<message>", line).encode()
+        return subprocess.run(["grep", "-qP", join_messages(FENCINGS)], input=message, check=False).returncode == 0
+
+    assert recent_fencings(filter(is_kept, text.splitlines())) == recent_fencings([text])

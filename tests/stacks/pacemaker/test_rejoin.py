@@ -21,10 +21,11 @@ from tuchanka.base.errors import DeploymentError, NeedsAdministrator, RestoreRef
 from tuchanka.manage.lint.topology import lint
 from tuchanka.node.common import files
 from tuchanka.node.pair.marks import Marks
+from tuchanka.node.postgres.complaints import DAMAGE
 from tuchanka.node.postgres.written import Tail
 from tuchanka.node.rejoin import state
 from tuchanka.node.rejoin.actor import Actor
-from tuchanka.node.rejoin.holds import DAMAGE, find_suspension
+from tuchanka.node.rejoin.holds import find_suspension
 from tuchanka.node.rejoin.limits import MAX_STARTS, STABLE_S, Record
 from tuchanka.node.restore.facts import Capabilities, NodeSeen, Room, Seen
 from tuchanka.node.restore.plan import make_plan

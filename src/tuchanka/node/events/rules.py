@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any, Literal, NamedTuple
 
 from tuchanka.node.events.log import NodeEvent
-from tuchanka.node.postgres.complaints import last_complaint
+from tuchanka.node.postgres.complaints import STORAGE_ERRORS, last_complaint
 
 LONGEST_TEXT, FIRST_PERSON_UID, MOST_COMPLAINTS = 600, 1000, 200
 COLOURS = re.compile(r"\x1b\[[0-9;]*m")
@@ -78,7 +78,7 @@ COMMON_RULES = (
     ),
     match_server(
         "storage-failed",
-        r"(?:PANIC|FATAL):  (?P<error>could not .*(?:Input/output error|Read-only file system))",
+        rf"(?:PANIC|FATAL):  (?P<error>could not .*(?:{STORAGE_ERRORS}))",
         "the storage of {instance} has failed: {error}",
     ),
     match_server("write-failed", r"ERROR:  (?P<error>could not extend file .*)", "a write has failed: {error}"),

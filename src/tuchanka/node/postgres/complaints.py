@@ -11,6 +11,13 @@ USUAL = re.compile(
 )
 SAYS_LITTLE = re.compile(r"could not load \S*pg_hba.conf|could not load /|contains errors")
 BEGINS_ANEW = re.compile(r"starting PostgreSQL|received (?:fast|smart|immediate) shutdown request")
+STORAGE_ERRORS = "Input/output error|Read-only file system"
+DAMAGE = (
+    f"(FATAL|PANIC): +(could not .*({STORAGE_ERRORS}|Structure needs cleaning)"
+    "|invalid page in block|WAL contains references to invalid pages|could not locate a valid checkpoint"
+    "|incorrect checksum in control file)|] (58030|XX001|XX002) "
+)
+"""For ``grep -E``: the fatal messages about damaged data in English, and for other languages their SQLSTATEs."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,16 +11,11 @@ from tuchanka.base.files import printable
 from tuchanka.base.runner import Runner
 from tuchanka.node.common import files
 from tuchanka.node.common.text import read_text, replace_text
+from tuchanka.node.postgres.complaints import DAMAGE
 from tuchanka.node.rejoin import state
 from tuchanka.node.restore.node_state import NodeSettings
 
 TRUE, FALSE = {"true", "on", "yes", "y", "1"}, {"false", "off", "no", "n", "0"}
-DAMAGE = (
-    "(FATAL|PANIC): +(could not .*(Input/output error|Read-only file system|Structure needs cleaning)"
-    "|invalid page in block|WAL contains references to invalid pages|could not locate a valid checkpoint"
-    "|incorrect checksum in control file)|] (58030|XX001|XX002) "
-)
-"""Fatal messages in English, and for other languages their SQLSTATEs, which ``log_line_prefix`` then has."""
 FULL_BYTES = 32 << 20
 
 
@@ -62,16 +57,16 @@ async def find_damage(machine: Runner, settings: NodeSettings) -> str:
     age_s = state.measure_age(files.WANTED)
     worked_at = time.time() - (age_s if math.isfinite(age_s) else 0)  # an administrator has just stopped the node
     search = f"journalctl --quiet --output=cat --priority=err --since=@{worked_at:.0f} --identifier=postgres-$0"
-    for kept in () if Path(files.DAMAGE).exists() else settings.instances:
+    for instance in () if Path(files.DAMAGE).exists() else settings.instances:
         script = f'lines=$({search}) || exit; echo "$lines" | grep -Em1 {shlex.quote(DAMAGE)} || true'
-        if line := (await machine.run(["sh", "-c", script, kept.name])).stdout.strip():
-            replace_text(files.DAMAGE, f"{kept.name} has reported damage ({printable(line)})")
+        if line := (await machine.run(["sh", "-c", script, instance.name])).stdout.strip():
+            replace_text(files.DAMAGE, f"{instance.name} has reported damage ({printable(line)})")
     return read_text(files.DAMAGE)
 
 
 async def find_full_disk(machine: Runner, settings: NodeSettings) -> str:
     """Return a data or WAL directory whose disk can't take more WAL. A missing directory is the plan's concern."""
-    for directory in (f"{kept.paths.data}{wal}" for kept in settings.instances for wal in ("", "/pg_wal")):
+    for directory in (f"{instance.paths.data}{wal}" for instance in settings.instances for wal in ("", "/pg_wal")):
         free = (await machine.run(["df", "-B1", "--output=avail", directory], check=False)).stdout.split()[1:]
         if free and int(free[0]) < FULL_BYTES:
             return directory

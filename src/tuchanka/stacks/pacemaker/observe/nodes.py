@@ -9,8 +9,10 @@ from tuchanka.cluster.deployment.asking import collect_reports, run_probes, why_
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node, Power, Watchdog, WatchdogState
 from tuchanka.node.common.files import KEPT, ON_BOOT, REPORT, WANTED
+from tuchanka.node.events.rules import join_messages
 from tuchanka.stacks.common import copies
 from tuchanka.stacks.pacemaker.observe import pairs, readiness
+from tuchanka.stacks.pacemaker.observe.event_rules import FENCINGS
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, find_incomplete, join_reports, read_report
 from tuchanka.stacks.pacemaker.observe.state import PacemakerState
 from tuchanka.stacks.pacemaker.render.fencing import agent_names
@@ -27,7 +29,7 @@ def report_script(cluster: Cluster, node: str, watchdog: WatchdogState = "unknow
     How its ``watchdog`` is need not be asked where the provider knows.
     """
     sections = report_sections(cluster, node) | (readiness.sections(cluster, node) if thorough else {})
-    return side_by_side({name: one for name, one in sections.items() if name != "sbd" or watchdog == "unknown"})
+    return side_by_side({name: script for name, script in sections.items() if name != "sbd" or watchdog == "unknown"})
 
 
 def report_sections(cluster: Cluster, node: str) -> dict[str, str]:
@@ -38,8 +40,8 @@ def report_sections(cluster: Cluster, node: str) -> dict[str, str]:
         "quorum": limited(3, "corosync-quorumtool -s"),
         "qdevice": limited(3, "corosync-qdevice-tool -s"),
         "crm": limited(5, "crm_mon --output-as=xml --one-shot --failcounts --operations --show-node-attributes"),
-        "fencing": _fencings(cluster),
-        "written": _last_write(cluster, node),
+        "fencing": _render_fencing_search(cluster),
+        "written": _render_last_write(cluster, node),
         **_list_start_sections(cluster),
         **({"rings": limited(3, "corosync-cfgtool -s")} if has_two_networks(cluster) else {}),
         **copies.sections(cluster, node),
@@ -48,23 +50,26 @@ def report_sections(cluster: Cluster, node: str) -> dict[str, str]:
 
 
 def _list_start_sections(cluster: Cluster) -> dict[str, str]:
-    """The section ``boot`` says "disabled" if a command has stopped a node that otherwise starts by itself."""
+    """Return the sections about the node's automatic start.
+
+    The section ``boot`` says "disabled" if a command has stopped a node that otherwise starts by itself.
+    """
     if cluster.heals_itself:
         return {"rejoin": f"cat {REPORT}", "boot": f"[ ! -x {KEPT} ] || [ -e {WANTED} ] || echo disabled"}
     return {"boot": limited(3, f"systemctl is-enabled {ON_BOOT}")} if cluster.start_on_boot else {}
 
 
-def _last_write(cluster: Cluster, node: str) -> str:
+def _render_last_write(cluster: Cluster, node: str) -> str:
     """Return the shell command that shows when WAL was last written, where the cluster doesn't run."""
-    files = " ".join(f"{one.paths.data}/pg_wal/0*" for one in cluster.instances if node in one.nodes)
+    files = " ".join(f"{instance.paths.data}/pg_wal/0*" for instance in cluster.instances if node in instance.nodes)
     return f"[ -e /run/corosync.pid ] || stat --format=%Y {files} | sort -n | tail -n 1"
 
 
-def _fencings(cluster: Cluster) -> str:
-    """Return the shell command that shows what a node's journal says of fencings."""
+def _render_fencing_search(cluster: Cluster) -> str:
+    """Return the shell command that prints the lines of a node's journal which match the rules for fencings."""
     units = ("pacemaker-fenced", *agent_names(cluster))
     chosen = [f"--identifier={unit}" for unit in units]
-    grep = "--grep=targeting|fencing: |elf-fenc|wants to fence|to panic|Panicking|Starting Pacemaker fencer"
+    grep = f"--grep={join_messages(FENCINGS)}"
     options = ["--quiet", "--output=short-unix", f"--since={SINCE}", f"--lines={LINES}", grep, *chosen]
     return limited(3, f"journalctl {shlex.join(options)}")
 
