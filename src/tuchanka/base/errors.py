@@ -193,7 +193,20 @@ class DeadlineExceeded(TuchankaError):
     code = "timeout"
 
 
-# --- What a lint says
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """One thing that is wrong with a configuration; for a running cluster, see ``findings.Finding``.
+
+    ``where`` is a topology's dotted key, or a machine. A warning stops no deployment and no change.
+    """
+
+    where: str
+    what: str
+    hint: str
+    severity: Literal["error", "warning"] = "error"
+
+    def __str__(self) -> str:
+        return f"{self.where}: {self.what}; {self.hint}"
 
 
 @dataclass(frozen=True, slots=True)
