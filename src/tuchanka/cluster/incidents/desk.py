@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from itertools import chain
 from typing import Any, NamedTuple
 
+from tuchanka.base.durations import format_duration
 from tuchanka.cluster.alarm_rules import OF_LINKS, OF_OUTLOOK
 from tuchanka.cluster.alarms import Judged
 from tuchanka.cluster.health import ADVISORY
@@ -18,7 +19,7 @@ from tuchanka.cluster.incidents.news import Incident, News
 from tuchanka.cluster.incidents.outages import Outage, find_outages
 from tuchanka.cluster.incidents.reports import DOWN_S, NO_ACTION, Report, Situation, report_alarm, report_service
 from tuchanka.cluster.incidents.service import judge_service, list_lost_copies
-from tuchanka.cluster.incidents.timeline import add_flapping, format_duration, merge_events
+from tuchanka.cluster.incidents.timeline import add_flapping, merge_events
 from tuchanka.node.events.log import NodeEvent, has_running_command
 from tuchanka.node.rejoin.report import parse_report
 from tuchanka.topology.monitoring import SEVERITIES

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from tuchanka.cluster.incidents.timeline import format_duration
+from tuchanka.base.durations import format_duration
 from tuchanka.node.events.log import NodeEvent
 from tuchanka.topology.types import Instance
 

@@ -5,12 +5,12 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from tuchanka.base.advice import quote_command
+from tuchanka.base.durations import format_duration
 from tuchanka.cluster.alarms import Judged
 from tuchanka.cluster.incidents.losses import Loss, judge_loss
 from tuchanka.cluster.incidents.news import News
 from tuchanka.cluster.incidents.outages import Outage
 from tuchanka.cluster.incidents.service import Service
-from tuchanka.cluster.incidents.timeline import format_duration
 from tuchanka.cluster.open_changes import OpenChange, join_changes
 from tuchanka.cluster.rejoin_reports import correct_report
 from tuchanka.node.events.log import NodeEvent, has_running_command

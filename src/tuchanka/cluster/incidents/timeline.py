@@ -3,19 +3,13 @@
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
 
+from tuchanka.base.durations import format_duration
 from tuchanka.node.events.log import NodeEvent
 
 SAME_S, COMMAND_S = 0.5, 5.0
 DROPS = frozenset({"link-down", "token-lost", "node-silent"})
 FLAPS, FLAPPING_S, STEADY_S = 3, 600.0, 60.0
 """So many drops in this time make a link flap, until it has held twice their distance and ``STEADY_S``."""
-
-
-def format_duration(seconds: float) -> str:
-    """Return a duration of at least a second, in the unit that suits it."""
-    if seconds < 120:
-        return f"{max(seconds, 1):.0f} s"
-    return f"{seconds / 60:.0f} min" if seconds < 7200 else f"{seconds / 3600:.1f} h"
 
 
 def merge_events(events: Iterable[NodeEvent]) -> list[NodeEvent]:
