@@ -17,13 +17,13 @@ from typing import Any, cast
 from tests.fake_machines import replace_stack
 from tests.users_psql import psql
 from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.processes import start_with_pipes
 from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.secrets import authority_files, certificate_files
 from tuchanka.machines.base import Provider
-from tuchanka.machines.programs import start_with_pipes
 from tuchanka.machines.providers.machine import Executor, not_ended
 from tuchanka.machines.providers.provider import LabProvider
 from tuchanka.machines.providers.registry import make

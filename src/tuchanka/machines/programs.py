@@ -6,7 +6,6 @@ import os
 import subprocess
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import cast
 
@@ -15,7 +14,6 @@ from tuchanka.base.runner import Completed
 from tuchanka.machines.logbook import log
 
 HERE = "this host"
-DRAIN_S = 2.0
 DOCTOR = "see 'tuchanka doctor'"
 # A program that ends just as it is killed is reaped twice by asyncio, which warns of an unused status.
 logging.getLogger("asyncio").addFilter(lambda record: "will report returncode 255" not in str(record.msg))
@@ -145,27 +143,3 @@ def _outcome(
         said = (done.stderr or done.stdout).strip() or f"exit status {status}, no output"
         raise HostError(f"{_name(argv)} failed: {said}", where=where, hint=hint)
     return done
-
-
-async def start_with_pipes(argv: Sequence[str], env: Mapping[str, str]) -> asyncio.subprocess.Process:
-    """Start a program whose input and outputs are pipes.
-
-    If asyncio's own start is cancelled, it kills the program and waits until all pipes are closed. That wait never
-    ends if the program has already started a child that reads the input.
-    """
-    pipe = asyncio.subprocess.PIPE
-    starting = asyncio.create_task(
-        asyncio.create_subprocess_exec(*argv, stdin=pipe, stdout=pipe, stderr=pipe, env=env)
-    )
-    try:
-        return await asyncio.shield(starting)
-    except asyncio.CancelledError:
-        process = await starting
-        if process.returncode is None:
-            process.kill()
-        if process.stdin:
-            process.stdin.close()
-        with suppress(TimeoutError):  # the pipes are closed at their end, which a child of the program may put off
-            async with asyncio.timeout(DRAIN_S):
-                await process.communicate()
-        raise

@@ -20,9 +20,9 @@ from tests.random.plain.versions import VERSIONS
 from tuchanka.api import labs
 from tuchanka.base.errors import MachineError
 from tuchanka.base.files import File
+from tuchanka.base.processes import start_with_pipes
 from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.cluster.deployment import folder as state_folder
-from tuchanka.machines.programs import start_with_pipes
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.machine import Executor, not_ended
 from tuchanka.manage.operations import up

@@ -2,12 +2,11 @@
 
 import asyncio
 import os
-import signal
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, MachineError, in_words
+from tuchanka.base.processes import kill_process, start_with_pipes
 from tuchanka.base.runner import ENVIRONMENT, Completed
 from tuchanka.node.postgres.psql import AS_POSTGRES
 
@@ -35,20 +34,10 @@ class ThisMachine:
         become = AS_POSTGRES.split() if user and os.geteuid() == 0 else []
         # With root's HOME, libpq looks for a client certificate in a directory that postgres can't read, and fails.
         environment = ENVIRONMENT if become else None
-        pipe = asyncio.subprocess.PIPE
-        starting = asyncio.create_task(
-            asyncio.create_subprocess_exec(
-                *become, *argv, stdin=pipe, stdout=pipe, stderr=pipe, cwd="/", env=environment, start_new_session=True
-            )
-        )
         try:
-            process = await asyncio.shield(starting)  # a cancelled start would leave its pipes open
+            process = await start_with_pipes([*become, *argv], environment, cwd="/", own_session=True)
         except OSError as error:
             raise MachineError(f"{argv[0]} can't be run: {error.strerror}", where=self.name) from error
-        except asyncio.CancelledError:
-            with suppress(OSError):  # the start has failed, too
-                await _kill_group(await starting)
-            raise
         try:
             async with asyncio.timeout(timeout):
                 out, err = await process.communicate(stdin)
@@ -58,15 +47,9 @@ class ThisMachine:
             ) from error
         finally:
             if process.returncode is None:
-                await _kill_group(process)
+                await kill_process(process, own_session=True)
         status = process.returncode or 0
         done = Completed(status, out.decode(errors="replace"), err.decode(errors="replace"))
         if check and status != 0:
             raise CommandFailed(self.name, in_words(argv), status, done.stderr or done.stdout)
         return done
-
-
-async def _kill_group(process: asyncio.subprocess.Process) -> None:
-    with suppress(ProcessLookupError):  # it has ended, and asyncio has not been told yet
-        os.killpg(process.pid, signal.SIGKILL)
-    await process.communicate()  # unlike ``wait``, this also closes the pipes

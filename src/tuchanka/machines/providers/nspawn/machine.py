@@ -13,11 +13,11 @@ from typing import Any
 
 from tuchanka.base.errors import DeadlineExceeded, ImageError, MachineError
 from tuchanka.base.files import File
+from tuchanka.base.processes import start_with_pipes
 from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.base.waiting import wait_until
 from tuchanka.machines import logbook
 from tuchanka.machines.base import PowerState, WatchdogState
-from tuchanka.machines.programs import start_with_pipes
 from tuchanka.machines.providers import cgroups, layers
 from tuchanka.machines.providers.bridge import BRIDGE, CLIENT_BRIDGE, interface
 from tuchanka.machines.providers.machine import SHUTDOWN_S, Executor, LabMachine, not_ended, plain
