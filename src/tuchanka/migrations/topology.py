@@ -4,9 +4,10 @@ import hashlib
 from collections.abc import Callable
 from contextlib import suppress
 
+from tuchanka.migrations.helper_switches import remove_helper_switches
 from tuchanka.migrations.state import State
 
-TEXT_STEPS: tuple[Callable[[str], str], ...] = ()
+TEXT_STEPS: tuple[Callable[[str], str], ...] = (remove_helper_switches,)
 """A recorded run has no format number, so each step returns a text that needs no change as it is."""
 TOPOLOGY_FILES = ("topology.toml", "topologies/*.toml", "changes/retired/*.toml", "changes/notes/replaced.*")
 
