@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from tests.manage.apply.test_timeouts import plan_between
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, TopologyError
-from tuchanka.manage.apply.planning.membership import narrow_to_lasting
+from tuchanka.manage.apply.planning.membership import narrow_to_stable_part
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.step import Step
 from tuchanka.manage.apply.planning.steps import decide_steps
@@ -141,7 +141,7 @@ def test_a_copy_is_made_where_it_comes_and_set_aside_where_it_goes(was: Topology
         steps = steps_between(was, now)
     assume(steps is not None)
     copies, wanted = ({(i.name, node) for i in one.cluster("c").instances for node in i.nodes} for one in (was, now))
-    lasting = narrow_to_lasting(now, [was]).cluster("c")
+    lasting = narrow_to_stable_part(now, [was]).cluster("c")
     for step in steps or ():
         assert describe_step(step, now)
         if step.action == "create":

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.manage.apply.planning.compare import WantedSettings, compare_settings
-from tuchanka.manage.apply.planning.membership import narrow_to_lasting
+from tuchanka.manage.apply.planning.membership import narrow_to_stable_part
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.parts import refuse_low_standbys
 from tuchanka.manage.apply.planning.server import Line, Server, Setting
@@ -144,13 +144,13 @@ def test_nothing_is_done_without_knowing_all():
 
 def test_a_vip_that_comes_need_not_be_there_before():
     less = variant(VIP, "")
-    assert narrow_to_lasting(DEFAULT, [less]).clusters == less.clusters
+    assert narrow_to_stable_part(DEFAULT, [less]).clusters == less.clusters
 
 
 def test_nor_need_a_synchronous_standby():
     more = variant(VIP, f'{VIP}\nsynchronous = {{ method = "ANY", count = 1 }}')
-    assert narrow_to_lasting(more, [DEFAULT]).clusters == DEFAULT.clusters
-    assert narrow_to_lasting(more, [more]) == more
+    assert narrow_to_stable_part(more, [DEFAULT]).clusters == DEFAULT.clusters
+    assert narrow_to_stable_part(more, [more]) == more
 
 
 @pytest.mark.parametrize(

@@ -65,7 +65,7 @@ class Outcome:
 async def settle_earlier_change(deployment: Lab | Servers, progress: Progress, *, only_wait: bool = False) -> None:
     """Start the clusters, nodes and replay that an interrupted ``apply`` has left stopped, and wait for health."""
     transition = make_transition(deployment, deployment.topology)
-    lasting, node = transition.lasting, changes.read_absent_node(deployment.path)
+    stable, node = transition.stable, changes.read_absent_node(deployment.path)
     made = changes.list_unstarted_clusters(deployment)
     if only_wait and (node or made):
         return
@@ -73,10 +73,10 @@ async def settle_earlier_change(deployment: Lab | Servers, progress: Progress, *
         await renewal.catch_up(deployment, cluster, progress)
     for cluster in made:
         await machines.start_new_cluster(deployment, cluster, progress)
-    if node and not await rebuild_steps.has_lost_voter(lasting, lasting.topology.cluster_of(node)):
-        cluster = lasting.topology.cluster_of(node)
-        await standby.end_planned_work(lasting, cluster, "standby", node)
-        await up.bring_up(lasting, cluster, progress)
+    if node and not await rebuild_steps.has_lost_voter(stable, stable.topology.cluster_of(node)):
+        cluster = stable.topology.cluster_of(node)
+        await standby.end_planned_work(stable, cluster, "standby", node)
+        await up.bring_up(stable, cluster, progress)
         changes.record_absent_node(deployment.path, "")
     unfinished = changes.read_unfinished_changes(deployment.path)
     if not unfinished:
@@ -84,22 +84,22 @@ async def settle_earlier_change(deployment: Lab | Servers, progress: Progress, *
     if any(find_replacement(begun, transition.topologies) for begun in transition.topologies):
         return  # the cluster becomes healthy only with the remaining steps
     was_killed = unfinished[0].outcome == changes.UNFINISHED
-    for cluster in lasting.topology.clusters:
-        state = await stack_of(cluster).observe(lasting, cluster)
-        standbys = await find_low_standbys(lasting, cluster, state)
+    for cluster in stable.topology.clusters:
+        state = await stack_of(cluster).observe(stable, cluster)
+        standbys = await find_low_standbys(stable, cluster, state)
         if standbys and only_wait:
             continue  # they would never catch up
         for low in standbys:
-            await raise_limits(lasting, cluster, low, progress)
+            await raise_limits(stable, cluster, low, progress)
         is_running = all(node.stack_running for node in state.nodes)
-        if (was_killed or standbys) and is_running and not await rebuild_steps.has_lost_voter(lasting, cluster):
+        if (was_killed or standbys) and is_running and not await rebuild_steps.has_lost_voter(stable, cluster):
             await wait_healthy(transition, cluster.name, progress)
 
 
 async def wait_healthy(transition: Transition, cluster: str, progress: Progress) -> None:
     """Wait until a cluster has no problem, for as long as its servers make progress."""
     wrong: tuple[str, ...] = ()
-    servers = ServerProgress(transition.deployment, transition.lasting.topology.cluster(cluster))
+    servers = ServerProgress(transition.deployment, transition.stable.topology.cluster(cluster))
     with progress.step("healthy", cluster) as note:
 
         async def is_healthy() -> bool:
@@ -173,7 +173,7 @@ def describe_apply(
     report: Callable[[dict[str, Gap]], object],
 ) -> Procedure:
     """Return the procedure of a plan's steps; ``report`` gets the outage of each instance."""
-    deployment, lasting = transition.deployment, transition.lasting
+    deployment, stable = transition.deployment, transition.stable
     renewed = [step.subjects[0] for step in work.steps if step.action == "renew"]
 
     async def prepare() -> None:
@@ -189,8 +189,8 @@ def describe_apply(
             await renewal.begin_passwords(deployment, [*map(deployment.topology.cluster, work.serving)])
 
     async def measure(act: Act) -> None:
-        instances = [instance for name in work.serving for instance in lasting.topology.cluster(name).instances]
-        report(await watch_outages(lasting, instances, act, progress))
+        instances = [instance for name in work.serving for instance in stable.topology.cluster(name).instances]
+        report(await watch_outages(stable, instances, act, progress))
 
     async def record() -> None:
         await machines.rewire_lab(deployment, transition.topologies, is_adding=False)
@@ -306,7 +306,7 @@ async def _take_step(
     transition: Transition, plan: Plan, work: Work, step: Step, change: int, progress: Progress
 ) -> None:
     """Take a step of the change with this number."""
-    deployment, lasting = transition.deployment, transition.lasting
+    deployment, stable = transition.deployment, transition.stable
     if take := membership_steps.STEPS.get(step.action) or move_steps.STEPS.get(step.action):
         await take(transition, step, change, progress)
     elif step.action == "replace":
@@ -321,7 +321,7 @@ async def _take_step(
         for cluster in map(deployment.topology.cluster, work.serving):
             await renewal.complete(deployment, cluster, progress)
     elif step.action == "restart stack":
-        await restart_stack(deployment, lasting, step, progress)
+        await restart_stack(deployment, stable, step, progress)
     else:
         with progress.step(step.action.removeprefix("run ").split()[0], step.where) as note:
             await take_step_in_place(transition, step, plan, work, note)
@@ -361,13 +361,13 @@ async def _wait_for_proxies(deployment: Deployment, plan: Plan, steps: Sequence[
 async def _take_update_step(transition: Transition, plan: Plan, step: Step, progress: Progress) -> None:
     """Take a step towards this version; after a node's update, wait for a cluster that was healthy before."""
     await update_steps.STEPS[step.action](transition, step, progress)
-    lasting = transition.lasting
-    if step.action == "update" and lasting.topology.is_node(step.where):
-        cluster = lasting.topology.cluster_of(step.where)
+    stable = transition.stable
+    if step.action == "update" and stable.topology.is_node(step.where):
+        cluster = stable.topology.cluster_of(step.where)
         if cluster.name not in plan.alone and not find_replacement(
             transition.deployment.topology, transition.topologies
         ):
-            await up.wait_healthy(lasting, cluster, progress)
+            await up.wait_healthy(stable, cluster, progress)
 
 
 def _collect_vips(topology: Topology) -> set[Vip | AnyMachine]:

@@ -11,7 +11,7 @@ from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.health import list_problems
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.planning.host_moves import find_vote_obstacles, is_witness_moved
-from tuchanka.manage.apply.planning.membership import list_cluster_versions, narrow_to_lasting
+from tuchanka.manage.apply.planning.membership import list_cluster_versions, narrow_to_stable_part
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.topology.types import Topology
@@ -30,9 +30,9 @@ class Transition:
         return [other.topology for other in self.earlier.values()]
 
     @property
-    def lasting(self) -> Lab | Servers:
+    def stable(self) -> Lab | Servers:
         """The deployment without what is added or removed; this part must stay healthy throughout."""
-        return with_topology(self.deployment, narrow_to_lasting(self.deployment.topology, self.topologies))
+        return with_topology(self.deployment, narrow_to_stable_part(self.deployment.topology, self.topologies))
 
     def find_last_with(self, machine: str, instance: str = "") -> tuple[str, Lab | Servers]:
         """Return the text and the deployment of the last topology that had the machine, with this instance."""
@@ -44,20 +44,20 @@ class Transition:
         )
 
     def narrow_with(self, machine: str, instance: str = "") -> Lab | Servers:
-        """Return the lasting part of the deployment, plus a machine or a copy that is being removed."""
+        """Return the stable part of the deployment, plus a machine or a copy that is being removed."""
         had = self.find_last_with(machine, instance)[1].topology
         return with_topology(
-            self.deployment, narrow_to_lasting(had, (*self.topologies, self.deployment.topology), but=[machine])
+            self.deployment, narrow_to_stable_part(had, (*self.topologies, self.deployment.topology), but=[machine])
         )
 
     async def find_problems(self, cluster: str, servers: ServerProgress | None = None) -> tuple[Finding, ...]:
         """Return the problems of a cluster; none if it is healthy by any topology of the transition."""
-        wanted = self.lasting.topology.cluster(cluster)
+        wanted = self.stable.topology.cluster(cluster)
         if wanted.witness and is_witness_moved(self.topologies, self.deployment.topology):
-            return tuple(find_vote_obstacles(await stack_of(wanted).observe(self.lasting, wanted)))
+            return tuple(find_vote_obstacles(await stack_of(wanted).observe(self.stable, wanted)))
         found = []
         for deployment in {
-            repr(one.topology): one for one in (self.lasting, *self.earlier.values(), self.deployment)
+            repr(one.topology): one for one in (self.stable, *self.earlier.values(), self.deployment)
         }.values():
             for own in list_cluster_versions(cluster, [deployment.topology]):
                 state = await stack_of(own).observe(deployment, own)

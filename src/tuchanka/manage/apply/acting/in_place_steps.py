@@ -38,7 +38,7 @@ SEE_STATUS = "check 'tuchanka status'"
 
 async def take_step_in_place(transition: Transition, step: Step, plan: Plan, work: Work, note: Note) -> None:
     """Take a step during which every node stays in its cluster."""
-    deployment, lasting = transition.deployment, transition.lasting
+    deployment, stable = transition.deployment, transition.stable
     if is_tried_late(work):
         await try_step(transition, step)
     if step.action == "write":
@@ -50,16 +50,16 @@ async def take_step_in_place(transition: Transition, step: Step, plan: Plan, wor
     elif step.action == "reload stack" and step.nodes:
         await _reload_lone_stack(deployment, step)
     elif step.action == "reload stack":
-        await _reload_stack(deployment, lasting, step, note)
+        await _reload_stack(deployment, stable, step, note)
     elif step.action == "share":
         cluster = deployment.topology.cluster(step.where)
         if find_member_changes(cluster, transition.topologies).devices > 0:
             await machines.ask_devices(deployment, cluster, Silent())
         await configuration_of(cluster).write_shared(deployment, cluster, step.subjects)
     elif step.action == "run sql":
-        cluster = lasting.topology.cluster(step.where)
+        cluster = stable.topology.cluster(step.where)
         instance = cluster.instance(step.instance)
-        primary = deployment.machine(await find_primary_node(lasting, cluster, instance))
+        primary = deployment.machine(await find_primary_node(stable, cluster, instance))
         for sql in find_new_sql(
             deployment.topology, transition.topologies[0], instance.name, deployment.secrets().services
         ):
@@ -67,13 +67,13 @@ async def take_step_in_place(transition: Transition, step: Step, plan: Plan, wor
                 primary, instance.port, sql.statements, database=sql.database, programs=instance.paths.programs
             )
     else:
-        await _take_server_step(deployment, lasting, step, plan, work.taken, note)
+        await _take_server_step(deployment, stable, step, plan, work.taken, note)
 
 
-async def _reload_stack(deployment: Deployment, lasting: Deployment, step: Step, note: Note) -> None:
-    cluster = lasting.topology.cluster(step.where)
+async def _reload_stack(deployment: Deployment, stable: Deployment, step: Step, note: Note) -> None:
+    cluster = stable.topology.cluster(step.where)
     stack, nodes = stack_of(cluster), deployment.nodes(cluster)
-    await stack.wait_healthy(lasting, cluster, note)
+    await stack.wait_healthy(stable, cluster, note)
     await together(*(write_files(node, deployment.topology, step.subjects) for node in nodes))
     # A node that is lost now comes back with the new files, so the others must not go on with the old ones.
     _, failures = await apart(
@@ -84,7 +84,7 @@ async def _reload_stack(deployment: Deployment, lasting: Deployment, step: Step,
     for node in nodes:
         await activate_files(node, deployment.topology, step.subjects)
         pending.mark_done(deployment.path, node.name, step.subjects)
-        await stack.wait_healthy(lasting, cluster, note)
+        await stack.wait_healthy(stable, cluster, note)
 
 
 async def _reload_lone_stack(deployment: Deployment, step: Step) -> None:
@@ -97,13 +97,13 @@ async def _reload_lone_stack(deployment: Deployment, step: Step) -> None:
             await activate_files(deployment.machine(node.name), topology, step.subjects)
 
 
-async def restart_stack(deployment: Deployment, lasting: Deployment, step: Step, progress: Progress) -> None:
+async def restart_stack(deployment: Deployment, stable: Deployment, step: Step, progress: Progress) -> None:
     """Have each node leave the cluster, take the step's files, and rejoin."""
-    cluster = lasting.topology.cluster(step.where)
-    for node in update.order_nodes(await up.wait_healthy(lasting, cluster, progress)):
+    cluster = stable.topology.cluster(step.where)
+    for node in update.order_nodes(await up.wait_healthy(stable, cluster, progress)):
         if node not in step.nodes:
             continue
-        absence = await stack_of(cluster).plan_absence(lasting, cluster, node)
+        absence = await stack_of(cluster).plan_absence(stable, cluster, node)
         changes.record_absent_node(deployment.path, node)
         await absence.leave(progress)
         with progress.step("rejoin", node) as note:
@@ -116,9 +116,9 @@ async def restart_stack(deployment: Deployment, lasting: Deployment, step: Step,
 
 
 async def _take_server_step(
-    deployment: Deployment, lasting: Deployment, step: Step, plan: Plan, taken: Sequence[Difference], note: Note
+    deployment: Deployment, stable: Deployment, step: Step, plan: Plan, taken: Sequence[Difference], note: Note
 ) -> None:
-    cluster, primary = lasting.topology.cluster_of(step.where), plan.primaries.get(step.instance, "")
+    cluster, primary = stable.topology.cluster_of(step.where), plan.primaries.get(step.instance, "")
     instance, stack, machine = cluster.instance(step.instance), stack_of(cluster), deployment.machine(step.where)
     own = [
         difference for difference in taken if (difference.where, difference.instance) == (step.where, step.instance)
@@ -132,14 +132,14 @@ async def _take_server_step(
         await reset_and_reload(machine, instance, step.resets)
         await _wait_in_force(deployment, instance, step.where, own, restarted=False)
         return
-    await _wait_ready(lasting, cluster, instance, primary, step.where, note)
+    await _wait_ready(stable, cluster, instance, primary, step.where, note)
     if step.action == "switchover":
-        await switch_over(lasting, cluster, instance, Silent(), measure=False)
+        await switch_over(stable, cluster, instance, Silent(), measure=False)
     else:
-        async with pause_clients(lasting, instance, primary) if step.action == "restart primary" else nullcontext():
-            await configuration_of(cluster).restart_in_place(lasting, cluster, instance, step.where)
+        async with pause_clients(stable, instance, primary) if step.action == "restart primary" else nullcontext():
+            await configuration_of(cluster).restart_in_place(stable, cluster, instance, step.where)
     await _wait_in_force(deployment, instance, step.where, own, restarted=True)
-    await stack.wait_healthy(lasting, cluster, note)
+    await stack.wait_healthy(stable, cluster, note)
 
 
 async def _checkpoint(deployment: Deployment, instance: Instance, primary: str, node: str) -> None:

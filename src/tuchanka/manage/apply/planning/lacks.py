@@ -13,16 +13,16 @@ from tuchanka.topology.types import Cluster, Topology
 
 
 async def find_lacks(
-    deployment: Deployment, lasting: Topology, seen: Mapping[str, Observed], unmade: Collection[str]
+    deployment: Deployment, stable: Topology, seen: Mapping[str, Observed], unmade: Collection[str]
 ) -> tuple[list[Difference], list[tuple[str, str]]]:
     """Return the differences, and for each cluster that could not be asked the reason."""
     found, unknown = list[Difference](), []
-    running = {cluster.name: cluster for cluster in lasting.clusters if cluster.name not in unmade}
+    running = {cluster.name: cluster for cluster in stable.clusters if cluster.name not in unmade}
     for cluster in deployment.topology.clusters:
         looks = [_compare_requirements(deployment, node.name) for node in cluster.nodes if node.name in seen]
         if cluster.name in running:
             found += list_lost_data(running[cluster.name], seen)
-            if all(name in seen for name in needed_by(lasting, [running[cluster.name]])):
+            if all(name in seen for name in needed_by(stable, [running[cluster.name]])):
                 looks.append(_compare_trust(deployment, running[cluster.name]))
         try:
             found += (difference for differences in await together(*looks) for difference in differences)

@@ -124,7 +124,7 @@ def _list_refusals(
                 f"the removal of {instance.name} has already begun",
                 "finish that apply first; the data directory is kept",
             )
-    for instance in narrow_to_lasting(now, earlier).cluster(cluster.name).instances:
+    for instance in narrow_to_stable_part(now, earlier).cluster(cluster.name).instances:
         wanted = (one.instance(instance.name).synchronous for one in (cluster, *before))
         if not instance.nodes:
             yield (
@@ -143,7 +143,7 @@ def _list_refusals(
         )
 
 
-def narrow_to_lasting(topology: Topology, others: Sequence[Topology], but: Collection[str] = ()) -> Topology:
+def narrow_to_stable_part(topology: Topology, others: Sequence[Topology], but: Collection[str] = ()) -> Topology:
     """Return the topology without what is added or removed, except for the nodes in ``but``."""
     clusters = (
         _narrow_cluster(cluster, list_cluster_versions(cluster.name, others), but) for cluster in topology.clusters

@@ -58,7 +58,7 @@ def defer_start_files(
 def plan_parts(
     plan: Plan,
     cluster: Cluster,
-    lasting: Cluster,
+    stable: Cluster,
     files: Mapping[str, Mapping[str, ChangeImpact]],
     taken: Sequence[Difference],
 ) -> dict[Part, list[Step]]:
@@ -69,7 +69,7 @@ def plan_parts(
         return tuple({path: None for usages in own.values() for path, usage in usages.items() if wanted(usage)})
 
     on_nodes = [step for node, usages in own.items() for step in plan_write(node, usages)]
-    for instance in lasting.instances:
+    for instance in stable.instances:
         of_instance = [difference for difference in taken if difference.instance == instance.name]
         restarts = any(difference.consequence == "restart" for difference in of_instance)
         # For a reload it needn't be known: it may be on a node that goes.

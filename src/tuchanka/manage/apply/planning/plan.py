@@ -27,7 +27,7 @@ from tuchanka.manage.apply.planning.compare import (
     compare_shared_keys,
 )
 from tuchanka.manage.apply.planning.lacks import find_lacks
-from tuchanka.manage.apply.planning.membership import list_cluster_versions, narrow_to_lasting
+from tuchanka.manage.apply.planning.membership import list_cluster_versions, narrow_to_stable_part
 from tuchanka.manage.apply.planning.model import Difference, FormerOwner, Obstacle, Origin, Plan
 from tuchanka.manage.apply.planning.observe import Observed, observe_machine
 from tuchanka.manage.apply.planning.outdated import find_reverts
@@ -84,8 +84,8 @@ async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan
         history = changes.read_changes(deployment.path)
         warnings += find_reverts(history, partial(changes.parse_topology, deployment), deployment.topology, topology)
     migrations, unknown = await _find_migrations(deployment, seen, skipped={*new, *idle})
-    lasting = narrow_to_lasting(topology, earlier)
-    lacks, unasked = await find_lacks(with_topology(deployment, topology), lasting, seen, {*new, *idle})
+    stable = narrow_to_stable_part(topology, earlier)
+    lacks, unasked = await find_lacks(with_topology(deployment, topology), stable, seen, {*new, *idle})
     alone = await _find_alone(deployment, found.primaries)
     what = "is running alone, so apply only updates programs and timeouts on the machines that it can reach"
     for name in () if find_replacement(topology, earlier) else alone:
@@ -189,15 +189,15 @@ async def _compare(
 ) -> Plan:
     """Compare what was seen with the lab's topology. ``earlier`` were applied last, or begun since."""
     topology = deployment.topology
-    lasting = narrow_to_lasting(topology, earlier)
-    found, unseen = list[Difference](), list(list_unseen_servers(lasting, seen))
+    stable = narrow_to_stable_part(topology, earlier)
+    found, unseen = list[Difference](), list(list_unseen_servers(stable, seen))
     for machine in wanted:
         if machine.machine in seen:
             found += compare_machine(topology, machine, seen[machine.machine])
     stacks = {cluster.name: cluster.stack for cluster in earlier[0].clusters}
     clusters = [
         cluster
-        for cluster in lasting.clusters
+        for cluster in stable.clusters
         if stacks.get(cluster.name) == cluster.stack and any(node.name in seen for node in cluster.nodes)
     ]
     for shared, why_not in await together(

@@ -12,7 +12,7 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.configuration import Part, configuration_of
 from tuchanka.cluster.deployment.watchdogs import factors_of
 from tuchanka.manage.apply.planning import host_moves
-from tuchanka.manage.apply.planning.membership import find_member_changes, narrow_to_lasting
+from tuchanka.manage.apply.planning.membership import find_member_changes, narrow_to_stable_part
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.wanted import find_impact
 from tuchanka.topology.differ import find_key_changes
@@ -107,8 +107,8 @@ def choose_rebuild(
     topology = choose_topology(is_pending=is_early)
     serving = topology.cluster(cluster.name)
     if not reshape:  # a VIP or a synchronous standby may not be in force yet
-        lasting = narrow_to_lasting(topology, (*earlier, now)).cluster(cluster.name)
-        serving = replace(serving, instances=lasting.instances)
+        stable = narrow_to_stable_part(topology, (*earlier, now)).cluster(cluster.name)
+        serving = replace(serving, instances=stable.instances)
     return Rebuild(topology, serving, choose_topology(is_pending=is_quorum_pending), joint_paths)
 
 

@@ -48,7 +48,7 @@ async def rehearse_work(transition: Transition, plan: Plan, work: Work, progress
         if wrong := [problem.text for problem in found if problem.code != "behind"]:
             hint = f"apply changes only a healthy cluster; see 'tuchanka status {name}'"
             raise DeploymentError(wrong[0], where=name, hint=hint)
-        for instance in transition.lasting.topology.cluster(name).instances:
+        for instance in transition.stable.topology.cluster(name).instances:
             refuse_low_standbys(plan, instance)
     for step in work.steps:
         await _refuse_data(transition, plan, step)
@@ -90,10 +90,10 @@ async def try_step(transition: Transition, step: Step) -> None:
         cluster = deployment.topology.cluster(step.where)
         await configuration_of(cluster).try_shared(deployment, cluster, step.subjects)
     elif step.action == "restart stack":
-        lasting = transition.lasting
-        cluster = lasting.topology.cluster(step.where)
+        stable = transition.stable
+        cluster = stable.topology.cluster(step.where)
         for node in cluster.nodes:
-            await stack_of(cluster).plan_absence(lasting, cluster, node.name)
+            await stack_of(cluster).plan_absence(stable, cluster, node.name)
 
 
 async def _refuse_data(transition: Transition, plan: Plan, step: Step) -> None:

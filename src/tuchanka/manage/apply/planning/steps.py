@@ -13,7 +13,7 @@ from tuchanka.manage.apply.planning.membership import (
     Reshape,
     find_member_changes,
     list_cluster_versions,
-    narrow_to_lasting,
+    narrow_to_stable_part,
     refuse_unsafe_members,
 )
 from tuchanka.manage.apply.planning.model import Difference, Plan
@@ -96,13 +96,13 @@ def decide_steps(
     left = [difference for difference in plan.differences if difference not in taken]
     _refuse_conflicts(taken, left)
     update_order.refuse_mixed_programs(taken, left)
-    lasting = narrow_to_lasting(now, earlier)
+    stable = narrow_to_stable_part(now, earlier)
     equips = any(
         change.kind in {"members", "services", "proxy", "machine", "repository", "replicas"} for change in keys
     ) or any(archive_removal.is_first_exchanged(other, now) for other in earlier)
     regroups = any(find_member_changes(cluster, earlier).regroups for cluster in running)
     regroups |= host_moves.is_witness_moved(earlier, now)
-    files = _select_asked_files(plan, now, lasting, taken, equips=equips, regroups=regroups)
+    files = _select_asked_files(plan, now, stable, taken, equips=equips, regroups=regroups)
     alone, joint = update_order.split_paths(now, update_order.find_outdated_paths(plan, taken))
     if plan.alone and not (keys or plan.bare):
         return _plan_lone_update(plan, now, taken, alone, joint)
@@ -119,9 +119,9 @@ def decide_steps(
         if keys or not _gets_slower_watchdogs(cluster, earlier):  # a longer wait alone is safe beside any timeouts
             _refuse_unknown_timeouts(plan, now, cluster)
         reshape = find_member_changes(cluster, earlier) if cluster in running else Reshape()
-        parts = plan_parts(plan, cluster, lasting.cluster(cluster.name), files, taken)
+        parts = plan_parts(plan, cluster, stable.cluster(cluster.name), files, taken)
         if cluster in running:
-            parts["nodes"] += _plan_sql(now, lasting.cluster(cluster.name), was)
+            parts["nodes"] += _plan_sql(now, stable.cluster(cluster.name), was)
         if cluster.traits.sets_watchdog and _gets_slower_watchdogs(cluster, earlier):
             # Updates and migrations write its nodes' files, whose watchdog margin needs the longer lease.
             steps[:0], parts["shared"] = parts["shared"], []
@@ -167,7 +167,7 @@ def _plan_succession(
     steps += _plan_updates(plan, now, (), (), programs)
     steps += [Step("revive", cluster.name)] if is_resumed else []
     steps += _order_succession(change, cluster)
-    steps += _plan_sql(now, narrow_to_lasting(now, earlier).cluster(cluster.name), earlier[-1])
+    steps += _plan_sql(now, narrow_to_stable_part(now, earlier).cluster(cluster.name), earlier[-1])
     for name in sorted(plan.asked.keys() - {*needed_by(now, [cluster]), *plan.silent}):
         steps += plan_write(name, {path: find_impact(now, name, path) for path in plan.asked[name]})
     steps += (Step("retire", name) for name in change.old)
@@ -509,7 +509,7 @@ def _refuse_unknown_timeouts(plan: Plan, topology: Topology, cluster: Cluster) -
 
 
 def _select_asked_files(
-    plan: Plan, topology: Topology, lasting: Topology, taken: Sequence[Difference], *, equips: bool, regroups: bool
+    plan: Plan, topology: Topology, stable: Topology, taken: Sequence[Difference], *, equips: bool, regroups: bool
 ) -> dict[str, dict[str, ChangeImpact]]:
     """Return machine → the changed files that no running server reads, whether or not they are written already.
 
@@ -521,7 +521,7 @@ def _select_asked_files(
             what = "is unreachable, so its files can't be changed"
             hint = "run 'tuchanka up' to start it; if it is lost, first replace it (docs/how-to/replace.md)"
             raise DeploymentError(what, where=machine, hint=hint, code="node-unavailable")
-        serves = {instance.name for instance in instances_on(lasting, machine)}
+        serves = {instance.name for instance in instances_on(stable, machine)}
         usages = {path: find_impact(topology, machine, path) for path in paths}
         found[machine] = {
             path: ChangeImpact("service") if usage.instance else usage
