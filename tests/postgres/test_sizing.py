@@ -13,7 +13,7 @@ from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.disk_sizes import RECORD, parse_hardware, record_sizes, with_recorded_sizes
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.wanted import parse_settings
-from tuchanka.manage.apply.planning.words import describe_plan
+from tuchanka.manage.apply.words import describe_plan
 from tuchanka.postgres.sizing import GB, SLOT_BOUND, Disk, Hardware, Sizing, size_instance
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology

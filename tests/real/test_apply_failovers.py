@@ -10,7 +10,7 @@ import pytest
 
 from tests.real.lab import CLUSTER, DATA, INSTANCE, NODES, UP_S, RealLab, machine, wait_for
 from tests.real.pairs import PATRONI, RECOMMENDED, start_pair
-from tuchanka.manage.apply.planning.parts import AT_LEAST
+from tuchanka.manage.apply.planning.server import AT_LEAST
 from tuchanka.postgres.readiness import OF_SERVER
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]

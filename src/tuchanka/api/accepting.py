@@ -20,7 +20,6 @@ from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.manage.apply.planning.watchdog_rules import uses_watchdogs
-from tuchanka.manage.apply.planning.words import describe_step
 from tuchanka.topology.types import Topology
 from tuchanka.trials.acceptance import clean_up, steps
 from tuchanka.trials.acceptance.inspection import read_facts, refuse_untestable, refuse_used
@@ -137,7 +136,7 @@ def _check_plan(call: Call) -> StepOutcome:
     proposal = plan_changes(call)
     problems = [f"{difference.where}: {difference.subject} differs" for difference in proposal.plan.differences]
     problems += (f"not compared: {subject}" for subject in proposal.list_uncompared())
-    problems += (f"apply has a step left: {describe_step(step, proposal.topology)}" for step in proposal.steps)
+    problems += (f"apply has a step left: {step.describe(proposal.topology)}" for step in proposal.steps)
     if proposal.refusal:
         problems.append(f"apply would refuse: {proposal.refusal}")
     if not (proposal.plan.empty or problems):

@@ -30,13 +30,13 @@ from tuchanka.manage.apply.changes import (
     read_unfinished_texts,
     read_unfinished_topologies,
 )
+from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.model import Difference
-from tuchanka.manage.apply.planning.rehearsal import rehearse_work
-from tuchanka.manage.apply.planning.replicas import list_replica_steps
-from tuchanka.manage.apply.planning.step import Step
-from tuchanka.manage.apply.planning.steps import Work, decide_steps
+from tuchanka.manage.apply.rehearsal import rehearse_work
 from tuchanka.manage.apply.replication_mode import verify_replication
 from tuchanka.manage.apply.rotation import check_rotation
+from tuchanka.manage.apply.steps.base import Step, Work
+from tuchanka.manage.apply.steps.machines import list_replica_steps
 from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import Survey, measure_server, plan_with_watchdogs
 from tuchanka.manage.install.renewal import Renewable
@@ -273,7 +273,7 @@ class _Change:
             self.call.frontend.warn(line)  # the confirmation of the plan covers that loss
         last = list_replica_steps(found.plan)
         clusters = dict.fromkeys(
-            (*work.clusters, *(found.topology.find_replica(step.where)[0].name for step in last))
+            (*work.clusters, *(found.topology.find_replica(step.machine)[0].name for step in last))
         )
         return (found, work), Proposal(found.topology, found.plan, (*work.steps, *last)), [*clusters]
 
@@ -294,12 +294,9 @@ async def _describe_slot_losses(deployment: Lab | Servers, steps: Sequence[Step]
     """Return a warning for each failover slot that the steps would lose by moving its primary."""
     lines = []
     for cluster in deployment.topology.clusters:
-        absent = {node for step in steps if step.action == "restart stack" for node in step.nodes}
-        absent.update(node for step in steps if step.action == "move primaries" for node in step.subjects)
         for instance in cluster.instances:
-            own = (step for step in steps if step.instance == instance.name)
-            left = {step.where for step in own if step.action in {"switchover", "hand over"}}
-            lines += await describe_slot_losses(deployment, [instance], absent | left)
+            vacated = {node for step in steps for node in step.list_vacated_nodes(instance.name)}
+            lines += await describe_slot_losses(deployment, [instance], vacated)
     return lines
 
 

@@ -397,14 +397,14 @@ def _convert_difference(found: Difference) -> results.Difference:
 
 
 def _convert_plan(proposal: Proposal) -> results.Plan:
-    from tuchanka.manage.apply.planning import words
+    from tuchanka.manage.apply import words
 
     plan, topology = proposal.plan, proposal.topology
     return results.Plan(
         empty=plan.empty,
         changed_keys=plan.keys,
         differences=tuple(map(_convert_difference, plan.differences)),
-        steps=tuple(words.describe_step(step, topology) for step in proposal.steps),
+        steps=tuple(step.describe(topology) for step in proposal.steps),
         expected_downtime=words.predict_outages(plan, proposal.steps, topology),
         warnings=tuple(f"{warning.where}: {warning.what}; {warning.hint}" for warning in plan.warnings),
         not_compared=tuple(proposal.list_uncompared()),

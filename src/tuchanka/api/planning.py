@@ -25,11 +25,11 @@ from tuchanka.manage.apply.changes import (
     read_unfinished_changes,
     read_unfinished_topologies,
 )
+from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.model import Obstacle, Plan
-from tuchanka.manage.apply.planning.rehearsal import rehearse_work
-from tuchanka.manage.apply.planning.replicas import list_replica_steps
-from tuchanka.manage.apply.planning.step import Step
-from tuchanka.manage.apply.planning.steps import decide_steps
+from tuchanka.manage.apply.rehearsal import rehearse_work
+from tuchanka.manage.apply.steps.base import Step
+from tuchanka.manage.apply.steps.machines import list_replica_steps
 from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import plan_with_watchdogs
 from tuchanka.manage.procedure.record import read_open_changes

@@ -9,6 +9,8 @@ from tests.manage.apply.test_host_moves import PAIR, PATRONI, decide
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.manage.apply.planning.scope import find_refused_keys
+from tuchanka.manage.apply.steps.configuration import ChangeServices
+from tuchanka.manage.apply.steps.servers import ConfigureServer
 from tuchanka.topology.fixed_keys import find_reason
 from tuchanka.topology.load import parse
 
@@ -57,12 +59,12 @@ def test_a_machine_of_a_lab_keeps_its_address():
 def test_an_instance_stops_archiving_only_with_prune_and_keeps_its_programs_until_then():
     with raises_code(DeploymentError, "needs-prune", "PITR"):
         decide(PAIR, UNARCHIVED, prune=False)
-    assert [step.action for step in decide(PAIR, UNARCHIVED)] == ["configure"] * 2 + ["equip"] * 3
+    assert [*map(type, decide(PAIR, UNARCHIVED))] == [ConfigureServer] * 2 + [ChangeServices] * 3
 
 
 @pytest.mark.parametrize("modes", [*permutations(("off", "automatic", "required"), 2)])
 def test_no_running_patroni_gets_another_mode_of_its_watchdog(modes: tuple[str, str]):
     stack = 'stack = "patroni"'
     steps = decide(*(PATRONI.replace(stack, f'{stack}\npatroni.watchdog = "{mode}"') for mode in modes))
-    writing = [step for step in steps if any(path.endswith((".yml", ".vip")) for path in step.subjects)]
-    assert [(step.action, step.nodes) for step in writing] == [("restart stack", ("pg1", "pg2"))]
+    writing = [step for step in steps if any(path.endswith((".yml", ".vip")) for path in step.written_paths)]
+    assert [(step.name, step.nodes) for step in writing] == [("restart stack prod", ("pg1", "pg2"))]

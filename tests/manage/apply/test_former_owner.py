@@ -17,11 +17,11 @@ from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.bare import find_obstacles, inspect_bare_server, list_checks
 from tuchanka.manage.apply.planning.former_owner import judge_former_owner, omit_owned, release_machine, render_script
 from tuchanka.manage.apply.planning.model import FormerOwner, Obstacle, Plan
-from tuchanka.manage.apply.planning.steps import decide_steps
-from tuchanka.manage.apply.planning.words import describe_plan
+from tuchanka.manage.apply.words import describe_plan
 from tuchanka.manage.install.inventory import list_installed_files
 from tuchanka.services.observer import SERVED_NODES
 from tuchanka.topology.load import parse

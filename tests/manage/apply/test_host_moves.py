@@ -8,11 +8,11 @@ from tests.conftest import ROOT
 from tests.manage.apply.test_timeouts import plan_between
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
+from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.host_moves import BACKUPS_LOST
 from tuchanka.manage.apply.planning.model import Difference, Obstacle, Plan
-from tuchanka.manage.apply.planning.step import Step
-from tuchanka.manage.apply.planning.steps import decide_steps
-from tuchanka.manage.apply.planning.words import describe_step
+from tuchanka.manage.apply.steps.base import Step
+from tuchanka.manage.apply.steps.configuration import ChangeFiles, ChangeServices
 from tuchanka.node.archive.paths import CONF, SETTINGS
 from tuchanka.stacks.pacemaker.operate.witness import is_connected
 from tuchanka.topology.load import parse
@@ -42,47 +42,49 @@ def decide(old: str, new: str, plan: Plan | None = None, *, prune: bool = True) 
 
 
 def summarize(steps: tuple[Step, ...]) -> str:
-    return ", ".join(f"{step.action} {step.where}" for step in steps if step.action != "write")
+    return ", ".join(step.name for step in steps if type(step) is not ChangeFiles)
 
 
 @both_stacks
 def test_the_vote_moves_first_and_no_node_learns_of_an_incomplete_archive(text: str):
     steps = decide(text, move_both(text))
     assert summarize(steps) == (
-        "make prod, move vote prod, end vote qw, copy archive qw2, equip pg1, equip pg2, check archive prod, "
-        "retire qw"
+        "install machines prod, move witness vote prod, dismiss witness qw, copy archive qw2, "
+        "change services pg1, change services pg2, resume archiving prod, retire machine qw"
     )
-    assert {step.action for step in steps if {CONF, SETTINGS} & {*step.subjects}} == {"equip"}
-    assert all(describe_step(step, parse(text, "t")) for step in steps)
+    assert {type(step) for step in steps if {CONF, SETTINGS} & {*step.written_paths}} == {ChangeServices}
+    assert all(step.describe(parse(text, "t")) for step in steps)
 
 
 @both_stacks
 def test_a_former_witness_can_keep_the_archive(text: str):
     new = move_both(text).replace('host = "qw2"', 'host = "qw"') + SERVICE.format("qw", 13)
     steps = decide(text, new)
-    assert summarize(steps) == "make prod, move vote prod, end vote qw"
-    assert not [path for step in steps for path in step.subjects if "qnetd" in path]
+    assert summarize(steps) == "install machines prod, move witness vote prod, dismiss witness qw"
+    assert not [path for step in steps for path in step.written_paths if "qnetd" in path]
 
 
 @both_stacks
 def test_the_archive_leaves_the_witness_and_returns(text: str):
     apart = text.replace('host = "qw"', 'host = "vault"') + SERVICE.format("vault", 14)
-    switch = "equip qw, equip pg1, equip pg2, check archive prod"
-    assert summarize(decide(text, apart)) == f"make prod, copy archive vault, {switch}"
-    assert summarize(decide(apart, text)) == f"copy archive qw, {switch}, retire vault"
+    switch = "change services qw, change services pg1, change services pg2, resume archiving prod"
+    assert summarize(decide(text, apart)) == f"install machines prod, copy archive vault, {switch}"
+    assert summarize(decide(apart, text)) == f"copy archive qw, {switch}, retire machine vault"
 
 
 @both_stacks
 def test_a_new_address_needs_new_certificates_but_no_copy(text: str):
     steps = decide(text, text.replace("0.13", "0.14"), prune=False)
-    assert summarize(steps) == "readdress qw, move vote prod, equip pg1, equip pg2"
+    assert (
+        summarize(steps) == "certify new address qw, move witness vote prod, change services pg1, change services pg2"
+    )
 
 
 def test_an_unfinished_move_is_undone():
     was, begun = parse(PAIR, "was"), parse(move_both(PAIR), "begun")
     summary = summarize(decide_steps(plan_between(begun, was), was, was, [begun], prune=True).steps)
-    assert summary.startswith("move vote prod, end vote qw2, copy archive qw,")
-    assert summary.endswith("retire qw2")
+    assert summary.startswith("move witness vote prod, dismiss witness qw2, copy archive qw,")
+    assert summary.endswith("retire machine qw2")
 
 
 def test_backups_are_abandoned_only_after_a_warning_and_with_prune():

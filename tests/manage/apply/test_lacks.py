@@ -7,12 +7,13 @@ import pytest
 from tests.conftest import ROOT
 from tuchanka.base.errors import TopologyError
 from tuchanka.cluster.contract.stack import machine_files
+from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.lacks import list_lost_data
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.observe import Observed
-from tuchanka.manage.apply.planning.step import Step
-from tuchanka.manage.apply.planning.steps import decide_steps
 from tuchanka.manage.apply.planning.wanted import parse_settings
+from tuchanka.manage.apply.steps.machines import RejoinMachine
+from tuchanka.manage.apply.steps.updates import InstallRequirements
 from tuchanka.manage.install.own_files import findings
 from tuchanka.manage.install.supplies import Supplies, list_required
 from tuchanka.topology.load import parse
@@ -35,7 +36,7 @@ def test_requirements_are_met_without_a_healthy_cluster():
     assert len(findings(now)) == 1
     unmet = Difference("pg2", "requirement", "the locale de_DE.UTF-8", "required", "nothing", asked=True)
     work = decide_steps(replace(SERVING, differences=(unmet,)), TOPOLOGY, now)
-    assert (work.steps, work.serving) == ((Step("supply", "pg2", subjects=(unmet.subject,)),), ())
+    assert (work.steps, work.serving) == ((InstallRequirements("pg2", (unmet.subject,)),), ())
 
 
 @pytest.mark.parametrize(
@@ -63,14 +64,14 @@ def test_an_extension_is_not_taken_for_a_library_to_preload():
 def test_a_node_without_data_rejoins_if_there_is_a_primary():
     seen = {"pg1": Observed({}), "pg2": Observed({}, without_data=("shop",))}
     plan = replace(SERVING, differences=tuple(list_lost_data(TOPOLOGY.clusters[0], seen)))
-    assert decide_steps(plan, TOPOLOGY, TOPOLOGY).steps == (Step("replace", "pg2", subjects=("prod",)),)
+    assert decide_steps(plan, TOPOLOGY, TOPOLOGY).steps == (RejoinMachine("pg2", "prod"),)
     work = decide_steps(replace(plan, primaries={}), TOPOLOGY, TOPOLOGY)
     assert (work.steps, work.left) == ((), plan.differences)
 
 
 def test_the_witness_gets_new_certificates_only_while_no_cluster_needs_its_vote():
     plan = replace(SERVING, differences=(Difference("prod", "trust", "the certificates of qw", "lost", "qdevice"),))
-    assert decide_steps(plan, TOPOLOGY, TOPOLOGY).steps == (Step("replace", "qw", subjects=("prod",)),)
+    assert decide_steps(plan, TOPOLOGY, TOPOLOGY).steps == (RejoinMachine("qw", "prod"),)
     for degraded in (
         replace(plan, alone=("prod",)),
         replace(plan, silent={"pg2": "is off"}),

@@ -13,9 +13,10 @@ from tests.topology.test_endpoint import HOST_LIST, ROUTED
 from tuchanka.api.checking import check_topology
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.deployment.service_health import list_checks
+from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.model import Difference, Plan
-from tuchanka.manage.apply.planning.steps import decide_steps, find_new_sql
 from tuchanka.manage.apply.planning.wanted import render_wanted
+from tuchanka.manage.apply.steps.configuration import find_new_sql
 from tuchanka.manage.install.inventory import list_ports
 from tuchanka.node.proxy.pools import Pool, decide_pool_size
 from tuchanka.postgres.proxy_access import find_own_endpoint
@@ -43,7 +44,7 @@ def list_steps(was: Topology, now: Topology, *, prune: bool = False, file: str =
         Difference(name, "file", file, "topology", "reload", (), "shop") for name in asked if file in asked[name]
     )
     plan = Plan(asked=asked, differences=tuple(rules), primaries={"shop": "pg1"})
-    return [f"{step.action} {step.where}" for step in decide_steps(plan, was, now, prune=prune).steps]
+    return [step.name for step in decide_steps(plan, was, now, prune=prune).steps]
 
 
 @pytest.mark.parametrize(
@@ -111,19 +112,31 @@ def test_three_machines_hold_the_proxies_and_the_repository():
 
 def test_the_servers_get_their_rules_before_a_proxy_starts():
     steps = list_steps(parse(THREE_MACHINES, "t"), parse(HOSTED, "t"))
-    assert steps[:5] == ["admit proxies pg1", "admit proxies pg2", "equip witness", "equip pg1", "equip pg2"]
+    assert steps[:5] == [
+        "admit proxies pg1",
+        "admit proxies pg2",
+        "change services witness",
+        "change services pg1",
+        "change services pg2",
+    ]
 
 
 def test_the_servers_get_this_versions_rules_also_while_one_runs_alone():
     rules, topology = Difference("pg1", "file", RULES, "version", "reload", (), "shop"), parse(ROUTED, "t")
     work = decide_steps(Plan(differences=(replace(rules, outdated=True),), alone=("main",)), topology, topology)
-    assert ([step.action for step in work.steps], work.left) == (["update rules"], ())
+    assert ([step.name for step in work.steps], work.left) == (["update proxy rules pg1"], ())
 
 
 def test_pooling_is_changed_in_place():
     pooled, plain = (make_topology([], NETWORKS, pooling) for pooling in ("transaction", "none"))
-    assert list_steps(pooled, plain) == ["equip proxy1", "equip proxy2", "write pg1", "write pg2", "run sql main"]
-    assert list_steps(plain, pooled)[:3] == ["admit proxies pg1", "admit proxies pg2", "equip proxy1"]
+    assert list_steps(pooled, plain) == [
+        "change services proxy1",
+        "change services proxy2",
+        "change files pg1",
+        "change files pg2",
+        "run service sql main",
+    ]
+    assert list_steps(plain, pooled)[:3] == ["admit proxies pg1", "admit proxies pg2", "change services proxy1"]
 
 
 @pytest.mark.parametrize("before", [ROUTED, HOST_LIST], ids=["in use", "idle"])
@@ -131,7 +144,7 @@ def test_the_machine_of_a_proxy_is_released_with_prune(before: str):
     was, now = parse(before, "t"), parse(THREE_MACHINES, "t")
     with raises_code(DeploymentError, "needs-prune"):
         list_steps(was, now)
-    assert list_steps(was, now, prune=True)[:2] == ["retire proxy1", "retire proxy2"]
+    assert list_steps(was, now, prune=True)[:2] == ["retire machine proxy1", "retire machine proxy2"]
 
 
 def test_the_roles_are_dropped_without_the_password_of_the_removed_proxies():
@@ -147,7 +160,13 @@ def test_the_archive_is_removed_alone_and_after_the_servers_have_left_it():
     with raises_code(DeploymentError, "key-unchangeable"):
         list_steps(was, parse(HOSTED, "t"), prune=True)
     steps = list_steps(was, now, prune=True, file=RULES.replace("pg_hba", "postgresql"))
-    assert steps == ["configure pg2", "configure pg1", "equip witness", "equip pg1", "equip pg2"]
+    assert steps == [
+        "configure server pg2",
+        "configure server pg1",
+        "change services witness",
+        "change services pg1",
+        "change services pg2",
+    ]
 
 
 def test_the_heartbeat_uses_the_nodes_if_haproxy_must_refuse_its_address():

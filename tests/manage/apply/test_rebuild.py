@@ -11,9 +11,9 @@ from tests.manage.apply.test_timeouts import EXAMPLES, plan_between
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.configuration import PARTS, Part, configuration_of
+from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.rebuild import Rebuild
-from tuchanka.manage.apply.planning.steps import decide_steps
 from tuchanka.manage.apply.planning.wanted import find_impact
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
@@ -44,7 +44,7 @@ def rebuild(was: Topology, begun: Topology, now: Topology, pending: Collection[P
     lost = lost or was.clusters[0].nodes[1].name
     plan = plan_after_loss(begun if now is was else was, now, pending, lost)
     work = decide_steps(plan, was, now, [begun], prune=True)
-    assert (actions(work.steps), work.is_partial) == (["make", "replace"], True)
+    assert (actions(work.steps), work.is_partial) == (["InstallMachines", "RejoinMachine"], True)
     return work.rebuilds[was.clusters[0].name]
 
 

@@ -19,9 +19,10 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.manage.apply.acting.copies import refuse_foreign_data
 from tuchanka.manage.apply.planning.model import Plan
-from tuchanka.manage.apply.planning.rehearsal import rehearse_work
-from tuchanka.manage.apply.planning.step import Step
-from tuchanka.manage.apply.planning.steps import Work
+from tuchanka.manage.apply.rehearsal import rehearse_work
+from tuchanka.manage.apply.steps.base import Work
+from tuchanka.manage.apply.steps.members import CopyInstance
+from tuchanka.manage.apply.steps.updates import MigrateCluster
 from tuchanka.manage.apply.transition import Transition
 from tuchanka.node.data_directory import CONTROL
 from tuchanka.postgres.dependencies import PROBE
@@ -85,7 +86,7 @@ def test_a_certificate_is_refused_unless_one_node_trusts_its_authority(trusting:
     header = "[clusters.tuchanka2.instances.krogan2]\n"
     text = default_text().replace(header, f'{header}settings.ssl_cert_file = "/srv/db.crt"\n')
     lab = make_lab(verify, parse(text, "my.toml"))
-    work = Work((Step("migrate", "tuchanka2"),), (), (), ("tuchanka2",))
+    work = Work((MigrateCluster("tuchanka2", "use TLS"),), (), (), ("tuchanka2",))
     with nullcontext() if trusting else pytest.raises(DeploymentError, match="could not verify"):
         asyncio.run(rehearse_work(Transition(lab, {"": lab}), Plan(), work, Silent()))
 
@@ -101,6 +102,6 @@ def test_a_joining_node_is_refused_for_what_it_cannot_be_given(kind: str, packag
             return None
         return Completed(0, (f"{kind} x shop /x " if step.machine == A else "file /x   ") + "\nunread 0 \n", "")
 
-    lab, work = make_lab(answer), Work((Step("copy", B, "krogan2"),), (), (), ())
+    lab, work = make_lab(answer), Work((CopyInstance(B, "krogan2"),), (), (), ())
     with raises_code(DeploymentError, "dependency-missing") if is_refused else nullcontext():
         asyncio.run(rehearse_work(Transition(lab, {"": lab}), Plan(), work, Silent()))

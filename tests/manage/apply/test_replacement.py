@@ -10,13 +10,15 @@ from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.node_ids import RECORD, record_ids, with_recorded_ids
+from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.replacement import find_replacement, join_topologies, list_pauses
-from tuchanka.manage.apply.planning.steps import decide_steps
+from tuchanka.manage.apply.steps.base import select_steps
+from tuchanka.manage.apply.steps.machines import RetireMachine
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Topology
 
-END = ["withdraw", "exchange voters", "admit candidate", "retire"]
+END = ["StopOldNode", "ExchangeVoters", "AdmitCandidate", "RetireMachine"]
 
 
 def pair(nodes: str) -> Topology:
@@ -30,20 +32,31 @@ def number_in_order(nodes: str) -> Topology:
 
 
 def test_the_new_copy_of_a_pair_streams_before_the_switchover():
-    start = ["make", "admit copy", "build copies"]
-    assert actions(steps_between(pair("12"), pair("32"))) == [*start, "stream", "move primaries", "stream", *END]
-    assert actions(steps_between(topology("123"), topology("124"))) == [*start, "move primaries", "stream", *END]
+    start = ["InstallMachines", "GrantAccess", "CopyToNewNode"]
+    assert actions(steps_between(pair("12"), pair("32"))) == [
+        *start,
+        "StartStreaming",
+        "MovePrimaries",
+        "StartStreaming",
+        *END,
+    ]
+    assert actions(steps_between(topology("123"), topology("124"))) == [
+        *start,
+        "MovePrimaries",
+        "StartStreaming",
+        *END,
+    ]
 
 
 @pytest.mark.parametrize(("applied", "other", "retired"), [("32", "12", "n1"), ("12", "32", "n3")])
 def test_a_node_of_the_applied_topology_is_not_copied_again(applied: str, other: str, retired: str):
     steps = steps_between(pair(applied), pair(applied), pair(other))
-    assert (actions(steps), steps[-1].where) == (["revive", "move primaries", *END], retired)
+    assert (actions(steps), steps[-1].machine) == (["StartStoppedNodes", "MovePrimaries", *END], retired)
 
 
 def test_an_abandoned_new_node_is_retired_too():
     steps = steps_between(pair("12"), pair("42"), pair("32"))
-    assert [step.where for step in steps if step.action == "retire"] == ["n1", "n3"]
+    assert [step.machine for step in select_steps(steps, RetireMachine)] == ["n1", "n3"]
 
 
 @pytest.mark.parametrize(

@@ -10,11 +10,14 @@ from hypothesis import strategies as st
 from tests.manage.apply.test_timeouts import plan_between
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, TopologyError
+from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.membership import narrow_to_stable_part
 from tuchanka.manage.apply.planning.model import Difference, Plan
-from tuchanka.manage.apply.planning.step import Step
-from tuchanka.manage.apply.planning.steps import decide_steps
-from tuchanka.manage.apply.planning.words import describe_step
+from tuchanka.manage.apply.steps.base import Step
+from tuchanka.manage.apply.steps.configuration import ChangeFiles
+from tuchanka.manage.apply.steps.machines import RetireMachine
+from tuchanka.manage.apply.steps.members import CreateInstance, LeaveCluster, SetDataAside
+from tuchanka.manage.apply.steps.servers import ConfigureServer
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
 
@@ -49,19 +52,39 @@ def steps_between(was: Topology, now: Topology, *begun: Topology, prune: bool = 
 
 
 def actions(steps: tuple[Step, ...]) -> list[str]:
-    return [step.action for step in steps if step.action not in {"write", "configure", "equip"}]
+    return [type(step).__name__ for step in steps if not isinstance(step, ChangeFiles | ConfigureServer)]
 
 
 @pytest.mark.parametrize(
     ("was", "now", "order"),
     [
-        (topology("12"), topology("123"), ["make", "copy", "regroup", "share"]),
-        (topology("123"), topology("1234"), ["make", "copy", "share", "regroup"]),
-        (topology("123"), topology("23"), ["leave", "share", "regroup", "retire"]),
-        (topology("1234"), topology("124"), ["leave", "regroup", "share", "retire"]),
-        (topology("12"), topology("12", "xy"), ["create", "share"]),
-        (topology("12", "xy"), topology("12"), ["share", "set aside", "set aside"]),
-        (topology("123"), topology("123", more=', nodes = ["n1", "n2"]'), ["hand over", "share", "set aside"]),
+        (
+            topology("12"),
+            topology("123"),
+            ["InstallMachines", "CopyInstance", "ChangeVoters", "ChangeSharedConfiguration"],
+        ),
+        (
+            topology("123"),
+            topology("1234"),
+            ["InstallMachines", "CopyInstance", "ChangeSharedConfiguration", "ChangeVoters"],
+        ),
+        (
+            topology("123"),
+            topology("23"),
+            ["LeaveCluster", "ChangeSharedConfiguration", "ChangeVoters", "RetireMachine"],
+        ),
+        (
+            topology("1234"),
+            topology("124"),
+            ["LeaveCluster", "ChangeVoters", "ChangeSharedConfiguration", "RetireMachine"],
+        ),
+        (topology("12"), topology("12", "xy"), ["CreateInstance", "ChangeSharedConfiguration"]),
+        (topology("12", "xy"), topology("12"), ["ChangeSharedConfiguration", "SetDataAside", "SetDataAside"]),
+        (
+            topology("123"),
+            topology("123", more=', nodes = ["n1", "n2"]'),
+            ["MovePrimaryAway", "ChangeSharedConfiguration", "SetDataAside"],
+        ),
     ],
 )
 def test_the_longer_wait_for_a_fencing_holds_while_the_witness_votes(was: Topology, now: Topology, order: list[str]):
@@ -70,7 +93,7 @@ def test_the_longer_wait_for_a_fencing_holds_while_the_witness_votes(was: Topolo
 
 def test_a_node_that_has_begun_to_come_leaves_again():
     steps = steps_between(topology("12"), topology("12"), topology("123"))
-    assert [step.where for step in steps if step.action in {"leave", "retire"}] == ["n3", "n3"]
+    assert [step.machine for step in steps if isinstance(step, LeaveCluster | RetireMachine)] == ["n3", "n3"]
 
 
 @pytest.mark.parametrize(
@@ -109,7 +132,7 @@ def test_two_nodes_cannot_have_the_same_number():
 def test_an_empty_machine_takes_its_place_before_anything_else_changes():
     pair = topology("12")
     work = decide_steps(Plan(bare=("n2",)), pair, pair)
-    assert (actions(work.steps), work.clusters, work.serving) == (["make", "replace"], ("c",), ())
+    assert (actions(work.steps), work.clusters, work.serving) == (["InstallMachines", "RejoinMachine"], ("c",), ())
     with raises_code(DeploymentError, "installation-lost"):
         decide_steps(Plan(bare=("n2",)), pair, topology("12", "xy"))
 
@@ -122,7 +145,10 @@ def test_no_node_is_replaced_during_an_unfinished_change_of_settings():
 
 def test_bare_servers_are_installed_and_get_their_cluster():
     pair = topology("12")
-    assert actions(decide_steps(Plan(bare=("n1", "n2", "qw"), new=("c",)), pair, pair).steps) == ["make", "found"]
+    assert actions(decide_steps(Plan(bare=("n1", "n2", "qw"), new=("c",)), pair, pair).steps) == [
+        "InstallMachines",
+        "CreateCluster",
+    ]
 
 
 SHAPES = st.builds(
@@ -141,20 +167,19 @@ def test_a_copy_is_made_where_it_comes_and_set_aside_where_it_goes(was: Topology
         steps = steps_between(was, now)
     assume(steps is not None)
     copies, wanted = ({(i.name, node) for i in one.cluster("c").instances for node in i.nodes} for one in (was, now))
-    lasting = narrow_to_stable_part(now, [was]).cluster("c")
+    stable = narrow_to_stable_part(now, [was]).cluster("c")
     for step in steps or ():
-        assert describe_step(step, now)
-        if step.action == "create":
+        assert step.describe(now)
+        copies |= {(instance.name, node) for instance, node in step.list_new_copies(now)}
+        if isinstance(step, CreateInstance):
             made = {copy for copy in wanted if copy[0] == step.instance}
             assert not made & copies
             copies |= made
-        elif step.action == "copy":
-            copies.add((step.instance, step.where))
-        elif step.action == "build copies":
-            copies |= {copy for copy in wanted if copy[1] == step.where}
-        elif step.action in {"set aside", "retire"}:
-            copies = {copy for copy in copies if copy[1] != step.where or step.instance not in {"", copy[0]}}
-        assert copies >= {(instance.name, node) for instance in lasting.instances for node in instance.nodes}
+        elif isinstance(step, SetDataAside):
+            copies.discard((step.instance, step.machine))
+        elif isinstance(step, RetireMachine):
+            copies = {copy for copy in copies if copy[1] != step.machine}
+        assert copies >= {(instance.name, node) for instance in stable.instances for node in instance.nodes}
     assert copies == wanted
 
 
@@ -163,8 +188,18 @@ def test_under_patroni_etcd_changes_with_the_nodes_and_at_no_other_time():
         made = topology(nodes, **more)
         return replace(made, clusters=(replace(made.clusters[0], stack="patroni"),))
 
-    assert actions(steps_between(patroni("12"), patroni("123"))) == ["make", "copy", "regroup", "share"]
-    assert actions(steps_between(patroni("123"), patroni("23"))) == ["leave", "share", "regroup", "retire"]
+    assert actions(steps_between(patroni("12"), patroni("123"))) == [
+        "InstallMachines",
+        "CopyInstance",
+        "ChangeVoters",
+        "ChangeSharedConfiguration",
+    ]
+    assert actions(steps_between(patroni("123"), patroni("23"))) == [
+        "LeaveCluster",
+        "ChangeSharedConfiguration",
+        "ChangeVoters",
+        "RetireMachine",
+    ]
     four = patroni("1234", witness=False)
     moved = replace(
         four.clusters[0], nodes=(*four.clusters[0].nodes[:3], replace(four.clusters[0].nodes[3], site="b"))
@@ -176,7 +211,7 @@ def test_under_patroni_etcd_changes_with_the_nodes_and_at_no_other_time():
 def test_new_passwords_come_by_themselves_and_to_every_machine():
     pair = topology("12")
     work = decide_steps(Plan(), pair, pair, renew=["passwords"])
-    assert (actions(work.steps), work.serving) == (["renew"], ("c",))
+    assert (actions(work.steps), work.serving) == (["RenewPasswords"], ("c",))
     refused = [
         (Plan(keys=("profile: fast",)), "passwords", "conflicting-options", "--renew"),
         (Plan(silent={"n2": "is off"}), "passwords", "node-unavailable", "n2: "),

@@ -34,8 +34,8 @@ from tuchanka.machines.systems.debian import DEBIAN
 from tuchanka.manage.adopt.single_server import render_topology
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import copies
+from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.model import Plan
-from tuchanka.manage.apply.planning.steps import decide_steps
 from tuchanka.manage.apply.planning.wanted import parse_settings
 from tuchanka.manage.apply.planning.watchdog_rules import NodeWatchdog
 from tuchanka.manage.apply.single_server import access, conflicts, exchange, standbys

@@ -25,13 +25,13 @@ from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.state import Copy, InstanceState
 from tuchanka.manage.apply import apply, changes, transition
 from tuchanka.manage.apply.acting import standby_limits
+from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.compare import WantedSettings, compare_settings
 from tuchanka.manage.apply.planning.model import Difference, Plan
-from tuchanka.manage.apply.planning.parts import AT_LEAST
-from tuchanka.manage.apply.planning.rehearsal import rehearse_work
-from tuchanka.manage.apply.planning.server import SYSTEM, Line, Server, Setting
-from tuchanka.manage.apply.planning.step import Step
-from tuchanka.manage.apply.planning.steps import Work, decide_steps
+from tuchanka.manage.apply.planning.server import AT_LEAST, SYSTEM, Line, Server, Setting
+from tuchanka.manage.apply.rehearsal import rehearse_work
+from tuchanka.manage.apply.steps.base import Step, Work
+from tuchanka.manage.apply.steps.servers import ConfigureServer, SwitchOver
 from tuchanka.manage.apply.transition import Transition
 from tuchanka.topology.load import load
 
@@ -110,14 +110,14 @@ class Servers:
 
     def take(self, step: Step, wanted: int) -> None:
         assert self.list_paused() == [], f"{step} waits for a standby that never catches up"
-        if step.action == "configure":
-            for name in self.nodes if self.is_patroni else [step.where]:  # the DCS has one value for all
+        if isinstance(step, ConfigureServer):
+            for name in self.nodes if self.is_patroni else [step.target]:  # the DCS has one value for all
                 self.nodes[name].file = wanted
-            self.nodes[step.where].auto = None if step.resets else self.nodes[step.where].auto
-        elif step.action == "switchover":
+            self.nodes[step.target].auto = None if step.resets else self.nodes[step.target].auto
+        elif isinstance(step, SwitchOver):
             self.fail_over(next(name for name in self.nodes if name != self.primary))
         else:
-            self.start(step.where)
+            self.start(step.target)
 
     def answer(self, step: fake_machines.Step) -> Completed:
         node, others = self.nodes[step.machine], dict.fromkeys(AT_LEAST, 5)

@@ -11,14 +11,15 @@ from hypothesis import strategies as st
 
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
+from tuchanka.manage.apply.ordering.order import decide_steps
+from tuchanka.manage.apply.ordering.refusals import refuse_low_standbys
 from tuchanka.manage.apply.planning.compare import WantedSettings, compare_settings
 from tuchanka.manage.apply.planning.membership import narrow_to_stable_part
 from tuchanka.manage.apply.planning.model import Difference, Plan
-from tuchanka.manage.apply.planning.parts import refuse_low_standbys
 from tuchanka.manage.apply.planning.server import Line, Server, Setting
-from tuchanka.manage.apply.planning.steps import decide_steps
 from tuchanka.manage.apply.planning.wanted import render_wanted
-from tuchanka.manage.apply.planning.words import describe_step, predict_outages
+from tuchanka.manage.apply.steps.servers import ConfigureServer, RestartStandby, SwitchOver
+from tuchanka.manage.apply.words import predict_outages
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.topology.load import default_text, load, parse
 from tuchanka.topology.types import Topology
@@ -66,21 +67,21 @@ def test_no_standby_ever_has_less_than_its_primary_whichever_server_crashes(
     plan = plan_of([difference for own in found for difference in own], primary)
     steps = decide_steps(plan, DEFAULT, DEFAULT, take_over=True).steps
     for step in steps:
-        if step.action == "configure":
-            files[step.where] = wanted
+        if isinstance(step, ConfigureServer):
+            files[step.machine] = wanted
         else:
-            assert (step.where == primary) == (step.action != "restart standby")
-            running[step.where] = files[step.where]
+            assert (step.machine == primary) == (not isinstance(step, RestartStandby))
+            running[step.machine] = files[step.machine]
         least = min(min(running[node], files[node]) for node in NODES if node != primary)
         assert max(running[primary], files[primary]) <= least
     assert {*running.values()} == {wanted}
-    assert "switchover" not in [step.action for step in steps[:-1]]
+    assert SwitchOver not in map(type, steps[:-1])
 
 
 def test_the_plan_says_what_clients_notice():
     plan = plan_of([*differences(A, 100, 150), *differences(B, 100, 150)])
     steps = decide_steps(plan, DEFAULT, DEFAULT).steps
-    assert describe_step(steps[1], DEFAULT) == "tuchanka4b: restart the standby of krogan4"
+    assert steps[1].describe(DEFAULT) == "tuchanka4b: restart the standby of krogan4"
     assert predict_outages(plan, steps, DEFAULT) == {
         "tuchanka4": "write downtime for a switchover (about 2 s without load)"
     }
@@ -163,7 +164,7 @@ def test_every_other_file_that_has_settings_can_be_written(example: str, others:
     now = replace(was, clusters=(replace(cluster, instances=(instance, *cluster.instances[1:])), *rest))
     wanted = [render_wanted(machine.name, now, [was], {}) for machine in now.machines]
     plan = Plan(asked={files.machine: tuple(filter(files.is_asked, files.usages)) for files in wanted})
-    assert {Path(path).name for step in decide_steps(plan, was, now).steps for path in step.subjects} == others
+    assert {Path(path).name for step in decide_steps(plan, was, now).steps for path in step.written_paths} == others
 
 
 def test_datestyle_means_the_same_as_patroni_writes_it():

@@ -21,7 +21,7 @@ from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.machines.systems.debian import DEBIAN
 from tuchanka.manage.apply import outside_replicas
 from tuchanka.manage.apply.planning.model import Difference, Plan
-from tuchanka.manage.apply.planning.parts import AT_LEAST
+from tuchanka.manage.apply.planning.server import AT_LEAST
 from tuchanka.manage.apply.single_server import conflicts
 from tuchanka.manage.apply.single_server.credentials import merge_passwords
 from tuchanka.manage.apply.single_server.settings import derive_inheritance

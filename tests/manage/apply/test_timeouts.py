@@ -16,8 +16,8 @@ from tuchanka.cluster.contract.blueprint import timeouts_of
 from tuchanka.cluster.deployment.folder import StateFolder, keep_topology, recall_topology
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.manage.apply.changes import inherit_timing, record_profile
+from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.model import Difference, Plan
-from tuchanka.manage.apply.planning.steps import decide_steps
 from tuchanka.manage.apply.planning.wanted import find_impact, render_wanted
 from tuchanka.stacks.pacemaker.timing.between import order
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
@@ -133,7 +133,7 @@ def test_every_file_that_changes_is_written(example: str, profiles: list[str], s
         raise
     for machine, paths in plan.asked.items():
         places = {machine, *([now.cluster_of(machine).name] if now.is_node(machine) else [])}
-        assert {path for step in steps if step.where in places for path in step.subjects} == {*paths}
+        assert {path for step in steps if step.target in places for path in step.written_paths} == {*paths}
 
 
 def test_a_lab_keeps_the_timeouts_of_each_profile_that_it_has_had(tmp_path: Path):

@@ -14,12 +14,13 @@ from tuchanka.base.instance_paths import PGPASS
 from tuchanka.cluster.contract.configuration import ChangeImpact, Migration
 from tuchanka.cluster.deployment.record import STAMP, digest
 from tuchanka.cluster.deployment.revision import REVISION, Stamp, parse_stamp
-from tuchanka.manage.apply.planning import words
+from tuchanka.manage.apply import words
+from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.compare import compare_files, compare_shared_keys
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.observe import Observed, ObservedFile
-from tuchanka.manage.apply.planning.steps import Work, decide_steps
 from tuchanka.manage.apply.planning.wanted import render_wanted
+from tuchanka.manage.apply.steps.base import Work
 from tuchanka.stacks.pacemaker.render.helpers import AGENT, WATCH
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology
@@ -53,21 +54,26 @@ def plan_for(
 
 
 def steps(work: Work) -> list[str]:
-    return [f"{step.action} {step.where}" for step in work.steps]
+    return [step.name for step in work.steps]
 
 
 @pytest.mark.parametrize(("primary", "standby"), [("pg1", "pg2"), ("pg2", "pg1")])
 def test_programs_are_replaced_on_the_standby_first_and_without_a_switchover(primary: str, standby: str):
     work = decide_steps(plan_for(AGENT, "/usr/local/bin/restore", primaries={"shop": primary}), PROD, PROD)
-    assert (steps(work), work.left) == ([f"update {standby}", f"update {primary}"], ())
-    assert {*work.steps[0].subjects} == {AGENT, "/usr/local/bin/restore"}
+    assert (steps(work), work.left) == ([f"update programs {standby}", f"update programs {primary}"], ())
+    assert {*work.steps[0].paths} == {AGENT, "/usr/local/bin/restore"}
 
 
 def test_all_files_of_the_stack_together_cost_one_rolling_restart():
     work = decide_steps(
         plan_for(AGENT, SBD, COROSYNC, "/etc/systemd/system/corosync.service.d/state.conf"), PROD, PROD
     )
-    assert sorted(steps(work)) == ["reload stack prod", "restart stack prod", "update pg1", "update pg2"]
+    assert sorted(steps(work)) == [
+        "reload stack prod",
+        "restart stack prod",
+        "update programs pg1",
+        "update programs pg2",
+    ]
 
 
 def test_an_older_corosync_conf_does_not_block_a_change_of_the_timeouts():
@@ -79,12 +85,18 @@ def test_new_secrets_reach_every_node_before_a_migration_and_that_comes_before_t
     migration = Migration("use TLS", "clients notice nothing", frozenset({WATCH}), run=None)
     plan = plan_for(AGENT, WATCH, secrets={KEY: File("x")}, migrations=(("prod", migration),))
     work = decide_steps(plan, PROD, PROD)
-    assert steps(work) == ["give secrets pg2", "give secrets pg1", "migrate prod", "update pg2", "update pg1"]
-    assert work.steps[-1].subjects == (AGENT,)
+    assert steps(work) == [
+        "install secrets pg2",
+        "install secrets pg1",
+        "migrate cluster prod",
+        "update programs pg2",
+        "update programs pg1",
+    ]
+    assert work.steps[-1].paths == (AGENT,)
     assert "  a new default; clients notice nothing" in words.describe_plan(plan, PROD)
 
 
-@pytest.mark.parametrize(("password", "expected"), [("ours", ["give secrets pg1"]), ("another", [])])
+@pytest.mark.parametrize(("password", "expected"), [("ours", ["install secrets pg1"]), ("another", [])])
 def test_a_password_file_of_the_oldest_format_is_replaced_unless_it_was_edited(password: str, expected: list[str]):
     wanted = render_wanted("pg1", PROD, [PROD], {PGPASS: File("*:*:replication:replicator:ours\n", mode=0o600)})
     found = ObservedFile(PGPASS, "600 root:root", digest(f"*:5432:replication:replicator:{password}\n"))
@@ -95,19 +107,19 @@ def test_a_password_file_of_the_oldest_format_is_replaced_unless_it_was_edited(p
 def test_a_file_that_was_written_and_not_put_in_force_is_taken_up_again():
     plan = plan_for(unfinished={"pg1": (SBD,)})
     (step,) = decide_steps(plan, PROD, PROD).steps
-    assert (plan.empty, step.action, step.nodes) == (False, "restart stack", ("pg1",))
+    assert (plan.empty, step.name, step.nodes) == (False, "restart stack prod", ("pg1",))
 
 
 def test_a_program_that_this_version_has_no_more_is_removed():
     work = decide_steps(plan_for(leftovers=("/usr/lib/tuchanka/restore/gone.py",)), PROD, PROD)
-    assert work.steps[0].subjects == ("/usr/lib/tuchanka/restore/gone.py",)
+    assert work.steps[0].paths == ("/usr/lib/tuchanka/restore/gone.py",)
 
 
 def test_a_program_that_was_edited_is_not_mixed_with_newer_ones():
     plan = plan_for(AGENT, WATCH, edited=WATCH)
     with raises_code(DeploymentError, "changed-by-hand", r"pacemaker-watch .*--take-over"):
         decide_steps(plan, PROD, PROD)
-    assert {*decide_steps(plan, PROD, PROD, take_over=True).steps[0].subjects} == {AGENT, WATCH}
+    assert {*decide_steps(plan, PROD, PROD, take_over=True).steps[0].paths} == {AGENT, WATCH}
 
 
 def test_an_edited_file_that_this_version_does_not_change_stays():
@@ -144,7 +156,7 @@ def test_a_pair_that_is_running_alone_gets_its_programs_and_restarts_nothing():
     plan = plan_for(AGENT, SBD, COROSYNC, alone=("prod",), unseen=(("prod", "the settings on pg2"),))
     work = decide_steps(plan, PROD, PROD)
     assert (steps(work), work.clusters, work.serving) == (
-        ["update pg2", "update pg1", "reload stack prod"],
+        ["update programs pg2", "update programs pg1", "reload reachable nodes prod"],
         ("prod",),
         (),
     )
@@ -156,7 +168,11 @@ def test_a_lone_node_gets_the_fencing_timeout_before_corosync_or_gets_neither():
     own = [difference for difference in plan.differences if difference.where == "pg1"]
     key = Difference("prod", "shared", "property stonith-watchdog-timeout", "version", "nothing", outdated=True)
     work = decide_steps(replace(plan, differences=(*own, key)), PROD, PROD)
-    assert (steps(work), work.steps[-1].nodes, work.left) == (["share prod", "reload stack prod"], ("pg1",), ())
+    assert (steps(work), work.steps[-1].nodes, work.left) == (
+        ["change shared configuration prod", "reload reachable nodes prod"],
+        ("pg1",),
+        (),
+    )
     restarting = replace(plan, differences=(*own, replace(key, consequence="restart")))
     unread = replace(plan, unseen=(("prod", "the CIB of prod: cannot be read on pg1"),))
     assert decide_steps(restarting, PROD, PROD).steps == decide_steps(unread, PROD, PROD).steps == ()

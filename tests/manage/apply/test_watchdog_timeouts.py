@@ -24,9 +24,10 @@ from tuchanka.cluster.deployment.watchdogs import (
     with_factors,
 )
 from tuchanka.manage.apply import changes
+from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning import watchdog_rules as rules
 from tuchanka.manage.apply.planning.model import Difference, Plan
-from tuchanka.manage.apply.planning.steps import decide_steps
+from tuchanka.manage.apply.steps.configuration import ChangeSharedConfiguration
 from tuchanka.manage.lint.topology import lint
 from tuchanka.stacks.pacemaker.timing import between
 from tuchanka.stacks.pacemaker.timing.derive import timing_of
@@ -131,8 +132,8 @@ def test_patronis_lease_grows_before_an_update_writes_the_margin():
     ttl = Difference("prod", "shared", "shop ttl", "topology", "nothing", asked=True)
     outdated = Difference("pg1", "file", "/etc/patroni/vip-check", "version", "service", outdated=True)
     steps = decide_steps(replace(plan, differences=(*plan.differences, ttl, outdated)), was, now).steps
-    assert steps[0].action == "share"
-    assert [step.action for step in steps].count("share") == 1
+    assert isinstance(steps[0], ChangeSharedConfiguration)
+    assert [*map(type, steps)].count(ChangeSharedConfiguration) == 1
 
 
 def test_a_corosync_conf_that_was_edited_by_hand_does_not_keep_fencing_short():

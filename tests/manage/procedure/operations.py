@@ -14,8 +14,9 @@ from tests.conftest import ROOT
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress, Silent
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.manage.apply.planning.step import Step
-from tuchanka.manage.apply.planning.steps import Work
+from tuchanka.manage.apply.steps.base import Work
+from tuchanka.manage.apply.steps.configuration import RestartStack
+from tuchanka.manage.apply.steps.credentials import ReplaceKeys
 from tuchanka.manage.apply.transition import Transition, make_transition
 from tuchanka.manage.procedure.tasks import Procedure
 from tuchanka.node.archive.pgbackrest import NOTHING, Info
@@ -45,7 +46,7 @@ def build_procedures(builder: Callable[..., Procedure], lab: Lab) -> Iterator[Pr
 class Samples:
     def __init__(self, lab: Lab, *, is_on: bool, is_full: bool) -> None:
         cluster, self.is_full = lab.topology.clusters[0], is_full
-        steps = (Step("renew", "prod", subjects=("keys",)),) if is_on else (Step("restart stack", "prod"),)
+        steps = (ReplaceKeys("prod"),) if is_on else (RestartStack("prod", (), ()),)
         then = datetime(2026, 1, 1, tzinfo=UTC).isoformat()
         self.known: dict[Any, Any] = {
             **dict.fromkeys((Deployment, Lab, Servers), lab),

@@ -26,7 +26,7 @@ from tuchanka.cluster.open_changes import LEASE_S, OpenChange, join_changes
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.apply import describe_apply
 from tuchanka.manage.apply.planning.rebuild import Rebuild
-from tuchanka.manage.apply.planning.steps import Work
+from tuchanka.manage.apply.steps.base import Work
 from tuchanka.manage.procedure import record
 from tuchanka.manage.procedure.tasks import Procedure, Task, carry_out
 from tuchanka.topology.load import load

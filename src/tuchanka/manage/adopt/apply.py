@@ -3,7 +3,7 @@
 Only keys and settings are compared. With ``managed = true``, ``apply`` changes the timeouts and helpers.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
@@ -20,8 +20,10 @@ from tuchanka.manage.apply.planning.compare import describe_override, describe_r
 from tuchanka.manage.apply.planning.model import Difference, Kind, Obstacle, Plan
 from tuchanka.manage.apply.planning.plan import find_primaries, list_unseen_servers, observe_machines
 from tuchanka.manage.apply.planning.server import CONFIGURED, Server
-from tuchanka.manage.apply.planning.step import Step
 from tuchanka.manage.apply.planning.wanted import Wanted
+from tuchanka.manage.apply.steps.base import Step
+from tuchanka.manage.apply.steps.configuration import ChangeFiles, ChangeSharedConfiguration, ReloadStack
+from tuchanka.manage.apply.steps.servers import ConfigureServer
 from tuchanka.manage.lint.topology import lint
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Instance, Topology
@@ -29,6 +31,12 @@ from tuchanka.topology.values import SECRET_NAME, is_setting
 
 EARLIER_S = 360
 KINDS: dict[str, Kind] = {"share": "shared", "configure": "setting"}
+STEPS: dict[str, Callable[[Adjustment], Step]] = {
+    "write": lambda adjustment: ChangeFiles(adjustment.where, adjustment.paths),
+    "configure": lambda adjustment: ConfigureServer(adjustment.where, adjustment.instance, adjustment.paths, ()),
+    "reload stack": lambda adjustment: ReloadStack(adjustment.where, adjustment.paths),
+    "share": lambda adjustment: ChangeSharedConfiguration(adjustment.where, ()),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,10 +50,7 @@ class ManagedWork:
     @property
     def steps(self) -> tuple[Step, ...]:
         """The adjustments as steps of ``apply``; none if it would refuse."""
-        steps = (
-            Step(adjustment.action, adjustment.where, adjustment.instance, adjustment.paths)
-            for adjustment in self.adjustments
-        )
+        steps = (STEPS[adjustment.action](adjustment) for adjustment in self.adjustments)
         return () if self.plan.obstacles else tuple(steps)
 
 

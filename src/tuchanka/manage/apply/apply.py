@@ -1,6 +1,6 @@
 """Takes the steps of a plan while the clusters keep serving, and stops at the first failure."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Literal
@@ -8,38 +8,32 @@ from typing import Literal
 from tuchanka.base.advice import Words
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.waiting import together, wait_until
-from tuchanka.cluster.contract.stack import stack_of
-from tuchanka.cluster.deployment.folder import STAGES, keep_image, keep_topology
+from tuchanka.cluster.contract.stack import machine_files, stack_of
+from tuchanka.cluster.deployment.folder import keep_image, keep_topology
 from tuchanka.cluster.deployment.model import Deployment, Lab, needed_by
 from tuchanka.cluster.deployment.node_ids import record_ids
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.deployment.revision import stamp_folder
+from tuchanka.cluster.deployment.record import RECORD, with_record
+from tuchanka.cluster.deployment.revision import REVISION, own_stamp, stamp_folder
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.open_changes import OpenChange
 from tuchanka.cluster.recording import record_shared
 from tuchanka.manage.apply import changes, pending, rotation
-from tuchanka.manage.apply.acting import (
-    machines,
-    membership_steps,
-    move_steps,
-    rebuild_steps,
-    replacement_steps,
-    update_steps,
-)
-from tuchanka.manage.apply.acting.in_place_steps import READY_S, SEE_STATUS, restart_stack, take_step_in_place
-from tuchanka.manage.apply.acting.replicas import update_replicas
+from tuchanka.manage.apply.acting import machines
+from tuchanka.manage.apply.acting.rebuild import has_lost_voter
 from tuchanka.manage.apply.acting.standby_limits import find_low_standbys, raise_limits
+from tuchanka.manage.apply.ordering.files import find_outdated_paths
 from tuchanka.manage.apply.planning import former_owner
 from tuchanka.manage.apply.planning.membership import find_member_changes
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.plan import plan_deployment
-from tuchanka.manage.apply.planning.rehearsal import try_network
 from tuchanka.manage.apply.planning.replacement import find_replacement
-from tuchanka.manage.apply.planning.step import Step
-from tuchanka.manage.apply.planning.steps import Work
-from tuchanka.manage.apply.planning.update_order import find_outdated_paths
-from tuchanka.manage.apply.single_server.credentials import copy_from_primaries
-from tuchanka.manage.apply.transition import Transition, make_transition
+from tuchanka.manage.apply.rehearsal import try_network
+from tuchanka.manage.apply.steps.base import Context, Work, select_steps
+from tuchanka.manage.apply.steps.credentials import Rotation
+from tuchanka.manage.apply.steps.machines import UpdateReplica
+from tuchanka.manage.apply.steps.replacement import ExchangeVoters
+from tuchanka.manage.apply.transition import READY_S, SEE_STATUS, Transition, make_transition
 from tuchanka.manage.install import renewal
 from tuchanka.manage.install.firewall import has_firewall, list_openings, open_ports
 from tuchanka.manage.install.renewal import Renewable
@@ -73,7 +67,7 @@ async def settle_earlier_change(deployment: Lab | Servers, progress: Progress, *
         await renewal.catch_up(deployment, cluster, progress)
     for cluster in made:
         await machines.start_new_cluster(deployment, cluster, progress)
-    if node and not await rebuild_steps.has_lost_voter(stable, stable.topology.cluster_of(node)):
+    if node and not await has_lost_voter(stable, stable.topology.cluster_of(node)):
         cluster = stable.topology.cluster_of(node)
         await standby.end_planned_work(stable, cluster, "standby", node)
         await up.bring_up(stable, cluster, progress)
@@ -92,7 +86,7 @@ async def settle_earlier_change(deployment: Lab | Servers, progress: Progress, *
         for low in standbys:
             await raise_limits(stable, cluster, low, progress)
         is_running = all(node.stack_running for node in state.nodes)
-        if (was_killed or standbys) and is_running and not await rebuild_steps.has_lost_voter(stable, cluster):
+        if (was_killed or standbys) and is_running and not await has_lost_voter(stable, cluster):
             await wait_healthy(transition, cluster.name, progress)
 
 
@@ -156,9 +150,7 @@ async def apply_topology(
     await end_stopping_changes(transition.deployment, work.clusters)
     rotation.note_clients(deployment)
     return Outcome(
-        await update_steps.stamp_current_machines(
-            transition.deployment, await plan_deployment(transition.deployment, topology)
-        ),
+        await _stamp_current_machines(transition.deployment, await plan_deployment(transition.deployment, topology)),
         gaps,
     )
 
@@ -174,7 +166,7 @@ def describe_apply(
 ) -> Procedure:
     """Return the procedure of a plan's steps; ``report`` gets the outage of each instance."""
     deployment, stable = transition.deployment, transition.stable
-    renewed = [step.subjects[0] for step in work.steps if step.action == "renew"]
+    context = Context(transition, plan, work, progress, change.number)
 
     async def prepare() -> None:
         await machines.rewire_lab(deployment, transition.topologies, is_adding=True)
@@ -182,11 +174,9 @@ def describe_apply(
             with progress.step("take over", owner.machine):
                 await former_owner.release_machine(deployment, owner)
         if await _open_firewalls(deployment, plan, "add", progress):
-            await try_network(transition, plan, work, progress, are_opened=True)
-        for step in (step for step in work.steps if step.action == "make"):  # that takes long, and disturbs no client
-            await _make_machines(transition, step.subjects, plan, work, progress)
-        if Renewable.PASSWORDS in renewed:
-            await renewal.begin_passwords(deployment, [*map(deployment.topology.cluster, work.serving)])
+            await try_network(context, are_firewalls_open=True)
+        for step in work.steps:
+            await step.prepare(context)
 
     async def measure(act: Act) -> None:
         instances = [instance for name in work.serving for instance in stable.topology.cluster(name).instances]
@@ -199,43 +189,28 @@ def describe_apply(
             keep_topology(deployment.folder, change.topology, deployment.at(transition.topologies[0]).snapshots())
         await _end_change(deployment, work, change)
 
-    steps = [step for step in work.steps if step.action != "make"]
-    tasks = [
-        Task("prepare", prepare),
-        *(task for step in steps for task in _list_tasks(transition, plan, work, step, change.number, progress)),
-    ]
+    tasks = [Task("prepare", prepare), *(task for step in work.steps for task in step.list_tasks(context))]
     if not work.is_partial:
-        wait = partial(_wait_for_service, transition, plan, work, steps, progress)
-        tasks += Task("healthy", wait, is_measured=True), Task("record", record)
+        tasks += Task("healthy", partial(_wait_for_service, context), is_measured=True), Task("record", record)
     undo = ("apply", "--revert", "--prune") if plan.keys and (work.serving or work.is_partial) else ()
     tasks = [replace(task, undo=undo or task.undo) for task in tasks]
-    replicas = () if work.is_partial else plan.replicas
-    tasks += (Task(f"replica {name}", partial(update_replicas, deployment, [name], progress)) for name in replicas)
+    if not work.is_partial:
+        tasks += (task for replica in plan.replicas.items() for task in UpdateReplica(*replica).list_tasks(context))
     clusters = tuple(
-        own.name for own in deployment.topology.clusters if own.name in work.clusters or own.name not in plan.idle
+        cluster.name
+        for cluster in deployment.topology.clusters
+        if cluster.name in work.clusters or cluster.name not in plan.idle
     )
     resume = ("apply", "--resume", *options)
     procedure = Procedure(changes.SUBJECT, clusters, resume, tasks, lambda: deployment, measure=measure)
     if work.is_partial:
         rest = OpenChange(changes.SUBJECT, clusters, resume, undo, state="unfinished", step="compare")
         return replace(procedure, find_rest=lambda: rest)
-    if any(kind in renewed for kind in rotation.KINDS):
+    if select_steps(work.steps, Rotation):
         return replace(
             procedure, subject=rotation.SUBJECT, find_rest=partial(rotation.find_rest, deployment, clusters)
         )
     return procedure
-
-
-def _list_tasks(
-    transition: Transition, plan: Plan, work: Work, step: Step, change: int, progress: Progress
-) -> list[Task]:
-    deployment = transition.deployment
-    if step.action == "renew" and step.subjects[0] in rotation.KINDS:
-        clusters = [*map(deployment.topology.cluster, work.serving)]
-        return rotation.list_tasks(deployment, Renewable(step.subjects[0]), clusters, plan.replicas, progress)
-    holds = ("a node in standby mode",) if step.action in {"restart stack", "move primaries"} else ()
-    act = partial(_take_step, transition, plan, work, step, change, progress)
-    return [Task(f"{step.action} {step.where}", act, holds, is_measured=True)]
 
 
 async def _open_firewalls(
@@ -258,13 +233,12 @@ async def _open_firewalls(
 def _begin_change(deployment: Deployment, topology: Topology, text: str, plan: Plan, work: Work) -> changes.Change:
     """Record what is about to change, before any machine is touched."""
     others = (f"{difference.where}: {difference.subject}" for difference in work.taken if not difference.asked)
-    made = (f"{name}: installed" for name in plan.bare)
-    renewed = (f"new {step.subjects[0]}" for step in work.steps if step.action == "renew")
-    migrated = (f"{step.where}: {step.subjects[0]}" for step in work.steps if step.action == "migrate")
+    installed = (f"{name}: installed" for name in plan.bare)
+    of_steps = (entry for step in work.steps for entry in step.list_log_entries())
     changes.record_profile(deployment, topology)
     if not isinstance(deployment, Servers) or deployment.is_deployed:
         record_ids(deployment.path, deployment.topology, topology)
-    change = changes.begin_change(deployment.path, (*plan.keys, *made, *renewed, *migrated, *others), text)
+    change = changes.begin_change(deployment.path, (*plan.keys, *installed, *of_steps, *others), text)
     stamp_folder(deployment.path)
     if work.taken:
         pending.record_pending(deployment.path, find_outdated_paths(plan, work.taken))
@@ -272,105 +246,50 @@ def _begin_change(deployment: Deployment, topology: Topology, text: str, plan: P
 
 
 async def _end_change(deployment: Deployment, work: Work, change: changes.Change) -> None:
-    for name in {step.where for step in work.steps if step.action in {"found", "share"}}:
+    for name in {step.target for step in work.steps if step.changes_shared}:
         await record_shared(deployment, deployment.topology.cluster(name))
     changes.record_outcome(deployment.path, change, changes.DONE)
     changes.drop_notes(deployment.path)
-    if work.taken or not any(step.action in {"renew", "replace"} for step in work.steps):
+    if not work.skips_updates:
         pending.record_pending(deployment.path, {})
 
 
-async def _make_machines(
-    transition: Transition, names: Sequence[str], plan: Plan, work: Work, progress: Progress
-) -> None:
-    deployment = transition.deployment
-    rebuilt = {
-        step.where: work.rebuilds[step.subjects[0]]
-        for step in work.steps
-        if work.is_partial and step.action == "replace" and deployment.topology.is_node(step.where)
-    }
-    if others := [name for name in names if name not in rebuilt]:
-        await machines.install_machines(deployment, others, progress)
-    for name, rebuild in rebuilt.items():
-        await rebuild_steps.install_node(deployment, name, rebuild, progress)
-    founded, replaced = ({step.where for step in work.steps if step.action == one} for one in ("found", "replace"))
-    for name in names:
-        await copy_from_primaries(deployment, name, plan.primaries)
-        if deployment.topology.is_node(name) and deployment.topology.cluster_of(name).name not in founded:
-            deployment.keep_stages(name, STAGES)  # or ``up`` would make its cluster anew
-        if name not in replaced:
-            changes.record_note(deployment.path, "machine", name, changes.MADE)
-
-
-async def _take_step(
-    transition: Transition, plan: Plan, work: Work, step: Step, change: int, progress: Progress
-) -> None:
-    """Take a step of the change with this number."""
-    deployment, stable = transition.deployment, transition.stable
-    if take := membership_steps.STEPS.get(step.action) or move_steps.STEPS.get(step.action):
-        await take(transition, step, change, progress)
-    elif step.action == "replace":
-        await rebuild_steps.replace_machine(transition, step, work.rebuilds.get(step.subjects[0]), progress)
-    elif step.action in replacement_steps.STEPS:
-        await replacement_steps.take_step(transition, step, progress)
-    elif step.action in update_steps.STEPS:
-        await _take_update_step(transition, plan, step, progress)
-    elif step.action == "renew":
-        if step.subjects[0] == Renewable.CERTIFICATES:  # new passwords are made before the heartbeat starts
-            renewal.renew(deployment, Renewable.CERTIFICATES)
-        for cluster in map(deployment.topology.cluster, work.serving):
-            await renewal.complete(deployment, cluster, progress)
-    elif step.action == "restart stack":
-        await restart_stack(deployment, stable, step, progress)
-    else:
-        with progress.step(step.action.removeprefix("run ").split()[0], step.where) as note:
-            await take_step_in_place(transition, step, plan, work, note)
-
-
-async def _wait_for_service(
-    transition: Transition, plan: Plan, work: Work, steps: Sequence[Step], progress: Progress
-) -> None:
-    deployment = transition.deployment
-    for cluster in map(deployment.topology.cluster, work.serving):
-        if find_member_changes(cluster, transition.topologies):  # a copy that was made long ago may need a restore
-            await up.bring_up(deployment, cluster, progress)
+async def _wait_for_service(context: Context) -> None:
+    """Wait until the changed clusters are healthy, and serve under each of their new names and proxies."""
+    deployment, plan, topology = context.deployment, context.plan, context.deployment.topology
+    for cluster in context.list_serving_clusters():
+        if find_member_changes(cluster, context.transition.topologies):  # an old copy may need a restore
+            await up.bring_up(deployment, cluster, context.progress)
         else:
-            await up.wait_healthy(deployment, cluster, progress)
-    await _certify_new_names(transition, work, progress)
-    await _wait_for_proxies(deployment, plan, steps, progress)
+            await up.wait_healthy(deployment, cluster, context.progress)
+    await _certify_new_names(context)
+    proxies = {host.name for host in list_proxy_hosts(topology)} - {*plan.silent}
+    if any(step.target in proxies or step.changes_proxy_access for step in context.work.steps):
+        clusters = [cluster for cluster in topology.clusters if cluster.name not in {*plan.alone, *plan.idle}]
+        await up.wait_for_proxies(deployment, proxies, clusters, context.progress)
 
 
-async def _certify_new_names(transition: Transition, work: Work, progress: Progress) -> None:
-    deployment = transition.deployment
-    running = work.clusters if any(step.action == "exchange voters" for step in work.steps) else work.serving
-    had = set.intersection(*map(_collect_vips, transition.topologies))
-    is_rewired = bool(list_rewired(deployment.topology, transition.topologies))
-    if running and (is_rewired or _collect_vips(deployment.topology) - had):  # clients may verify a VIP's name
-        renewal.renew(deployment, renewal.Renewable.CERTIFICATES)
+async def _certify_new_names(context: Context) -> None:
+    """Renew the running clusters' certificates if clients can reach the nodes under a new name or address."""
+    deployment, earlier, work = context.deployment, context.transition.topologies, context.work
+    running = work.clusters if select_steps(work.steps, ExchangeVoters) else work.serving
+    new_endpoints = _collect_endpoints(deployment.topology) - set.intersection(*map(_collect_endpoints, earlier))
+    if running and (new_endpoints or list_rewired(deployment.topology, earlier)):
+        renewal.renew(deployment, Renewable.CERTIFICATES)
         for cluster in map(deployment.topology.cluster, running):
-            await renewal.complete(deployment, cluster, progress)
+            await renewal.complete(deployment, cluster, context.progress)
 
 
-async def _wait_for_proxies(deployment: Deployment, plan: Plan, steps: Sequence[Step], progress: Progress) -> None:
-    clusters = [cluster for cluster in deployment.topology.clusters if cluster.name not in {*plan.alone, *plan.idle}]
-    proxies = {host.name for host in list_proxy_hosts(deployment.topology)} - {*plan.silent}
-    if any(step.where in proxies or step.action in {"found", "admit proxies"} for step in steps):
-        await up.wait_for_proxies(deployment, proxies, clusters, progress)
-
-
-async def _take_update_step(transition: Transition, plan: Plan, step: Step, progress: Progress) -> None:
-    """Take a step towards this version; after a node's update, wait for a cluster that was healthy before."""
-    await update_steps.STEPS[step.action](transition, step, progress)
-    stable = transition.stable
-    if step.action == "update" and stable.topology.is_node(step.where):
-        cluster = stable.topology.cluster_of(step.where)
-        if cluster.name not in plan.alone and not find_replacement(
-            transition.deployment.topology, transition.topologies
-        ):
-            await up.wait_healthy(stable, cluster, progress)
-
-
-def _collect_vips(topology: Topology) -> set[Vip | AnyMachine]:
+def _collect_endpoints(topology: Topology) -> set[Vip | AnyMachine]:
     """Return the VIPs and the proxies, whose names are in the nodes' certificates."""
     vips = {vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips}
     return {*vips, *list_proxy_hosts(topology)}
+
+
+async def _stamp_current_machines(deployment: Deployment, plan: Plan) -> Plan:
+    """Give each older machine on which nothing differs a record of this version, and return the plan after that."""
+    differing = {difference.where for difference in plan.differences}
+    current = [name for name, stamp in plan.stamps.items() if stamp.revision < REVISION and name not in differing]
+    for name in current:
+        await deployment.machine(name).put({RECORD: with_record(machine_files(deployment.topology, name))[RECORD]})
+    return replace(plan, stamps={**plan.stamps, **dict.fromkeys(current, own_stamp())})

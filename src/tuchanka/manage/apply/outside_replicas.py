@@ -11,9 +11,8 @@ from tuchanka.base.quoting import literal
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.manage.apply.planning.model import Obstacle, Plan
-from tuchanka.manage.apply.planning.parts import AT_LEAST
-from tuchanka.manage.apply.planning.steps import is_taken
+from tuchanka.manage.apply.planning.model import Obstacle, Plan, is_taken
+from tuchanka.manage.apply.planning.server import AT_LEAST
 from tuchanka.manage.apply.planning.wanted import parse_settings
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.slots.rules import name_replica

@@ -35,7 +35,6 @@ from tuchanka.topology.links import list_addresses
 from tuchanka.topology.types import Cluster, Instance
 
 SUBJECT, HOLDS = "rotation of the keys", ("the trust in the old CA",)
-KINDS = (Renewable.AUTHORITY, Renewable.KEYS)
 RELOAD_S = 30.0
 HANDSHAKE = """trusted=$(mktemp); trap 'rm "$trusted"' EXIT; cat > "$trusted"
 timeout 10 openssl s_client -starttls postgres -connect "$1" -verify_return_error -CAfile "$trusted" < /dev/null
@@ -69,7 +68,7 @@ def list_tasks(
     replicas: Collection[str],
     progress: Progress,
 ) -> list[Task]:
-    """Return the tasks of one of the ``KINDS``; ``replicas`` are those that can be changed now."""
+    """Return the tasks that renew the ``AUTHORITY`` or the ``KEYS``; only the ``replicas`` can be changed now."""
     folder, topology = deployment.folder, deployment.topology
 
     async def distribute() -> None:

@@ -16,6 +16,9 @@ from tuchanka.manage.install.needs import instances_on
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.topology.types import Topology
 
+READY_S = 60.0
+SEE_STATUS = "check 'tuchanka status'"
+
 
 @dataclass(frozen=True, slots=True)
 class Transition:
@@ -28,6 +31,11 @@ class Transition:
     def topologies(self) -> list[Topology]:
         """The earlier topologies; the first is the topology that was applied last."""
         return [other.topology for other in self.earlier.values()]
+
+    @property
+    def applied(self) -> Lab | Servers:
+        """The deployment with the topology that was applied last."""
+        return next(iter(self.earlier.values()))
 
     @property
     def stable(self) -> Lab | Servers:

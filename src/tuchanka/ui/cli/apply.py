@@ -13,8 +13,8 @@ from tuchanka.api.applying import ApplyResult
 from tuchanka.api.deployment import Output, open_for_command
 from tuchanka.api.planning import Proposal
 from tuchanka.base.errors import DeploymentError
+from tuchanka.manage.apply.planning.model import is_taken
 from tuchanka.manage.apply.planning.replicas import list_skipped_replicas
-from tuchanka.manage.apply.planning.steps import is_taken
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.operations import words

@@ -15,8 +15,8 @@ from tuchanka.api.opening import (
 )
 from tuchanka.api.planning import Proposal
 from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.manage.apply import words
 from tuchanka.manage.apply.changes import read_changes
-from tuchanka.manage.apply.planning import words
 from tuchanka.manage.apply.planning.model import Difference
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.options import Globals, settings, worded
@@ -81,7 +81,7 @@ def plan_data(proposal: Proposal) -> dict[str, Any]:
             for cluster, migration in found.migrations
         ],
         "not_compared": proposal.list_uncompared(),
-        "steps": [words.describe_step(step, topology) for step in steps],
+        "steps": [step.describe(topology) for step in steps],
         "writes": words.predict_outages(found, steps, topology),
     }
 
@@ -97,7 +97,7 @@ def show_plan(proposal: Proposal) -> None:
     found, steps, topology = proposal.plan, proposal.steps, proposal.topology
     _show_lines(words.describe_plan(found, topology))
     if steps:
-        numbered = (f"  {number}. {words.describe_step(step, topology)}" for number, step in enumerate(steps, 1))
+        numbered = (f"  {number}. {step.describe(topology)}" for number, step in enumerate(steps, 1))
         _show_lines(("steps of apply", *numbered, ""))
     for line in proposal.list_uncompared():
         show(Text(f"not compared: {line}", "yellow"))

@@ -1,1 +1,1 @@
-"""Takes the steps of ``apply`` on the machines."""
+"""The operations on machines that the steps of ``apply`` share."""

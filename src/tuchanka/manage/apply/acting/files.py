@@ -19,6 +19,7 @@ from tuchanka.services.node_package import LAUNCHER, LINK, render_package
 from tuchanka.topology.types import Instance, Topology
 
 ACTIVATE_S = 120.0
+RELOAD_UNITS = "systemctl daemon-reload"
 
 
 async def write_files(

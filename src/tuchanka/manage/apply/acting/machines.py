@@ -3,9 +3,9 @@
 from collections.abc import Collection, Mapping, Sequence
 
 from tuchanka.base.directories import line_for
-from tuchanka.base.errors import DeploymentError, TuchankaError
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, TuchankaError
 from tuchanka.base.files import File
-from tuchanka.base.waiting import together
+from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import machine_files, require_part, stack_of
 from tuchanka.cluster.deployment.folder import STAGES
@@ -27,7 +27,7 @@ from tuchanka.manage.install import machines, pipeline
 from tuchanka.manage.install.firewall import open_ports
 from tuchanka.manage.install.inventory import list_drop_in_directories
 from tuchanka.manage.install.needs import instances_on
-from tuchanka.manage.install.supplies import carry_hosting_packages
+from tuchanka.manage.install.supplies import carry_hosting_packages, supply_joining_node
 from tuchanka.manage.operations import up
 from tuchanka.node.archive.paths import PROBE
 from tuchanka.node.postgres.long_work import run_long
@@ -42,6 +42,8 @@ from tuchanka.topology.links import find_second_address, list_rewired
 from tuchanka.topology.network import PROXY
 from tuchanka.topology.types import Cluster, Instance, Topology
 
+GIVEN_UP_S = 120
+"""A node that has just died is a member until it is fenced."""
 CONFIGURE_LINK = 'networkctl reload; until ip -4 address show to "$1" | grep -q .; do sleep 0.1; done'
 REMOVE_PACKAGE = f"rm -rf {PROGRAMS_HOME}/node {PROGRAMS_HOME}/versions\n"
 
@@ -162,13 +164,42 @@ async def start_new_cluster(deployment: Deployment, cluster: Cluster, progress: 
     changes.record_note(deployment.path, "cluster", cluster.name, "")
 
 
+async def install_dependencies(deployment: Deployment, instance: Instance, node: str, progress: Progress) -> None:
+    """Give a new copy's node what the databases need outside their data directory."""
+    with progress.step("supply", node) as note:
+        others = [name for name in instance.nodes if name != node]
+        if unknown := await supply_joining_node(deployment, instance, node, others):
+            note(f"the dependencies of {instance.name} are unknown: {unknown}")
+
+
+async def is_reachable(deployment: Deployment, name: str) -> bool:
+    """Say whether a machine runs a command."""
+    try:
+        await deployment.machine(name).run(["true"])
+    except MachineError, DeadlineExceeded:
+        return False
+    return True
+
+
+async def wait_until_lost(deployment: Deployment, cluster: Cluster, node: str, progress: Progress) -> None:
+    """Wait until the cluster has given up a node that does not answer."""
+    with progress.step("given up", node):
+        await wait_until(
+            lambda: stack_of(cluster).is_lost(deployment, cluster, node),
+            deadline_s=GIVEN_UP_S,
+            interval_s=1,
+            what=f"the removal of the unreachable node {node} from the cluster",
+            hint="power the node off, and run apply again when 'tuchanka status' shows it as fenced",
+        )
+
+
 async def add_packages(topology: Topology, machine: Node) -> None:
     """Install the packages that a machine's role needs, if it can reach a mirror; a lab keeps those of its image."""
     if topology.environment.has_mirror:
         await machines.install_packages(topology, machine)
 
 
-async def equip_machine(
+async def change_services(
     deployment: Deployment, earlier: Sequence[Deployment], name: str, paths: Collection[str]
 ) -> None:
     """Give a running machine the packages, secrets and units of its changed role, and write these files."""
@@ -270,7 +301,7 @@ async def remove_installation(deployment: Deployment, name: str) -> None:
     await open_ports(topology, machine, "only", ())
 
 
-async def release_machine(deployment: Deployment, name: str, text: str, *, answers: bool) -> None:
+async def release_machine(deployment: Deployment, name: str, text: str, *, is_reachable: bool) -> None:
     """Record a removed machine with the ``text`` of the last topology that had it; a lab's machine is shut down."""
     machine = deployment.machine(name)
     changes.record_retired_machine(deployment.path, name, text)
@@ -279,5 +310,5 @@ async def release_machine(deployment: Deployment, name: str, text: str, *, answe
         await machine.shut_down()
         return
     deployment.keep_stages(name, ())
-    if answers and deployment.topology.is_node(name):
+    if is_reachable and deployment.topology.is_node(name):
         await machine.run(["rm", "-f", STATE])

@@ -17,8 +17,8 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import Node
-from tuchanka.manage.apply.acting.in_place_steps import READY_S, SEE_STATUS
-from tuchanka.manage.apply.planning.parts import AT_LEAST
+from tuchanka.manage.apply.planning.server import AT_LEAST
+from tuchanka.manage.apply.transition import READY_S, SEE_STATUS
 from tuchanka.node.postgres.controldata import least_settings
 from tuchanka.node.postgres.psql import psql, skip_to_json
 from tuchanka.postgres import readiness

@@ -1,1 +1,1 @@
-"""Observes, compares and rehearses, and decides the steps of ``apply``."""
+"""Observes a deployment, and compares it with a topology."""

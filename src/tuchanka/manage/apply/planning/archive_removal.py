@@ -8,9 +8,6 @@ from tuchanka.node.archive.paths import FIRST, SECOND, Repository
 from tuchanka.topology.differ import find_key_changes
 from tuchanka.topology.types import Topology
 
-LAST_ACTIONS = frozenset({"write", "equip", "retire"})
-"""These steps wait until the servers have restarted: a standby ends if its ``restore_command`` does not exist."""
-
 
 def is_removed(earlier: Sequence[Topology], now: Topology) -> bool:
     """Say whether the deployment has an archive, or a part of an archive, that the topology lacks."""

@@ -8,7 +8,9 @@ from tuchanka.cluster.contract.configuration import Consequence, Migration
 from tuchanka.cluster.deployment.revision import Stamp
 from tuchanka.postgres.sizing import Sizing
 from tuchanka.topology.single_server import Inheritance
+from tuchanka.topology.types import Cluster
 
+TAKE_OVER = "review the plan, add the changes that you want to keep to the topology, and pass --take-over"
 Kind = Literal["file", "secret", "programs", "setting", "shared", "requirement", "data", "trust"]
 Origin = Literal[
     "topology", "version", "pending", "first aid", "hand", "given", "unknown", "adopted", "required", "lost"
@@ -137,10 +139,20 @@ class Plan:
             return False
         return not (self.keys or self.differences or self.bare or self.new or self.migrations or self.unfinished)
 
+    def has_all_primaries(self, cluster: Cluster) -> bool:
+        """Say whether a primary of each of the cluster's instances was observed."""
+        return all(instance.name in self.primaries for instance in cluster.instances)
+
     def list_uncompared(self) -> list[str]:
         """Return the machines and subjects that could not be compared, each with the reason."""
         silent = (f"{machine}: {why}" for machine, why in {**self.silent, **self.silent_replicas}.items())
         return [*silent, *(what for _, what in self.unseen)]
+
+
+def is_taken(difference: Difference, *, take_over: bool) -> bool:
+    """Say whether ``apply`` removes a difference: in PostgreSQL's settings, a changed key, or an outdated file."""
+    is_ours = difference.instance or difference.asked or difference.outdated or difference.origin == "given"
+    return bool(is_ours) and (take_over or not difference.by_hand)
 
 
 def find_gravest_consequence(consequences: Iterable[Consequence]) -> Consequence:

@@ -14,9 +14,7 @@ from tuchanka.cluster.deployment.system import NOT_KEPT
 from tuchanka.cluster.replicas.keepers import find_silence, read_mark
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply.planning.bare import inspect_bare_server
-from tuchanka.manage.apply.planning.model import Obstacle, Plan
-from tuchanka.manage.apply.planning.step import Step
-from tuchanka.manage.apply.planning.steps import TAKE_OVER
+from tuchanka.manage.apply.planning.model import TAKE_OVER, Obstacle, Plan
 from tuchanka.manage.install.machines import all_secrets
 from tuchanka.node.replica import files
 from tuchanka.topology.types import Topology
@@ -109,11 +107,6 @@ async def add_replicas(
         obstacles=(*plan.obstacles, *(obstacle for replica in found for obstacle in replica.obstacles)),
         warnings=(*plan.warnings, *(warning for replica in found for warning in replica.warnings)),
     )
-
-
-def list_replica_steps(plan: Plan) -> tuple[Step, ...]:
-    """Return the steps that follow the change of the clusters. Pure."""
-    return tuple(Step("replica", name, subjects=(work,)) for name, work in plan.replicas.items() if work)
 
 
 def list_skipped_replicas(topology: Topology, plan: Plan) -> list[str]:

@@ -13,6 +13,13 @@ from tuchanka.base.connections import RESET_TIMEOUTS
 from tuchanka.postgres.effective import boolean
 from tuchanka.postgres.known import amount
 
+AT_LEAST = frozenset(
+    {
+        *("max_connections", "max_locks_per_transaction", "max_prepared_transactions"),
+        *("max_wal_senders", "max_worker_processes"),
+    }
+)
+"""The parameters of which a standby needs at least its primary's value."""
 # reset_val is without what this session has set, and isn't dressed up: "setting" says 0 of TCP on a socket.
 QUERY = f"""
 begin;

@@ -15,9 +15,9 @@ from tuchanka.cluster.deployment.watchdogs import (
     rate_device,
     with_factors,
 )
+from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.membership import find_member_changes
 from tuchanka.manage.apply.planning.model import Obstacle, Plan
-from tuchanka.manage.apply.planning.steps import decide_steps
 from tuchanka.topology.differ import differences
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.traits import NAMES

@@ -10,7 +10,7 @@ from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.apply.planning.compare import mask_secrets
 from tuchanka.manage.apply.planning.model import Obstacle
-from tuchanka.manage.apply.planning.parts import AT_LEAST
+from tuchanka.manage.apply.planning.server import AT_LEAST
 from tuchanka.postgres.config import list_node_roles, list_secret_settings
 from tuchanka.postgres.effective import weaknesses
 from tuchanka.postgres.hba import find_hidden_rules

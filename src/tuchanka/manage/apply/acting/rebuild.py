@@ -4,7 +4,6 @@ from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.waiting import together
 from tuchanka.cluster.blank import SHOW_BLANK
 from tuchanka.cluster.contract.blueprint import with_topology
-from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import machine_files, stack_of
 from tuchanka.cluster.deployment.model import Deployment, Lab, needed_by
 from tuchanka.cluster.deployment.progress import Progress
@@ -13,14 +12,9 @@ from tuchanka.machines.base import make_ready
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import machines
 from tuchanka.manage.apply.acting.files import activate_files, write_files
-from tuchanka.manage.apply.acting.membership_steps import supply_node
 from tuchanka.manage.apply.planning.archive_place import open_shared_directory
 from tuchanka.manage.apply.planning.rebuild import Rebuild
-from tuchanka.manage.apply.planning.step import Step
-from tuchanka.manage.apply.transition import Transition
 from tuchanka.manage.install.firewall import has_firewall, list_openings, open_ports
-from tuchanka.manage.install.needs import instances_on
-from tuchanka.manage.operations import standby
 from tuchanka.topology.types import Cluster
 
 
@@ -54,33 +48,7 @@ async def install_node(deployment: Lab | Servers, name: str, rebuild: Rebuild, p
     await open_shared_directory(deployment, [name])
 
 
-async def replace_machine(transition: Transition, step: Step, rebuild: Rebuild | None, progress: Progress) -> None:
-    """Admit an installed machine, and make its cluster healthy. Only an unfinished change has a ``rebuild``."""
-    deployment = transition.deployment
-    if any(machine.name == step.where for machine in deployment.topology.services):  # no cluster has to admit it
-        changes.record_note(deployment.path, "machine", step.where, changes.MADE)
-        return
-    cluster = deployment.topology.cluster(step.subjects[0])
-    if rebuild:
-        deployment, cluster = with_topology(deployment, rebuild.topology), rebuild.cluster
-    for instance in instances_on(deployment.topology, step.where):
-        await supply_node(deployment, instance, step.where, progress)
-    with progress.step("admit", step.where):
-        if rebuild and rebuild.joint_paths and deployment.topology.is_node(step.where):
-            await _align_nodes(deployment, rebuild)
-        await configuration_of(cluster).admit(deployment, cluster, step.where)
-    absent = changes.read_absent_node(deployment.path)
-    is_absent = any(node.name == absent for node in cluster.nodes)
-    if is_absent:
-        await standby.end_planned_work(deployment, cluster, "standby", absent)
-    changes.record_note(deployment.path, "cluster", cluster.name, changes.MADE)
-    changes.record_note(deployment.path, "machine", step.where, changes.MADE)
-    await machines.start_new_cluster(deployment, cluster, progress)
-    if is_absent:
-        changes.record_absent_node(deployment.path, "")
-
-
-async def _align_nodes(deployment: Deployment, rebuild: Rebuild) -> None:
+async def align_nodes(deployment: Deployment, rebuild: Rebuild) -> None:
     """Put the joint files in force on all nodes: the interrupted run may have written them without a reload."""
     topology, paths = rebuild.joint_topology, rebuild.joint_paths
     await together(*(write_files(node, topology, paths) for node in deployment.nodes(rebuild.cluster)))

@@ -1,0 +1,88 @@
+"""The steps that bring machines which an earlier version of tuchanka has installed up to date. Pure.
+
+The order keeps old and new nodes compatible: first the secrets that are new, on all machines; then each migration;
+then the files of one machine after the other, the primaries' nodes last. Files that need a reload of the whole stack,
+or a node's absence, join the steps of a change of the topology, so that the primary moves at most once for them.
+"""
+
+from collections.abc import Iterator
+
+from tuchanka.cluster.contract.configuration import configuration_of
+from tuchanka.manage.apply.ordering.change import TopologyChange
+from tuchanka.manage.apply.ordering.files import find_outdated_files, is_written_alone
+from tuchanka.manage.apply.planning.proxies import select_proxy_rules
+from tuchanka.manage.apply.steps.base import Step
+from tuchanka.manage.apply.steps.configuration import ChangeSharedConfiguration, ReloadReachableNodes
+from tuchanka.manage.apply.steps.updates import (
+    InstallRequirements,
+    InstallSecrets,
+    MigrateCluster,
+    UpdatePrograms,
+    UpdateProxyRules,
+)
+from tuchanka.topology.types import Cluster
+
+
+def _order_machines(change: TopologyChange) -> list[str]:
+    """Return the machines in the order of an update: those that are no nodes, then by their number of primaries."""
+    primaries = [*change.plan.primaries.values()]
+    names = (machine.name for machine in change.desired.machines)
+    return sorted(names, key=lambda name: (change.desired.is_node(name), primaries.count(name)))
+
+
+def plan_prerequisites(change: TopologyChange) -> Iterator[Step]:
+    """Yield the steps that install the instances' missing requirements, and the secrets that this version adds."""
+    for machine in _order_machines(change):
+        taken = [difference for difference in change.taken if difference.where == machine]
+        if requirements := tuple(difference.subject for difference in taken if difference.kind == "requirement"):
+            yield InstallRequirements(machine, requirements)
+        secrets = (difference for difference in taken if difference.kind == "secret")
+        if paths := tuple(secret.subject for secret in secrets if secret.outdated):
+            yield InstallSecrets(machine, paths)
+
+
+def plan_all_migrations(change: TopologyChange) -> list[MigrateCluster]:
+    """Return a step for each migration that a cluster has not completed."""
+    return [MigrateCluster(cluster, migration.title) for cluster, migration in change.plan.migrations]
+
+
+def plan_migrations(change: TopologyChange) -> Iterator[Step]:
+    """Yield the migrations, except in a cluster whose nodes keep files of unknown origin, which may be outdated."""
+    outdated_machines = {difference.where for difference in change.left if difference.origin == "unknown"}
+    for step in plan_all_migrations(change):
+        if outdated_machines.isdisjoint(node.name for node in change.desired.cluster(step.cluster).nodes):
+            yield step
+
+
+def plan_proxy_rule_updates(change: TopologyChange) -> Iterator[Step]:
+    """Yield a step for each outdated pg_hba.conf of an instance with proxies."""
+    for file in select_proxy_rules(change.desired, change.taken):
+        if file.outdated:
+            yield UpdateProxyRules(file.where, file.instance, (file.subject,))
+
+
+def plan_program_updates(change: TopologyChange) -> Iterator[Step]:
+    """Yield a step for each machine with outdated files that it can get by itself, while it serves."""
+    outdated = find_outdated_files(change)
+    for machine in _order_machines(change):
+        if paths := tuple(path for path, impact in outdated.get(machine, {}).items() if is_written_alone(impact)):
+            yield UpdatePrograms(machine, paths)
+
+
+def plan_lone_timeouts(change: TopologyChange, cluster: Cluster) -> Iterator[Step]:
+    """Yield the steps that give a pair which is running alone this version's timeouts.
+
+    The reload of the stack relies on the new keys of the CIB or DCS, so there are no steps if any key has to wait.
+    """
+    plan, shared_name = change.plan, configuration_of(cluster).shared_name
+    if any(name == cluster.name and shared_name in what for name, what in plan.unseen):
+        return
+    keys = [key for key in change.taken if (key.kind, key.where) == ("shared", cluster.name)]
+    if any(key.consequence != "nothing" or key.instance for key in keys):
+        return
+    if keys:
+        yield ChangeSharedConfiguration(cluster.name, tuple(key.subject for key in keys))
+    outdated = find_outdated_files(change)
+    nodes = tuple(node.name for node in cluster.nodes if node.name not in plan.silent)
+    if paths := {path for node in nodes for path, impact in outdated.get(node, {}).items() if impact.together}:
+        yield ReloadReachableNodes(cluster.name, tuple(sorted(paths)), nodes)

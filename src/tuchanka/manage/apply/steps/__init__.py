@@ -1,0 +1,1 @@
+"""The steps of ``apply``: a class for each, derived from ``base.Step``. ``ordering`` puts them in order."""
