@@ -71,7 +71,7 @@ def test_the_default_topology_asks_for_nothing_impossible():
 def test_a_provider_that_is_not_there_is_one_error_with_a_hint(name: str):
     topology = replace(DEFAULT, provider=name)
     (finding,) = registry.findings(topology)
-    assert (finding.severity, finding.key) == ("error", "provider")
+    assert (finding.severity, finding.where) == ("error", "provider")
     with pytest.raises(TopologyError) as caught:
         registry.refuse_impossible(topology)
     what = f"{DEFAULT.source}: provider: there is no provider {name!r}"
@@ -88,7 +88,7 @@ def test_emulated_machines_are_too_slow_for_the_fast_profile(
 ):
     monkeypatch.setattr(provider, "KIND", replace(provider.KIND, pace=lambda _: pace))
     found = registry.findings(replace(DEFAULT, profile=profile))
-    assert [(one.severity, one.key) for one in found] == [("error", "profile")] * refused
+    assert [(one.severity, one.where) for one in found] == [("error", "profile")] * refused
     assert all("6 times slower" in one.what for one in found)
 
 
@@ -101,7 +101,7 @@ def with_version(version: int) -> Topology:
 
 @given(version=st.integers(13, 18))
 def test_only_versions_of_postgresql_that_the_image_has_are_possible(version: int):
-    found = [finding.key for finding in registry.findings(with_version(version))]
+    found = [finding.where for finding in registry.findings(with_version(version))]
     assert found == ([] if version in POSTGRESQL else ["clusters.tuchanka2.postgresql"])
 
 
@@ -114,7 +114,7 @@ def test_a_version_that_the_image_has_not_is_one_error_with_a_hint():
 
 @given(name=st.from_regex(r"[a-z][a-z0-9]{0,40}", fullmatch=True))
 def test_a_name_is_possible_if_the_machines_sockets_can_have_it(name: str):
-    found = [finding.key for finding in registry.findings(with_names("a-node", name))]
+    found = [finding.where for finding in registry.findings(with_names("a-node", name))]
     assert found == ([] if len(name) <= 30 else [f"clusters.tuchanka2.nodes.{name}"])
 
 
@@ -131,7 +131,7 @@ def test_every_machine_has_a_network_port_of_its_own(names: set[str]):
 def test_the_witness_has_such_a_name_too():
     assert DEFAULT.witness
     topology = replace(DEFAULT, witness=replace(DEFAULT.witness, name="w" * 31))
-    assert [finding.key for finding in registry.findings(topology)] == ["witness.name"]
+    assert [finding.where for finding in registry.findings(topology)] == ["witness.name"]
 
 
 def test_a_labs_provider_is_known_without_its_topology(tmp_path: Path):

@@ -20,12 +20,12 @@ def test_the_lint_finds_nothing(example: Path):
     topology = load(example)
     said = lint(topology)
     if topology.on_servers:  # only the user can name a receiver
-        assert said[-1].key == "notify"
+        assert said[-1].where == "notify"
         said = said[:-1]
     assert [one for one in said if one.severity == "error"] == []
     # With two nodes a commit can't wait for a standby without depending on it.
     lossy = [cluster for cluster in topology.clusters if len(cluster.nodes) == 2]
-    keys = [one.key.removesuffix(".synchronous.fallback") for one in said]  # a synchronous pair's promise is stated
+    keys = [one.where.removesuffix(".synchronous.fallback") for one in said]  # a synchronous pair's promise is stated
     assert keys == [f"clusters.{c.name}.instances.{i.name}" for c in lossy for i in c.instances]
 
 

@@ -241,23 +241,23 @@ def test_a_fault_of_a_machine_can_hit_a_machine_for_services(tmp_path: Path):
 def test_names_and_addresses_are_those_of_machines_like_any_other():
     clash = TEXT.replace('address = "192.168.89.250"', 'address = "192.168.89.11"')
     assert "clusters.tuchanka2.nodes.tuchanka2a.address" in {
-        one.key for one in lint(parse(clash, "t")) if one.severity == "error"
+        one.where for one in lint(parse(clash, "t")) if one.severity == "error"
     }
     clash = TEXT.replace("[services.depot]", "[services.tuchanka2a]")
     assert "clusters.tuchanka2.nodes.tuchanka2a" in {
-        one.key for one in lint(parse(clash, "t")) if one.severity == "error"
+        one.where for one in lint(parse(clash, "t")) if one.severity == "error"
     }
 
 
 def test_an_instance_can_not_set_what_a_service_sets():
     text = TEXT.replace('# shared_buffers = "256MB"', "track_io_timing = true")
     (error,) = [one for one in lint(parse(text, "t")) if one.severity == "error"]
-    assert error.key == "clusters.tuchanka4.instances.krogan4.settings.track_io_timing"
+    assert error.where == "clusters.tuchanka4.instances.krogan4.settings.track_io_timing"
 
 
 def test_a_machine_that_runs_nothing_is_told():
     text = TEXT.replace('runs = ["store"]\n', "")
-    assert "services.depot.runs" in {one.key for one in lint(parse(text, "t")) if one.severity == "warning"}
+    assert "services.depot.runs" in {one.where for one in lint(parse(text, "t")) if one.severity == "warning"}
 
 
 @pytest.mark.parametrize(("runs", "hint"), [("kerberos", "choose from: store"), ("heartbeat", "choose from: store")])

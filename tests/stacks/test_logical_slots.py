@@ -99,7 +99,7 @@ def test_a_waiting_consumer_is_named() -> None:
     ],
 )
 def test_check_refuses_what_defeats_the_synchronization(line: str) -> None:
-    findings = [finding for finding in lint(parse(TOPOLOGY + line, "pair.toml")) if "failover_slots" in finding.key]
+    findings = [finding for finding in lint(parse(TOPOLOGY + line, "pair.toml")) if "failover_slots" in finding.where]
     assert [finding.severity for finding in findings] == ["error"] * bool(line)
 
 

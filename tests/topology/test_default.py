@@ -63,12 +63,12 @@ def test_instances():
 
 def test_the_lint_only_warns_of_asynchronous_replication():
     findings = lint(DEFAULT)
-    assert [(one.severity, one.key) for one in findings] == [
+    assert [(one.severity, one.where) for one in findings] == [
         ("warning", "clusters.tuchanka1.instances.krogan1a"),
         ("warning", "clusters.tuchanka1.instances.krogan1b"),
         ("warning", "clusters.tuchanka2.instances.krogan2"),
     ]
-    assert all("acknowledged" in one.what and one.file == "default.toml" for one in findings)
+    assert all("acknowledged" in one.what for one in findings)
 
 
 def test_the_text_printed_is_the_topology_built_in():

@@ -136,10 +136,10 @@ def test_a_valid_topology_is_read_whole_and_linted_the_same_twice(text: str):
     assert topology is not None
     findings = lint(topology)
     assert findings == lint(parse(text, "t.toml"))
-    assert len({(one.key, one.what) for one in findings}) == len(findings)
+    assert len({(one.where, one.what) for one in findings}) == len(findings)
     for finding in findings:
         assert str(finding).isprintable()
-        assert finding.instead
+        assert finding.hint
     for cluster in topology.clusters:
         for instance in cluster.instances:
             assert instance.home in instance.nodes

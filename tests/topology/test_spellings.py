@@ -102,7 +102,7 @@ def test_a_mistake_is_told_its_correction(lines: str, advice: str):
 @pytest.mark.parametrize("table", ["", f'{PROXY}pooling = "transaction"\n'])
 def test_a_key_among_a_programs_settings_is_told_its_table(table: str):
     findings = lint(extend(f'{table}settings.rejoin = "automatic"'))
-    assert "move the key to [clusters.prod]" in [finding.instead for finding in findings]
+    assert "move the key to [clusters.prod]" in [finding.hint for finding in findings]
 
 
 @pytest.mark.parametrize(("text", "minutes"), [("4 hours", 240), ("1h30m", 90), ("1h 05min", 65), ("1 week", 10080)])
@@ -126,4 +126,4 @@ def test_an_unclear_duration_is_refused(text: str):
 )
 def test_a_placeholder_that_is_not_filled_in_is_reported(text: str, severities: list[str]):
     topology = extend(f"""[notify.receivers.chat]\ncommand = "cat"\nbody = '{{"a": {{"text": "{text}"}}}}'""")
-    assert [finding.severity for finding in lint(topology) if finding.key.endswith(".body")] == severities
+    assert [finding.severity for finding in lint(topology) if finding.where.endswith(".body")] == severities

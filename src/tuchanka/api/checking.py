@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from tuchanka.api.call import Call
-from tuchanka.base.errors import Finding, TopologyError
+from tuchanka.base.errors import Problem, TopologyError
 from tuchanka.base.instance_paths import ROLE_PREFIX
 from tuchanka.cluster.deployment.inherited import with_recorded_inheritance
 from tuchanka.cluster.deployment.servers import Servers
@@ -15,18 +15,17 @@ from tuchanka.postgres.proxy_access import ACCEPT_KEY
 from tuchanka.topology.types import Topology
 
 
-def check_topology(topology: Topology, *, is_change: bool = False) -> tuple[Finding, ...]:
+def check_topology(topology: Topology, *, is_change: bool = False) -> tuple[Problem, ...]:
     """Return the errors and warnings about a topology, its provider, and the files that it names.
 
     The paths are checked only if nothing else is wrong, because their inventory needs the rendering. For a change,
     the plan judges the proxies' access rules, because it knows which of them are deployed already.
     """
-    findings = [*lint(topology), *registry.findings(topology)]
-    findings = [finding for finding in findings if not (is_change and finding.key.endswith(ACCEPT_KEY))]
-    if all(finding.severity != "error" for finding in findings):
-        remarks = check_paths(_predict_password_files(topology, is_change=is_change))
-        findings += (remark.locate(topology.source) for remark in remarks)
-    return (*findings, *own_files.findings(topology))
+    problems = [*lint(topology), *registry.findings(topology)]
+    problems = [problem for problem in problems if not (is_change and problem.where.endswith(ACCEPT_KEY))]
+    if all(problem.severity != "error" for problem in problems):
+        problems += check_paths(_predict_password_files(topology, is_change=is_change))
+    return (*problems, *own_files.findings(topology))
 
 
 def _predict_password_files(topology: Topology, *, is_change: bool) -> Topology:
@@ -52,12 +51,11 @@ def refuse_errors(call: Call, topology: Topology, *, existing: bool, is_change: 
     An ``existing`` lab was built from this topology before that was an error, so it gets only a warning.
     """
     registry.refuse_impossible(topology)
-    errors = [finding for finding in check_topology(topology, is_change=is_change) if finding.severity == "error"]
+    errors = [problem for problem in check_topology(topology, is_change=is_change) if problem.severity == "error"]
     if errors:
         first, more = errors[0], f"and {len(errors) - 1} more; " if errors[1:] else ""
-        error = TopologyError(
-            first.what, where=f"{first.file}: {first.key}", hint=f"{first.instead}; {more}'tuchanka check' shows all"
-        )
+        hint = f"{first.hint}; {more}'tuchanka check' shows all"
+        error = TopologyError(first.what, where=f"{topology.source}: {first.where}", hint=hint)
         if not existing:
             raise error
         call.frontend.warn(str(error))

@@ -208,16 +208,12 @@ class Problem:
     def __str__(self) -> str:
         return f"{self.where}: {self.what}; {self.hint}"
 
+    @property
+    def key(self) -> str:
+        """The former name of ``where``."""
+        return self.where
 
-@dataclass(frozen=True, slots=True)
-class Finding:
-    """One thing that is wrong (``error``) or that the administrator should know (``warning``)."""
-
-    severity: Literal["error", "warning"]
-    file: str
-    key: str
-    what: str
-    instead: str
-
-    def __str__(self) -> str:
-        return f"{self.severity}: {self.file}: {self.key}: {self.what}; {self.instead}"
+    @property
+    def instead(self) -> str:
+        """The former name of ``hint``."""
+        return self.hint

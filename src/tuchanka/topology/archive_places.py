@@ -3,9 +3,10 @@
 from collections.abc import Iterator
 from typing import Any
 
+from tuchanka.base.errors import Problem
 from tuchanka.base.instance_paths import overlap
 from tuchanka.base.system_paths import PATHS
-from tuchanka.topology.explain import Problem, shown
+from tuchanka.topology.explain import shown
 from tuchanka.topology.found import SERVERS
 from tuchanka.topology.model import Table
 from tuchanka.topology.service_hosts import check_repository_host

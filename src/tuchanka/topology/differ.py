@@ -30,12 +30,12 @@ NEWS = 3
 
 @dataclass(frozen=True, slots=True)
 class KeyChange:
-    """A key that differs: its dotted path, both values in words, and ``change`` and ``instead`` of its ``Key``."""
+    """A key that differs: its dotted path, both values in words, and ``change`` and ``hint`` of its ``Key``."""
 
     key: str
     text: str
     kind: ChangeKind
-    instead: str
+    hint: str
 
 
 def find_key_changes(was: Topology, now: Topology) -> tuple[KeyChange, ...]:
@@ -63,7 +63,7 @@ def _fields(was: Any, now: Any, path: str, inherited: ChangeKind) -> Iterator[Ke
         if field.name not in LEFT_OUT:
             declared = key_of(field) or Key("")
             inner = declared.all_keys or inherited
-            key = KeyChange(path + (declared.called or field.name), "", declared.change or inner, declared.instead)
+            key = KeyChange(path + (declared.called or field.name), "", declared.change or inner, declared.hint)
             yield from _values(getattr(was, field.name), getattr(now, field.name), key, inner, field.name)
 
 

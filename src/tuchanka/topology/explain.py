@@ -3,12 +3,12 @@
 import difflib
 import reprlib
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, get_args, get_origin
 
 from pydantic import BaseModel, ValidationError
 from pydantic.fields import FieldInfo
 
+from tuchanka.base.errors import Problem
 from tuchanka.topology.shorthands import PGBOUNCER_KEYS
 from tuchanka.topology.values import advise_on_controlled, controlled
 
@@ -26,15 +26,6 @@ _KINDS = {
     "model_type": "must be a table",
     "list_type": "must be a list",
 }
-
-
-@dataclass(frozen=True, slots=True)
-class Problem:
-    """One thing wrong with a topology file; ``key`` is dotted, like ``clusters.tuchanka2.nodes.a.address``."""
-
-    key: str
-    what: str
-    hint: str
 
 
 def problems(error: ValidationError, model: type[BaseModel]) -> tuple[Problem, ...]:

@@ -34,7 +34,7 @@ class Key:
 
     ``change`` says how ``apply`` changes the key; for a table, how it adds or removes the table. ``all_keys`` says
     the same for a table and for every key in it that has no ``change``. A key with neither is never changed, and
-    ``instead`` may tell the user what to do then; ``fixed_keys`` has the reason.
+    ``hint`` may tell the user what to do then; ``fixed_keys`` has the reason.
     """
 
     meaning: str
@@ -47,7 +47,7 @@ class Key:
     most: int | None = None
     change: ChangeKind | None = None
     all_keys: ChangeKind | None = None
-    instead: str = ""
+    hint: str = ""
 
 
 def key_of(field: Field[Any]) -> Key | None:

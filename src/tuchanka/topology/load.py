@@ -10,11 +10,11 @@ from typing import Any, get_args, get_origin
 
 from pydantic import ValidationError
 
-from tuchanka.base.errors import InputError, TopologyError
+from tuchanka.base.errors import InputError, Problem, TopologyError
 from tuchanka.base.files import printable, read_text
 from tuchanka.base.limits import parse_toml
 from tuchanka.topology.archive_places import FILE_KEYS, check_archive, resolve_place
-from tuchanka.topology.explain import EXAMPLE, Problem, dotted, problems, shown
+from tuchanka.topology.explain import EXAMPLE, dotted, problems, shown
 from tuchanka.topology.failover import (
     BMC_USER,
     HYPERVISOR_AGENT,
@@ -179,7 +179,7 @@ def read(path: Path) -> str:
 def _first(source: str, found: tuple[Problem, ...]) -> TopologyError:
     more = len(found) - 1
     rest = f" (and {more} more {'problem' if more == 1 else 'problems'})" if more else ""
-    return TopologyError(found[0].what, where=f"{source}: {found[0].key}", hint=found[0].hint + rest)
+    return TopologyError(found[0].what, where=f"{source}: {found[0].where}", hint=found[0].hint + rest)
 
 
 def _contradictions(model: Table) -> Iterator[Problem]:

@@ -59,7 +59,7 @@ class RuleResult:
     """One rule applied to one set of timeouts.
 
     ``text`` states the rule with the figures, ``source`` says where it comes from, ``key`` is the key of
-    ``[timing]`` to change when it doesn't hold, and ``instead`` what to write there.
+    ``[timing]`` to change when it doesn't hold, and ``hint`` what to write there.
     """
 
     name: str
@@ -67,7 +67,7 @@ class RuleResult:
     text: str
     source: str
     key: str
-    instead: str
+    hint: str
 
 
 @dataclass(frozen=True, slots=True)

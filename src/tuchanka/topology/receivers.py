@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
+from tuchanka.base.errors import Problem
 from tuchanka.topology.body_template import SECRET, list_members
-from tuchanka.topology.explain import Problem
 from tuchanka.topology.model import Table
 
 

@@ -1,24 +1,7 @@
-"""What a check of the lint says, and how instances are called in it."""
+"""The keys and the words that the lints of both stacks share."""
 
-from dataclasses import dataclass
-from typing import Literal
-
-from tuchanka.base.errors import Finding
+from tuchanka.base.errors import Problem
 from tuchanka.topology.types import Cluster, Instance
-
-
-@dataclass(frozen=True, slots=True)
-class Remark:
-    """A finding before it knows its file."""
-
-    severity: Literal["error", "warning"]
-    key: str
-    what: str
-    instead: str
-
-    def locate(self, file: str) -> Finding:
-        """Return the finding for this remark in a topology file."""
-        return Finding(self.severity, file, self.key, self.what, self.instead)
 
 
 def instance_key(cluster: Cluster, instance: Instance) -> str:
@@ -31,10 +14,10 @@ def counted(count: int, noun: str) -> str:
     return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
 
 
-def describe_fallback(key: str, stack: str, *, standby_s: float, primary_s: float) -> Remark:
+def describe_fallback(key: str, stack: str, *, standby_s: float, primary_s: float) -> Problem:
     """Return how long the commits of a synchronous pair wait after the loss of either node, and what is left then."""
     what = (
         f"under {stack}, commits block for about {standby_s:.0f} s after the loss of the standby and "
         f"{primary_s:.0f} s after the loss of the primary; new commits are then on one node only"
     )
-    return Remark("warning", key, what, "accept that, or add a third node and remove fallback")
+    return Problem(key, what, "accept that, or add a third node and remove fallback", "warning")

@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 
-from tuchanka.topology.explain import Problem, dotted, shown
+from tuchanka.base.errors import Problem
+from tuchanka.topology.explain import dotted, shown
 from tuchanka.topology.model import Table
 from tuchanka.topology.network import PROXY
 from tuchanka.topology.types import REPOSITORY, STORE

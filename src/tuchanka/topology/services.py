@@ -50,7 +50,7 @@ class Archive:
             "the address of an external S3 service, as host or host:port; an alternative to `store`",
             "Endpoint",
             change="never",
-            instead=NEW_ARCHIVE,
+            hint=NEW_ARCHIVE,
             default=None,
         ),
     ]
@@ -62,7 +62,7 @@ class Archive:
             "Bucket",
             default=None,
             change="never",
-            instead=NEW_ARCHIVE,
+            hint=NEW_ARCHIVE,
         ),
     ]
     region: Annotated[str, Key("the region of the S3 bucket", "Region", default="us-east-1")]
@@ -73,7 +73,7 @@ class Archive:
             "HostName",
             default=None,
             change="never",
-            instead=NEW_ARCHIVE,
+            hint=NEW_ARCHIVE,
         ),
     ]
     key_file: Annotated[

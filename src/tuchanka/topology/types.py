@@ -43,9 +43,7 @@ class Node:
     name: str
     address: Annotated[
         IPv4Address,
-        Key(
-            "the node's IPv4 address", "Address", instead="give the new machine another name, and run 'apply --prune'"
-        ),
+        Key("the node's IPv4 address", "Address", hint="give the new machine another name, and run 'apply --prune'"),
     ]
     site: Annotated[str, Key("the node's site", "GroupName", change="in place")]
     bmc: Annotated[
@@ -103,7 +101,7 @@ class Instance:
         Key(
             "PostgreSQL's TCP port; the cluster software reserves 2224, 3121 and 5403",
             "Port",
-            instead="add an instance with that port, and copy the data with 'tuchanka move'",
+            hint="add an instance with that port, and copy the data with 'tuchanka move'",
         ),
     ]
     home: Annotated[str, Key("the preferred node of the primary", "HostName", change="in place")]
@@ -123,7 +121,7 @@ class Instance:
             "the instance's major version of PostgreSQL; by default the cluster's version",
             "Version",
             default=None,
-            instead="run 'tuchanka upgrade INSTANCE --to VERSION' to change the version",
+            hint="run 'tuchanka upgrade INSTANCE --to VERSION' to change the version",
         ),
     ]
     primary_vip: Annotated[

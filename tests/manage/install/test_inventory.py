@@ -10,7 +10,7 @@ import pytest
 from tests.conftest import ROOT
 from tests.docs.ports import FEATURES, PACEMAKER
 from tuchanka.api.checking import check_topology
-from tuchanka.base.errors import Finding, TopologyError
+from tuchanka.base.errors import Problem, TopologyError
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment import servers
@@ -49,14 +49,14 @@ def require(path: str, local: Path | str = MINE) -> str:
     return f'requires.files."{path}" = "{local}"\n'
 
 
-def check(text: str, *, is_change: bool = False) -> list[Finding]:
+def check(text: str, *, is_change: bool = False) -> list[Problem]:
     """Return the findings about ports and paths."""
     findings = check_topology(parse(text, "/my.toml"), is_change=is_change)
-    return [finding for finding in findings if re.search("another p(ath|ort)|path outside", finding.instead)]
+    return [finding for finding in findings if re.search("another p(ath|ort)|path outside", finding.hint)]
 
 
 def list_verdicts(text: str, *, is_change: bool = False) -> list[tuple[str, str]]:
-    return [(finding.severity, finding.key.split("instances.")[-1]) for finding in check(text, is_change=is_change)]
+    return [(finding.severity, finding.where.split("instances.")[-1]) for finding in check(text, is_change=is_change)]
 
 
 @pytest.mark.parametrize(

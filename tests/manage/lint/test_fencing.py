@@ -25,7 +25,7 @@ def replace_last(address: object, last: str) -> object:
 
 
 def said(topology: Topology, severity: str) -> list[tuple[str, str]]:
-    return [(one.key, one.what) for one in lint(topology) if one.severity == severity]
+    return [(one.where, one.what) for one in lint(topology) if one.severity == severity]
 
 
 def cluster_of(topology: Topology) -> Cluster:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tuchanka.base.errors import Finding
+from tuchanka.base.errors import Problem
 from tuchanka.manage.lint.formats import as_github, as_sarif, line_of
 from tuchanka.topology.load import default_text
 
@@ -42,14 +42,14 @@ def test_every_line_of_the_built_in_topology_is_found():
 
 
 def test_a_workflow_command_is_one_line_whatever_is_said():
-    finding = Finding("warning", "a,b.toml", "clusters.one", "is 100 %\nwrong: so", "write it")
-    assert as_github([finding], TEXT) == (
+    finding = Problem("clusters.one", "is 100 %\nwrong: so", "write it", "warning")
+    assert as_github([finding], "a,b.toml", TEXT) == (
         "::warning file=a%2Cb.toml,line=3,title=clusters.one::is 100 %25%0Awrong: so; write it\n"
     )
 
 
 def test_sarif_names_file_line_and_level():
-    (run,) = as_sarif([Finding("error", "t.toml", "name", "is bad", "write another")], TEXT, "1.0")["runs"]
+    (run,) = as_sarif([Problem("name", "is bad", "write another")], "t.toml", TEXT, "1.0")["runs"]
     (result,) = run["results"]
     assert result["level"] == "error"
     assert result["message"] == {"text": "name: is bad; write another"}

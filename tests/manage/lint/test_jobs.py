@@ -18,7 +18,7 @@ schedule = "{schedule}"
 database = "postgres"
 command = "select 'готово'"
 """
-    return [f"{one.what}; {one.instead}" for one in lint(parse(text, "t")) if ".jobs" in one.key]
+    return [f"{one.what}; {one.hint}" for one in lint(parse(text, "t")) if ".jobs" in one.where]
 
 
 @pytest.mark.parametrize(

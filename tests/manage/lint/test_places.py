@@ -10,7 +10,7 @@ def said(key: str, value: str) -> list[str]:
     lines = default_text().splitlines()
     (old,) = [line for line in lines if line.startswith(f"{key} = ")]
     text = default_text().replace(f"\n{old}\n", f'\n{key} = "{value}"\n')
-    return [f"{one.severity}: {one.what}; {one.instead}" for one in lint(parse(text, "t")) if one.key == key]
+    return [f"{one.severity}: {one.what}; {one.hint}" for one in lint(parse(text, "t")) if one.where == key]
 
 
 @pytest.mark.parametrize("name", ["Etc/UTC", "Europe/Moscow", "America/Argentina/Buenos_Aires", "UTC", "Etc/GMT+0"])

@@ -15,8 +15,8 @@ WARNED = {str(finding) for finding in lint(DEFAULT)}
 def found(text: str) -> dict[str, str]:
     """Return what is found beyond the default's warnings: key to "severity: what; instead"."""
     findings = [one for one in lint(parse(text, "default.toml")) if str(one) not in WARNED]
-    assert len({one.key for one in findings}) == len(findings)
-    return {one.key: f"{one.severity}: {one.what}; {one.instead}" for one in findings}
+    assert len({one.where for one in findings}) == len(findings)
+    return {one.where: f"{one.severity}: {one.what}; {one.hint}" for one in findings}
 
 
 def changed(old: str, new: str) -> dict[str, str]:
@@ -131,7 +131,7 @@ def test_each_mistake_has_its_finding(old: str, new: str, key: str, expected: st
 
 def test_every_even_cluster_without_its_witness_is_told():
     findings = lint(replace(DEFAULT, witness=None))
-    assert [one.key for one in findings if one.severity == "error"] == [
+    assert [one.where for one in findings if one.severity == "error"] == [
         f"clusters.{name}.witness" for name in ("tuchanka1", "tuchanka2", "tuchanka4")
     ]
 
@@ -186,7 +186,7 @@ def test_a_full_network_has_no_address_to_propose():
     text = default_text().replace("192.168.89.0/24", "192.168.89.0/29")
     assert "network.host" in found(text)
     small = replace(DEFAULT, network=replace(DEFAULT.network, host=IPv4Address("192.168.89.1")))
-    assert any(one.key == "clusters.tuchanka1.nodes.tuchanka1a.address" for one in lint(small))
+    assert any(one.where == "clusters.tuchanka1.nodes.tuchanka1a.address" for one in lint(small))
 
 
 def test_an_unsafe_margin_is_an_error():

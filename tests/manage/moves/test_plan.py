@@ -89,8 +89,8 @@ def test_the_time_is_that_of_reading_at_the_rate_that_was_measured():
 def test_what_would_be_lost_is_refused_first_with_what_to_do(database: dict[str, Any], words: str):
     first = plan(facts("old", database=database), facts("new"))[0]
     assert first.weight == "no"
-    assert words in f"{first.what} {first.todo}"
-    assert first.todo
+    assert words in f"{first.what} {first.hint}"
+    assert first.hint
 
 
 @pytest.mark.parametrize(
@@ -102,7 +102,7 @@ def test_a_server_that_can_not_follow_is_named(server: dict[str, Any]):
 
 def test_the_limit_that_is_to_be_raised_is_that_of_the_version():
     def hint(version: int) -> str:
-        return plan(facts("old", database={}), facts("new", version=version, server={"free_origins": 1}))[0].todo
+        return plan(facts("old", database={}), facts("new", version=version, server={"free_origins": 1}))[0].hint
 
     assert [hint(17), hint(18)] == ["raise max_replication_slots", "raise max_active_replication_origins"]
 

@@ -196,4 +196,4 @@ def test_check_warns_about_servers_that_would_wait():
     text = (ROOT / "examples/servers.toml").read_text()
     for rejoin, warnings in (("automatic", 0), ("manual", 1)):
         findings = lint(parse(text.replace('"automatic"', f'"{rejoin}"'), "servers.toml"))
-        assert sum(finding.key == "clusters.prod.rejoin" for finding in findings) == warnings
+        assert sum(finding.where == "clusters.prod.rejoin" for finding in findings) == warnings

@@ -28,7 +28,7 @@ def test_names_are_unique_and_every_rule_says_where_it_comes_from():
     for function, rule in zip((*RULES, *SUSE_RULES), results, strict=True):
         assert "Source:" in (function.__doc__ or "")
         assert rule.source
-        assert rule.instead.startswith("set ")
+        assert rule.hint.startswith("set ")
         assert hasattr(CAUTIOUS, rule.key) or rule.key == LEVELS
 
 

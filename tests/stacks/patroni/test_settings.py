@@ -45,7 +45,7 @@ def test_a_primary_that_cannot_write_or_fork_is_replaced_before_its_lease_ends(r
 
 def said(*changes: tuple[str, str]) -> dict[str, str]:
     """Key → what is wrong with it."""
-    return {one.key.rpartition(".")[2]: one.what for one in lint(changed(*changes)) if one.severity == "error"}
+    return {one.where.rpartition(".")[2]: one.what for one in lint(changed(*changes)) if one.severity == "error"}
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ def test_what_patroni_can_not_do_is_one_error(old: str, new: str, key: str) -> N
 @pytest.mark.parametrize(("asked", "told"), [(20, True), (25, False)])
 def test_a_value_that_patroni_would_not_take_is_named(asked: int, told: bool) -> None:
     found = lint(changed((VIP, f"{VIP}\nsettings = {{ max_connections = {asked} }}")))
-    assert [one.severity for one in found if one.key.endswith("max_connections")] == (["warning"] if told else [])
+    assert [one.severity for one in found if one.where.endswith("max_connections")] == (["warning"] if told else [])
 
 
 def test_two_nodes_can_be_synchronous() -> None:
@@ -93,4 +93,4 @@ def test_two_primaries_on_a_node_share_no_watchdog(mode: str, severity: str | No
     second = f"{VIP}\n[clusters.tuchanka2.instances.second]\nport = 5433\nhome = 'tuchanka2b'\n"
     second += 'primary_vip = { name = "second", address = "192.168.98.104" }'
     found = lint(changed((VIP, second), ('profile = "default"', f'watchdog = "{mode}"')))
-    assert next((one.severity for one in found if one.key.endswith("patroni.watchdog")), None) == severity
+    assert next((one.severity for one in found if one.where.endswith("patroni.watchdog")), None) == severity

@@ -10,7 +10,7 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import Any, Protocol, TypeVar
 
-from tuchanka.base.errors import TopologyError
+from tuchanka.base.errors import Problem, TopologyError
 from tuchanka.base.files import File
 from tuchanka.cluster.contract.configuration import Configuration
 from tuchanka.cluster.contract.stack import Stack
@@ -19,7 +19,6 @@ from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.machines.providers import registry
 from tuchanka.services.registry import must_be_provided
 from tuchanka.topology.prediction import ClientTimeout, Reaction, TimingSheet
-from tuchanka.topology.remarks import Remark
 from tuchanka.topology.traits import NAMES, StackName
 from tuchanka.topology.types import Cluster, Topology
 
@@ -29,13 +28,13 @@ Somewhere = TypeVar("Somewhere", bound=Lab | Servers)
 class Blueprint(Protocol):
     """A stack's rules for a topology. No method does I/O; ``clusters`` are those that use the stack."""
 
-    def lint_votes(self, topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
+    def lint_votes(self, topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
         """Yield a remark for each cluster that could lose its quorum with a single machine or site."""
 
-    def lint_instances(self, topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
+    def lint_instances(self, topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
         """Yield remarks about instance keys that the stack can't honor, and about lost or blocked commits."""
 
-    def lint_timeouts(self, topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
+    def lint_timeouts(self, topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
         """Yield a remark for each rule between the clusters' timeouts that is violated."""
 
     def make_timing_sheets(

@@ -10,7 +10,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from tuchanka.base.errors import Finding, TopologyError
+from tuchanka.base.errors import Problem, TopologyError
 from tuchanka.machines.base import Missing, Provider
 from tuchanka.machines.providers.bridge import NAME_LONGEST
 from tuchanka.machines.providers.host import HostCheck
@@ -36,7 +36,7 @@ class Kind:
     make: Callable[[Path, Topology, float], Provider]
     missing: Callable[[], Missing]
     checks: Callable[[Path], tuple[HostCheck, ...]]
-    findings: Callable[[Topology], tuple[Finding, ...]]
+    findings: Callable[[Topology], tuple[Problem, ...]]
     traces: Callable[[Path], tuple[str, ...]]
     destroy: Callable[[Path], Coroutine[Any, Any, None]]
     card: Callable[[AnyMachine], str]
@@ -49,12 +49,9 @@ class Kind:
 # --- What the machines' image hasn't got, or their network can't name. Pure
 
 
-def image_findings(topology: Topology) -> tuple[Finding, ...]:
+def image_findings(topology: Topology) -> tuple[Problem, ...]:
     """Return everything that the image hasn't got, or the network can't name."""
-    return tuple(
-        Finding("error", topology.source, key, what, instead)
-        for key, what, instead in (*_versions(topology), *_names(topology))
-    )
+    return tuple(Problem(key, what, hint) for key, what, hint in (*_versions(topology), *_names(topology)))
 
 
 def _versions(topology: Topology) -> Iterator[tuple[str, str, str]]:
@@ -105,8 +102,8 @@ def kind(name: str) -> Kind:
         TopologyError: there is none.
     """
     if name not in NAMES:
-        what, instead = _absent(name)
-        raise TopologyError(what, where="provider", hint=instead)
+        what, hint = _absent(name)
+        raise TopologyError(what, where="provider", hint=hint)
     # Imported only now: most commands are about one provider, and start sooner without the others.
     found: Kind = import_module(f"tuchanka.machines.providers.{name}.provider").KIND
     return found
@@ -122,17 +119,17 @@ def make(folder: Path, topology: Topology, *, watchdog_s: float) -> Provider:
     return kind(topology.provider).make(folder, topology, watchdog_s)
 
 
-def findings(topology: Topology) -> tuple[Finding, ...]:
+def findings(topology: Topology) -> tuple[Problem, ...]:
     """Return what of the topology its provider can't do. Of the host it asks the machines' pace and watchdogs."""
     if not topology.environment.owns_machines:
         return ()
     if topology.provider not in NAMES:
-        return (Finding("error", topology.source, "provider", *_absent(topology.provider)),)
+        return (Problem("provider", *_absent(topology.provider)),)
     found = kind(topology.provider)
     return (*found.findings(topology), *too_fast(topology, found.pace(topology)))
 
 
-def too_fast(topology: Topology, pace: float) -> tuple[Finding, ...]:
+def too_fast(topology: Topology, pace: float) -> tuple[Problem, ...]:
     """Return why the topology's timeouts are nothing for machines of this pace. Pure."""
     if topology.profile != FASTEST or pace <= 1:
         return ()
@@ -141,7 +138,7 @@ def too_fast(topology: Topology, pace: float) -> tuple[Finding, ...]:
         "node would be treated as failed, and a cut-off primary might still be running when the new primary "
         "starts"
     )
-    return (Finding("error", topology.source, "profile", what, "use the profile 'steady', or a host with KVM"),)
+    return (Problem("profile", what, "use the profile 'steady', or a host with KVM"),)
 
 
 def refuse_impossible(topology: Topology) -> None:
@@ -150,6 +147,6 @@ def refuse_impossible(topology: Topology) -> None:
     Raises:
         TopologyError: it can't; the first reason.
     """
-    for finding in findings(topology):
-        if finding.severity == "error":
-            raise TopologyError(finding.what, where=f"{finding.file}: {finding.key}", hint=finding.instead)
+    for problem in findings(topology):
+        if problem.severity == "error":
+            raise TopologyError(problem.what, where=f"{topology.source}: {problem.where}", hint=problem.hint)

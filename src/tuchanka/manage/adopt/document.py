@@ -11,9 +11,10 @@ from typing import Any
 import tomlkit
 from pydantic import ValidationError
 
+from tuchanka.base.errors import Problem
 from tuchanka.base.files import printable
 from tuchanka.manage.adopt.verdicts import find_doubts
-from tuchanka.stacks.common.survey import FILES, UNSEEN, Account, Risk, Table, plain_name
+from tuchanka.stacks.common.survey import FILES, UNSEEN, Account, Table, plain_name
 from tuchanka.topology.found import SERVERS, FoundCluster
 from tuchanka.topology.load import parse
 from tuchanka.topology.model import TopologyInput
@@ -35,7 +36,7 @@ class Adoption:
     text: str
     topology: Topology
     notes: tuple[str, ...]
-    risks: tuple[Risk, ...]
+    risks: tuple[Problem, ...]
     reached: bool
 
     @property
@@ -51,8 +52,8 @@ class Adoption:
     @property
     def warnings(self) -> list[str]:
         """All that the user has to know, besides the topology."""
-        doubts = (f"{doubt.what}; {doubt.instead}" for doubt in find_doubts(self.topology))
-        return [*(f"{risk.what}; {risk.todo}" for risk in self.risks), *doubts, *self.unseen]
+        doubts = (f"{doubt.what}; {doubt.hint}" for doubt in find_doubts(self.topology))
+        return [*(f"{risk.what}; {risk.hint}" for risk in self.risks), *doubts, *self.unseen]
 
 
 def adoption_of(known_as: str, account: Account, config: str | None, *, reached: bool) -> Adoption:
@@ -73,7 +74,7 @@ def adoption_of(known_as: str, account: Account, config: str | None, *, reached:
         cluster["found"]["unknown"] = unknown
     lines = [
         *_comment(f"The cluster {known_as}, as found by 'tuchanka adopt'. {SITES}"),
-        *_list("Problems on the servers:", (f"{risk.what}; {risk.todo}" for risk in risks)),
+        *_list("Problems on the servers:", (f"{risk.what}; {risk.hint}" for risk in risks)),
         *_list("Not represented in this topology:", notes),
         "",
         as_toml(document),

@@ -14,7 +14,7 @@ from tuchanka.base.files import read_text
 from tuchanka.base.sections import read_sections, side_by_side
 from tuchanka.manage.adopt.document import Adoption, adoption_of
 from tuchanka.node.postgres.this_machine import ThisMachine
-from tuchanka.stacks.common.survey import ASK_S, FILES, USED, Risk
+from tuchanka.stacks.common.survey import ASK_S, FILES, USED, report_risk
 from tuchanka.stacks.reader import readers
 
 IN_BUNDLES = re.compile(r"cib\.xml(\.live)?|corosync\.conf|sbd|hosts|patroni[^/]*\.ya?ml")
@@ -82,7 +82,7 @@ async def survey_files(paths: Sequence[Path]) -> Adoption:
             continue
         if Path(file) in paths:
             account.risks.append(
-                Risk(f"the file {file} was not used", "leave it out, or check its contents", "warning")
+                report_risk(f"the file {file} was not used", "leave it out, or check its contents", "warning")
             )
         else:  # a bundle has a CIB of each node
             account.notes.append(f"the file {file} was not used")

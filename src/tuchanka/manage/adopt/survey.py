@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from tuchanka.base.errors import DeadlineExceeded, DeploymentError, Finding, InputError, NoRoot, TuchankaError
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, InputError, NoRoot, Problem, TuchankaError
 from tuchanka.base.sections import TIMED_OUT, read_sections, side_by_side
 from tuchanka.base.waiting import apart, together
 from tuchanka.machines.base import Node
@@ -12,7 +12,7 @@ from tuchanka.machines.servers import server
 from tuchanka.manage.adopt.document import Adoption, adoption_of, with_choices_of
 from tuchanka.manage.adopt.files import survey_files
 from tuchanka.manage.adopt.verdicts import find_doubts
-from tuchanka.stacks.common.survey import ASK_S, SECTIONS, UNSEEN, Host, Risk
+from tuchanka.stacks.common.survey import ASK_S, SECTIONS, UNSEEN, Host, report_risk
 from tuchanka.stacks.reader import readers
 from tuchanka.topology.types import Cluster, Topology
 from tuchanka.topology.values import expand_home
@@ -77,7 +77,7 @@ async def survey(names: Sequence[str], config: str | None) -> Adoption:
     witness = account.top.get("witness", {}).get("address", "")
     outside = (host.ssh for host in answers if not (reader.cluster_name(host) or host.has(witness)))
     account.notes += (f"{UNSEEN}: {ssh} as a member of {name}; it doesn't have {reader.NEEDS}" for ssh in outside)
-    account.risks += (Risk(f"{error.where}: {error.what}", error.hint or "try again") for error in troubles)
+    account.risks += (report_risk(f"{error.where}: {error.what}", error.hint or "try again") for error in troubles)
     return adoption_of(name, account, config, reached=not troubles)
 
 
@@ -97,23 +97,19 @@ async def topology_now(topology: Topology) -> Topology:
     return with_choices_of(topology, [adoption.topology for adoption in adoptions])
 
 
-async def findings(topology: Topology, *, offline: bool = False) -> list[Finding]:
+async def findings(topology: Topology, *, offline: bool = False) -> list[Problem]:
     """Return what the tables ``found`` say against a topology, and what is wrong on its servers or in its files."""
     recorded = [*find_doubts(topology)]
+    known = {doubt.what for doubt in recorded}
 
-    async def of_cluster(cluster: Cluster) -> list[Risk]:
+    async def survey_cluster(cluster: Cluster) -> list[Problem]:
+        key = f"clusters.{cluster.name}"
         try:
-            now = await _survey_again(topology, cluster)
+            adoption = await _survey_again(topology, cluster)
         except TuchankaError as error:
-            return [Risk(str(error), "use --offline to check only the file")]
-        new = (doubt for doubt in find_doubts(now.topology) if doubt.what not in {old.what for old in recorded})
-        return [*now.risks, *(Risk(doubt.what, doubt.instead, doubt.severity) for doubt in new)]
+            return [Problem(key, str(error), "use --offline to check only the file")]
+        new_doubts = (doubt for doubt in find_doubts(adoption.topology) if doubt.what not in known)
+        return [replace(problem, where=key) for problem in (*adoption.risks, *new_doubts)]
 
-    found = [Finding(doubt.severity, topology.source, doubt.key, doubt.what, doubt.instead) for doubt in recorded]
-    clusters = () if offline else topology.clusters
-    for cluster, risks in zip(clusters, await together(*map(of_cluster, clusters)), strict=True):
-        found += (
-            Finding(risk.severity, topology.source, f"clusters.{cluster.name}", risk.what, risk.todo)
-            for risk in risks
-        )
-    return found
+    surveyed = await together(*map(survey_cluster, () if offline else topology.clusters))
+    return [*recorded, *(problem for problems in surveyed for problem in problems)]

@@ -3,26 +3,24 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
+from tuchanka.base.errors import Problem
 from tuchanka.topology.prediction import Prediction, TimingSheet
-from tuchanka.topology.remarks import Remark
 from tuchanka.topology.types import NO_VIP, Topology
 
 OF_NODES = frozenset({"failover", "failover without device", "self-fence", "unnoticed"})
 """The reactions that don't depend on how a failed server is restarted."""
 
 
-def find_doubts(topology: Topology) -> Iterator[Remark]:
+def find_doubts(topology: Topology) -> Iterator[Problem]:
     """Yield each loss without a failover, and all that is not understood."""
     for cluster, found in ((cluster, cluster.found) for cluster in topology.clusters if cluster.found):
         key = f"clusters.{cluster.name}.found"
         for node, why in found.no_failover.items():
             what = f"no failover after the loss of {node}: {why}"
-            yield Remark(
-                "error", f"{key}.no_failover.{node}", what, "correct that, then run 'tuchanka adopt HOST' again"
-            )
+            yield Problem(f"{key}.no_failover.{node}", what, "correct that, then run 'tuchanka adopt HOST' again")
         for unknown in found.unknown:
-            instead = "test a failover; if it is not affected, remove the entry from found.unknown"
-            yield Remark("warning", f"{key}.unknown", f"not understood: {unknown}", instead)
+            hint = "test a failover; if it is not affected, remove the entry from found.unknown"
+            yield Problem(f"{key}.unknown", f"not understood: {unknown}", hint, "warning")
 
 
 def restrict_sheet(sheet: TimingSheet, topology: Topology) -> TimingSheet:

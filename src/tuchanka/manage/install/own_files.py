@@ -14,7 +14,7 @@ from filecmp import cmp
 from functools import partial
 from pathlib import Path
 
-from tuchanka.base.errors import Finding, InputError
+from tuchanka.base.errors import InputError, Problem
 from tuchanka.base.files import as_text, read_bytes
 from tuchanka.machines.logbook import hide
 from tuchanka.manage.install.inventory import list_required_files
@@ -260,7 +260,7 @@ def must_have_own_files(topology: Topology) -> None:
         read(Path(path))
 
 
-def findings(topology: Topology) -> tuple[Finding, ...]:
+def findings(topology: Topology) -> tuple[Problem, ...]:
     """Return what is wrong with the files that the topology names; nothing of those that only root may read."""
     found = []
     for key, path, read in named_files(topology):
@@ -269,13 +269,13 @@ def findings(topology: Topology) -> tuple[Finding, ...]:
                 continue
             read(Path(path))
         except InputError as error:
-            found.append(Finding("error", topology.source, key, f"{error.where} {error.what}", error.hint))
+            found.append(Problem(key, f"{error.where} {error.what}", error.hint))
         except PermissionError:  # of the folder above it
             continue
     return (*found, *dict.fromkeys(_compare_required_files(topology)))
 
 
-def _compare_required_files(topology: Topology) -> Iterator[Finding]:
+def _compare_required_files(topology: Topology) -> Iterator[Problem]:
     """Yield an error for each path on a node that two entries of ``requires.files`` give different contents."""
     missing = missing_files(topology)
     for machine in topology.machines:
@@ -284,4 +284,4 @@ def _compare_required_files(topology: Topology) -> Iterator[Finding]:
             other = first.setdefault(resolve_links(path), local)
             if other != local and missing.isdisjoint((other, local)) and not cmp(other, local, shallow=False):
                 what = f"{path} is already the path of the required file {other}, which has other contents"
-                yield Finding("error", topology.source, key, what, "choose another path")
+                yield Problem(key, what, "choose another path")

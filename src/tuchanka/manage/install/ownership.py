@@ -6,10 +6,9 @@ from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from itertools import count
 
-from tuchanka.base.errors import TopologyError
+from tuchanka.base.errors import Problem, TopologyError
 from tuchanka.manage.install.inventory import list_paths, list_ports
 from tuchanka.services.claims import OwnedPath, Port
-from tuchanka.topology.remarks import Remark
 from tuchanka.topology.types import Topology
 
 USUAL_PORT, HIGHEST_PORT = 5432, 65535
@@ -17,8 +16,8 @@ LINKED = ((re.compile(r"^/(?=(s?bin|lib|lib64)/)"), "/usr/"), (re.compile(r"^/va
 """The directories that are links on every supported system, and where they lead."""
 
 
-def check_ports(topology: Topology) -> Iterator[Remark]:
-    """Yield a remark for each key that gives a port a second owner, or leads to a port that does not exist."""
+def check_ports(topology: Topology) -> Iterator[Problem]:
+    """Yield a problem for each key that gives a port a second owner, or leads to a port that does not exist."""
     ports = {machine.name: list_ports(topology, machine.name) for machine in topology.machines}
     numbers = {port.number for claimed in ports.values() for port in claimed}
     hint = f"use another port, such as {next(number for number in count(USUAL_PORT) if number not in numbers)}"
@@ -36,12 +35,12 @@ def check_ports(topology: Topology) -> Iterator[Remark]:
             continue
         reported.add((key, what))
         if {blamed.bind, other.bind} == {"address", "loopback"}:
-            yield Remark("warning", key, f"{what}, which works only while their addresses differ", hint)
+            yield Problem(key, f"{what}, which works only while their addresses differ", hint, "warning")
         else:
-            yield Remark("error", key, what, hint)
+            yield Problem(key, what, hint)
     too_high = {port.key: port for claimed in ports.values() for port in claimed if port.number > HIGHEST_PORT}
     for key, port in too_high.items():
-        yield Remark("error", key, f"{port.owner} would need port {port.number}, which does not exist", hint)
+        yield Problem(key, f"{port.owner} would need port {port.number}, which does not exist", hint)
 
 
 def _find_shared_ports(ports: tuple[Port, ...]) -> Iterator[tuple[Port, Port]]:
@@ -52,8 +51,8 @@ def _find_shared_ports(ports: tuple[Port, ...]) -> Iterator[tuple[Port, Port]]:
                 yield first, second
 
 
-def check_paths(topology: Topology) -> Iterator[Remark]:
-    """Yield a remark for each path that the topology chooses, and that something else owns.
+def check_paths(topology: Topology) -> Iterator[Problem]:
+    """Yield a problem for each path that the topology chooses, and that something else owns.
 
     The topology must be fit to be rendered.
     """
@@ -71,9 +70,9 @@ def check_paths(topology: Topology) -> Iterator[Remark]:
 
 def refuse_path_conflicts(topology: Topology) -> None:
     """Raise ``TopologyError`` if a path that the topology chooses has another owner."""
-    for remark in check_paths(topology):
-        if remark.severity == "error":
-            raise TopologyError(remark.what, where=f"{topology.source}: {remark.key}", hint=remark.instead)
+    for problem in check_paths(topology):
+        if problem.severity == "error":
+            raise TopologyError(problem.what, where=f"{topology.source}: {problem.where}", hint=problem.hint)
 
 
 def _has_chosen_paths(topology: Topology) -> bool:
@@ -106,14 +105,14 @@ def resolve_links(path: str) -> str:
     return path
 
 
-def _describe_conflict(chosen: OwnedPath, other: OwnedPath) -> Remark:
+def _describe_conflict(chosen: OwnedPath, other: OwnedPath) -> Problem:
     purpose = other.purpose or "a required file"
     depth = len(_split(chosen.path)) - len(_split(other.path))
     if other.kind == "reserved" and depth > 0:
         what = f"{chosen.path} is among {purpose}, where a later version or another key may need that name"
-        return Remark("warning", chosen.key, what, f"choose a path outside {other.path}")
+        return Problem(chosen.key, what, f"choose a path outside {other.path}", "warning")
     if depth == 0:
         what = f"{chosen.path} is already the path of {purpose}"
     else:
         what = f"{chosen.path} overlaps {purpose}, {other.path}"
-    return Remark("error", chosen.key, what, "choose another path")
+    return Problem(chosen.key, what, "choose another path")

@@ -5,17 +5,19 @@ Loading does not check this, so that commands still open a deployment that has s
 
 from collections.abc import Iterator
 
+from tuchanka.base.errors import Problem
 from tuchanka.topology.body_template import find_foreign_placeholders
-from tuchanka.topology.remarks import Remark
 from tuchanka.topology.types import Topology
 
 
-def check_bodies(topology: Topology) -> Iterator[Remark]:
+def check_bodies(topology: Topology) -> Iterator[Problem]:
     """No body has a placeholder that would be sent as it is."""
     for receiver in topology.notify.receivers if topology.notify else ():
         key, body = f"{receiver.key}.body", receiver.body or ""
         foreign = find_foreign_placeholders(body)
         for written, member in foreign.items():
-            yield Remark("error", key, f"has {written}, which is not filled in", f"write ${{{member}}}")
+            yield Problem(key, f"has {written}, which is not filled in", f"write ${{{member}}}")
         if not foreign and "{{" in body:  # the receiver may have templates of its own
-            yield Remark("warning", key, "has {{, which is sent as it is", "write a member of the message as ${text}")
+            yield Problem(
+                key, "has {{, which is sent as it is", "write a member of the message as ${text}", "warning"
+            )

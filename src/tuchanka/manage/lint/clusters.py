@@ -2,33 +2,33 @@
 
 from collections.abc import Iterator
 
+from tuchanka.base.errors import Problem
 from tuchanka.cluster.contract.blueprint import blueprint_of, group_clusters_by_stack
 from tuchanka.services.zabbix.names import ZABBIX
-from tuchanka.topology.remarks import Remark
 from tuchanka.topology.traits import NAMES, traits_of
 from tuchanka.topology.types import Cluster, Topology
 
 
-def witness_stands_apart(topology: Topology) -> Iterator[Remark]:
+def witness_stands_apart(topology: Topology) -> Iterator[Problem]:
     """A witness is used, and isn't lost with the nodes that it votes for."""
     if topology.witness is None:
         return
     users = [cluster for cluster in topology.clusters if cluster.witness]
     if not users:
-        yield Remark(
-            "warning",
+        yield Problem(
             "witness",
             "no cluster uses the witness",
             "set witness = true in a cluster, or remove [witness]",
+            "warning",
         )
     at = topology.witness.site
     there = [cluster.name for cluster in users if any(node.site == at for node in cluster.nodes)]
     if there:
         what = f"{at} also has nodes of {', '.join(there)}: losing that site loses both their votes and the witness's"
-        yield Remark("warning", "witness.site", what, "move the witness to a separate site")
+        yield Problem("witness.site", what, "move the witness to a separate site", "warning")
 
 
-def fencing_holds(topology: Topology) -> Iterator[Remark]:
+def fencing_holds(topology: Topology) -> Iterator[Problem]:
     """A BMC fails with its node's site; two nodes alone can't have watchdogs; an unused BMC is reported."""
     for cluster in topology.clusters:
         key = f"clusters.{cluster.name}.fencing.levels"
@@ -37,53 +37,51 @@ def fencing_holds(topology: Topology) -> Iterator[Remark]:
                 "if a fencing device fails together with its node (a site loses power or network), failover "
                 "waits until an administrator confirms that the node is off"
             )
-            yield Remark("warning", key, what, 'set ["device", "watchdog"], or accept that risk')
+            yield Problem(key, what, 'set ["device", "watchdog"], or accept that risk', "warning")
         if not cluster.fencing.device:
             yield from _unused(cluster)
         yield from _two_nodes(cluster)
 
 
-def servers_heal_themselves(topology: Topology) -> Iterator[Remark]:
+def servers_heal_themselves(topology: Topology) -> Iterator[Problem]:
     """Deployed servers regain their redundancy without an administrator."""
     for cluster in topology.clusters:
         key = f"clusters.{cluster.name}.rejoin"
         if cluster.traits.always_starts_on_boot:
             continue
         if topology.adopted and cluster.heals_itself:
-            yield Remark("error", key, "requires a cluster that tuchanka has deployed", "remove the key")
+            yield Problem(key, "requires a cluster that tuchanka has deployed", "remove the key")
         elif not topology.environment.is_disposable and not (topology.adopted or cluster.heals_itself):
             who = "a former primary" if cluster.start_on_boot else "a node, or the whole cluster,"
             what = f"after a power cut or a network outage, {who} waits for an administrator"
-            yield Remark("warning", key, what, 'set rejoin = "automatic"')
+            yield Problem(key, what, 'set rejoin = "automatic"', "warning")
         for instance in cluster.instances if cluster.heals_itself else ():
             if not (instance.synchronous or instance.accept_loss):
                 what = "a former primary with unreplicated commits waits for an administrator"
-                instead = "use synchronous replication, or set accept_loss = true"
-                yield Remark("warning", f"clusters.{cluster.name}.instances.{instance.name}", what, instead)
+                hint = "use synchronous replication, or set accept_loss = true"
+                yield Problem(f"clusters.{cluster.name}.instances.{instance.name}", what, hint, "warning")
 
 
-def _unused(cluster: Cluster) -> Iterator[Remark]:
+def _unused(cluster: Cluster) -> Iterator[Problem]:
     for node in cluster.nodes:
         if node.bmc is not None:
             key = f"clusters.{cluster.name}.nodes.{node.name}.bmc"
-            yield Remark(
-                "warning", key, "no fencing level uses this BMC", 'set fencing.levels = ["device", "watchdog"]'
+            yield Problem(
+                key, "no fencing level uses this BMC", 'set fencing.levels = ["device", "watchdog"]', "warning"
             )
 
 
-def _two_nodes(cluster: Cluster) -> Iterator[Remark]:
+def _two_nodes(cluster: Cluster) -> Iterator[Problem]:
     """Sbd distrusts the quorum of one of two nodes, and resets whichever is alone (sbd-cluster.c, CHECK_TWO_NODE)."""
     if len(cluster.nodes) == 2 and not cluster.witness and cluster.fencing.device and cluster.fencing.watchdog:
         what = (
             "with two nodes and no witness, losing one node triggers the watchdog of the other, so the "
             "surviving node is reset too"
         )
-        yield Remark(
-            "error", f"clusters.{cluster.name}.fencing.levels", what, 'set ["device"], or add witness = true'
-        )
+        yield Problem(f"clusters.{cluster.name}.fencing.levels", what, 'set ["device"], or add witness = true')
 
 
-def zabbix_can_read_clusters(topology: Topology) -> Iterator[Remark]:
+def zabbix_can_read_clusters(topology: Topology) -> Iterator[Problem]:
     """Every cluster's stack has a collector, where a machine runs Zabbix."""
     if all(cluster.traits.collector for cluster in topology.clusters):
         return
@@ -91,23 +89,23 @@ def zabbix_can_read_clusters(topology: Topology) -> Iterator[Remark]:
         if ZABBIX in machine.runs:
             readable = " or ".join(name.capitalize() for name in NAMES if traits_of(name).collector)
             what = f"Zabbix can monitor only {readable} clusters"
-            instead = "remove Zabbix and use 'tuchanka metrics', or split the topology into two deployments"
-            yield Remark("error", f"services.{machine.name}.runs", what, instead)
+            hint = "remove Zabbix and use 'tuchanka metrics', or split the topology into two deployments"
+            yield Problem(f"services.{machine.name}.runs", what, hint)
 
 
-def stacks_have_votes(topology: Topology) -> Iterator[Remark]:
+def stacks_have_votes(topology: Topology) -> Iterator[Problem]:
     """What each stack says of the votes of its clusters."""
     for name, clusters in group_clusters_by_stack(topology).items():
         yield from blueprint_of(name).lint_votes(topology, clusters)
 
 
-def stacks_keep_instances(topology: Topology) -> Iterator[Remark]:
+def stacks_keep_instances(topology: Topology) -> Iterator[Problem]:
     """What each stack says of replication, VIPs and failback."""
     for name, clusters in group_clusters_by_stack(topology).items():
         yield from blueprint_of(name).lint_instances(topology, clusters)
 
 
-def timing_rules_hold(topology: Topology) -> Iterator[Remark]:
+def timing_rules_hold(topology: Topology) -> Iterator[Problem]:
     """What each stack says of its timeouts."""
     for name, clusters in group_clusters_by_stack(topology).items():
         yield from blueprint_of(name).lint_timeouts(topology, clusters)

@@ -1,11 +1,11 @@
-"""Findings as other programs read them: annotations of GitHub's checks, and SARIF. Pure."""
+"""A topology's problems as other programs read them: annotations of GitHub's checks, and SARIF. Pure."""
 
 import re
 from collections.abc import Iterable
 from itertools import takewhile
 from typing import Any
 
-from tuchanka.base.errors import Finding
+from tuchanka.base.errors import Problem
 
 SARIF = "https://docs.oasis-open.org/sarif/sarif/v2.1.0/errata01/os/schemas/sarif-schema-2.1.0.json"
 _PLACE = re.compile(r"\bline ([0-9]+)\b|\(at end of document\)")
@@ -30,26 +30,28 @@ def line_of(text: str, key: str) -> int:
     return best
 
 
-def _line(one: Finding, text: str) -> int:
-    """Return the line that a finding is about; what isn't TOML or no text has no keys, and names the line itself."""
-    if (not one.key or _PLACE.fullmatch(one.key)) and (place := _PLACE.search(one.key or one.what)):
+def _line(problem: Problem, text: str) -> int:
+    """Return the line that a problem is about; a syntax error has no key, and names the line itself."""
+    if (not problem.where or _PLACE.fullmatch(problem.where)) and (
+        place := _PLACE.search(problem.where or problem.what)
+    ):
         return int(place[1] or len(text.rstrip().splitlines()))
-    return line_of(text, one.key)
+    return line_of(text, problem.where)
 
 
 def _parts(key: str) -> list[str]:
     return [part.strip().strip("\"'") for part in re.sub(r"\[\d+\]", "", key).split(".")]
 
 
-def as_github(findings: Iterable[Finding], text: str) -> str:
-    """Return a workflow command for each finding, which GitHub shows beside the line.
+def as_github(problems: Iterable[Problem], file: str, text: str) -> str:
+    """Return a workflow command for each problem of the file with this text, which GitHub shows beside the line.
 
     Source: GitHub, "Workflow commands for GitHub Actions", "Setting an error message".
     """
     lines = [
-        f"::{one.severity} file={_escaped(one.file, ':,')},line={_line(one, text)},"
-        f"title={_escaped(one.key, ':,')}::{_escaped(f'{one.what}; {one.instead}')}\n"
-        for one in findings
+        f"::{problem.severity} file={_escaped(file, ':,')},line={_line(problem, text)},"
+        f"title={_escaped(problem.where, ':,')}::{_escaped(f'{problem.what}; {problem.hint}')}\n"
+        for problem in problems
     ]
     return "".join(lines)
 
@@ -60,23 +62,23 @@ def _escaped(text: str, more: str = "") -> str:
     return text
 
 
-def as_sarif(findings: Iterable[Finding], text: str, version: str) -> dict[str, Any]:
-    """Return the findings as SARIF 2.1.0, which code scanning and many editors read."""
+def as_sarif(problems: Iterable[Problem], file: str, text: str, version: str) -> dict[str, Any]:
+    """Return the problems of a file as SARIF 2.1.0, which code scanning and many editors read."""
     results = [
         {
             "ruleId": "topology",
-            "level": one.severity,
-            "message": {"text": f"{one.key}: {one.what}; {one.instead}"},
+            "level": problem.severity,
+            "message": {"text": f"{problem.where}: {problem.what}; {problem.hint}"},
             "locations": [
                 {
                     "physicalLocation": {
-                        "artifactLocation": {"uri": one.file},
-                        "region": {"startLine": _line(one, text)},
+                        "artifactLocation": {"uri": file},
+                        "region": {"startLine": _line(problem, text)},
                     }
                 }
             ],
         }
-        for one in findings
+        for problem in problems
     ]
     rule = {"id": "topology", "shortDescription": {"text": "A topology that is invalid or unsafe"}}
     driver = {"name": "tuchanka", "version": version, "rules": [rule]}

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
+from tuchanka.base.errors import Problem
 from tuchanka.node.slots.rules import SLOT_PARAMETERS
 from tuchanka.postgres import log_files
 from tuchanka.postgres.effective import GUARDED, boolean, guarded, weaknesses
@@ -13,14 +14,14 @@ from tuchanka.services import registry
 from tuchanka.topology.explain import shown, suggest_table
 from tuchanka.topology.inheritance import PRELOADED, list_preloaded, split_list
 from tuchanka.topology.model import TopologyInput
-from tuchanka.topology.remarks import Remark, counted, instance_key
+from tuchanka.topology.remarks import counted, instance_key
 from tuchanka.topology.types import Instance, Topology
 
 GIVEN_OUT = range(32768, 61000)
 """Ports that Linux gives to outgoing connections: ip_local_port_range in ip(7)."""
 
 
-def instances_have_room(topology: Topology) -> Iterator[Remark]:
+def instances_have_room(topology: Topology) -> Iterator[Problem]:
     """No port is in the ephemeral range, and every VIP has a node that could hold it."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
@@ -29,24 +30,24 @@ def instances_have_room(topology: Topology) -> Iterator[Remark]:
             standbys = max(len(instance.nodes) - 1, 0)
             if not instance.nodes:
                 what = "the instance has no node to hold the VIP"
-                yield Remark("error", f"{key}.primary_vip", what, "add nodes to the instance")
+                yield Problem(f"{key}.primary_vip", what, "add nodes to the instance")
             elif not standbys:
                 what = "the instance has only one node, so losing that node causes an outage until it is repaired"
-                yield Remark("warning", f"{key}.nodes", what, "add a second node in another site")
+                yield Problem(f"{key}.nodes", what, "add a second node in another site", "warning")
             if len(instance.standby_vips) > standbys:
                 spare = instance.standby_vips[standbys]
                 what = f"no standby is left to hold {spare.name}: the instance has {counted(standbys, 'standby')}"
-                instead = "remove the VIP, or add a node to the instance"
-                yield Remark("error", f"{key}.standby_vips[{standbys}]", what, instead)
+                hint = "remove the VIP, or add a node to the instance"
+                yield Problem(f"{key}.standby_vips[{standbys}]", what, hint)
 
 
-def _check_ephemeral_port(instance: Instance, key: str) -> Iterator[Remark]:
+def _check_ephemeral_port(instance: Instance, key: str) -> Iterator[Problem]:
     if instance.port in GIVEN_OUT:
         what = (
             f"port {instance.port} is in Linux's ephemeral range, so an outgoing connection may occupy it when "
             "the server starts"
         )
-        yield Remark("warning", key, what, f"use a port below {GIVEN_OUT.start}")
+        yield Problem(key, what, f"use a port below {GIVEN_OUT.start}", "warning")
 
 
 LOCALES = ("lc_monetary", "lc_numeric", "lc_time")
@@ -54,7 +55,7 @@ CONNECTIONS = (("max_connections", "100"), ("superuser_reserved_connections", "3
 """How many there are, and what is reserved of them, with the values where nothing is set."""
 
 
-def settings_keep_guarantees(topology: Topology) -> Iterator[Remark]:
+def settings_keep_guarantees(topology: Topology) -> Iterator[Problem]:
     """Settings don't weaken what trials promise, unless ``accept`` says that it is meant."""
     for cluster in topology.clusters:
         for replica in cluster.replicas:
@@ -67,11 +68,11 @@ def settings_keep_guarantees(topology: Topology) -> Iterator[Remark]:
                 yield from _values(topology, key, instance)
             yield from _accepted(key, instance)
             if instance.failover_slots:
-                for what, instead in _find_slot_conflicts(instance):
-                    yield Remark("error", f"{key}.failover_slots", what, instead)
+                for what, hint in _find_slot_conflicts(instance):
+                    yield Problem(f"{key}.failover_slots", what, hint)
             if instance.ssl == "required" and not offers_tls(instance):
                 what = "requires TLS, which settings.ssl turns off: no client could connect"
-                yield Remark("error", f"{key}.ssl", what, "remove settings.ssl")
+                yield Problem(f"{key}.ssl", what, "remove settings.ssl")
 
 
 def _find_slot_conflicts(instance: Instance) -> Iterator[tuple[str, str]]:
@@ -92,7 +93,7 @@ def _find_slot_conflicts(instance: Instance) -> Iterator[tuple[str, str]]:
             yield f"the cluster sets {name} itself", f"remove settings.{name}"
 
 
-def _weaknesses(key: str, instance: Instance) -> Iterator[Remark]:
+def _weaknesses(key: str, instance: Instance) -> Iterator[Problem]:
     for weakness in weaknesses(instance):
         name = weakness.parameter
         where, what = f"{key}.settings.{name}", f"{weakness.consequence} ({name} = {weakness.value})"
@@ -103,19 +104,19 @@ def _weaknesses(key: str, instance: Instance) -> Iterator[Remark]:
         )
         if not weakness.guarantees:
             if name not in instance.accept:
-                yield Remark("warning", where, what, f'add accept = ["{name}"] if this is intended')
+                yield Problem(where, what, f'add accept = ["{name}"] if this is intended', "warning")
         elif name in instance.accept:
-            yield Remark(
-                "warning",
+            yield Problem(
                 where,
                 f"{what}; accepted, so trials don't check this guarantee",
                 f"{remove}, to restore the guarantee",
+                "warning",
             )
         else:
-            yield Remark("error", where, what, f'{remove}, or add accept = ["{name}"] if this is intended')
+            yield Problem(where, what, f'{remove}, or add accept = ["{name}"] if this is intended')
 
 
-def _values(topology: Topology, key: str, instance: Instance) -> Iterator[Remark]:
+def _values(topology: Topology, key: str, instance: Instance) -> Iterator[Problem]:
     """Yield every line of postgresql.conf with which the server would not start."""
     there = {"", "C", "POSIX", "C.UTF-8", topology.locale, *(instance.requires.locales if instance.requires else ())}
     yield from _check_requirements(key, instance)
@@ -126,32 +127,32 @@ def _values(topology: Topology, key: str, instance: Instance) -> Iterator[Remark
         if name in LOCALES and value not in there:
             found = f"the machines have no locale {shown(value)}", f"choose from: {', '.join(sorted(there - {''}))}"
         if found:
-            yield Remark("error", f"{key}.settings.{name}", f"{found[0]}: the server would not start", found[1])
+            yield Problem(f"{key}.settings.{name}", f"{found[0]}: the server would not start", found[1])
     if problem := log_files.find_problem(instance):
-        yield Remark("error", f"{key}.settings.log_destination", *problem)
+        yield Problem(f"{key}.settings.log_destination", *problem)
     # Whole numbers without a unit; what else was written is a finding already.
     written = [instance.settings.get(name, usual) for name, usual in CONNECTIONS]
     most, *reserved = (int(text) if text.isdecimal() else 0 for text in written)
     if most and sum(reserved) >= most:
         what = f"{sum(reserved)} of {most} connections are reserved: the server would not start"
-        yield Remark("error", f"{key}.settings.max_connections", what, f"set it to more than {sum(reserved)}")
+        yield Problem(f"{key}.settings.max_connections", what, f"set it to more than {sum(reserved)}")
 
 
-def _check_requirements(key: str, instance: Instance) -> Iterator[Remark]:
+def _check_requirements(key: str, instance: Instance) -> Iterator[Problem]:
     for name in list_preloaded(instance):
         if name not in split_list(instance.settings.get(PRELOADED, name)):
-            yield Remark(
-                "warning", f"{key}.settings.{PRELOADED}", f"lacks the extension {name}", "add it to the list"
+            yield Problem(
+                f"{key}.settings.{PRELOADED}", f"lacks the extension {name}", "add it to the list", "warning"
             )
     if instance.requires is None:
         return
     for name in instance.requires.locales:
         if name.partition(".")[0].partition("@")[0] not in {"C", "POSIX", *locales()}:
             hint = 'use a locale such as "de_DE.UTF-8"'
-            yield Remark("error", f"{key}.requires.locales", f"{name} is not an available locale", hint)
+            yield Problem(f"{key}.requires.locales", f"{name} is not an available locale", hint)
 
 
-def _accepted(key: str, instance: Instance) -> Iterator[Remark]:
+def _accepted(key: str, instance: Instance) -> Iterator[Problem]:
     weak = {weakness.parameter for weakness in weaknesses(instance)}
     if instance.synchronous:
         weak.add("synchronous_commit")  # a role or a database may have it, which the topology does not show
@@ -160,68 +161,68 @@ def _accepted(key: str, instance: Instance) -> Iterator[Remark]:
         if guarded(name) is None and "." not in name and known and name.lower() not in known:
             what = f"PostgreSQL {instance.paths.version} has no parameter {name}"
             hint = f"name a parameter that may differ between the nodes, or choose from: {', '.join(GUARDED)}"
-            yield Remark("error", f"{key}.accept[{index}]", what, hint)
+            yield Problem(f"{key}.accept[{index}]", what, hint)
         elif name in instance.accept[:index]:
-            yield Remark("warning", f"{key}.accept[{index}]", f"{name} is listed twice", "remove the duplicate")
+            yield Problem(f"{key}.accept[{index}]", f"{name} is listed twice", "remove the duplicate", "warning")
         elif guarded(name) and name not in weak:
             what = f"the value of {name} weakens no guarantee, so there is nothing to accept"
-            yield Remark("warning", f"{key}.accept[{index}]", what, "remove it")
+            yield Problem(f"{key}.accept[{index}]", what, "remove it", "warning")
 
 
-def settings_of_services_are_theirs(topology: Topology) -> Iterator[Remark]:
+def settings_of_services_are_theirs(topology: Topology) -> Iterator[Problem]:
     """An instance doesn't set a parameter that a service of the topology needs."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
             taken = {name for node in instance.nodes for name in registry.settings(topology, cluster, instance, node)}
             for name in sorted(taken & instance.settings.keys()):
                 what = "a service of the topology sets this parameter"
-                yield Remark("error", f"{instance_key(cluster, instance)}.settings.{name}", what, "remove it")
+                yield Problem(f"{instance_key(cluster, instance)}.settings.{name}", what, "remove it")
 
 
-def services_leave_guarantees_alone(topology: Topology) -> Iterator[Remark]:
+def services_leave_guarantees_alone(topology: Topology) -> Iterator[Problem]:
     """No service sets what guarantees depend on: ``postgres.effective`` reads the instance's own settings alone."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
             taken = {name for node in instance.nodes for name in registry.settings(topology, cluster, instance, node)}
             for name in sorted(filter(guarded, taken)):
                 what = f"a service of the topology sets {name}, and the service's guarantees depend on that value"
-                yield Remark("error", instance_key(cluster, instance), what, "remove the service")
+                yield Problem(instance_key(cluster, instance), what, "remove the service")
 
 
-def machines_run_something(topology: Topology) -> Iterator[Remark]:
+def machines_run_something(topology: Topology) -> Iterator[Problem]:
     """A machine for services has one."""
     for machine in topology.services:
         if not machine.runs:
-            yield Remark(
-                "warning",
+            yield Problem(
                 f"services.{machine.name}.runs",
                 "no service runs on this machine",
                 "add a service, or remove the machine",
+                "warning",
             )
 
 
-def archive_is_of_use(topology: Topology) -> Iterator[Remark]:
+def archive_is_of_use(topology: Topology) -> Iterator[Problem]:
     """The archive isn't lost with what it is for, and always has a backup."""
     archive = topology.archive
     if archive is None:
         return
     if not any(instance.archive for cluster in topology.clusters for instance in cluster.instances):
-        yield Remark(
-            "warning",
+        yield Problem(
             "archive",
             "no instance is archived",
             "remove [archive], or remove archive = false from an instance",
+            "warning",
         )
     if archive.keep_s < archive.full_s:
         what = "is shorter than archive.full: a backup would expire before the next full backup"
-        yield Remark("error", "archive.keep", what, "increase archive.keep, or decrease archive.full")
+        yield Problem("archive.keep", what, "increase archive.keep, or decrease archive.full")
     if archive.second is None and not topology.environment.owns_machines:
         what = (
             f"all backups are {f'on {archive.host}' if archive.host else 'in one place'}, and would be lost with it"
         )
-        yield Remark("warning", "archive", what, "add a second repository as [archive.second]")
+        yield Problem("archive", what, "add a second repository as [archive.second]", "warning")
     if machine := archive.store or archive.host:
         site = topology.machine(machine).site
         if any(node.site == site for cluster in topology.clusters for node in cluster.nodes):
             what = f"the S3 store shares the site {site} with nodes, and would be lost together with them"
-            yield Remark("warning", f"services.{machine}.site", what, "move the S3 store to a separate site")
+            yield Problem(f"services.{machine}.site", what, "move the S3 store to a separate site", "warning")

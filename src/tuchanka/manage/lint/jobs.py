@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 
-from tuchanka.topology.remarks import Remark, instance_key
+from tuchanka.base.errors import Problem
+from tuchanka.topology.remarks import instance_key
 from tuchanka.topology.types import Topology
 
 # Debian has pg_cron 1.4 for PostgreSQL 15; intervals, time zones and the last day of a month came with 1.5.
@@ -16,19 +17,19 @@ LONGEST = {2: 29, 4: 30, 6: 30, 9: 30, 11: 30}
 """Months that have no 31st day."""
 
 
-def schedules_are_known(topology: Topology) -> Iterator[Remark]:
+def schedules_are_known(topology: Topology) -> Iterator[Problem]:
     """A job's schedule names times that there are, and isn't newer than its pg_cron."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
             for index, job in enumerate(instance.jobs):
                 if found := _objection(job.schedule, instance.postgresql):
-                    yield Remark("error", f"{instance_key(cluster, instance)}.jobs[{index}].schedule", *found)
+                    yield Problem(f"{instance_key(cluster, instance)}.jobs[{index}].schedule", *found)
             if instance.jobs and instance.postgresql < NEWER_SINCE and topology.timezone not in UTC:
                 what = (
                     f"pg_cron for PostgreSQL {instance.postgresql} interprets schedules in UTC, not in the "
                     "topology's time zone"
                 )
-                yield Remark("warning", f"{instance_key(cluster, instance)}.jobs", what, "specify the hours in UTC")
+                yield Problem(f"{instance_key(cluster, instance)}.jobs", what, "specify the hours in UTC", "warning")
 
 
 def _objection(schedule: str, version: int) -> tuple[str, str] | None:

@@ -5,9 +5,10 @@ from collections.abc import Iterator
 from difflib import get_close_matches
 from ipaddress import IPv4Address, IPv4Network
 
+from tuchanka.base.errors import Problem
 from tuchanka.postgres.known import locales, old_time_zones, time_zones
 from tuchanka.topology.links import collect_second_addresses, find_client_subnet, find_own_subnet, list_client_subnets
-from tuchanka.topology.remarks import Remark, instance_key
+from tuchanka.topology.remarks import instance_key
 from tuchanka.topology.types import Topology
 
 
@@ -47,7 +48,7 @@ def _instance_names(topology: Topology) -> Iterator[tuple[str, str]]:
             yield instance_key(cluster, instance), instance.name
 
 
-def names_are_unique(topology: Topology) -> Iterator[Remark]:
+def names_are_unique(topology: Topology) -> Iterator[Problem]:
     """No two machines, VIPs, instances or command-line targets have one name, over all clusters."""
     said: set[tuple[str, str]] = set()
     for names in (_host_names, _target_names, _instance_names):
@@ -55,9 +56,7 @@ def names_are_unique(topology: Topology) -> Iterator[Remark]:
         for key, name in names(topology):
             if name and name in first and (key, first[name]) not in said:
                 said.add((key, first[name]))
-                yield Remark(
-                    "error", key, f"the name {name} is already taken by {first[name]}", "choose another name"
-                )
+                yield Problem(key, f"the name {name} is already taken by {first[name]}", "choose another name")
             first.setdefault(name, key)
 
 
@@ -97,17 +96,17 @@ def _list_second_addresses(topology: Topology) -> Iterator[tuple[str, str, IPv4A
         yield from ((f"{table}.client_address", name, address, subnet) for subnet in list_client_subnets(topology))
 
 
-def addresses_are_unique(topology: Topology) -> Iterator[Remark]:
+def addresses_are_unique(topology: Topology) -> Iterator[Problem]:
     """No two machines, VIPs or the host have one address, over all clusters."""
     first: dict[IPv4Address, str] = {}
     for key, _name, address, subnet in _addresses(topology):
         if address in first and not address.is_unspecified:
             what = f"{address} is already the address of {first[address]}"
-            yield Remark("error", key, what, _free(topology, subnet))
+            yield Problem(key, what, _free(topology, subnet))
         first.setdefault(address, key)
 
 
-def addresses_are_inside(topology: Topology) -> Iterator[Remark]:
+def addresses_are_inside(topology: Topology) -> Iterator[Problem]:
     """Every address is one of the hosts of its site's subnet: otherwise no node could hold it."""
     for key, name, address, subnet in _addresses(topology):
         may_be_routed = key in {"network.host", "witness.address"} or topology.is_replica(name)
@@ -117,13 +116,13 @@ def addresses_are_inside(topology: Topology) -> Iterator[Remark]:
             what = f"the address {address} of {name} is outside the network {subnet}"
             is_of_site = topology.has_machine(name) and not topology.network.client_subnet
             routed = ", or set the subnet of its site" if is_of_site else ""
-            yield Remark("error", key, what, _free(topology, subnet) + routed)
+            yield Problem(key, what, _free(topology, subnet) + routed)
         elif subnet.num_addresses == 2:
             continue  # a direct cable uses both addresses (RFC 3021)
         elif address == subnet.network_address:
-            yield Remark("error", key, f"{address} is the address of the network itself", _free(topology, subnet))
+            yield Problem(key, f"{address} is the address of the network itself", _free(topology, subnet))
         elif address == subnet.broadcast_address:
-            yield Remark("error", key, f"{address} is the broadcast address", _free(topology, subnet))
+            yield Problem(key, f"{address} is the broadcast address", _free(topology, subnet))
 
 
 def _free(topology: Topology, subnet: IPv4Network) -> str:
@@ -138,27 +137,27 @@ _LOCALE = re.compile(r"([^.@]*)(\.[^@]*)?(@.*)?")
 _OFFSET = re.compile(r"(?:UTC|GMT)([+-])0?([0-9]{1,2})(?::?00)?", re.IGNORECASE)
 
 
-def time_zone_is_there(topology: Topology) -> Iterator[Remark]:
+def time_zone_is_there(topology: Topology) -> Iterator[Problem]:
     """The time zone is one that the machines have."""
     name = topology.timezone
     if name in time_zones():
         if (given := _OFFSET.fullmatch(name.removeprefix("Etc/"))) and given[2] != "0":
             where = "behind" if given[1] == "+" else "ahead of"
             what = f"{name} is {given[2]} h {where} UTC: the sign is reversed in these names"
-            yield Remark("warning", "timezone", what, 'if that is not intended, use a name such as "Europe/Berlin"')
+            yield Problem("timezone", what, 'if that is not intended, use a name such as "Europe/Berlin"', "warning")
         return
     if given := _OFFSET.fullmatch(name):
         what = f"{name} is ambiguous: PostgreSQL counts offsets westwards, and would be {2 * int(given[2])} h off"
         turned = f"Etc/GMT{'-' if given[1] == '+' else '+'}{given[2]}"
         hint = f'use "{turned}"' if turned in time_zones() else 'use "Etc/UTC"'
-        yield Remark("error", "timezone", what, f'{hint}, or a name such as "Europe/Berlin"')
+        yield Problem("timezone", what, f'{hint}, or a name such as "Europe/Berlin"')
         return
     near = old_time_zones().get(name) or _near(name, time_zones()) or _by_city(name)
     hint = f"did you mean {near}?" if near else 'use a name such as "Europe/Berlin" or "Etc/UTC"'
-    yield Remark("error", "timezone", f"the machines have no time zone {name}", hint)
+    yield Problem("timezone", f"the machines have no time zone {name}", hint)
 
 
-def locale_is_there(topology: Topology) -> Iterator[Remark]:
+def locale_is_there(topology: Topology) -> Iterator[Problem]:
     """The locale can be made on the machines, in UTF-8 as the databases are."""
     name = topology.locale
     if name in BUILT_IN:
@@ -171,7 +170,7 @@ def locale_is_there(topology: Topology) -> Iterator[Remark]:
         "is not an available locale" if codeset == ".UTF-8" else "is not a UTF-8 locale, which the databases require"
     )
     hint = f'use "{near}.UTF-8"' if near else 'use a locale such as "en_US.UTF-8" or "C.UTF-8"'
-    yield Remark("error", "locale", f"{name} {what}", hint)
+    yield Problem("locale", f"{name} {what}", hint)
 
 
 def _near(word: str, known: frozenset[str]) -> str:

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterator
 
-from tuchanka.topology.remarks import Remark
+from tuchanka.base.errors import Problem
 from tuchanka.topology.types import Topology
 
 
-def check_monitoring(topology: Topology) -> Iterator[Remark]:
+def check_monitoring(topology: Topology) -> Iterator[Problem]:
     """Deployed servers notify someone."""
     if not topology.environment.is_disposable and not (topology.adopted or topology.notify):
         what = "no one is notified of a failover or an alarm"
-        yield Remark("warning", "notify", what, "add a receiver to [notify] (docs/how-to/notify.md)")
+        yield Problem("notify", what, "add a receiver to [notify] (docs/how-to/notify.md)", "warning")

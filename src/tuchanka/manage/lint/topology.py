@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 
-from tuchanka.base.errors import Finding
+from tuchanka.base.errors import Problem
 from tuchanka.cluster.contract.blueprint import group_clusters_by_stack, require_complete_stack
 from tuchanka.manage.install.ownership import check_ports
 from tuchanka.manage.lint.bodies import check_bodies
@@ -35,10 +35,9 @@ from tuchanka.manage.lint.machines import (
 )
 from tuchanka.manage.lint.monitoring import check_monitoring
 from tuchanka.manage.lint.replicas import check_replicas
-from tuchanka.topology.remarks import Remark
 from tuchanka.topology.types import Topology
 
-CHECKS: tuple[Callable[[Topology], Iterator[Remark]], ...] = (
+CHECKS: tuple[Callable[[Topology], Iterator[Problem]], ...] = (
     time_zone_is_there,
     locale_is_there,
     names_are_unique,
@@ -70,8 +69,8 @@ OF_LABS = (time_zone_is_there, locale_is_there, addresses_are_inside, subnets_fi
 """About what is to be made; an adopted cluster is there."""
 
 
-def lint(topology: Topology) -> tuple[Finding, ...]:
-    """Return every finding: the file's names and addresses first, then cluster by cluster, then the timing rules.
+def lint(topology: Topology) -> tuple[Problem, ...]:
+    """Return every problem: the file's names and addresses first, then cluster by cluster, then the timing rules.
 
     An error means that the lab can't work, or can't survive a fault that it is there to survive; a warning is
     something the owner should know. Raises TopologyError for an unknown profile or override, like ``usable``,
@@ -79,9 +78,5 @@ def lint(topology: Topology) -> tuple[Finding, ...]:
     """
     for name in group_clusters_by_stack(topology):
         require_complete_stack(name)
-    return tuple(
-        remark.locate(topology.source)
-        for check in CHECKS
-        if not (topology.adopted and check in OF_LABS)
-        for remark in check(topology)
-    )
+    checks = (check for check in CHECKS if not (topology.adopted and check in OF_LABS))
+    return tuple(problem for check in checks for problem in check(topology))

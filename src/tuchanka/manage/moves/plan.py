@@ -207,7 +207,7 @@ class Point:
     weight: Literal["no", "mind", "note"]
     where: str
     what: str
-    todo: str = ""
+    hint: str = ""
 
 
 def plan(source: Facts, target: Facts) -> tuple[Point, ...]:
@@ -238,8 +238,8 @@ def _servers(source: Facts, target: Facts) -> Iterator[Point]:
             "install pg_cron on the target, or the jobs stop at the cutover",
         )
     for name in source.shelved:
-        todo = "run 'alter database … allow_connections true', or drop the database"
-        yield Point("no", name, "allows no connections, so it cannot be copied", todo)
+        hint = "run 'alter database … allow_connections true', or drop the database"
+        yield Point("no", name, "allows no connections, so it cannot be copied", hint)
     yield from _roles(source, target)
     if target.version < source.version:
         what = f"runs PostgreSQL {target.version}, which is older than the source's {source.version}"
@@ -302,8 +302,8 @@ def _room(facts: Facts, count: int) -> Iterator[Point]:
 
 def _database(name: str, facts: Mapping[str, Any], source: Facts, target: Facts) -> Iterator[Point]:
     if facts["large_objects"]:
-        todo = "store the large objects in bytea columns, or upgrade with --method link"
-        yield Point("no", name, f"has {facts['large_objects']} large objects, which aren't replicated", todo)
+        hint = "store the large objects in bytea columns, or upgrade with --method link"
+        yield Point("no", name, f"has {facts['large_objects']} large objects, which aren't replicated", hint)
     if facts["unlogged"]:
         what = f"has unlogged tables with rows, which aren't replicated: {_some(facts['unlogged'])}"
         yield Point("no", name, what, "run 'alter table … set logged', or truncate the tables")
@@ -329,13 +329,13 @@ def _database(name: str, facts: Mapping[str, Any], source: Facts, target: Facts)
     for extension, version in facts["extensions"].items():
         there = target.server["extensions"].get(extension)
         if there is None:
-            todo = f"install the extension on the nodes of {target.name}"
-            yield Point("no", name, f"has the extension {extension}, which the target lacks", todo)
+            hint = f"install the extension on the nodes of {target.name}"
+            yield Point("no", name, f"has the extension {extension}, which the target lacks", hint)
         elif there != version:
             yield Point("note", name, f"gets {extension} {there} instead of {version}")
     if lacking := sorted({*facts["tablespaces"]} - {*target.server["tablespaces"]}):
-        todo = "upgrade with --method link" if UPGRADE in target.name else f"create the tablespaces on {target.name}"
-        yield Point("no", name, f"uses the tablespaces {_some(lacking)}", todo)
+        hint = "upgrade with --method link" if UPGRADE in target.name else f"create the tablespaces on {target.name}"
+        yield Point("no", name, f"uses the tablespaces {_some(lacking)}", hint)
     yield from _tables(name, facts, max(source.version, target.version))
     yield from _to_mind(name, facts)
 
@@ -369,8 +369,8 @@ def _tables(name: str, facts: Mapping[str, Any], newest: int) -> Iterator[Point]
 def _to_mind(name: str, facts: Mapping[str, Any]) -> Iterator[Point]:
     if facts["keyless"]:
         what = f"has {counted(len(facts['keyless']), 'table')} without a key: {_some(facts['keyless'])}"
-        todo = "add keys to these tables; without a key, each replicated change scans the whole table on the target"
-        yield Point("mind", name, what, todo)
+        hint = "add keys to these tables; without a key, each replicated change scans the whole table on the target"
+        yield Point("mind", name, what, hint)
     if facts["superusers"]:
         what = f"has clients that are superusers: {_some(facts['superusers'])}"
         yield Point("mind", name, what, "superusers can still connect after the cutover, so stop these clients first")
@@ -476,9 +476,9 @@ async def examine(request: Request) -> tuple[Point, ...]:
     if not chosen:
         return points
     errors = await rehearse_schemas(request.source, request.target, chosen, source.beside)
-    todo = "correct that definition on the source; names in function bodies and in strings need their schema"
+    hint = "correct that definition on the source; names in function bodies and in strings need their schema"
     failures = (
-        Point("no", name, f"has a definition that fails on {target.name}: {error}", todo)
+        Point("no", name, f"has a definition that fails on {target.name}: {error}", hint)
         for name in chosen
         for error in errors[name][:SHOWN]
     )
@@ -494,6 +494,6 @@ async def begin_move(deployment: Deployment, request: Request) -> Move:
     _must_have_no_rival(deployment, request)
     for point in await examine(request):
         if point.weight == "no":
-            raise DeploymentError(f"{point.where} {point.what}", where=request.name, hint=point.todo)
+            raise DeploymentError(f"{point.where} {point.what}", where=request.name, hint=point.hint)
     record.write(deployment.path, request.move)
     return request.move

@@ -10,7 +10,7 @@ from posixpath import join, normpath
 from typing import Any, Literal
 
 from tuchanka.base.connections import format_conninfo
-from tuchanka.base.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError, Problem
 from tuchanka.base.sections import knock, limited
 from tuchanka.node.postgres.psql import as_account, skip_to_json
 from tuchanka.node.slots.timeouts import SERVER_TIMEOUT_MS
@@ -86,13 +86,9 @@ class Member:
     host: Host | None
 
 
-@dataclass(frozen=True, slots=True)
-class Risk:
-    """What is wrong on the servers that no key of a topology says; an error: a failover would fail, or do harm."""
-
-    what: str
-    todo: str
-    severity: Literal["error", "warning"] = "error"
+def report_risk(what: str, hint: str, severity: Literal["error", "warning"] = "error") -> Problem:
+    """Return a problem on the servers that no key of a topology has. An error makes a failover fail, or do harm."""
+    return Problem("", what, hint, severity)
 
 
 @dataclass(slots=True)
@@ -108,7 +104,7 @@ class Account:
     cluster: Table = field(default_factory=dict)
     top: Table = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
-    risks: list[Risk] = field(default_factory=list)
+    risks: list[Problem] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)
     no_failover: dict[str, str] = field(default_factory=dict)
     files: Host | None = None
@@ -183,7 +179,7 @@ def network_sections(places: Iterable[str], ports: Iterable[int]) -> dict[str, s
     return sections
 
 
-def firewalls(account: Account, places: Mapping[str, str], ports: Iterable[int]) -> Iterator[Risk]:
+def firewalls(account: Account, places: Mapping[str, str], ports: Iterable[int]) -> Iterator[Problem]:
     """Yield the ports of a node that it reaches itself, and others don't."""
     for port in ports:
         for member in account.members:
@@ -192,7 +188,7 @@ def firewalls(account: Account, places: Mapping[str, str], ports: Iterable[int])
             barred = [name for name, host in account.hosts.items() if host[section] and host.resolve(place)]
             if member.host and not member.host[section] and barred:
                 what = f"{' and '.join(barred)} can't reach port {port} of {member.name}, which is open there"
-                yield Risk(what, "open the port in the firewall between them")
+                yield report_risk(what, "open the port in the firewall between them")
 
 
 def becoming(user: str) -> str:

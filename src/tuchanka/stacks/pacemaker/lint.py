@@ -3,91 +3,88 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from tuchanka.base.errors import Problem
 from tuchanka.stacks.pacemaker.timing.derive import timing_of, timing_with_exact_watchdogs, unfenced
 from tuchanka.stacks.pacemaker.timing.predict import predict_lost_standby_s, predict_power_off
 from tuchanka.stacks.pacemaker.timing.rules import LEVELS, PAIR_RULES, least_fencing_ms, rules
 from tuchanka.topology.machines import UNMEASURED_FACTOR
-from tuchanka.topology.remarks import Remark, counted, describe_fallback, instance_key
+from tuchanka.topology.remarks import counted, describe_fallback, instance_key
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 SLOW = frozenset({"stop_timeout_s", "wal_sender_timeout_ms", "wal_retrieve_retry_interval_ms", "dc_deadtime_s"})
 """The keys of rules that only cost time: a lab must keep them for its predictions."""
 
 
-def lint_votes(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
+def lint_votes(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
     """Votes: an even cluster has a quorum device, the device exists, and no site holds the majority alone."""
     for cluster in clusters:
         key = f"clusters.{cluster.name}.witness"
         count = len(cluster.nodes)
         if cluster.witness and topology.witness is None:
-            yield Remark("error", key, "requires a quorum device, but there is no [witness]", "add [witness]")
+            yield Problem(key, "requires a quorum device, but there is no [witness]", "add [witness]")
         yield from _fencing(cluster) if topology.environment.has_hardware else ()
         if cluster.found and cluster.found.tie_breaker and not cluster.witness and count % 2 == 0:
             yield _tie_breaker(cluster, cluster.found.tie_breaker)
         elif not cluster.witness and count == 2 and not cluster.fencing.levels:
-            yield Remark(
-                "warning",
+            yield Problem(
                 key,
                 "two nodes without a witness: nothing breaks the tie in a network partition",
                 "add a witness",
+                "warning",
             )
         elif not cluster.witness and count == 2 and cluster.fencing.device:
             what = (
                 "two nodes without a witness: in a network partition, the node that fences first survives, even "
                 "if it is behind"
             )
-            yield Remark("warning", key, what, "set witness = true")
+            yield Problem(key, what, "set witness = true", "warning")
         elif not cluster.witness and count == 2:
             # Source: sbd, sbd-cluster.c (CHECK_TWO_NODE): it distrusts the quorum of one of two.
             what = "2 nodes without a quorum device: losing either node resets the other too"
-            yield Remark(
-                "error", key, what, 'set witness = true, or use fencing devices: fencing.levels = ["device"]'
-            )
+            yield Problem(key, what, 'set witness = true, or use fencing devices: fencing.levels = ["device"]')
         elif not cluster.witness and count % 2 == 0:
             what = (
                 f"{count} nodes without a quorum device: after an even split neither half has quorum, so both "
                 "halves stop"
             )
-            yield Remark("error", key, what, "set witness = true, or add a node in another site")
+            yield Problem(key, what, "set witness = true, or add a node in another site")
         if cluster.witness and (count + cluster.witness_votes) % 2 == 0:
             what = f"{count} nodes and a quorum device have an even number of votes"
-            yield Remark("warning", key, what, "set witness = false, or add a node")
+            yield Problem(key, what, "set witness = false, or add a node", "warning")
         if cluster.witness or count % 2:
             yield from _sites_of(topology, cluster)
 
 
-def _fencing(cluster: Cluster) -> Iterator[Remark]:
+def _fencing(cluster: Cluster) -> Iterator[Problem]:
     """Every node can be fenced; only servers can have it otherwise."""
     key = f"clusters.{cluster.name}.fencing"
     if not cluster.fencing.levels:
         what = "no fencing: a node that hangs or is cut off may remain primary alongside the new primary"
-        yield Remark(
-            "error", f"{key}.levels", what, "give each node a fencing device or sbd, with stonith-enabled=true"
-        )
+        yield Problem(f"{key}.levels", what, "give each node a fencing device or sbd, with stonith-enabled=true")
     for node in unfenced(cluster):
         what = f"no device can fence {node}: if that node is lost, no standby is promoted"
-        yield Remark("error", f"{key}.devices", what, "add a fencing device for the node")
+        yield Problem(f"{key}.devices", what, "add a fencing device for the node")
 
 
-def _tie_breaker(cluster: Cluster, node: str) -> Remark:
+def _tie_breaker(cluster: Cluster, node: str) -> Problem:
     key, pair = f"clusters.{cluster.name}.found.tie_breaker", len(cluster.nodes) == 2
     lost, ends = node if pair else f"the half with {node}", "resets" if cluster.fencing.watchdog else "stops"
     what = f"auto_tie_breaker: losing {lost} also {ends} the other"
-    return Remark("error" if pair else "warning", key, what, "use a quorum device instead")
+    return Problem(key, what, "use a quorum device instead", "error" if pair else "warning")
 
 
-def _sites_of(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
+def _sites_of(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
     at = [node.site for node in cluster.nodes]
     if cluster.witness and topology.witness:
         at += [topology.witness.site] * cluster.witness_votes
     fatal = [site for site in sorted({node.site for node in cluster.nodes}) if at.count(site) * 2 >= len(at)]
     if fatal:
         what = f"the loss of site {' or '.join(fatal)} takes at least half of {len(at)} votes, and with it the quorum"
-        instead = "spread the nodes and the witness over more sites"
-        yield Remark("warning", f"clusters.{cluster.name}.nodes", what, instead)
+        hint = "spread the nodes and the witness over more sites"
+        yield Problem(f"clusters.{cluster.name}.nodes", what, hint, "warning")
 
 
-def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
+def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
     """What is lost or blocked, what a failback needs, and that an election counts what comes from the archive."""
     yield from _replication(clusters)
     yield from _failback(topology, clusters)
@@ -95,18 +92,16 @@ def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[
         yield from _pairs(topology, cluster)
     limited = (instance_key(c, one) for c in clusters for one in c.instances if one.max_lag_bytes)
     for key in limited if topology.helpers.stock else ():
-        yield Remark(
-            "error", f"{key}.max_lag", "requires tuchanka's resource agent", "remove max_lag or helpers.stock"
-        )
+        yield Problem(f"{key}.max_lag", "requires tuchanka's resource agent", "remove max_lag or helpers.stock")
     if topology.helpers.stock and topology.archive is not None:
         what = (
             "PAF elects the standby that has received the most WAL by streaming, and would overlook WAL from "
             "the archive"
         )
-        yield Remark("error", "helpers.stock", what, "remove this key or [archive]")
+        yield Problem("helpers.stock", what, "remove this key or [archive]")
 
 
-def _replication(clusters: Sequence[Cluster]) -> Iterator[Remark]:
+def _replication(clusters: Sequence[Cluster]) -> Iterator[Problem]:
     """Asynchronous: what can be lost. Synchronous: the faults after which commits block."""
     for cluster in clusters:
         for instance in cluster.instances:
@@ -120,43 +115,43 @@ def _replication(clusters: Sequence[Cluster]) -> Iterator[Remark]:
                     f"replication between its {len(instance.nodes)} nodes is asynchronous: commits that the primary "
                     "acknowledged but had not yet streamed at the moment of a fault are lost"
                 )
-                instead = (
+                hint = (
                     "accept that risk, or add [….synchronous] with enough nodes that losing one doesn't block commits"
                 )
                 if len(instance.nodes) == len(cluster.nodes) == 2 and cluster.witness and not cluster.found:
-                    instead = "accept that risk, or set synchronous = { fallback = true }"
+                    hint = "accept that risk, or set synchronous = { fallback = true }"
                 if instance.max_lag_bytes is None:
                     what += ", without a limit"
-                    instead = f'set max_lag = "16MiB" to limit the loss; {instead}'
-                yield Remark("warning", key, what, instead.replace("…", key))
+                    hint = f'set max_lag = "16MiB" to limit the loss; {hint}'
+                yield Problem(key, what, hint.replace("…", key), "warning")
             elif not instance.is_pair:
                 yield from _synchronous(cluster, instance)
 
 
-def _not_fixed(key: str, replication: str) -> Iterator[Remark]:
+def _not_fixed(key: str, replication: str) -> Iterator[Problem]:
     """An adopted instance whose agent switches the mode, or whose mode wasn't seen."""
     if replication == "switched":
         what = "without a standby the agent lets the primary go on alone: what is written then is on one node"
-        yield Remark("warning", f"{key}.synchronous", what, "accept the risk, or add a node")
+        yield Problem(f"{key}.synchronous", what, "accept the risk, or add a node", "warning")
     else:
         what = "PostgreSQL's settings were not seen, so it is not known whether a failover loses or blocks commits"
-        yield Remark(
-            "warning", f"{key}.found.replication", what, "remove this key, and set synchronous if it applies"
+        yield Problem(
+            f"{key}.found.replication", what, "remove this key, and set synchronous if it applies", "warning"
         )
 
 
-def _pairs(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
+def _pairs(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
     """What the keeper of a synchronous pair and the commit fence rely on, and how long commits wait."""
     for instance in (instance for instance in cluster.instances if instance.is_pair):
         key = f"{instance_key(cluster, instance)}.synchronous.fallback"
         if not (len(instance.nodes) == len(cluster.nodes) == 2 and cluster.witness):
             what = "requires a cluster of two nodes with a witness, and a copy on both nodes"
-            yield Remark("error", key, what, "add a witness to two nodes; with more nodes, remove fallback")
+            yield Problem(key, what, "add a witness to two nodes; with more nodes, remove fallback")
         elif instance.synchronous and instance.synchronous.count != 1:
-            yield Remark("error", key, "a pair has one standby", "remove count")
+            yield Problem(key, "a pair has one standby", "remove count")
         elif topology.helpers.stock or cluster.found:
             what = "requires tuchanka's resource agent with first aid"
-            yield Remark("error", key, what, "deploy the cluster without helpers.stock, or remove fallback")
+            yield Problem(key, what, "deploy the cluster without helpers.stock, or remove fallback")
         else:
             timing = timing_of(topology, cluster)
             lost_s, failover_s = predict_lost_standby_s(timing), predict_power_off(timing).seconds
@@ -166,18 +161,18 @@ def _pairs(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
                     f"a batch job that puts the standby {timing.standby_patience_s:g} s behind makes the primary run "
                     "alone, so that no failover is possible until the standby has caught up"
                 )
-                instead = 'set max_wait = "10m" to let commits wait for a busy standby, or "1s" to keep them fast'
-                yield Remark("warning", f"{instance_key(cluster, instance)}.synchronous.max_wait", what, instead)
+                hint = 'set max_wait = "10m" to let commits wait for a busy standby, or "1s" to keep them fast'
+                yield Problem(f"{instance_key(cluster, instance)}.synchronous.max_wait", what, hint, "warning")
     key = f"clusters.{cluster.name}.fencing.commit_fence"
     if cluster.fencing.commit_fence:
         if others := ", ".join(instance.name for instance in cluster.instances if not instance.is_pair):
             what = f"requires every instance to be a synchronous pair, but {others} could have two primaries"
-            yield Remark("error", key, what, "set synchronous = { fallback = true } there, or remove commit_fence")
+            yield Problem(key, what, "set synchronous = { fallback = true } there, or remove commit_fence")
         if not cluster.fencing.watchdog:
-            yield Remark("error", key, "requires a watchdog that resets the old primary", 'add "watchdog" to levels')
+            yield Problem(key, "requires a watchdog that resets the old primary", 'add "watchdog" to levels')
 
 
-def _failback(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
+def _failback(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
     """A move back by itself is an outage that the owner should know of; it needs a second node."""
     for cluster in clusters:
         for instance in cluster.instances:
@@ -185,18 +180,18 @@ def _failback(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remar
                 continue
             if topology.helpers.stock:
                 what = "requires the helpers: without them, the primary could fail back to a lagging standby"
-                instead = 'set failback = "wait", or remove helpers.stock'
-                yield Remark("error", f"{instance_key(cluster, instance)}.failback", what, instead)
+                hint = 'set failback = "wait", or remove helpers.stock'
+                yield Problem(f"{instance_key(cluster, instance)}.failback", what, hint)
             if instance.synchronous is None:
                 what = (
                     f"fails back to {instance.home} automatically although replication is asynchronous: a "
                     "second outage follows before the lost commits can be examined"
                 )
-                instead = 'set failback = "wait", or use synchronous replication'
-                yield Remark("warning", f"{instance_key(cluster, instance)}.failback", what, instead)
+                hint = 'set failback = "wait", or use synchronous replication'
+                yield Problem(f"{instance_key(cluster, instance)}.failback", what, hint, "warning")
 
 
-def _synchronous(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
+def _synchronous(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
     asked = instance.synchronous
     assert asked is not None  # noqa: S101 - the caller looked
     key = f"{instance_key(cluster, instance)}.synchronous"
@@ -204,7 +199,7 @@ def _synchronous(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
     sites = {node.name: node.site for node in cluster.nodes if node.name in instance.nodes}
     if asked.count > standbys:
         what = f"requires {counted(asked.count, 'standby')}, but there can be at most {standbys}: every commit blocks"
-        yield Remark("error", f"{key}.count", what, _fewer(standbys - 1))
+        yield Problem(f"{key}.count", what, _fewer(standbys - 1))
     elif asked.count == standbys:
         # An error and no warning: after a failover the old primary is missing among the standbys, so the new one
         # couldn't commit either. Such a cluster doesn't survive any single fault.
@@ -212,7 +207,7 @@ def _synchronous(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
             f"requires every standby ({standbys}): losing any node, and therefore every failover, blocks "
             "commits until the node is repaired"
         )
-        yield Remark("error", f"{key}.count", what, _fewer(standbys - 1))
+        yield Problem(f"{key}.count", what, _fewer(standbys - 1))
     else:
         at = list(sites.values())
         # So many stay after the loss of the site; one of them is the primary.
@@ -222,14 +217,14 @@ def _synchronous(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
                 f"after the loss of site {' or '.join(blocking)} too few nodes are left for "
                 f"{counted(asked.count, 'standby')}: commits block"
             )
-            instead = "lower the count, or add a node" if asked.count > 1 else "add a node in another site"
-            yield Remark("warning", f"{key}.count", what, instead)
+            hint = "lower the count, or add a node" if asked.count > 1 else "add a node in another site"
+            yield Problem(f"{key}.count", what, hint, "warning")
     if asked.other_site_first and len(set(sites.values())) < 2:
         what = "all nodes of the instance are in one site"
-        yield Remark("warning", f"{key}.other_site_first", what, "set it to false, or add a node in another site")
+        yield Problem(f"{key}.other_site_first", what, "set it to false, or add a node in another site", "warning")
     if asked.other_site_first and asked.method == "ANY":
         what = "ANY ignores the order of the list"
-        yield Remark("warning", f"{key}.other_site_first", what, 'set method = "FIRST", or other_site_first = false')
+        yield Problem(f"{key}.other_site_first", what, 'set method = "FIRST", or other_site_first = false', "warning")
 
 
 def _fewer(most: int) -> str:
@@ -238,7 +233,7 @@ def _fewer(most: int) -> str:
     return f"set at most {most}, or add a node"
 
 
-def _late_watchdogs(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
+def _late_watchdogs(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
     """Warn of timeouts that suffice only for exact watchdogs, where tuchanka does not lengthen them."""
     timing = timing_of(topology, cluster)
     factor = UNMEASURED_FACTOR if topology.adopted else cluster.reset_factor
@@ -246,10 +241,10 @@ def _late_watchdogs(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
     if cluster.fencing.watchdog and exact_ms <= timing.stonith_watchdog_timeout_ms < late_ms:
         which = "as iTCO_wdt can" if topology.adopted else "as set in machine.watchdog_factor"
         what = f"{cluster.name} can have two primaries if a watchdog resets after {factor:g} x its timeout, {which}"
-        yield Remark("warning", "timing.stonith_watchdog_timeout_ms", what, f"set at least {late_ms}")
+        yield Problem("timing.stonith_watchdog_timeout_ms", what, f"set at least {late_ms}", "warning")
 
 
-def lint_timeouts(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
+def lint_timeouts(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
     """Every rule of ``timing.rules`` holds for each cluster; what several break is said once."""
     said = set()
     for cluster in clusters:
@@ -262,4 +257,4 @@ def lint_timeouts(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[R
                 what = f'the rule "{rule.name}" doesn\'t hold: {rule.text} ({rule.source})'
                 key = rule.key.replace("CLUSTER", cluster.name) if rule.key == LEVELS else f"timing.{rule.key}"
                 is_tolerable = rule in of_pairs or (topology.adopted and rule.key in SLOW)
-                yield Remark("warning" if is_tolerable else "error", key, what, rule.instead)
+                yield Problem(key, what, rule.hint, "warning" if is_tolerable else "error")

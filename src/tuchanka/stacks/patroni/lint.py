@@ -3,28 +3,27 @@
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from tuchanka.base.errors import Problem
 from tuchanka.stacks.patroni.names import instances_on, members
 from tuchanka.stacks.patroni.settings import LEAST, Settings, predict, predict_lost_standby_s, rules, settings_of
 from tuchanka.topology.failover import Synchronous
-from tuchanka.topology.remarks import Remark, counted, describe_fallback, instance_key
+from tuchanka.topology.remarks import counted, describe_fallback, instance_key
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 LEAST_MEMBERS = 3
 
 
-def lint_votes(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
+def lint_votes(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
     """Each cluster has an etcd that survives a loss, and the witness is in one of them at most."""
     for cluster in clusters:
         yield from _etcd(topology, cluster)
     witnesses = [cluster.name for cluster in clusters if cluster.witness]
     if len(witnesses) > 1:
         what = f"would be an etcd member for {' and '.join(witnesses)}, but a machine runs only one etcd"
-        yield Remark(
-            "error", "witness", what, "set witness = false in the other clusters, and add a third node to each"
-        )
+        yield Problem("witness", what, "set witness = false in the other clusters, and add a third node to each")
 
 
-def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
+def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
     """Everything that is asked for the instances is there for Patroni."""
     del topology
     for cluster in clusters:
@@ -32,46 +31,46 @@ def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[
         if cluster.fencing.commit_fence:
             what = "Patroni always waits until the old primary's lease has ended"
             key = f"clusters.{cluster.name}.fencing.commit_fence"
-            yield Remark("error", key, what, 'remove commit_fence, or set stack = "pacemaker"')
+            yield Problem(key, what, 'remove commit_fence, or set stack = "pacemaker"')
         for instance in cluster.instances:
             yield from _instance(cluster, instance)
 
 
-def lint_timeouts(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Remark]:
+def lint_timeouts(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
     """The rules between each cluster's settings hold."""
     del topology
     for cluster in clusters:
         for rule in rules(settings_of(cluster)):
             if not rule.holds:
                 what = f'the rule "{rule.name}" doesn\'t hold: {rule.text} ({rule.source})'
-                yield Remark("error", f"clusters.{cluster.name}.patroni.{rule.key}", what, rule.instead)
+                yield Problem(f"clusters.{cluster.name}.patroni.{rule.key}", what, rule.hint)
 
 
-def _etcd(topology: Topology, cluster: Cluster) -> Iterator[Remark]:
+def _etcd(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
     """An etcd goes on as long as more than half of its members hear each other."""
     key = f"clusters.{cluster.name}.witness"
     if cluster.witness and topology.witness is None:
-        yield Remark("error", key, "requires a third etcd member, but there is no [witness]", "add [witness]")
+        yield Problem(key, "requires a third etcd member, but there is no [witness]", "add [witness]")
         return
     if cluster.found:
         if 0 < len(cluster.found.etcd) < LEAST_MEMBERS:
             what = (
                 f"{counted(len(cluster.found.etcd), 'member')} of etcd: the loss of any member also stops the primary"
             )
-            yield Remark("error", f"clusters.{cluster.name}.found.etcd", what, "have three")
+            yield Problem(f"clusters.{cluster.name}.found.etcd", what, "have three")
         return
     found = members(topology, cluster)
     if len(found) < LEAST_MEMBERS:
         what = f"{counted(len(found), 'member')} of etcd: the loss of that member also stops the primary"
-        yield Remark("error", key, what, "set witness = true, or add a node")
+        yield Problem(key, what, "set witness = true, or add a node")
         return
     site, most = Counter(one.site for one in found).most_common(1)[0]
     if 2 * most > len(found):
         what = f"the loss of site {site} takes {most} of {len(found)} members of etcd, and with them every primary"
-        yield Remark("warning", f"clusters.{cluster.name}.nodes", what, "spread the nodes over more sites")
+        yield Problem(f"clusters.{cluster.name}.nodes", what, "spread the nodes over more sites", "warning")
 
 
-def _watchdog(cluster: Cluster) -> Iterator[Remark]:
+def _watchdog(cluster: Cluster) -> Iterator[Problem]:
     """A watchdog can be open once, and every instance has a Patroni of its own."""
     shared = [node.name for node in cluster.nodes if len(instances_on(cluster, node.name)) > 1]
     mode = settings_of(cluster).watchdog
@@ -80,34 +79,29 @@ def _watchdog(cluster: Cluster) -> Iterator[Remark]:
     what = f"{shared[0]} has one watchdog, which only one Patroni primary can use: "
     key = f"clusters.{cluster.name}.patroni.watchdog"
     if mode == "required":
-        yield Remark(
-            "error",
-            key,
-            f"{what}a second instance is not promoted on that node",
-            "set 'automatic', or use two clusters",
+        yield Problem(
+            key, f"{what}a second instance is not promoted on that node", "set 'automatic', or use two clusters"
         )
     else:
-        yield Remark(
-            "warning",
+        yield Problem(
             key,
             f"{what}a second primary on that node has no watchdog",
             "accept the risk, or use two clusters",
+            "warning",
         )
 
 
-def _instance(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
+def _instance(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
     key, settings = instance_key(cluster, instance), settings_of(cluster)
     for name, least in LEAST.items():
         if (asked := instance.settings.get(name, "")).isdecimal() and int(asked) < least:
             what = f"Patroni rejects {name} below {least}, and uses its own default instead"
-            yield Remark("warning", f"{key}.settings.{name}", what, f"set at least {least}")
+            yield Problem(f"{key}.settings.{name}", what, f"set at least {least}", "warning")
     if instance.standby_vips:
         what = "vip-manager supports only the primary's VIP"
-        yield Remark(
-            "error", f"{key}.standby_vips", what, "remove standby_vips, and connect readers to the nodes' addresses"
-        )
+        yield Problem(f"{key}.standby_vips", what, "remove standby_vips, and connect readers to the nodes' addresses")
     if instance.failback == "automatic":
-        yield Remark("error", f"{key}.failback", "Patroni never moves a primary back by itself", 'set "wait"')
+        yield Problem(f"{key}.failback", "Patroni never moves a primary back by itself", 'set "wait"')
     if instance.found and instance.found.replication == "unknown":
         return
     if instance.synchronous is None:
@@ -116,21 +110,21 @@ def _instance(cluster: Cluster, instance: Instance) -> Iterator[Remark]:
             f"{instance.max_lag_bytes or settings.maximum_lag_on_failover} bytes of acknowledged commits, "
             "and those of the last loop_wait"
         )
-        yield Remark("warning", key, what, f"accept that, or add [{key}.synchronous]")
+        yield Problem(key, what, f"accept that, or add [{key}.synchronous]", "warning")
         return
     yield from _synchronous(key, instance, instance.synchronous, settings)
 
 
-def _synchronous(key: str, instance: Instance, synchronous: Synchronous, settings: Settings) -> Iterator[Remark]:
+def _synchronous(key: str, instance: Instance, synchronous: Synchronous, settings: Settings) -> Iterator[Problem]:
     if synchronous.other_site_first:
         what = "Patroni itself chooses the synchronous standbys, whatever their site"
-        yield Remark("error", f"{key}.synchronous.other_site_first", what, "write false")
+        yield Problem(f"{key}.synchronous.other_site_first", what, "write false")
     if synchronous.count > len(instance.nodes) - 1:
         what = f"asks for {counted(synchronous.count, 'standby')} of {len(instance.nodes) - 1}"
-        yield Remark("error", f"{key}.synchronous.count", what, "lower the count, or add a node")
+        yield Problem(f"{key}.synchronous.count", what, "lower the count, or add a node")
     elif instance.is_pair and settings.synchronous_mode_strict:
         what = "contradicts synchronous_mode_strict, with which commits wait for a lost standby"
-        yield Remark("error", f"{key}.synchronous.fallback", what, "remove one of the two keys")
+        yield Problem(f"{key}.synchronous.fallback", what, "remove one of the two keys")
     elif instance.is_pair and (failover := predict(settings, "failover")):
         lost_s = predict_lost_standby_s(settings)
         yield describe_fallback(
@@ -138,15 +132,15 @@ def _synchronous(key: str, instance: Instance, synchronous: Synchronous, setting
         )
     elif settings.synchronous_mode_strict and synchronous.count == len(instance.nodes) - 1:
         what = "synchronous_mode_strict: the loss of any standby, and so every failover, blocks commits"
-        yield Remark(
-            "warning",
+        yield Problem(
             f"{key}.synchronous.count",
             what,
             "lower the count, add a node, or remove synchronous_mode_strict",
+            "warning",
         )
     elif not settings.synchronous_mode_strict:
         what = (
             "without a standby the primary continues alone: its commits are then on one node only, and no other "
             "node is promoted until that node is back"
         )
-        yield Remark("warning", f"{key}.synchronous", what, "accept the risk, or set synchronous_mode_strict = true")
+        yield Problem(f"{key}.synchronous", what, "accept the risk, or set synchronous_mode_strict = true", "warning")

@@ -7,13 +7,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from tuchanka.base.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError, Problem
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT, limited
 from tuchanka.measure.events.journal import PROMOTION_DONE, VOTED
 from tuchanka.node.events.rules import EventRule
 from tuchanka.node.guard.values import is_on
 from tuchanka.stacks.common import survey
-from tuchanka.stacks.common.survey import ASK_S, Account, Host, Risk, Table, plain_name
+from tuchanka.stacks.common.survey import ASK_S, Account, Host, Table, plain_name, report_risk
 from tuchanka.stacks.patroni.adopt import judging, summary
 from tuchanka.stacks.patroni.api import CHECK_DCS, ask_api, describe_disagreement, read_api
 from tuchanka.stacks.patroni.event_rules import ELECTED, LEASE_ENDED, RACE, VIP_ADDED
@@ -229,17 +229,19 @@ def _notes(patroni: Table, view: Table) -> Iterator[str]:
         yield f"the files describe one member of {scope}; other1 and other2 stand for the other members"
 
 
-def _of_vip(node: str, patroni: Table, manager: dict[str, str], address: str | None) -> Iterator[Risk]:
+def _of_vip(node: str, patroni: Table, manager: dict[str, str], address: str | None) -> Iterator[Problem]:
     """Yield why the address wouldn't follow the primary to this node."""
     if address and not manager:
-        yield Risk(f"no vip-manager runs on {node}: {address} wouldn't follow the primary there", "start vip-manager")
+        yield report_risk(
+            f"no vip-manager runs on {node}: {address} wouldn't follow the primary there", "start vip-manager"
+        )
     leader = re.sub("/+", "/", f"/{patroni['namespace']}/{patroni['scope']}/leader")
     # With a key like /leader it asks Patroni's API, not the DCS.
     watched = {"key": leader, "value": patroni["name"]} if manager.get("key", "").count("/") > 1 else {}
     for key, right in ({"ip": address} | watched).items():
         if manager.get(key, right) != right:
             what = f"vip-manager on {node} has the {key} {manager[key]}: {address} wouldn't follow the primary there"
-            yield Risk(what, f"set the {key} to {right}")
+            yield report_risk(what, f"set the {key} to {right}")
 
 
 def failover_rules(instance: Instance) -> list[EventRule]:

@@ -113,7 +113,7 @@ def rules(settings: Settings) -> tuple[RuleResult, ...]:
             text=f"loop_wait {loop_wait} s + 2 x retry_timeout {retry} s <= ttl {ttl} s",
             source=f"{DYNAMIC}, the warning below ttl",
             key="ttl",
-            instead=f"set at least {loop_wait + 2 * retry}: Patroni would shorten loop_wait by itself",
+            hint=f"set at least {loop_wait + 2 * retry}: Patroni would shorten loop_wait by itself",
         ),
         RuleResult(
             name="etcd elects within a try",
@@ -121,7 +121,7 @@ def rules(settings: Settings) -> tuple[RuleResult, ...]:
             text=f"2 x election timeout of etcd {ELECTION_MS} ms <= retry_timeout {retry} s",
             source='etcd, "Tuning": time parameters',
             key="retry_timeout",
-            instead=f"set at least {2 * ELECTION_MS // 1000}",
+            hint=f"set at least {2 * ELECTION_MS // 1000}",
         ),
         RuleResult(
             name="cut-off primary stops first",
@@ -134,7 +134,7 @@ def rules(settings: Settings) -> tuple[RuleResult, ...]:
             ),
             source='Patroni, "Watchdog support": the time to end all client connections',
             key="ttl",
-            instead=f"set at least {loop_wait + retry + least}",
+            hint=f"set at least {loop_wait + retry + least}",
         ),
     )
 

@@ -1,6 +1,5 @@
 """``tuchanka adopt``: the topology of a cluster that exists."""
 
-from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated
 
@@ -63,7 +62,7 @@ def adopt(
             typer.echo(text, nl=False)
         return
     if settings(context).json:
-        risks = [asdict(risk) for risk in adoption.risks]
+        risks = [{"what": risk.what, "todo": risk.hint, "severity": risk.severity} for risk in adoption.risks]
         data = {"topology": adoption.text, "notes": adoption.notes, "risks": risks, "whole": adoption.whole}
         show_json(data | {"warnings": adoption.warnings})
     else:

@@ -147,10 +147,10 @@ def _parse_addresses(options: Sequence[str], hosts: Sequence[str]) -> dict[str, 
 
 def _check_draft(topology: Topology) -> list[str]:
     """Return the warnings about the witness's and the nodes' sites; raise ``TopologyError`` for any error."""
-    findings = lint(topology)
-    for finding in (finding for finding in findings if finding.severity == "error"):
-        raise TopologyError(finding.what, where=finding.key, hint=f"{finding.instead}; no file was written")
-    return [f"{found.what}; {found.instead}" for found in findings if found.key.endswith((".nodes", ".site"))]
+    problems = lint(topology)
+    for error in (problem for problem in problems if problem.severity == "error"):
+        raise TopologyError(error.what, where=error.where, hint=f"{error.hint}; no file was written")
+    return [f"{problem.what}; {problem.hint}" for problem in problems if problem.where.endswith((".nodes", ".site"))]
 
 
 def ask_user[T](question: Question[T]) -> T:

@@ -14,7 +14,7 @@ from tuchanka import __version__
 from tuchanka.api.checking import check_topology
 from tuchanka.api.opening import borrow_files, load_applied, load_topology, locate_lab, open_as_deployed
 from tuchanka.api.running import run
-from tuchanka.base.errors import Finding, InputError, TopologyError
+from tuchanka.base.errors import InputError, Problem, TopologyError
 from tuchanka.cluster.contract.blueprint import blueprint_of, group_clusters_by_stack
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.recorded import with_recorded_factors
@@ -98,11 +98,16 @@ def _show_recoveries(recoveries: Mapping[str, Mapping[str, CrashRecovery | None]
             show(f"- {recovery or f'{node}: unknown, because its server does not answer'}")
 
 
+def _dump_rule(result: RuleResult) -> dict[str, Any]:
+    """Return the result of a timing rule as the data of ``--json``."""
+    return {"instead" if key == "hint" else key: value for key, value in asdict(result).items()}
+
+
 def as_data(sheet: TimingSheet) -> dict[str, Any]:
     """Return everything about clusters that share their timeouts, as JSON has it."""
     return {
         "timing": sheet.values,
-        "rules": [asdict(result) for result in sheet.rules],
+        "rules": [*map(_dump_rule, sheet.rules)],
         "predicted": _seconds(sheet.predicted),
         "predicted_s": None if sheet.no_failover or sheet.unknown else sheet.predicted["power-off"].seconds,
         **({"no_failover": sheet.no_failover} if sheet.no_failover else {}),
@@ -271,40 +276,48 @@ def check(
         _check_for(context, form, offline=offline)
         return
     read, _ = load_topology(call_of(context))
-    findings = _findings(context, read, offline=offline)
-    errors = [finding for finding in findings if finding.severity == "error"]
+    problems = _find_problems(context, read, offline=offline)
+    errors = [problem for problem in problems if problem.severity == "error"]
     if settings(context).json:
-        show_json([asdict(finding) for finding in findings])
+        show_json([_dump_problem(problem, read.source) for problem in problems])
     else:
-        for finding in findings:
-            show(Text(worded(settings(context), str(finding)), COLOURS[finding.severity]))
-        numbers = (counted(len(errors), "error"), counted(len(findings) - len(errors), "warning"))
+        for problem in problems:
+            line = f"{problem.severity}: {read.source}: {problem}"
+            show(Text(worded(settings(context), line), COLOURS[problem.severity]))
+        numbers = (counted(len(errors), "error"), counted(len(problems) - len(errors), "warning"))
         show(f"{read.source}: {', '.join(numbers)}")
     if errors:
         raise typer.Exit(1)
 
 
-def _findings(context: typer.Context, read: Topology, *, offline: bool) -> tuple[Finding, ...]:
-    """Return those of the file, and of its servers."""
+def _dump_problem(problem: Problem, file: str) -> dict[str, str]:
+    """Return a problem of a topology file as the data of ``--json``."""
+    words = {"what": problem.what, "instead": problem.hint}
+    return {"severity": problem.severity, "file": file, "key": problem.where, **words}
+
+
+def _find_problems(context: typer.Context, topology: Topology, *, offline: bool) -> tuple[Problem, ...]:
+    """Return the problems of a topology file and, for an adopted cluster, those of its servers."""
     if not offline:
         borrow_files(call_of(context))
-    return (*check_topology(read), *(run(survey.findings(read, offline=offline)) if read.adopted else ()))
+    problems = check_topology(topology)
+    return (*problems, *run(survey.findings(topology, offline=offline))) if topology.adopted else problems
 
 
 def _check_for(context: typer.Context, form: Literal["github", "sarif"], *, offline: bool) -> None:
-    """Print the findings for a program; a file without a meaning is one, too."""
+    """Print a topology's problems for another program; the error of a file that can't be loaded is one of them."""
     try:
-        read, text = load_topology(call_of(context))
-        findings = _findings(context, read, offline=offline)
+        topology, text = load_topology(call_of(context))
+        file, problems = topology.source, _find_problems(context, topology, offline=offline)
     except TopologyError as error:
         text = settings(context).text or ""
-        where, _, key = error.where.partition(": ")
-        findings = (Finding("error", where, key, error.what, error.hint),)
+        file, _, key = error.where.partition(": ")
+        problems = (Problem(key, error.what, error.hint),)
     if form == "github":
-        typer.echo(as_github(findings, text), nl=False)
+        typer.echo(as_github(problems, file, text), nl=False)
     else:
-        show_json(as_sarif(findings, text, __version__))
-    if any(finding.severity == "error" for finding in findings):
+        show_json(as_sarif(problems, file, text, __version__))
+    if any(problem.severity == "error" for problem in problems):
         raise typer.Exit(1)
 
 

@@ -29,7 +29,7 @@ from tuchanka.topology.remarks import counted
 from tuchanka.ui.cli.context import call_of
 from tuchanka.ui.cli.operations import LoseSlots
 from tuchanka.ui.cli.options import settings
-from tuchanka.ui.cli.output import show, show_json, sure
+from tuchanka.ui.cli.output import dump_state, show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 
 move_app = typer.Typer(no_args_is_help=True, help="Move databases to another instance by logical replication.")
@@ -63,13 +63,13 @@ def move_plan(
     asked = run(find_request(deployment, what, to))
     points = run(examine(asked))
     if settings(context).json:
-        show_json([asdict(point) for point in points])
+        show_json([dump_state(point) for point in points])
     else:
         table = Table(box=None, padding=(0, 1), header_style="dim", title=f"{what} → {to}", title_justify="left")
         for name in ("", "where", "what", "what to do"):
             table.add_column(name)
         for point in points:
-            table.add_row(SIGNS[point.weight], point.where, point.what, point.todo)
+            table.add_row(SIGNS[point.weight], point.where, point.what, point.hint)
         show(table)
     if any(point.weight == "no" for point in points):
         raise typer.Exit(1)

@@ -64,9 +64,9 @@ def test_the_preference_wins_over_a_primary_and_never_over_a_score_that_forbids(
 
 
 def test_without_its_agent_an_automatic_failback_is_an_error_and_nothing_of_it_is_rendered():
-    (found,) = [one for one in lint(OFF) if one.key.endswith("failback") and one.severity == "error"]
-    assert "helpers.stock" in found.instead
-    assert not [one for one in lint(AUTOMATIC) if one.key.endswith("failback") and one.severity == "error"]
+    (found,) = [one for one in lint(OFF) if one.where.endswith("failback") and one.severity == "error"]
+    assert "helpers.stock" in found.hint
+    assert not [one for one in lint(AUTOMATIC) if one.where.endswith("failback") and one.severity == "error"]
     assert "-home" not in "".join(scripts(OFF, OFF.cluster("tuchanka1")).values())
     assert CAUGHT_UP not in machine_files(OFF, "tuchanka1a")
 
@@ -78,13 +78,13 @@ def test_the_agent_is_a_script_with_metadata():
 
 
 def test_the_lint_warns_of_it_with_asynchronous_replication():
-    (found,) = [one for one in lint(AUTOMATIC) if one.key.endswith("failback")]
+    (found,) = [one for one in lint(AUTOMATIC) if one.where.endswith("failback")]
     assert found.severity == "warning"
-    assert not [one for one in lint(WAIT) if one.key.endswith("failback")]
+    assert not [one for one in lint(WAIT) if one.where.endswith("failback")]
     synchronous = parse(
         default_text().replace('home = "tuchanka4a"', 'home = "tuchanka4a"\nfailback = "automatic"'), "t.toml"
     )
-    assert not [one for one in lint(synchronous) if one.key.endswith("failback")]
+    assert not [one for one in lint(synchronous) if one.where.endswith("failback")]
 
 
 YES, BEHIND, AWAY, PRIMARY = ("0/5", "t"), ("0/5", "f"), ("", ""), ("yes", "")

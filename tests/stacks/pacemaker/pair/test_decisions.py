@@ -189,4 +189,4 @@ def test_a_deployment_keeps_the_timeouts_that_it_was_made_with():
 @pytest.mark.parametrize(("key", "warnings"), [("", 1), (', max_wait = "1s"', 0)])
 def test_check_explains_the_choice_for_batch_jobs_until_it_is_made(key: str, warnings: int):
     findings = check_topology(parse(TEXT.replace(', max_wait = "10m"', key), "pair.toml"))
-    assert sum(finding.key.endswith(".max_wait") for finding in findings) == warnings
+    assert sum(finding.where.endswith(".max_wait") for finding in findings) == warnings

@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from tuchanka.base.errors import Finding
+from tuchanka.base.errors import Problem
 from tuchanka.machines.base import DiskFaults, Missing, OwnClock, Panic
 from tuchanka.machines.providers import cgroups, host, registry
 from tuchanka.machines.providers.host import HostCheck, of_cgroups, of_inotify, of_kernel, read
@@ -53,24 +53,21 @@ def of_fuse(*, there: bool) -> HostCheck:
     return HostCheck(str(watchdog.FUSE), ok=True, found=found, needed_for="the watchdog of machines with Patroni")
 
 
-def findings(topology: Topology) -> tuple[Finding, ...]:
+def findings(topology: Topology) -> tuple[Problem, ...]:
     """Return what containers can't do of the topology, on this host where it matters."""
     needing = [
         cluster
         for cluster in topology.clusters
         if cluster.traits.sets_watchdog and cluster.patroni.watchdog == "required"
     ]
-    what, instead = (
+    what, hint = (
         f"this host has no {watchdog.FUSE}, so its machines have no watchdog",
         "run 'modprobe fuse', or set watchdog = 'automatic'",
     )
     lacking = () if watchdog.FUSE.exists() else needing
     return (
         *registry.image_findings(topology),
-        *(
-            Finding("error", topology.source, f"clusters.{one.name}.patroni.watchdog", what, instead)
-            for one in lacking
-        ),
+        *(Problem(f"clusters.{one.name}.patroni.watchdog", what, hint) for one in lacking),
     )
 
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 from ipaddress import IPv4Network, ip_network
 from pathlib import Path
 
-from tuchanka.base.errors import Finding, HostError, MachineError
+from tuchanka.base.errors import HostError, MachineError, Problem
 from tuchanka.machines.base import Bmc, Cut, Latency, Missing, SlowSystemDisk, Stall, Traffic, WatchdogFailure
 from tuchanka.machines.providers import disk_images, registry
 from tuchanka.machines.providers.guest import NO_SLOWING
@@ -50,16 +50,10 @@ def missing() -> Missing:
     }
 
 
-def experimental(topology: Topology) -> Finding:
+def experimental(topology: Topology) -> Problem:
     """Return what is said against every topology for VirtualBox."""
     what = "'virtualbox' is experimental: no test has booted a VirtualBox machine yet"
-    return Finding(
-        "warning",
-        topology.source,
-        "provider",
-        what,
-        "see docs/how-to/vms.md, which describes how to report your results",
-    )
+    return Problem("provider", what, "see docs/how-to/vms.md, which describes how to report your results", "warning")
 
 
 # --- A network that is left alone

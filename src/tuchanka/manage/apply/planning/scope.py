@@ -24,7 +24,7 @@ def find_refused_keys(was: Topology, now: Topology, unmade: Collection[str] = ()
     """
     free = tuple(f"clusters.{name}." for name in unmade if not now.environment.owns_machines)
     changes = (change for change in find_key_changes(was, now) if not f"{change.key}.".startswith(free))
-    return [(change.key, instead) for change in changes if (instead := _find_alternative(change, was, now))]
+    return [(change.key, hint) for change in changes if (hint := _find_alternative(change, was, now))]
 
 
 def _find_alternative(change: KeyChange, was: Topology, now: Topology) -> str:
@@ -63,7 +63,7 @@ def _find_alternative(change: KeyChange, was: Topology, now: Topology) -> str:
         case "machine" | "repository":
             alternative = _judge_addresses(was, now) if change.kind == "machine" else _judge_repository(was, now)
         case "never":
-            alternative = "; ".join(filter(None, (find_reason(change.key), change.instead or ANEW)))
+            alternative = "; ".join(filter(None, (find_reason(change.key), change.hint or ANEW)))
     return alternative
 
 

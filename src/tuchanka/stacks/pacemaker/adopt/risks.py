@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator, Sequence
 
-from tuchanka.stacks.common.survey import Account, Risk, firewalls, leading
+from tuchanka.base.errors import Problem
+from tuchanka.stacks.common.survey import Account, firewalls, leading, report_risk
 from tuchanka.stacks.pacemaker.adopt.addresses import address_of, find_addresses
 from tuchanka.stacks.pacemaker.adopt.cib import Cib, Database, is_true, pairs, seconds
 from tuchanka.stacks.pacemaker.adopt.corosync import Corosync, read_corosync
@@ -19,7 +20,7 @@ WITHOUT_RECOVERY = {
 """A value of ``on-fail`` → what Pacemaker then does. Source: Pacemaker Explained, "Operation Properties"."""
 
 
-def risks(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Risk]:
+def risks(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Problem]:
     """Yield all of them."""
     yield from _of_names(account, corosync)
     yield from _of_corosync(account, corosync, cib)
@@ -32,7 +33,7 @@ def risks(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Risk]:
         yield from _judge_on_fail(cib, database)
 
 
-def _of_names(account: Account, corosync: Corosync) -> Iterator[Risk]:
+def _of_names(account: Account, corosync: Corosync) -> Iterator[Problem]:
     """Corosync resolves names when it starts, so a cluster that runs may not come back."""
     for node, host in account.hosts.items():
         for member in account.members:
@@ -44,23 +45,23 @@ def _of_names(account: Account, corosync: Corosync) -> Iterator[Risk]:
                     f"{place} of corosync.conf {means} on {node}: after a Corosync restart that node can't join "
                     "the cluster"
                 )
-                yield Risk(
+                yield report_risk(
                     what, f"map the name to {member.address}, and to no other address, in that node's /etc/hosts"
                 )
         if not (witness := corosync.witness):
             continue
         if not host.resolve(witness):
             what = f"the witness {witness} can't be resolved on {node}: the node gets no vote after a reconnect"
-            yield Risk(what, "add the witness to that node's /etc/hosts, or use its address in corosync.conf")
+            yield report_risk(what, "add the witness to that node's /etc/hosts, or use its address in corosync.conf")
         elif host[f"knock {witness} {corosync.witness_port}"]:
             what = f"{node} can't reach port {corosync.witness_port} of the witness {witness}"
-            yield Risk(what, "check that corosync-qnetd is running, and open the port in the firewall")
+            yield report_risk(what, "check that corosync-qnetd is running, and open the port in the firewall")
 
 
-def _of_corosync(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Risk]:
+def _of_corosync(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Problem]:
     alone = corosync.witness or corosync.tie_breaker or corosync.number("quorum.two_node", 0)
     if len(corosync.nodes) == 2 and not alone:
-        yield Risk(
+        yield report_risk(
             "neither of the two nodes has quorum alone", "add a quorum device, or two_node: 1 in corosync.conf"
         )
     views = {
@@ -71,7 +72,7 @@ def _of_corosync(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Ris
     for node, hears in running.items():
         if unheard := [other for other in running if other > node and other not in hears]:
             what = f"Corosync runs on {node} and on {' and '.join(unheard)}, but they can't communicate"
-            yield Risk(what, "open UDP port 5405 in the firewall, and compare /etc/corosync/authkey")
+            yield report_risk(what, "open UDP port 5405 in the firewall, and compare /etc/corosync/authkey")
     for node, host in account.hosts.items():
         written = read_corosync(host["corosync"])
         for key in ("totem.cluster_name", "totem.token", "totem.consensus", "quorum.device.net.host"):
@@ -80,28 +81,34 @@ def _of_corosync(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Ris
                     f"corosync.conf on {node} has {key} = {written.keys[key]}, which differs from the running "
                     "configuration"
                 )
-                yield Risk(what, "make that file identical on all nodes, then run 'corosync-cfgtool -R'", "warning")
+                yield report_risk(
+                    what, "make that file identical on all nodes, then run 'corosync-cfgtool -R'", "warning"
+                )
 
 
-def _of_boot(account: Account) -> Iterator[Risk]:
+def _of_boot(account: Account) -> Iterator[Problem]:
     for node, host in account.hosts.items():
         if (units := host["on boot"].split()) and "pacemaker" not in units:
             what = (
                 f"Corosync starts at boot on {node}, but Pacemaker doesn't: after a fencing, that node delays the VIP"
             )
-            yield Risk(what, f"run 'systemctl disable {' '.join(units)}' on that node, or enable pacemaker too")
+            yield report_risk(
+                what, f"run 'systemctl disable {' '.join(units)}' on that node, or enable pacemaker too"
+            )
 
 
-def _of_fencing(account: Account, cib: Cib) -> Iterator[Risk]:
+def _of_fencing(account: Account, cib: Cib) -> Iterator[Problem]:
     if cib.properties.get("no-quorum-policy") == "ignore":
         what = "no-quorum-policy=ignore: a node that is cut off keeps or promotes a primary, and fences the others"
-        yield Risk(what, "run 'pcs property set no-quorum-policy=stop'; two nodes also need two_node or a witness")
+        yield report_risk(
+            what, "run 'pcs property set no-quorum-policy=stop'; two nodes also need two_node or a witness"
+        )
     for device in find_devices(cib):
         for name in listed_targets(device):
             if account.node(name) is None:
                 known = ", ".join(member.known_as for member in account.members)
                 what = f"the fencing device {device.get('id')} targets {name}, which is not a node of the cluster"
-                yield Risk(what, f"correct its pcmk_host_list or pcmk_host_map: the nodes are {known}")
+                yield report_risk(what, f"correct its pcmk_host_list or pcmk_host_map: the nodes are {known}")
     everywhere = cib.root.find("resources//primitive[@type='fence_watchdog']") is None
     if everywhere and seconds(cib.properties.get("stonith-watchdog-timeout")):
         for node in (node for node, host in account.hosts.items() if not host["sbd"]):
@@ -109,20 +116,20 @@ def _of_fencing(account: Account, cib: Cib) -> Iterator[Risk]:
                 f"stonith-watchdog-timeout is set, but {node} has no sbd: the node would count as fenced while "
                 "it is still running"
             )
-            yield Risk(what, "enable sbd on that node, and restart the cluster stack there")
+            yield report_risk(what, "enable sbd on that node, and restart the cluster stack there")
 
 
-def _of_database(account: Account, cib: Cib, database: Database) -> Iterator[Risk]:
+def _of_database(account: Account, cib: Cib, database: Database) -> Iterator[Problem]:
     name, clone = database.name, database.clone.get("id")
     if not cib.operation(database.primitive, "monitor", promoted=True)[0]:
         what = f"{name} has no monitor for the role Promoted: a crash of the primary would go unnoticed"
-        yield Risk(what, f"run 'pcs resource op add {name} monitor interval=15s role=Promoted'")
+        yield report_risk(what, f"run 'pcs resource op add {name} monitor interval=15s role=Promoted'")
     source = pairs(database.primitive).get("master_ip")
     if source in {member.address for member in account.members} - {*map(address_of, cib.primitives.values())}:
         what = f"the master_ip of {name} is a node's own address {source}: no standby can follow another primary"
-        yield Risk(what, "set master_ip to a VIP that is colocated with the promoted role")
+        yield report_risk(what, "set master_ip to a VIP that is colocated with the promoted role")
     if not is_true(cib.meta(database).get("notify", "")):
-        yield Risk(
+        yield report_risk(
             f"{clone} has no notifications, which its agent needs", f"run 'pcs resource meta {clone} notify=true'"
         )
     primary, answer = leading(account, name)
@@ -132,10 +139,12 @@ def _of_database(account: Account, cib: Cib, database: Database) -> Iterator[Ris
             if member.known_as.lower() in streaming:
                 continue
             what = f"no standby of {name} streams as {member.known_as}, so {member.name} is never promoted"
-            yield Risk(what, f"make the standby stream with application_name={member.known_as} in primary_conninfo")
+            yield report_risk(
+                what, f"make the standby stream with application_name={member.known_as} in primary_conninfo"
+            )
 
 
-def _judge_on_fail(cib: Cib, database: Database) -> Iterator[Risk]:
+def _judge_on_fail(cib: Cib, database: Database) -> Iterator[Problem]:
     """Yield the operations of an instance and of its VIPs whose failure ends the service."""
     for primitive in (database.primitive, *find_addresses(cib, database).primary):
         for op in cib.list_operations(primitive):
@@ -148,7 +157,9 @@ def _judge_on_fail(cib: Cib, database: Database) -> Iterator[Risk]:
                 f"{WITHOUT_RECOVERY[reaction]}, which can prevent a failover"
             )
             is_usual = (action, reaction) == ("stop", "block")  # in the published examples for the agent pgsql
-            yield Risk(what, "remove on-fail from the operation and its defaults", "warning" if is_usual else "error")
+            yield report_risk(
+                what, "remove on-fail from the operation and its defaults", "warning" if is_usual else "error"
+            )
 
 
 def judge_holds(account: Account, cib: Cib, database: Database) -> None:
@@ -159,16 +170,18 @@ def judge_holds(account: Account, cib: Cib, database: Database) -> None:
             account.no_failover |= {member.name: why for member in account.members}
 
 
-def _of_holds(cib: Cib) -> Iterator[Risk]:
+def _of_holds(cib: Cib) -> Iterator[Problem]:
     """Yield what an administrator has set for a while, and what the simulation leaves out."""
     for pair in cib.root.iter("nvpair"):
         name, value = pair.get("name", ""), pair.get("value", "")
         if name in HOLDS and is_true(value) != (name == "is-managed"):
-            yield Risk(f"{pair.get('id')} sets {name}={value}, which can prevent a failover", "remove it", "warning")
+            yield report_risk(
+                f"{pair.get('id')} sets {name}={value}, which can prevent a failover", "remove it", "warning"
+            )
     for name in (constraint.get("id", "") for constraint in cib.root.iterfind("constraints/*")):
         if name.startswith("cli-"):
             what = f"the leftover constraint {name} can prevent a failover"
-            yield Risk(what, "run 'crm_resource --clear' for its resource", "warning")
+            yield report_risk(what, "run 'crm_resource --clear' for its resource", "warning")
 
 
 def judge_outcomes(account: Account, cib: Cib, database: Database, outcomes: Sequence[Outcome]) -> None:
@@ -177,13 +190,15 @@ def judge_outcomes(account: Account, cib: Cib, database: Database, outcomes: Seq
     primaries = {outcome.wanted: outcome.primary for outcome in own if not outcome.lost}
     if own and not any(primaries.values()):
         what = f"Pacemaker's scheduler promotes {database.name} on no node"
-        account.risks.append(Risk(what, "run 'crm_simulate --live-check --show-scores' to find the constraint"))
+        account.risks.append(
+            report_risk(what, "run 'crm_simulate --live-check --show-scores' to find the constraint")
+        )
     addresses = [address.attrib["id"] for address in find_addresses(cib, database).primary]
     for outcome in (outcome for outcome in own if primaries[outcome.wanted]):
         astray = [name for name in addresses if outcome.primary not in outcome.nodes_of(name)]
         if not outcome.lost:
             account.risks += (
-                Risk(
+                report_risk(
                     f"{name} does not follow the primary of {database.name}, according to Pacemaker's scheduler",
                     f"run 'pcs constraint colocation add {name} with Promoted {database.clone.get('id')} INFINITY'",
                 )

@@ -27,7 +27,7 @@ def monitors_differ(timing: Timing) -> RuleResult:
         f"of a standby every {timing.monitor_standby_s} s: not the same",
         source="Pacemaker Explained: monitoring resources in promotable roles; PAF quick start",
         key="monitor_standby_s",
-        instead=f"set another interval, for example {timing.monitor_primary_s + 1}",
+        hint=f"set another interval, for example {timing.monitor_primary_s + 1}",
     )
 
 
@@ -46,7 +46,7 @@ def first_aid_fits_in_the_monitor(timing: Timing) -> RuleResult:
         f">= 2 x hang_timeout {timing.hang_timeout_s} s + {AID_S} s",
         source="the resource agent: first_aid.pl",
         key="monitor_timeout_s",
-        instead=f"set it to at least {least}",
+        hint=f"set it to at least {least}",
     )
 
 
@@ -65,7 +65,7 @@ def storage_fits_in_the_monitor(timing: Timing) -> RuleResult:
         f"+ hang_timeout {timing.hang_timeout_s} s + {AID_S} s",
         source="the resource agent: first_aid.pl",
         key="storage_timeout_s",
-        instead=f"set it to at most {longest - timing.hang_timeout_s - AID_S}",
+        hint=f"set it to at most {longest - timing.hang_timeout_s - AID_S}",
     )
 
 
@@ -80,7 +80,7 @@ def demote_includes_a_stop(timing: Timing) -> RuleResult:
         text=f"demote timeout {timing.demote_timeout_s} s >= stop timeout {timing.stop_timeout_s} s",
         source="PAF: pgsqlms, demote",
         key="demote_timeout_s",
-        instead=f"set it to at least {timing.stop_timeout_s}",
+        hint=f"set it to at least {timing.stop_timeout_s}",
     )
 
 
@@ -97,7 +97,7 @@ def frozen_postgres_is_stopped(timing: Timing) -> RuleResult:
         text=f"stop timeout {timing.stop_timeout_s} s <= 60 s",
         source="PAF quick start; measured with a frozen PostgreSQL",
         key="stop_timeout_s",
-        instead="set it to at most 60",
+        hint="set it to at most 60",
     )
 
 
@@ -116,7 +116,7 @@ def silent_standby_is_dropped(timing: Timing) -> RuleResult:
         f"<= token + consensus + stonith-watchdog-timeout = {failover} ms",
         source="PostgreSQL documentation: wal_sender_timeout, synchronous_standby_names",
         key="wal_sender_timeout_ms",
-        instead=f"set it to at most {failover}",
+        hint=f"set it to at most {failover}",
     )
 
 
@@ -133,7 +133,7 @@ def standby_tries_again(timing: Timing) -> RuleResult:
         f"<= wal_receiver_timeout {timing.wal_receiver_timeout_ms} ms",
         source="PostgreSQL documentation: wal_retrieve_retry_interval, wal_receiver_timeout",
         key="wal_retrieve_retry_interval_ms",
-        instead=f"set it to at most {timing.wal_receiver_timeout_ms}",
+        hint=f"set it to at most {timing.wal_receiver_timeout_ms}",
     )
 
 
@@ -150,7 +150,7 @@ def promotion_outlasts_a_fetch(timing: Timing) -> RuleResult:
         f"<= promote timeout {timing.promote_timeout_s} s",
         source="PostgreSQL documentation: restore_command; measured with an unresponsive S3 service",
         key="archive_fetch_timeout_s",
-        instead=f"set it to at most {max(1, timing.promote_timeout_s - ARCHIVE_SLACK_S)}",
+        hint=f"set it to at most {max(1, timing.promote_timeout_s - ARCHIVE_SLACK_S)}",
     )
 
 
@@ -233,7 +233,7 @@ def consensus_over_token(timing: Timing) -> RuleResult:
         text=f"consensus {timing.consensus_ms} ms >= 1.2 x token {timing.token_ms} ms",
         source="corosync.conf(5), totem: consensus",
         key="consensus_ms",
-        instead=f"set it to at least {least}",
+        hint=f"set it to at least {least}",
     )
 
 
@@ -257,7 +257,7 @@ def quorum_device_decides_in_time(timing: Timing) -> RuleResult:
         text=f"{left} = {silent:g} ms < {right} {before + timing.qdevice_sync_timeout_ms} ms",
         source="corosync-qdevice(8); corosync-qnetd(8): dpd_interval_coefficient",
         key="qdevice_sync_timeout_ms",
-        instead=f"set it to more than {silent - before:g}",
+        hint=f"set it to more than {silent - before:g}",
     )
 
 
@@ -276,7 +276,7 @@ def stale_vote_expires_in_time(timing: Timing) -> RuleResult:
         f"<= sync_timeout {timing.qdevice_sync_timeout_ms} ms",
         source="Corosync: votequorum.c, qdevice_timer_fn",
         key="qdevice_timeout_ms",
-        instead=f"set it to at most {timing.qdevice_sync_timeout_ms + heartbeat:g}",
+        hint=f"set it to at most {timing.qdevice_sync_timeout_ms + heartbeat:g}",
     )
 
 
@@ -294,7 +294,7 @@ def one_way_link_goes_down_in_time(timing: Timing) -> RuleResult:
         text=f"hold + knet's timeout = {lifetime} ms < token + consensus = {lost} ms",
         source="Corosync: totemsrp.c, memb_join_process; measured with a one-way cut",
         key="consensus_ms",
-        instead=f"set it to more than {lifetime - timing.token_ms}, or a one-way cut can leave no primary",
+        hint=f"set it to more than {lifetime - timing.token_ms}, or a one-way cut can leave no primary",
     )
 
 
@@ -313,7 +313,7 @@ def vote_outlasts_a_one_way_cut(timing: Timing) -> RuleResult:
         f">= {one_way.compute_membership_skew_ms(timing)} ms between the memberships + {one_way.VOTE_MS} ms",
         source="Corosync: totemsrp.c; corosync-qnetd: qnetd-algo-ffsplit.c; measured with a one-way cut",
         key="qdevice_sync_timeout_ms",
-        instead=f"set it to at least {least}, or a one-way cut can reset both nodes",
+        hint=f"set it to at least {least}, or a one-way cut can reset both nodes",
     )
 
 
@@ -329,7 +329,7 @@ def sbd_trusts_the_quorum(timing: Timing) -> RuleResult:
         text=f"sync_timeout {timing.qdevice_sync_timeout_ms} ms <= SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s",
         source="sbd: sbd-cluster.c, CHECK_QDEVICE_SYNC_TIMEOUT",
         key="qdevice_sync_timeout_ms",
-        instead=f"set it to at most {timing.watchdog_s * 1000}",
+        hint=f"set it to at most {timing.watchdog_s * 1000}",
     )
 
 
@@ -345,7 +345,7 @@ def fencing_outlasts_the_watchdog(timing: Timing) -> RuleResult:
         text=f"{timing.watchdog_term} < stonith-watchdog-timeout {timing.stonith_watchdog_timeout_ms} ms",
         source="Pacemaker Explained: stonith-watchdog-timeout",
         key="stonith_watchdog_timeout_ms",
-        instead=f"set it to more than {timing.reset_ms}",
+        hint=f"set it to more than {timing.reset_ms}",
     )
 
 
@@ -366,7 +366,7 @@ def safety_margin(timing: Timing) -> RuleResult:
         f"{safety_margin_s(timing):g} s >= {SLACK_S:g} s",
         source="measured: a cut-off primary waits out sync_timeout, then its watchdog",
         key="stonith_watchdog_timeout_ms",
-        instead=f"set it to at least {least}",
+        hint=f"set it to at least {least}",
     )
 
 
@@ -381,7 +381,7 @@ def watchdog_outlasts_sbd_loops(timing: Timing) -> RuleResult:
         text=f"SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s >= 3 x sbd's loop {SBD_LOOP_S} s",
         source="sbd(8): -1 (watchdog timeout) and -3 (loop timeout)",
         key="watchdog_s",
-        instead=f"set it to at least {3 * SBD_LOOP_S}",
+        hint=f"set it to at least {3 * SBD_LOOP_S}",
     )
 
 
@@ -408,7 +408,7 @@ def frozen_stack_is_reset_in_time(timing: Timing) -> RuleResult:
         f"+ {SLACK_S:g} s <= token + consensus + stonith-watchdog-timeout = {replaced} ms",
         source="sbd: sbd-inquisitor.c, timeout_io; measured with a frozen corosync",
         key="stonith_watchdog_timeout_ms" if watch else "sbd_servant_s",
-        instead=f"set it to at least {round(dead + SLACK_S * 1000) - timing.token_ms - timing.consensus_ms}"
+        hint=f"set it to at least {round(dead + SLACK_S * 1000) - timing.token_ms - timing.consensus_ms}"
         if watch
         else f"set it to at most {max(1, int(replaced / 1000 - SLACK_S - SBD_LOOP_S - timing.reset_ms / 1000))}",
     )
@@ -425,7 +425,7 @@ def first_election_hears_a_peer(timing: Timing) -> RuleResult:
         text=f"dc-deadtime {timing.dc_deadtime_s} s + 1 s >= token {timing.token_ms} ms",
         source="Pacemaker Explained: dc-deadtime",
         key="dc_deadtime_s",
-        instead=f"set it to at least {timing.least_dc_deadtime_s}",
+        hint=f"set it to at least {timing.least_dc_deadtime_s}",
     )
 
 
@@ -438,7 +438,7 @@ def suse_fencing(timing: Timing) -> RuleResult:
         f">= 2 x SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s",
         source="SUSE Linux Enterprise High Availability, Administration Guide: diskless SBD; crmsh",
         key="stonith_watchdog_timeout_ms",
-        instead=f"set it to at least {2 * timing.watchdog_s * 1000}, or choose another profile",
+        hint=f"set it to at least {2 * timing.watchdog_s * 1000}, or choose another profile",
     )
 
 
@@ -452,7 +452,7 @@ def suse_watchdog(timing: Timing) -> RuleResult:
         f">= sync_timeout {timing.qdevice_sync_timeout_ms} ms + {SUSE_MARGIN_MS} ms",
         source="SUSE crmsh: sbd.py, QDEVICE_SYNC_TIMEOUT_MARGIN",
         key="watchdog_s",
-        instead=f"set it to at least {least}, or choose another profile",
+        hint=f"set it to at least {least}, or choose another profile",
     )
 
 
@@ -467,7 +467,7 @@ def device_before_watchdog(timing: Timing) -> RuleResult:
         text=f"levels of fencing: {', then '.join(timing.fencing.levels)}",
         source="Pacemaker Explained: fencing topologies",
         key=LEVELS,
-        instead='set it to ["device", "watchdog"]',
+        hint='set it to ["device", "watchdog"]',
     )
 
 

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.sections import limited
 from tuchanka.node.guard.values import barring, is_on, is_synchronous
-from tuchanka.stacks.common.survey import Account, Risk, Table
+from tuchanka.stacks.common.survey import Account, Table, report_risk
 from tuchanka.stacks.patroni.adopt.summary import HOOKS, STORES
 from tuchanka.stacks.patroni.lint import LEAST_MEMBERS
 from tuchanka.stacks.patroni.settings import KEYS
@@ -105,7 +105,7 @@ def judge_members(account: Account, patronis: Sequence[Table], view: Table) -> N
             if str(patroni[key]).strip("/") != str(first[key]).strip("/"):
                 account.unknown.append(f"{key} is {first[key]} on {first['name']}, but {patroni[key]} on {name}")
     for name, fault in faults.items():
-        account.risks.append(Risk(fault, "use the node's own address in its patroni.yml"))
+        account.risks.append(report_risk(fault, "use the node's own address in its patroni.yml"))
         # Patroni may promote that member, whichever other member is lost.
         account.no_failover |= {member.name: fault for member in account.members if member.known_as != name}
     if account.files and is_on(view["config"].get("pause")):  # on servers, status reports a pause
@@ -154,7 +154,7 @@ def judge_dcs(account: Account, patroni: Table, listing: str) -> list[str]:
     urls = [] if patroni.get("tls") else sorted(filter(None, (cells[4].split(",")[0] for cells in rows)))
     if len(places) < LEAST_MEMBERS and not urls:  # otherwise the topology itself shows it
         what = f"{counted(len(places), 'member')} of {dcs}: the loss of any member also stops the primary"
-        account.risks.append(Risk(what, f"run {dcs} on three machines"))
+        account.risks.append(report_risk(what, f"run {dcs} on three machines"))
     for member in account.members:
         own = {member.address, member.name, member.known_as}
         here = sum(bool(own & {place, place.partition(".")[0]}) for place in places)
