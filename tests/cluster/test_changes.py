@@ -20,8 +20,7 @@ def test_a_machine_without_power_is_told_once_and_so_is_its_return():
     lost = list_findings(LOST, CLUSTER)
     assert (f"{A} is off", "bad") in compare((), lost)
     assert compare(lost, lost) == compare((), ()) == []
-    assert (f"no longer reported: {A} is off", "plain") in compare(lost, ())
-    assert compare(lost, ())[-1] == ("healthy again", "good")
+    assert compare(lost, ()) == [(f"no longer reported: {A} is off", "plain"), ("healthy again", "good")]
 
 
 def test_another_number_is_no_news_but_another_problem_is():

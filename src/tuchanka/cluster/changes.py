@@ -14,6 +14,8 @@ from tuchanka.node.events.log import NodeEvent
 
 Tone = Literal["good", "bad", "plain"]
 GOOD_KINDS = frozenset({"writable", "synchronous", "rejoined"})
+OF_MACHINES = frozenset({"node-off", "node-silent", "node-standby", "maintenance", "service"})
+"""The codes of the findings whose end gets a line, because no event tells of it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,11 +40,15 @@ def describe_event(cluster: str, event: NodeEvent) -> Change:
 
 
 def compare_findings(cluster: str, before: Sequence[Finding], after: Sequence[Finding]) -> list[Change]:
-    """Return a line for each finding that has gone or is new. A changed number, such as a lag, is no news."""
+    """Return a line for each new finding, and for those ``OF_MACHINES`` that have gone. Numbers may change."""
     remaining = {(finding.code, finding.subject) for finding in after}
     gone = [finding for finding in before if (finding.code, finding.subject) not in remaining]
     known = {*map(_identify_finding, before)}
-    changes = [Change(cluster, f"no longer reported: {finding.says}", "plain") for finding in gone]
+    changes = [
+        Change(cluster, f"no longer reported: {finding.says}", "plain")
+        for finding in gone
+        if finding.code in OF_MACHINES
+    ]
     changes += (Change(cluster, finding.says, "bad") for finding in after if _identify_finding(finding) not in known)
     if before and not after:
         changes.append(Change(cluster, "healthy again", "good"))
