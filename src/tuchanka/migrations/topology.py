@@ -5,9 +5,10 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from tuchanka.migrations.helper_switches import remove_helper_switches
+from tuchanka.migrations.single_messages import replace_single_messages
 from tuchanka.migrations.state import State
 
-TEXT_STEPS: tuple[Callable[[str], str], ...] = (remove_helper_switches,)
+TEXT_STEPS: tuple[Callable[[str], str], ...] = (remove_helper_switches, replace_single_messages)
 """A recorded run has no format number, so each step returns a text that needs no change as it is."""
 TOPOLOGY_FILES = ("topology.toml", "topologies/*.toml", "changes/retired/*.toml", "changes/notes/replaced.*")
 

@@ -14,7 +14,7 @@ KeyPath: TypeAlias = Sequence[str | int]
 """The keys and array indexes that lead from the top of the file to a value."""
 
 
-def set_key(text: str, path: KeyPath, value: str | int | None) -> str:
+def set_key(text: str, path: KeyPath, value: str | int | list[str] | None) -> str:
     """Return the text with this value at ``path``; ``None`` removes the key. Missing tables are added."""
     expected = tomllib.loads(text)
     _assign(expected, path, value)
@@ -28,7 +28,7 @@ def set_key(text: str, path: KeyPath, value: str | int | None) -> str:
     return tomlkit.dumps(expected)
 
 
-def _assign(table: Any, path: KeyPath, value: str | int | None) -> None:
+def _assign(table: Any, path: KeyPath, value: str | int | list[str] | None) -> None:
     *parents, last = path
     for key in parents:
         if isinstance(key, str) and key not in table:
