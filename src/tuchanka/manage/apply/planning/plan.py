@@ -44,70 +44,91 @@ from tuchanka.topology.types import Cluster, Instance, Topology
 async def plan_deployment(deployment: Lab | Servers, topology: Topology) -> Plan:
     """Compare the machines of a deployment with a topology, which need not be the applied topology."""
     earlier = (deployment.topology, *changes.read_unfinished_topologies(deployment))
-    new, idle = _list_unmade_clusters(deployment, topology)
-    needed = needed_by(topology, [cluster for cluster in topology.clusters if cluster.name not in idle])
-    bare = [
-        name for name in needed if len(idle) < len(topology.clusters) and _is_bare(deployment, topology, name, new)
-    ]
-    names = [
-        one.name for one in topology.machines if one.name not in bare and "install" in deployment.stages(one.name)
-    ]
-    wanted = [_render_wanted(deployment, name, topology, earlier) for name in names if not topology.is_replica(name)]
-    seen, silent = await observe_machines(with_topology(deployment, topology), topology, wanted)
-    emptied = [one.machine for one in wanted if one.machine in seen and is_emptied(topology, one, seen[one.machine])]
-    seen = {name: shown for name, shown in seen.items() if name not in emptied}
-    found = await _compare(with_topology(deployment, topology), earlier, wanted, seen)
-    bare = [machine.name for machine in topology.machines if machine.name in {*bare, *emptied}]
-    # Only now are the servers' family and the name of the cluster's password file known.
-    conflicts = (remark for remark in check_paths(topology) if remark.severity == "error")
-    in_the_way = tuple(Obstacle(remark.key, remark.what, remark.instead) for remark in conflicts)
-    on_bare, former_owners = await _inspect_bare_machines(deployment, topology, bare, new)
-    in_the_way += on_bare
-    for machine in (one for one in wanted if one.machine in seen and not topology.environment.owns_machines):
-        coming = bare_servers.list_new_files(topology, earlier, machine.machine)
-        unrecorded = sorted(coming - {*seen[machine.machine].record})
-        in_the_way += (
-            *await bare_servers.find_foreign_files(
-                topology, with_topology(deployment, topology).machine(machine.machine), unrecorded
-            ),
-        )
-    members = [name for name in seen if not topology.environment.owns_machines]
-    looks = (
-        bare_servers.inspect_deployed_server(with_topology(deployment, topology), name, earlier) for name in members
-    )
-    of_archive = inspect_place(with_topology(deployment, topology), earlier, bare=bare, seen=seen)
-    warnings = list[Obstacle]()
-    for blocking, risky in await together(*looks, of_archive):
-        in_the_way += (*blocking,)
-        warnings += risky
-    if topology.environment.shares_state:
-        history = changes.read_changes(deployment.path)
-        warnings += find_reverts(history, partial(changes.parse_topology, deployment), deployment.topology, topology)
-    migrations, unknown = await _find_migrations(deployment, seen, skipped={*new, *idle})
-    stable = narrow_to_stable_part(topology, earlier)
-    lacks, unasked = await find_lacks(with_topology(deployment, topology), stable, seen, {*new, *idle})
-    alone = await _find_alone(deployment, found.primaries)
-    what = "is running alone, so apply only updates programs and timeouts on the machines that it can reach"
-    for name in () if find_replacement(topology, earlier) else alone:
-        hint = f"run 'tuchanka restore {name}', and then apply again; for a lost node, see docs/how-to/replace.md"
-        warnings.append(Obstacle(name, what, hint))
-    return replace(
-        found,
+    desired = with_topology(deployment, topology)
+    new, idle = _list_uncreated_clusters(deployment, topology)
+    bare = _list_uninstalled_machines(deployment, topology, new, idle)
+    wanted = {
+        machine.name: _render_wanted(deployment, machine.name, topology, earlier)
+        for machine in topology.machines
+        if machine.name not in bare and "install" in deployment.stages(machine.name)
+        if not topology.is_replica(machine.name)
+    }
+    observed, silent = await observe_machines(desired, topology, [*wanted.values()])
+    bare |= {name for name in observed if _has_lost_installation(topology, wanted[name], observed[name])}
+    observed = {name: state for name, state in observed.items() if name not in bare}
+
+    plan = replace(
+        await _compare(desired, earlier, [*wanted.values()], observed),
         keys=differences(deployment.topology, topology),
         silent=silent,
-        differences=(*found.differences, *lacks),
-        unseen=(*found.unseen, *unknown, *unasked),
-        bare=tuple(bare),
+        bare=tuple(machine.name for machine in topology.machines if machine.name in bare),
         new=new,
         idle=idle,
-        obstacles=in_the_way,
-        former_owners=former_owners,
-        stamps={name: shown.stamp for name, shown in seen.items()},
-        migrations=migrations,
-        alone=alone,
-        warnings=tuple(warnings),
-        unfinished={name: paths for name, paths in read_pending(deployment.path).items() if name in seen},
+        stamps={name: state.stamp for name, state in observed.items()},
+        unfinished={name: paths for name, paths in read_pending(deployment.path).items() if name in observed},
     )
+    plan = await _add_obstacles(deployment, topology, earlier, observed, plan)
+    plan = _add_reverts(deployment, topology, plan)
+    plan = await _add_migrations(deployment, observed, plan)
+    plan = await _add_lacks(desired, earlier, observed, plan)
+    return await _add_lone_pairs(deployment, plan, is_replacing_node=bool(find_replacement(topology, earlier)))
+
+
+async def _add_obstacles(
+    deployment: Lab | Servers,
+    topology: Topology,
+    earlier: Sequence[Topology],
+    observed: Mapping[str, Observed],
+    plan: Plan,
+) -> Plan:
+    """Return the plan with what stands in the way of a new topology: in its paths, on servers, and in the archive."""
+    desired = with_topology(deployment, topology)
+    # ``check`` knows neither the servers' family nor the name of the cluster's password file.
+    conflicts = (remark for remark in check_paths(topology) if remark.severity == "error")
+    obstacles = [Obstacle(remark.key, remark.what, remark.instead) for remark in conflicts]
+    on_bare_machines, former_owners = await _inspect_bare_machines(deployment, topology, plan.bare, plan.new)
+    obstacles += on_bare_machines
+    servers = [] if topology.environment.owns_machines else [*observed]
+    for name in servers:
+        unrecorded = bare_servers.list_new_files(topology, earlier, name) - {*observed[name].record}
+        obstacles += await bare_servers.find_foreign_files(topology, desired.machine(name), sorted(unrecorded))
+    warnings = [*plan.warnings]
+    for new_obstacles, new_warnings in await together(
+        *(bare_servers.inspect_deployed_server(desired, name, earlier) for name in servers),
+        inspect_place(desired, earlier, bare=plan.bare, seen=observed),
+    ):
+        obstacles += new_obstacles
+        warnings += new_warnings
+    return replace(plan, obstacles=tuple(obstacles), warnings=tuple(warnings), former_owners=former_owners)
+
+
+def _add_reverts(deployment: Deployment, topology: Topology, plan: Plan) -> Plan:
+    """Return the plan with a warning for each earlier change that it undoes, since the file may be outdated."""
+    if not topology.environment.shares_state:
+        return plan
+    history = changes.read_changes(deployment.path)
+    warnings = find_reverts(history, partial(changes.parse_topology, deployment), deployment.topology, topology)
+    return replace(plan, warnings=(*plan.warnings, *warnings))
+
+
+async def _add_lacks(
+    desired: Deployment, earlier: Sequence[Topology], observed: Mapping[str, Observed], plan: Plan
+) -> Plan:
+    """Return the plan with the requirements, data and certificates that the observed machines lack."""
+    stable = narrow_to_stable_part(desired.topology, earlier)
+    lacks, unseen = await find_lacks(desired, stable, observed, {*plan.new, *plan.idle})
+    return replace(plan, differences=(*plan.differences, *lacks), unseen=(*plan.unseen, *unseen))
+
+
+async def _add_lone_pairs(deployment: Deployment, plan: Plan, *, is_replacing_node: bool) -> Plan:
+    """Return the plan with the clusters whose pair is running alone; it warns unless a node is being replaced."""
+    alone, warnings = await _find_alone(deployment, plan.primaries), [*plan.warnings]
+    if not is_replacing_node:
+        what = "is running alone, so apply only updates programs and timeouts on the machines that it can reach"
+        for name in alone:
+            hint = f"run 'tuchanka restore {name}', and then apply again; for a lost node, see docs/how-to/replace.md"
+            warnings.append(Obstacle(name, what, hint))
+    return replace(plan, alone=alone, warnings=tuple(warnings))
 
 
 async def _find_alone(deployment: Deployment, primaries: Collection[str]) -> tuple[str, ...]:
@@ -123,94 +144,107 @@ async def _find_alone(deployment: Deployment, primaries: Collection[str]) -> tup
     return tuple(alone)
 
 
-async def _find_migrations(
-    deployment: Deployment, seen: Mapping[str, Observed], skipped: Collection[str]
-) -> tuple[tuple[tuple[str, Migration], ...], list[tuple[str, str]]]:
-    """Return each cluster's open migrations, and for a cluster that can't be asked the reason."""
-    found, unknown = list[tuple[str, Migration]](), []
+async def _add_migrations(deployment: Deployment, observed: Mapping[str, Observed], plan: Plan) -> Plan:
+    """Return the plan with the migrations that each existing cluster has not completed, if all its nodes answer."""
+    migrations, unseen = list[tuple[str, Migration]](), [*plan.unseen]
     for cluster in deployment.topology.clusters:
-        if cluster.name not in skipped and all(node.name in seen for node in cluster.nodes):
+        if cluster.name not in {*plan.new, *plan.idle} and all(node.name in observed for node in cluster.nodes):
             try:
-                found += ((cluster.name, one) for one in await find_migrations(deployment, cluster))
+                migrations += ((cluster.name, migration) for migration in await find_migrations(deployment, cluster))
             except (MachineError, DeadlineExceeded) as error:
-                unknown.append((cluster.name, f"the migrations of {cluster.name}: {error}"))
-    return tuple(found), unknown
+                unseen.append((cluster.name, f"the migrations of {cluster.name}: {error}"))
+    return replace(plan, migrations=tuple(migrations), unseen=tuple(unseen))
 
 
-def _list_unmade_clusters(deployment: Deployment, topology: Topology) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the clusters that ``apply`` creates, and a lab's clusters that it leaves to ``up``."""
-    was = {cluster.name: cluster for cluster in deployment.topology.clusters}
-    set_up = {name for name in was if any("setup" in deployment.stages(node.name) for node in was[name].nodes)}
-    set_up |= {name for name in was if changes.is_set_up(deployment, was[name])}
-    unmade = [cluster.name for cluster in topology.clusters if cluster.name not in set_up]
-    idle = tuple(name for name in unmade if name in was and topology.environment.owns_machines)
-    return tuple(name for name in unmade if name not in idle), idle
+def _list_uncreated_clusters(deployment: Deployment, topology: Topology) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the names of the clusters that ``apply`` has to create, and of a lab's clusters that wait for ``up``."""
+    applied = {cluster.name: cluster for cluster in deployment.topology.clusters}
+
+    def is_created(cluster: Cluster) -> bool:
+        has_set_up_node = any("setup" in deployment.stages(node.name) for node in cluster.nodes)
+        return has_set_up_node or changes.is_set_up(deployment, cluster)
+
+    created = {name for name, cluster in applied.items() if is_created(cluster)}
+    uncreated = [cluster.name for cluster in topology.clusters if cluster.name not in created]
+    idle = tuple(name for name in uncreated if name in applied and topology.environment.owns_machines)
+    return tuple(name for name in uncreated if name not in idle), idle
 
 
-def _is_bare(deployment: Deployment, topology: Topology, name: str, new: Collection[str]) -> bool:
-    """Say whether a machine needs a full installation; a machine of only new clusters always gets it again."""
-    if changes.read_note(deployment.path, "machine", name) == changes.BEGUN or name in changes.read_retired_machines(
-        deployment
-    ):
-        return True
-    clusters = (cluster for cluster in topology.clusters if name in needed_by(topology, [cluster]))
-    return "install" not in deployment.stages(name) or all(
-        cluster.name in new and not changes.is_set_up(deployment, cluster) for cluster in clusters
-    )
+def _list_uninstalled_machines(
+    deployment: Deployment, topology: Topology, new: Collection[str], idle: Collection[str]
+) -> set[str]:
+    """Return the machines that need a full installation according to the state folder.
+
+    ``new`` and ``idle`` are clusters that are not created yet. An idle cluster needs no machine, and a machine that
+    only new clusters need is always installed again.
+    """
+    clusters = [cluster for cluster in topology.clusters if cluster.name not in idle]
+    if not clusters:
+        return set()
+    existing = [
+        cluster for cluster in topology.clusters if cluster.name not in new or changes.is_set_up(deployment, cluster)
+    ]
+    in_use = {name for cluster in existing for name in needed_by(topology, [cluster])}
+    retired = changes.read_retired_machines(deployment)
+
+    def is_installed(name: str) -> bool:
+        is_interrupted = changes.read_note(deployment.path, "machine", name) == changes.BEGUN
+        return "install" in deployment.stages(name) and not is_interrupted and name not in retired
+
+    return {name for name in needed_by(topology, clusters) if not (name in in_use and is_installed(name))}
 
 
-def is_emptied(topology: Topology, wanted: Wanted, observed: Observed) -> bool:
-    """Say whether a machine has lost all of tuchanka's files, as after a reinstallation. Pure."""
+def _has_lost_installation(topology: Topology, wanted: Wanted, observed: Observed) -> bool:
+    """Say whether a machine has none of tuchanka's files and no running server, as after a reinstallation. Pure."""
     if topology.environment.owns_machines and not topology.is_node(wanted.machine):
-        return False  # the lab's stages tell; the witness of an old lab has no file that is as this version writes it
-    own = wanted.files.keys() - system_files(topology, topology.machine(wanted.machine)).keys()
+        return False  # the lab's stages decide: an old lab's witness has no file that is as this version writes it
+    if observed.record or observed.servers:
+        return False
+    paths = wanted.files.keys() - system_files(topology, topology.machine(wanted.machine)).keys()
     versions = (wanted.files, *wanted.earlier)
-    ours = {(path, digest(file.content)) for files in versions for path, file in files.items() if path in own}
-    there = {(path, found.digest) for path, found in observed.files.items()}
-    return bool(own) and not (observed.record or observed.servers or ours & there)
+    rendered = {(path, digest(file.content)) for files in versions for path, file in files.items() if path in paths}
+    return bool(paths) and rendered.isdisjoint((path, file.digest) for path, file in observed.files.items())
 
 
 def _render_wanted(deployment: Lab | Servers, name: str, topology: Topology, earlier: Sequence[Topology]) -> Wanted:
-    """Return what is wanted on a machine, with the secrets that it was given first."""
-    given = with_topology(deployment, next(one for one in (*earlier, topology) if one.has_machine(name)))
-    secrets, is_node = all_secrets(given, name), given.topology.is_node(name)
-    if is_node:
-        secrets |= configuration_of(given.topology.cluster_of(name)).secret_files(given)
-    consumed = {path for service in registry.used(given.topology) for path in service.consumes}
-    wanted = render_wanted(
-        name, topology, earlier, {path: file for path, file in secrets.items() if path not in consumed}
-    )
-    of_node = given_secrets(given, name) if is_node else {}
-    return replace(wanted, given={*of_node, *read_proxy_files(given.topology, name)})
+    """Return the files that a machine is to have, and the secrets of the first topology that has the machine."""
+    first = with_topology(deployment, next(version for version in (*earlier, topology) if version.has_machine(name)))
+    secrets, user_files = all_secrets(first, name), {*read_proxy_files(first.topology, name)}
+    if first.topology.is_node(name):
+        secrets |= configuration_of(first.topology.cluster_of(name)).secret_files(first)
+        user_files.update(given_secrets(first, name))
+    consumed = {path for service in registry.used(first.topology) for path in service.consumes}
+    staying_secrets = {path: file for path, file in secrets.items() if path not in consumed}
+    return replace(render_wanted(name, topology, earlier, staying_secrets), given=user_files)
 
 
 async def _compare(
-    deployment: Deployment, earlier: Sequence[Topology], wanted: Sequence[Wanted], seen: Mapping[str, Observed]
+    desired: Deployment, earlier: Sequence[Topology], wanted: Sequence[Wanted], observed: Mapping[str, Observed]
 ) -> Plan:
-    """Compare what was seen with the lab's topology. ``earlier`` were applied last, or begun since."""
-    topology = deployment.topology
-    stable = narrow_to_stable_part(topology, earlier)
-    found, unseen = list[Difference](), list(list_unseen_servers(stable, seen))
-    for machine in wanted:
-        if machine.machine in seen:
-            found += compare_machine(topology, machine, seen[machine.machine])
-    stacks = {cluster.name: cluster.stack for cluster in earlier[0].clusters}
-    clusters = [
-        cluster
+    """Return a plan with the differences on the observed machines, and in the CIB or DCS of their clusters.
+
+    ``earlier`` has the topology that was applied last, and then those of unfinished changes.
+    """
+    stable = narrow_to_stable_part(desired.topology, earlier)
+    drift, unseen = list[Difference](), [*list_unseen_servers(stable, observed)]
+    for files in wanted:
+        if files.machine in observed:
+            drift += compare_machine(desired.topology, files, observed[files.machine])
+    applied_stacks = {cluster.name: cluster.stack for cluster in earlier[0].clusters}
+    comparisons = (
+        _compare_shared(desired, earlier, cluster, observed)
         for cluster in stable.clusters
-        if stacks.get(cluster.name) == cluster.stack and any(node.name in seen for node in cluster.nodes)
-    ]
-    for shared, why_not in await together(
-        *(_compare_shared(deployment, earlier, cluster, seen) for cluster in clusters)
-    ):
-        found += shared
-        unseen += why_not
-    asked = {machine.machine: tuple(filter(machine.is_asked, machine.usages)) for machine in wanted}
-    return Plan(differences=tuple(found), asked=asked, primaries=find_primaries(seen), unseen=tuple(unseen))
+        if applied_stacks.get(cluster.name) == cluster.stack and any(node.name in observed for node in cluster.nodes)
+    )
+    for shared_drift, failures in await together(*comparisons):
+        drift += shared_drift
+        unseen += failures
+    asked = {files.machine: tuple(filter(files.is_asked, files.usages)) for files in wanted}
+    return Plan(differences=tuple(drift), asked=asked, primaries=find_primaries(observed), unseen=tuple(unseen))
 
 
 async def _inspect_bare_machines(
-    deployment: Lab | Servers, topology: Topology, names: Sequence[str], new: Collection[str]
+    deployment: Lab | Servers, topology: Topology, names: Sequence[str], new_clusters: Collection[str]
 ) -> tuple[tuple[Obstacle, ...], tuple[FormerOwner, ...]]:
     """Return the obstacles on the bare machines, and the deployments from which machines are taken over."""
     if isinstance(deployment, Lab):
@@ -218,17 +252,18 @@ async def _inspect_bare_machines(
         hint = "run 'tuchanka forget' to delete the disks, or choose another name"
         return tuple(Obstacle(name, what, hint) for name in names if name in retired), ()
 
-    async def look(name: str) -> tuple[list[Obstacle], FormerOwner | None]:
-        first = (cluster for cluster in topology.clusters if cluster.name in new and cluster.nodes[0].name == name)
-        vips = [vip for cluster in first for instance in cluster.instances for vip in instance.vips]
+    async def inspect_server(name: str) -> tuple[list[Obstacle], FormerOwner | None]:
+        # The first node of each new cluster checks that the cluster's VIPs are unused.
+        clusters = (cluster for cluster in map(topology.cluster, new_clusters) if cluster.nodes[0].name == name)
+        vips = [vip for cluster in clusters for instance in cluster.instances for vip in instance.vips]
         ours = bool(changes.read_note(deployment.path, "machine", name))
         return await bare_servers.inspect_bare_server(
             with_topology(deployment, topology), name, vips, ours=ours, known=deployment.made(name)
         )
 
-    found = await together(*map(look, names))
-    obstacles = tuple(obstacle for own, _ in found for obstacle in own)
-    return obstacles, tuple(owner for _, owner in found if owner)
+    results = await together(*map(inspect_server, names))
+    obstacles = tuple(obstacle for server_obstacles, _ in results for obstacle in server_obstacles)
+    return obstacles, tuple(owner for _, owner in results if owner)
 
 
 async def observe_machines(
@@ -236,99 +271,109 @@ async def observe_machines(
 ) -> tuple[dict[str, Observed], dict[str, str]]:
     """Return machine → its observed state, and machine → why it could not be observed."""
 
-    async def look(machine: Wanted) -> tuple[str, Observed | str]:
-        name = machine.machine
+    async def observe(files: Wanted) -> tuple[str, Observed | str]:
+        name = files.machine
         try:
-            return name, await observe_machine(deployment.machine(name), machine, instances_on(topology, name))
+            return name, await observe_machine(deployment.machine(name), files, instances_on(topology, name))
         except (MachineError, DeadlineExceeded) as error:
             return name, str(error).removeprefix(f"{name}: ")
 
-    answers = await together(*map(look, wanted))
+    answers = await together(*map(observe, wanted))
     return (
         {name: answer for name, answer in answers if isinstance(answer, Observed)},
         {name: answer for name, answer in answers if isinstance(answer, str)},
     )
 
 
-def find_primaries(seen: Mapping[str, Observed]) -> dict[str, str]:
+def find_primaries(observed: Mapping[str, Observed]) -> dict[str, str]:
     """Return instance → the node whose server takes writes. Pure."""
-    return {name: node for node, shown in seen.items() for name, server in shown.servers.items() if server.primary}
+    return {
+        name: node for node, state in observed.items() for name, server in state.servers.items() if server.primary
+    }
 
 
-def list_unseen_servers(topology: Topology, seen: Mapping[str, Observed]) -> Iterable[tuple[str, str]]:
-    """Yield the cluster, and a line, for each instance with servers that didn't answer. Pure."""
-    for name, instance in (
-        (cluster.name, instance) for cluster in topology.clusters for instance in cluster.instances
-    ):
-        if nodes := [node for node in instance.nodes if node in seen and instance.name not in seen[node].servers]:
-            yield name, f"the running settings of {instance.name}: no server answers on {', '.join(nodes)}"
+def list_unseen_servers(topology: Topology, observed: Mapping[str, Observed]) -> Iterable[tuple[str, str]]:
+    """Yield an entry of ``Plan.unseen`` for each instance whose server did not answer on an observed node. Pure."""
+    for cluster in topology.clusters:
+        for instance in cluster.instances:
+            nodes = [
+                node for node in instance.nodes if node in observed and instance.name not in observed[node].servers
+            ]
+            if nodes:
+                yield (
+                    cluster.name,
+                    f"the running settings of {instance.name}: no server answers on {', '.join(nodes)}",
+                )
 
 
 def compare_machine(topology: Topology, wanted: Wanted, observed: Observed) -> list[Difference]:
-    """Return what differs on one machine: its files, then its servers. Pure."""
-    found = list(compare_files(wanted, observed))
-    if topology.witness and wanted.machine == topology.witness.name:  # no restore gives it its certificates again
-        lost = wanted.secrets.keys() - observed.files.keys()
-        found = [
-            replace(own, origin="lost", asked=True) if own.by_hand and own.subject in lost else own for own in found
-        ]
-    origins = {difference.subject: difference.origin for difference in found}
+    """Return what differs on one machine: its files, then the settings of its running servers. Pure."""
+    drift = [*compare_files(wanted, observed)]
+    if topology.witness and wanted.machine == topology.witness.name:
+        # ``restore`` gives a node its lost secrets again, but only ``apply`` does that for the witness.
+        lost_secrets = wanted.secrets.keys() - observed.files.keys()
+        for index, file in enumerate(drift):
+            if file.by_hand and file.subject in lost_secrets:
+                drift[index] = replace(file, origin="lost", asked=True)
+    file_origins = {file.subject: file.origin for file in drift}
     for instance in instances_on(topology, wanted.machine):
         if server := observed.servers.get(instance.name):
-            settings = derive_wanted_settings(topology, wanted, observed, instance)
-            if (origin := origins.get(settings_file(instance))) in {"version", "unknown"} and origin:
+            settings = _derive_wanted_settings(topology, wanted, observed, instance)
+            origin = file_origins.get(settings_file(instance), settings.origin)
+            if origin in {"version", "unknown"}:  # the settings differ for the same reason as their file
                 settings = replace(settings, origin=origin)
-            found += compare_settings(settings, server)
-    return found
+            drift += compare_settings(settings, server)
+    return drift
 
 
-def derive_wanted_settings(
+def _derive_wanted_settings(
     topology: Topology, wanted: Wanted, observed: Observed, instance: Instance
 ) -> WantedSettings:
     """Return the parameters that a server must run with: those rendered, and those that its stack adds. Pure."""
     cluster = topology.cluster_of(wanted.machine)
-    of_stack = partial(configuration_of(cluster).server_settings, cluster)
+    list_stack_settings = partial(configuration_of(cluster).server_settings, cluster)
 
-    def values(files: Mapping[str, File]) -> dict[str, str]:
+    def merge_settings(files: Mapping[str, File]) -> dict[str, str]:
         rendered = parse_settings(files, instance)
-        added = of_stack(replace(instance, settings=rendered))
+        added = list_stack_settings(replace(instance, settings=rendered))
         return rendered | {name: value for name, value in added.items() if value is not None}
 
-    file = observed.files.get(settings_file(instance))
+    file, stack_settings = observed.files.get(settings_file(instance)), list_stack_settings(instance)
     return WantedSettings(
         wanted.machine,
         instance.name,
-        values(wanted.files),
-        tuple(map(values, wanted.earlier)),
+        merge_settings(wanted.files),
+        tuple(map(merge_settings, wanted.earlier)),
         file.path if file else settings_file(instance),
-        of_stack={name for name, value in of_stack(instance).items() if value is not None},
-        ignored={name for name, value in of_stack(instance).items() if value is None},
+        of_stack={name for name, value in stack_settings.items() if value is not None},
+        ignored={name for name, value in stack_settings.items() if value is None},
     )
 
 
 async def _compare_shared(
-    deployment: Deployment, earlier: Sequence[Topology], cluster: Cluster, seen: Mapping[str, Observed]
+    deployment: Deployment, earlier: Sequence[Topology], cluster: Cluster, observed: Mapping[str, Observed]
 ) -> tuple[list[Difference], list[tuple[str, str]]]:
-    """Return the differences in a cluster's shared configuration, and why it could not be read, if so."""
+    """Return the differences in a cluster's shared configuration, or an entry of ``Plan.unseen``."""
     configuration = configuration_of(cluster)
-    nodes = [node.name for node in reversed(cluster.nodes) if node.name in seen]
+    nodes = [node.name for node in reversed(cluster.nodes) if node.name in observed]
     # A node without a server may have left the cluster, and know only what was shared then.
-    member = max(nodes, key=lambda node: bool(seen[node].servers))
+    member = max(nodes, key=lambda node: bool(observed[node].servers))
     what = f"the {configuration.shared_name} of {cluster.name}"
     try:
         live = await configuration.read_shared(deployment, cluster, member)
         if live is None:
             return [], [(cluster.name, f"{what}: cannot be read on {member}")]
-        wanted, *before = [
+        wanted, *rendered_earlier = [
             await configuration.render_shared(deployment, other, other.cluster(cluster.name), nodes[0])
             for other in (deployment.topology, *earlier)
             if list_cluster_versions(cluster.name, [other])
         ]
     except (MachineError, DeadlineExceeded) as error:
         return [], [(cluster.name, f"{what}: {error}")]
-    otherwise: Origin = "hand" if seen[member].record else "unknown"
-    usage_of = partial(configuration.find_key_impact, cluster)
+    default_origin: Origin = "hand" if observed[member].record else "unknown"
+    find_impact = partial(configuration.find_key_impact, cluster)
     record: Mapping[str, str] | None = read_shared_record(deployment.path, cluster.name)
     if record is None and list_cluster_versions(cluster.name, earlier[:1]):
-        record = configuration.infer_record(earlier[0], earlier[0].cluster(cluster.name), before[0])
-    return list(compare_shared_keys(cluster.name, wanted, before, live, usage_of, otherwise, record)), []
+        record = configuration.infer_record(earlier[0], earlier[0].cluster(cluster.name), rendered_earlier[0])
+    drift = compare_shared_keys(cluster.name, wanted, rendered_earlier, live, find_impact, default_origin, record)
+    return [*drift], []
