@@ -108,11 +108,6 @@ def read_history(lines: Iterable[str], *, where: str = "history") -> Iterator[Ev
         yield event
 
 
-def load(path: Path) -> list[Event]:
-    """Read a whole history; see ``stream``."""
-    return list(stream(path))
-
-
 def stream(path: Path) -> Iterator[Event]:
     """Yield the events of a history as they are read.
 

@@ -542,8 +542,7 @@ class Healthy(Event):
 class TrialEnded(Event):
     """The trial ended; ``problem`` is the reason if the trial was aborted, and is otherwise empty.
 
-    ``interrupted``: the campaign was cancelled during the trial. Histories that are older than this value have the
-    problem "interrupted" instead.
+    ``interrupted``: the campaign was cancelled during the trial.
     """
 
     kind: ClassVar[str] = "trial-ended"
