@@ -82,7 +82,7 @@ def _find_begun_move(deployment: Deployment, request: UpgradeRequest) -> Move | 
 
 def _render_new_topology(deployment: Deployment, request: UpgradeRequest) -> str:
     """Return the topology's text after the upgrade; it is rendered first, so that a failure begins nothing."""
-    text = deployment.folder.topology_file.read_text(encoding="utf-8")
+    text = deployment.folder.read_topology()
     return with_version(text, request.cluster.name, replace(request.instance, postgresql=request.to))
 
 

@@ -169,7 +169,7 @@ async def hand_back(servers: Servers, planned: HandBack, progress: Progress) -> 
     Raises:
         TuchankaError: a step has failed; the server serves, with its own configuration or with the cluster's.
     """
-    text = servers.folder.topology_file.read_text(encoding="utf-8")
+    text = servers.folder.read_topology()
     change = changes.begin_change(servers.path, [f"{planned.instance.name}: handed back to {planned.node}"], text)
     record_change(servers.path, changes.SUBJECT, None)  # a takeover that has not ended
     await carry_out(servers, describe_hand_back(servers, planned, change.number, progress), progress)
