@@ -7,7 +7,7 @@ import pytest
 
 from tests.cluster.monitoring.test_alarms import alarms, copies
 from tests.stacks.pacemaker.views import CLUSTER, B
-from tuchanka.cluster.alarms import figures, judged
+from tuchanka.cluster.alarms import judge_alarms, measure_cluster
 from tuchanka.cluster.health import list_reported_problems, problems
 from tuchanka.cluster.monitoring.alarm_timing import list_ended
 from tuchanka.stacks.common.hazards import read_hazards
@@ -60,5 +60,5 @@ def test_a_hazard_is_one_alarm(line: str, alarm: str):
 def test_a_probe_that_times_out_ends_no_alarm_and_raises_its_own(is_late):
     state = copies(**{B: {"gauges": read_hazards("krogan2", f"now {NOW}\n" + "(timed out)" * is_late).gauges}})
     assert alarms(state) == [("ChecksLate", "krogan2")] * is_late
-    ended = list_ended(["BackupFaulty krogan2"], judged(figures(CLUSTER, state, {})), complete=True)
+    ended = list_ended(["BackupFaulty krogan2"], judge_alarms(measure_cluster(CLUSTER, state, {})), complete=True)
     assert bool(ended) != is_late

@@ -49,14 +49,14 @@ def test_a_lost_pulse_counts_before_the_next_look(
     signs: dict[str, Sign], level: str, headline: str, commands: list[str]
 ):
     now = found(signs)
-    assert (now.level, now.headline, split_commands(now.todo)[1::2]) == (level, headline, commands)
+    assert (now.level, now.headline, split_commands(now.hint)[1::2]) == (level, headline, commands)
 
 
 def test_nobody_is_told_to_restore_the_standby_that_is_about_to_take_over():
     state = join_reports(CLUSTER, healthy() | {A: NodeReport("off", "absent")})
     now = findings(TOPOLOGY, CLUSTER, state, {}, {})
     assert now.unready == {("krogan2", B): (WAITS,)}
-    assert now.todo.startswith("krogan2 has no primary that answers")
+    assert now.hint.startswith("krogan2 has no primary that answers")
 
 
 def test_servers_that_nobody_reaches_are_not_drawn_as_stopped():

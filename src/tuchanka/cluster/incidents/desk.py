@@ -12,9 +12,8 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from tuchanka.base.durations import format_duration
-from tuchanka.cluster.alarm_rules import OF_LINKS, OF_OUTLOOK
+from tuchanka.cluster.alarm_rules import ADVISORY, LINK_ALARMS, OUTLOOK_ALARMS
 from tuchanka.cluster.alarms import Judged
-from tuchanka.cluster.health import ADVISORY
 from tuchanka.cluster.incidents.news import Incident, News
 from tuchanka.cluster.incidents.outages import Outage, find_outages
 from tuchanka.cluster.incidents.reports import DOWN_S, NO_ACTION, Report, Situation, report_alarm, report_service
@@ -40,8 +39,16 @@ BUSY_S = 60.0
 STOPS, RETURNS = frozenset({"stopped", "cluster-stopped", "cluster-started"}), frozenset({"rejoined", "serving"})
 EXPIRY_S, SKEW_S = 7 * DAY_S, 5
 INDEPENDENT = frozenset(
-    {*ADVISORY.values(), *OF_OUTLOOK, "CommitsLost", "StandbyAhead", "SlotFailing", "EtcdFull", "QuorumDeviceSilent"}
-    | {"FencingOff", "WatchdogOff", "OtherServer", "ChangeUnfinished", *OF_LINKS}
+    {
+        *ADVISORY.values(),
+        *OUTLOOK_ALARMS,
+        "CommitsLost",
+        "StandbyAhead",
+        "SlotFailing",
+        "EtcdFull",
+        "QuorumDeviceSilent",
+    }
+    | {"FencingOff", "WatchdogOff", "OtherServer", "ChangeUnfinished", *LINK_ALARMS}
 )
 """The alarms that neither a failover nor planned work explains."""
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from tuchanka.cluster.alarms import COUNTED, Judged
+from tuchanka.cluster.alarms import COUNTED_ALARMS, Judged
 
 OF_NO_SERVICE = frozenset({"Unread", "NoQuorum", "NoPrimary", "PairWaiting"})
 """A probe that is late on a busy node raises these alarms, which a primary that answers disproves."""
@@ -34,7 +34,9 @@ def list_ended(keys: Iterable[str], alarms: Sequence[Judged], *, complete: bool)
             return complete and "Unread" not in active
         if known[key].alarm.name in {"NotReady", "SlotFailing"} and "ChecksLate" in active:
             return False
-        if known[key].alarm.name in COUNTED and (not complete or "ChecksLate" in active):  # the finding may be unseen
+        if known[key].alarm.name in COUNTED_ALARMS and (
+            not complete or "ChecksLate" in active
+        ):  # the finding may be unseen
             return False
         return not known[key].on and active.isdisjoint(known[key].alarm.unless)
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
-from tuchanka.cluster.alarms import figures_of, judged
+from tuchanka.cluster.alarms import judge_alarms, measure_clusters
 from tuchanka.cluster.incidents.desk import SERVICE, Clock, Desk
 from tuchanka.cluster.incidents.news import CopyNews, Incident, Message, News
 from tuchanka.cluster.incidents.service import Service
@@ -168,7 +168,7 @@ class Monitor:
         situation = self.desk.situation
         alarms = [
             temper_alarm(alarm, has_writes=situation.service.has_writes, is_planned=situation.is_planned)
-            for alarm in judged(view.figures)
+            for alarm in judge_alarms(view.figures)
         ]
         onsets = date_alarms(self._alarm_onsets, alarms, now)
         if onsets.keys() != self._alarm_onsets.keys():
@@ -214,4 +214,4 @@ class Monitor:
             return make_view(self.settings, self.join, reports, silent)
         except UNREADABLE:
             LOG.exception("the reports can't be read")
-            return View(figures_of((), {}, {}, unread=[cluster.name]))
+            return View(measure_clusters((), {}, {}, unread=[cluster.name]))

@@ -1,4 +1,4 @@
-"""Figures and alarms as Prometheus takes them, printed or served by HTTP."""
+"""Metrics and alarms as Prometheus takes them, printed or served by HTTP."""
 
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -14,7 +14,7 @@ from tuchanka.cluster.alarms import HELP, Metric
 
 
 class Told(Collector):
-    """Figures as ``prometheus_client`` writes and serves them."""
+    """Metrics as ``prometheus_client`` writes and serves them."""
 
     def __init__(self, found: Iterable[Metric]) -> None:
         self.found = tuple(found)
@@ -31,7 +31,7 @@ class Told(Collector):
 
 
 def registry(found: Iterable[Metric]) -> CollectorRegistry:
-    """Return the figures, ready for ``prometheus_client``."""
+    """Return the metrics, ready for ``prometheus_client``."""
     made = CollectorRegistry()
     made.register(Told(found))
     return made

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from tuchanka.base.sections import read_sections
-from tuchanka.cluster.alarms import Figure, figures_of, measure_outlooks
+from tuchanka.cluster.alarms import Metric, measure_clusters, measure_outlooks
 from tuchanka.cluster.health import list_findings
 from tuchanka.cluster.monitoring.settings import MonitorSettings
 from tuchanka.cluster.outlook import OUTLOOK
@@ -23,7 +23,7 @@ class View:
     ``problems`` are the findings that come with a command.
     """
 
-    figures: tuple[Figure, ...]
+    figures: tuple[Metric, ...]
     problems: tuple[str, ...] = ()
     complete: bool = False
     is_running: bool = False
@@ -49,9 +49,9 @@ def make_view(settings: MonitorSettings, join: Join, reports: Mapping[str, str],
         if (count := sections.get(instance.primary or "", {}).get(f"{FAILED_JOBS} {instance.name}", "")).isdecimal()
     }
     findings = (finding for finding in list_findings(state, cluster) if not finding.is_advisory)
-    remedied = (finding.text for finding in findings if finding.todo and finding.remedy)
+    remedied = (finding.text for finding in findings if finding.hint and finding.remedy)
     return View(
-        (*figures_of([(cluster, state)], services, jobs), *measure_outlooks(cluster, outlooks)),
+        (*measure_clusters([(cluster, state)], services, jobs), *measure_outlooks(cluster, outlooks)),
         tuple(remedied),
         complete=not silent_nodes,
         is_running=state.running,

@@ -3,11 +3,11 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from tuchanka.base.findings import Finding
 from tuchanka.cluster.contract.blueprint import with_topology
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.cluster.findings import Finding
 from tuchanka.cluster.health import list_problems
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.planning.host_moves import find_vote_obstacles, is_witness_moved

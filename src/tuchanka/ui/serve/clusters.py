@@ -19,7 +19,7 @@ from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.event_feed import EventSource
 from tuchanka.cluster.event_log import Timeline, read_timeline
-from tuchanka.cluster.health import with_findings_of
+from tuchanka.cluster.health import carry_over_checks
 from tuchanka.cluster.monitoring.exposition import UNREADABLE
 from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import Login, Node
@@ -162,7 +162,7 @@ class Watch:
         if thorough:
             self._examined = now
         state = await stack_of(cluster).observe(deployment, cluster, thorough=thorough)
-        self._state = state if thorough else with_findings_of(self._state, state)
+        self._state = state if thorough else carry_over_checks(self._state, state)
         self.looked = time.time()
         self._judge()
         if thorough:

@@ -5,17 +5,17 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from tuchanka.cluster.alarms import Judged, figures_of, judged
-from tuchanka.cluster.findings import Finding, list_service_findings
+from tuchanka.base.findings import Finding
+from tuchanka.cluster.alarms import Judged, judge_alarms, measure_clusters
 from tuchanka.cluster.health import (
-    against,
     describe_changes,
     describe_pairs,
+    describe_pending_restarts,
     list_findings,
-    restarts,
+    list_service_findings,
 )
+from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState
-from tuchanka.postgres.readiness import Reason
 from tuchanka.topology.types import Cluster, Topology
 from tuchanka.ui.diagram.live import seen
 from tuchanka.ui.diagram.model import Picture
@@ -29,7 +29,7 @@ QUOTED_COMMAND = re.compile(
     r"'((?:tuchanka|pcs|patronictl|etcdctl|stonith_admin|journalctl|systemctl|SELECT|ALTER) [^'\n]+)'(?!\w)"
 )
 """Only for the markup of any text on the page."""
-WAITS = Reason("node", "waits for a primary, or to become one", "")
+WAITS = Finding("node", "waits for a primary, or to become one", "")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,13 +42,13 @@ class Findings:
     name: str
     level: Level
     headline: str
-    todo: str = ""
+    hint: str = ""
     state: ClusterState | None = None
     picture: Picture | None = None
     alarms: tuple[Judged, ...] = ()
     problems: tuple[Finding, ...] = ()
     notes: tuple[str, ...] = ()
-    unready: Mapping[tuple[str, str], tuple[Reason, ...]] = field(default_factory=dict)
+    unready: Mapping[tuple[str, str], tuple[Finding, ...]] = field(default_factory=dict)
 
 
 def with_signs(state: ClusterState, signs: Mapping[str, Sign]) -> ClusterState:
@@ -77,10 +77,10 @@ def findings(
     services: Mapping[str, Sequence[str]],
     jobs: Mapping[str, int],
 ) -> Findings:
-    """Judge a state as ``status`` and ``alarms`` do; ``services`` and ``jobs`` are as for ``figures_of``."""
+    """Judge a state as ``status`` and ``alarms`` do; ``services`` and ``jobs`` are as for ``measure_clusters``."""
     problems = (*list_findings(state, cluster), *list_service_findings(services))
     texts = tuple(problem.text for problem in problems)
-    active = (alarm for alarm in judged(figures_of([(cluster, state)], services, jobs)) if alarm.on)
+    active = (alarm for alarm in judge_alarms(measure_clusters([(cluster, state)], services, jobs)) if alarm.on)
     alarms = [_reword_no_primary(alarm, state) for alarm in active]
     alarms.sort(key=lambda alarm: LEVELS.index(alarm.alarm.severity))
     unready = {
@@ -93,26 +93,26 @@ def findings(
     headline = "healthy"
     if alarms:
         level, headline = alarms[0].alarm.severity, alarms[0].headline
-    remedies = [reason.todo for reasons in unready.values() for reason in reasons if reason.remedy]
-    remedies += (*(alarm.alarm.todo for alarm in alarms), "run 'tuchanka status' for details")
+    remedies = [reason.hint for reasons in unready.values() for reason in reasons if reason.remedy]
+    remedies += (*(alarm.alarm.hint for alarm in alarms), "run 'tuchanka status' for details")
     if level == "critical":
-        remedies = [f"{alarms[0].headline}: {alarms[0].alarm.todo}"]
+        remedies = [f"{alarms[0].headline}: {alarms[0].alarm.hint}"]
     if problems:
         headline = problems[0].text
-        if problems[0].todo and problems[0].remedy:
-            headline, remedies = problems[0].says, [problems[0].todo]
+        if problems[0].hint and problems[0].remedy:
+            headline, remedies = problems[0].says, [problems[0].hint]
     unknown = not state.known and (state.unseen or state.running)
     return Findings(
         name=cluster.name,
         level=level,
         headline=headline,
-        todo="" if level == "good" else remedies[0],
+        hint="" if level == "good" else remedies[0],
         state=state,
         # If the roles are unknown, every server would be drawn as stopped.
         picture=None if unknown else seen(topology, cluster, state, texts, when=""),
         alarms=tuple(alarms),
         problems=problems,
-        notes=(*describe_changes(state, texts), *describe_pairs(state), *restarts(state)),
+        notes=(*describe_changes(state, texts), *describe_pairs(state), *describe_pending_restarts(state)),
         unready=unready,
     )
 
@@ -130,11 +130,11 @@ def _is_served(instance: InstanceState) -> bool:
     return any(copy.in_recovery is False or (copy.refused and copy.role == "primary") for copy in instance.copies)
 
 
-def _list_hindrances(state: ClusterState, instance: InstanceState, copy: Copy) -> tuple[Reason, ...]:
+def _list_hindrances(state: ClusterState, instance: InstanceState, copy: Copy) -> tuple[Finding, ...]:
     """Return why a copy would not take over now."""
     if not state.running:
-        return (Reason("node", "waits for the cluster", ""),)
-    reasons = tuple(against(state, instance.name, copy))
+        return (Finding("node", "waits for the cluster", ""),)
+    reasons = tuple(find_promotion_obstacles(state, instance.name, copy))
     if not state.node(copy.node).stack_running:
         return reasons[:1]
     if copy.role == "standby" and not _is_served(instance):

@@ -11,7 +11,7 @@ from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Silent
-from tuchanka.cluster.health import against
+from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.proxies import pause_clients
 from tuchanka.manage.apply.acting.files import reset_and_reload, write_files
 from tuchanka.manage.apply.planning.model import Difference, Plan
@@ -196,9 +196,9 @@ async def _wait_until_restart_is_safe(
         reasons = [] if observed.primary else ["there is no primary"]
         for copy in observed.copies:
             if copy.node == node:
-                reasons += [f"{node} {reason.says}" for reason in copy.found if reason.kind == "configuration"]
+                reasons += [f"{node} {reason.says}" for reason in copy.found if reason.code == "configuration"]
             elif copy.node != primary:
-                objections = against(state, instance.name, copy, planned=True)
+                objections = find_promotion_obstacles(state, instance.name, copy, planned=True)
                 reasons += [f"{copy.node} {reason.says}" for reason in objections if reason != copy.passed_over]
         why = next(iter(reasons), "")
         note(why)
