@@ -31,7 +31,7 @@ from tuchanka.base.waiting import together, truth, wait_until
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.machines.base import Cut, make_ready
 from tuchanka.manage.operations.up import bring_up
 from tuchanka.measure.events.kinds import TransactionsJudged
@@ -317,7 +317,11 @@ async def judge_and_undo(trial: Trial, writers: list[Writer], since: float, fold
 async def describe_wait(lab: Lab, cluster: Cluster) -> str:
     state = await stack_of(cluster).observe(lab, cluster)
     pair = state.instances[0].pair
-    return pair.says if state.running and pair else next(iter(problems(state, cluster)), "the cluster is healthy")
+    return (
+        pair.says
+        if state.running and pair
+        else next((problem.text for problem in list_problems(state, cluster)), "the cluster is healthy")
+    )
 
 
 async def run_trial(

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.findings import list_reported_problems, problems
 from tests.stacks.pacemaker.views import CLUSTER, healthy
-from tuchanka.cluster.health import list_findings, list_reported_problems, problems
+from tuchanka.cluster.health import list_findings
 from tuchanka.cluster.open_changes import FILE, SHOW, OpenChange, format_changes, join_changes, parse_changes
 from tuchanka.manage.procedure.record import WRITE
 from tuchanka.stacks.pacemaker.observe.reports import join_reports

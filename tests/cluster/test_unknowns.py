@@ -11,6 +11,7 @@ import pytest
 
 from tests import clock
 from tests.fake_machines import FakeProvider, use_stack
+from tests.findings import problems
 from tests.refusals import raises_code
 from tests.stacks.pacemaker.test_bring_up import world
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, seen, view
@@ -22,7 +23,6 @@ from tuchanka.cluster.alarms import judge_alarms, measure_clusters
 from tuchanka.cluster.archive import refill
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.progress import Silent
-from tuchanka.cluster.health import problems
 from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.state import ClusterState
 from tuchanka.cluster.unknowns import find_node_unknowns, find_start_unknowns
@@ -70,7 +70,7 @@ def check_no_guess(state: ClusterState, cluster: Cluster) -> None:
     if any(copy.silent for copy in instance.copies):
         assert problems(state, cluster)
         assert list_alarms(state, cluster)
-    state_view(state, ())
+    state_view(state, {})
 
 
 def test_no_timeouts_make_a_healthy_pacemaker_pair_look_broken():

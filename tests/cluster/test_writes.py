@@ -7,11 +7,12 @@ from unittest.mock import Mock
 import pytest
 from rich.console import Console
 
+from tests.findings import list_reported_problems, map_texts
 from tests.stacks.pacemaker.test_health import Harm, crm, of_node, on, quorum, roles
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, standby
 from tests.stacks.patroni import test_reports as patroni
 from tuchanka.base.findings import Finding
-from tuchanka.cluster.health import describe_pairs, list_findings, list_reported_problems
+from tuchanka.cluster.health import describe_pairs, list_findings
 from tuchanka.cluster.open_changes import OpenChange
 from tuchanka.cluster.state import ClusterState, PairState
 from tuchanka.node.rejoin.report import RejoinReport, format_report
@@ -153,7 +154,7 @@ def test_the_terminal_shows_the_cause_once():
         join_reports(CLUSTER, {A: report, B: report}),
         Console(file=io.StringIO(), width=200, record=True),
     )
-    console.print(state_view(state, list_reported_problems(state, CLUSTER)))
+    console.print(state_view(state, map_texts(state, CLUSTER)))
     (line,) = (line for line in console.export_text().splitlines() if "not running on" in line)
     assert line == (
         f"  - {DOWN}, because the cluster is not running on any node: "

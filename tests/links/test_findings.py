@@ -82,7 +82,7 @@ def test_no_switchover_leads_to_a_node_without_clients():
 
 def test_status_and_the_diagram_show_the_links():
     state, console = observe({"unreached": (B,)}, UNPLUGGED), Console(record=True, width=200)
-    console.print(state_view(state, ()))
+    console.print(state_view(state, {}))
     assert "eth1 has no carrier" in console.export_text()
     described = description(seen(load(None), LINKED, state, (), when="now"))
     assert f"{A}, client link 192.168.90.11: up." in described

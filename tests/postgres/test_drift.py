@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 
 from tests.cluster.monitoring.test_alarms import alarms, copies
+from tests.findings import problems
 from tests.measure.heartbeat.server import binaries, created
 from tests.stacks.pacemaker.views import CLUSTER, B
-from tuchanka.cluster.health import problems
 from tuchanka.postgres.drift import find_drift
 from tuchanka.postgres.readiness import FACTS, FILES, Facts, read_facts
 

@@ -49,6 +49,10 @@ class Seen:
     age_s: float | None = None
     blank: frozenset[str] = frozenset()
 
+    def map_texts(self, cluster: str) -> dict[Finding, str]:
+        """Return each finding of a cluster → its text, as worded for the reader."""
+        return dict(zip(self.findings[cluster], self.reasons[cluster], strict=True))
+
 
 class ClusterWatch:
     """Observes clusters repeatedly; failover readiness and the services are checked every ``THOROUGH_S`` seconds.
@@ -106,11 +110,13 @@ class ClusterWatch:
         stamp = partial(_stamp_findings, observer=socket.gethostname(), observed_at=time.time() - (age_s or 0))
         findings, warnings, self.reasons = {}, {}, {}
         for cluster, state in zip(self.chosen, states, strict=True):
-            own = list_findings(state, cluster)
-            off = {finding.subject for finding in own if finding.code == "node-off"}
+            of_cluster = list_findings(state, cluster)
+            off = {finding.subject for finding in of_cluster if finding.code == "node-off"}
             machines = (name for name in self._machines[cluster.name] if name not in off)
             of_services = list_service_findings({name: self._problems[name] for name in machines})
-            found = blank.correct_findings((*own, *of_services), self.deployment.topology, cluster, self._blank)
+            found = blank.correct_findings(
+                (*of_cluster, *of_services), self.deployment.topology, cluster, self._blank
+            )
             self.reasons[cluster.name] = tuple(
                 finding.text if finding in of_services else self.say(self.here(finding.text)) for finding in found
             )

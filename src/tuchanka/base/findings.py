@@ -86,6 +86,13 @@ class Finding:
         """Return the finding with that copy as its subject, and with the copy's name in front of ``says``."""
         return replace(self.locate_on_copy(instance, node), says=f"{name_copy(instance, node)} {self.says}")
 
+    def quotes(self, other: "Finding") -> bool:
+        """Say whether the other finding is this one's ``cause``, whatever observer or advice it has got since."""
+        cause = self.cause
+        if cause is None:
+            return False
+        return (cause.code, cause.subject, cause.says) == (other.code, other.subject, other.says)
+
     def explains(self, alarm: str, about: str) -> bool:
         """Say whether this finding is a cause of an alarm. A copy's finding also concerns its instance."""
         return alarm in self.alarms and (self.is_general or about in {self.subject, self.instance})

@@ -366,10 +366,13 @@ def _has_free_standby(state: ClusterState, cluster: Cluster, instance: str) -> b
     return any(copy.role == "standby" and copy.node not in unavailable for copy in state.instance(instance).copies)
 
 
-def describe_changes(state: ClusterState, cluster_problems: Collection[str]) -> Iterator[str]:
-    """Yield the open changes that are not among the reported problems."""
-    shown = (change for change in state.changes if change.state != "unfinished")
-    return (text for text in map(str, shown) if text not in cluster_problems)
+def describe_changes(state: ClusterState, findings: Collection[Finding]) -> Iterator[str]:
+    """Yield a line for each open change that none of the findings reports."""
+    codes = {finding.code for finding in findings}
+    for change in state.changes:
+        is_reported = change.state == "unfinished" or (change.has_control and CHANGE_CODES[change.state] in codes)
+        if not is_reported:
+            yield str(change)
 
 
 def describe_pending_restarts(state: ClusterState) -> Iterator[str]:
@@ -419,6 +422,11 @@ def _carry_over_instance(thorough: InstanceState | None, quick: InstanceState) -
     return replace(quick, copies=tuple(copies), doubts=thorough.doubts, slots=thorough.slots)
 
 
+# The former names, until their last users have moved.
+against = find_promotion_obstacles
+restarts, with_findings_of = describe_pending_restarts, carry_over_checks
+
+
 def problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
     """Return the texts of ``list_problems``."""
     return tuple(finding.text for finding in list_problems(state, cluster))
@@ -427,8 +435,3 @@ def problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
 def list_reported_problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
     """Return the text of every finding."""
     return tuple(finding.text for finding in list_findings(state, cluster))
-
-
-# The former names, until their last users have moved.
-against = find_promotion_obstacles
-restarts, with_findings_of = describe_pending_restarts, carry_over_checks

@@ -12,13 +12,13 @@ import pytest
 from prometheus_client import generate_latest
 
 from tests.fake_machines import FakeMachine, FakeProvider, use_stack
+from tests.findings import problems
 from tests.stacks.pacemaker.views import CLUSTER, LINKED, A, B, healthy
 from tests.stacks.patroni import test_reports
 from tuchanka.api.watching import ClusterWatch
 from tuchanka.base.findings import Code, Finding
 from tuchanka.cluster.alarm_rules import ADVISORY, ALARMS
 from tuchanka.cluster.alarms import HELP, judge_alarms, measure_cluster, measure_clusters, measure_outlooks
-from tuchanka.cluster.health import problems
 from tuchanka.cluster.monitoring.dashboard import dashboard
 from tuchanka.cluster.monitoring.exposition import as_figures
 from tuchanka.cluster.monitoring.prometheus import registry, rules
@@ -239,7 +239,7 @@ def test_the_services_of_a_node_that_is_off_are_not_mentioned(monkeypatch: pytes
 @pytest.mark.parametrize("kind", sorted(ADVISORY))
 def test_an_advisory_finding_is_no_false_alarm_in_a_trial(kind: Code) -> None:
     state = copies(**{B: {"found": (Finding(kind, "is at risk", "correct that"),)}})
-    mock.patch.object(on_duty, "of_services", return_value={}).start()
+    mock.patch.object(on_duty.service_health, "problems", return_value={}).start()
     assert alarms(state)
     assert asyncio.run(on_duty.alarms(mock.Mock(topology=load(None)), CLUSTER, state)) == ([], ())
 

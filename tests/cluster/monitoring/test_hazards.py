@@ -6,9 +6,9 @@ import time
 import pytest
 
 from tests.cluster.monitoring.test_alarms import alarms, copies
+from tests.findings import list_reported_problems, problems
 from tests.stacks.pacemaker.views import CLUSTER, B
 from tuchanka.cluster.alarms import judge_alarms, measure_cluster
-from tuchanka.cluster.health import list_reported_problems, problems
 from tuchanka.cluster.monitoring.alarm_timing import list_ended
 from tuchanka.stacks.common.hazards import read_hazards
 

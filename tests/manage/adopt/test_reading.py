@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
+from tests.findings import problems
 from tests.manage.adopt.test_adoption import RECORDED, adopt, hosts_of
 from tests.refusals import raises_code
 from tuchanka.api.call import by_hand
 from tuchanka.base.errors import DeploymentError, NoRoot
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.cluster.alarms import judge_alarms, measure_clusters
-from tuchanka.cluster.health import problems
 from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.machines.servers import login_error
 from tuchanka.manage.adopt.failover import Entry, last_failover, read_entry

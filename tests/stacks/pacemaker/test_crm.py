@@ -3,8 +3,8 @@ from dataclasses import replace
 
 import pytest
 
+from tests.findings import problems
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, seen, view
-from tuchanka.cluster.health import problems
 from tuchanka.node.crm import INFINITY, CrmNode, parse, read_quorum
 from tuchanka.stacks.pacemaker.observe.reports import join_reports
 

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
+from tests.findings import map_texts, problems
 from tests.stacks.pacemaker.views import A, B, look, primary, seen, standby
-from tuchanka.cluster.health import problems
 from tuchanka.cluster.state import ClusterState
 from tuchanka.measure.events.journal import Fencing
 from tuchanka.node.crm import parse
@@ -47,7 +47,7 @@ def state(text: str = "", *fenced: Fencing) -> ClusterState:
 def words(shown: ClusterState) -> str:
     console = Console(width=120, color_system=None)
     with console.capture() as captured:
-        console.print(state_view(shown, problems(shown, CLUSTER)))
+        console.print(state_view(shown, map_texts(shown, CLUSTER)))
     return captured.get()
 
 

@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 
 from tests.fake_machines import FakeProvider, Step
+from tests.findings import problems
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, look, primary, seen, standby, view
 from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.runner import Completed
 from tuchanka.base.sections import read_sections
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
-from tuchanka.cluster.health import problems
 from tuchanka.stacks.pacemaker.observe.nodes import observe, report_script
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 from tuchanka.topology.load import load

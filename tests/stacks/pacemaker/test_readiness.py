@@ -8,12 +8,13 @@ from typing import Any
 import pytest
 from rich.console import Console
 
+from tests.findings import list_reported_problems, problems
 from tests.refusals import raises_code
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, primary, standby, view
 from tests.stacks.pacemaker.views import look as looked
 from tuchanka.base.errors import DeploymentError, SwitchoverRefused
 from tuchanka.cluster.alarms import judge_alarms, measure_cluster, measure_clusters
-from tuchanka.cluster.health import carry_over_checks, describe_pending_restarts, list_reported_problems, problems
+from tuchanka.cluster.health import carry_over_checks, describe_pending_restarts
 from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.cluster.state import ClusterState
 from tuchanka.postgres.dependencies import parse_inventory
@@ -368,7 +369,7 @@ def test_settings_that_wait_for_a_restart_are_named_and_are_no_fault():
     assert not problems(waits, CLUSTER)
     assert [*describe_pending_restarts(carry_over_checks(waits, join_reports(CLUSTER, healthy())))] == [said]
     console = Console(width=150, record=True, file=io.StringIO())
-    console.print(state_view(waits, ()))
+    console.print(state_view(waits, {}))
     assert said in console.export_text()
 
 

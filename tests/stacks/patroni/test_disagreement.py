@@ -9,11 +9,11 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from tests.findings import problems
 from tests.manage.adopt.test_adoption import adopt, hosts_of
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError, SwitchoverRefused
 from tuchanka.cluster.alarms import judge_alarms, measure_clusters
-from tuchanka.cluster.health import problems
 from tuchanka.stacks.patroni import planned_work
 from tuchanka.stacks.patroni.adopt.stack import refuse_base_backup
 from tuchanka.stacks.patroni.reports import NodeReport, join_reports

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
+from tests.findings import problems
 from tests.refusals import raises_code
 from tests.stacks.patroni.clusters import example
 from tests.stacks.patroni.test_reports import CLUSTER, PRIMARY, STANDBY, A, B, seen
 from tuchanka.base.errors import SwitchoverRefused
 from tuchanka.cluster.alarms import judge_alarms, measure_cluster
-from tuchanka.cluster.health import problems
 from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.postgres.readiness import Facts
 from tuchanka.stacks.common.readiness import Inspected, read_places

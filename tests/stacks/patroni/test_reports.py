@@ -6,9 +6,9 @@ import re
 from dataclasses import replace
 from pathlib import Path
 
+from tests.findings import problems
 from tests.stacks.patroni.clusters import VIP, changed, example, many
 from tuchanka.cluster.alarms import judge_alarms, measure_cluster
-from tuchanka.cluster.health import problems
 from tuchanka.cluster.promotability import find_promotion_obstacles
 from tuchanka.postgres.readiness import Facts
 from tuchanka.stacks.common.readiness import Inspected

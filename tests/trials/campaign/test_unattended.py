@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.trials.campaign.test_trial import CLUSTER, INSTANCE, A, B, World, now, world
+from tuchanka.base.findings import Finding
 from tuchanka.measure.analysis.verdict import judge
 from tuchanka.node.common.files import CLEAR, PAUSE, RESUME
 from tuchanka.trials.campaign import unattended
@@ -27,14 +28,16 @@ def node(world: World, monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     async def observe(*_: object) -> SimpleNamespace:
         return SimpleNamespace(nodes=[node], instances=[], reached=0, backlog={})
 
-    def list_problems(*_: object) -> tuple[str, ...]:
-        return (f"{A} is not online",) if world.cut and now() < world.cut + node.away_s else ()
+    def list_problems(*_: object) -> tuple[Finding, ...]:
+        return (
+            (Finding("node-offline", f"{A} is not online"),) if world.cut and now() < world.cut + node.away_s else ()
+        )
 
     world.cluster = HEALING
     monkeypatch.setattr(world, "observe", observe, raising=False)
     monkeypatch.setattr(type(world.lab), "made", lambda *_: True)
-    monkeypatch.setattr(unattended, "problems", list_problems)
-    monkeypatch.setattr(unattended, "list_reported_problems", list_problems)
+    monkeypatch.setattr(unattended, "list_problems", list_problems)
+    monkeypatch.setattr(unattended, "list_findings", list_problems)
     monkeypatch.setattr(unattended, "STILL_S", 10.0)
     return node
 

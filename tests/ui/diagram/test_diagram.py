@@ -14,7 +14,7 @@ from lxml import etree
 from tests.golden import check_golden
 from tests.render.test_properties import topologies
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, look, primary, standby, view
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.node.crm import device_resource
 from tuchanka.postgres.config import synchronous_standby_names
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
@@ -38,7 +38,7 @@ WHEN = "2026-11-22 21:30:05"
 
 def live(looks: dict[str, NodeReport], cluster: Cluster = CLUSTER) -> Picture:
     state = join_reports(cluster, looks)
-    return seen(DEFAULT, cluster, state, problems(state, cluster), when=WHEN)
+    return seen(DEFAULT, cluster, state, list_problems(state, cluster), when=WHEN)
 
 
 def one_site(topology: Topology) -> Topology:
@@ -91,7 +91,7 @@ def fenced(**asked_by: str) -> Picture:
     roles = {(device_resource(f"tuchanka2{its}"), node): "Started" for its, node in asked_by.items()}
     crm = replace(view(), roles=view().roles | roles)
     state = join_reports(cluster, {A: look(primary(), crm=crm), B: look(standby(), crm=crm)})
-    return seen(FENCING, cluster, state, problems(state, cluster), when=WHEN)
+    return seen(FENCING, cluster, state, list_problems(state, cluster), when=WHEN)
 
 
 def other_devices(topology: Topology) -> Topology:
@@ -280,7 +280,7 @@ def test_a_watchdog_that_is_to_fence_nobody_is_not_unusual():
 def test_a_witness_that_gives_no_vote_is_seen():
     quorum = look(primary()).quorum.replace("Qdevice", "absent")
     state = join_reports(CLUSTER, {name: replace(one, quorum=quorum) for name, one in healthy().items()})
-    picture = seen(DEFAULT, CLUSTER, state, problems(state, CLUSTER), when=WHEN)
+    picture = seen(DEFAULT, CLUSTER, state, list_problems(state, CLUSTER), when=WHEN)
     assert picture.votes is False
     assert "witness in dc3 gives no vote." in description(picture)
 

@@ -18,7 +18,7 @@ from tuchanka.cluster.deployment.watchdogs import (
     record_measurement,
     with_factors,
 )
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.manage.apply import changes, outside_replicas
 from tuchanka.manage.apply.planning import watchdog_rules as rules
 from tuchanka.manage.apply.planning.model import Obstacle, Plan
@@ -149,8 +149,10 @@ async def plan_measurement(servers: Deployment, node: str) -> Absence:
         if instance.primary == node:
             hint = f"run 'tuchanka switchover {instance.name}' first"
             raise DeploymentError(f"runs the primary of {instance.name}", where=node, hint=hint, code="holds-primary")
-    if wrong := problems(state, cluster):
-        raise DeploymentError(wrong[0], where=cluster.name, hint="tuchanka resets a node only in a healthy cluster")
+    if problems := list_problems(state, cluster):
+        raise DeploymentError(
+            problems[0].text, where=cluster.name, hint="tuchanka resets a node only in a healthy cluster"
+        )
     device = await watchdog.identify_watchdog(servers.machine(node))
     if device is None:
         hint = "load the watchdog driver, and configure it to load at boot"

@@ -5,7 +5,7 @@ from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment, needed_by
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.operations import up
@@ -88,9 +88,9 @@ def list_dependent_clusters(deployment: Deployment, machine: str) -> tuple[Clust
 async def refuse_without_spare_vote(deployment: Deployment, witness: str) -> None:
     """Raise ``DeploymentError`` unless each cluster of the witness is healthy, and so keeps its quorum without it."""
     for cluster in list_dependent_clusters(deployment, witness):
-        if wrong := problems(await stack_of(cluster).observe(deployment, cluster), cluster):
+        if problems := list_problems(await stack_of(cluster).observe(deployment, cluster), cluster):
             raise DeploymentError(
-                f"{cluster.name} may need the witness's vote: {wrong[0]}",
+                f"{cluster.name} may need the witness's vote: {problems[0].text}",
                 where=witness,
                 hint="correct this problem, then repeat the command",
             )

@@ -17,7 +17,7 @@ from tuchanka.cluster.contract.operate import Absence
 from tuchanka.cluster.contract.stack import observe_for_decision, stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.cluster.logical_slots import check_slots_before_absence
 from tuchanka.cluster.replicas.keepers import find_silence, restart_keeper
 from tuchanka.cluster.state import ClusterState
@@ -185,7 +185,7 @@ async def measure_work(
 ) -> dict[str, Gap]:
     """Do the work while the heartbeat writes to each instance, if the cluster is healthy."""
     state = await stack_of(cluster).observe(deployment, cluster)
-    return await watch_outages(deployment, () if problems(state, cluster) else cluster.instances, work, progress)
+    return await watch_outages(deployment, () if list_problems(state, cluster) else cluster.instances, work, progress)
 
 
 async def _update_node(

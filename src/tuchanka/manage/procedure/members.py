@@ -9,7 +9,7 @@ from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.cluster.replicas.keepers import find_silence, read_mark, read_reports
 from tuchanka.manage.procedure.owed import OWED, note_owed
 from tuchanka.node.postgres.controldata import least_settings
@@ -37,7 +37,8 @@ async def verify_members(deployment: Deployment, clusters: Iterable[str], progre
 
 
 async def _verify_nodes(deployment: Deployment, cluster: Cluster) -> list[str]:
-    return [*problems(await stack_of(cluster).observe(deployment, cluster), cluster)]
+    state = await stack_of(cluster).observe(deployment, cluster)
+    return [problem.text for problem in list_problems(state, cluster)]
 
 
 async def _verify_services(deployment: Deployment, cluster: Cluster) -> list[str]:

@@ -13,7 +13,7 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.global_objects import open_databases
 from tuchanka.manage.moves.hand_over import sessions_with, take
@@ -98,10 +98,10 @@ async def hand(
 
 async def _must_be_healthy(deployment: Deployment, cluster: Cluster) -> None:
     reconfigurer_of(deployment, cluster)
-    found = problems(await stack_of(cluster).observe(deployment, cluster, thorough=True), cluster)
-    if found:
+    state = await stack_of(cluster).observe(deployment, cluster, thorough=True)
+    if problems := list_problems(state, cluster):
         hint = "run 'tuchanka status' for details"
-        raise DeploymentError(f"isn't healthy: {found[0]}", where=cluster.name, hint=hint, code="unhealthy")
+        raise DeploymentError(f"isn't healthy: {problems[0].text}", where=cluster.name, hint=hint, code="unhealthy")
 
 
 async def settle(

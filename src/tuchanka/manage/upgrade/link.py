@@ -17,7 +17,7 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.upgrade.by_hand import take_system_settings
@@ -94,10 +94,11 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
     reconfigurer_of(deployment, cluster)
     state = await stack_of(cluster).observe(deployment, cluster)
     primary = state.instance(instance.name).primary
-    missing = (*problems(state, cluster), *(() if primary else ("it has no primary",)))
-    if missing or primary is None:
+    problems = list_problems(state, cluster)
+    if problems or primary is None:
+        why = problems[0].text if problems else "it has no primary"
         hint = "run 'tuchanka status' for details"
-        raise DeploymentError(f"is not healthy: {missing[0]}", where=cluster.name, hint=hint, code="unhealthy")
+        raise DeploymentError(f"is not healthy: {why}", where=cluster.name, hint=hint, code="unhealthy")
     for node in instance.nodes:
         if node != primary:
             await _check_space(deployment.machine(node), deployment.machine(primary), instance, to)

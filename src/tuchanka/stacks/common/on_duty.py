@@ -3,10 +3,9 @@
 from collections.abc import Sequence
 
 from tuchanka.cluster.alarms import COUNTED_ALARMS, judge_alarms, measure_cluster
+from tuchanka.cluster.deployment import service_health
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.cluster.deployment.service_health import around
-from tuchanka.cluster.deployment.service_health import problems as of_services
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems, list_service_findings
 from tuchanka.cluster.links import find_link_problems
 from tuchanka.cluster.state import ClusterState
 from tuchanka.topology.types import Cluster
@@ -21,12 +20,10 @@ async def alarms(
     A faulty link counts, because a fault can cause that.
     """
     away = {node.name for node in state.nodes if not node.online}
-    services = await of_services(deployment, (name for name in around(deployment, cluster) if name not in away))
-    wrong = (*problems(state, cluster), *(line for lines in services.values() for line in lines))
-    wrong += tuple(finding.text for finding in find_link_problems(state, cluster))
-    found = [
-        alarm
-        for alarm in judge_alarms(measure_cluster(cluster, state, services))
-        if alarm.alarm.name not in {*COUNTED_ALARMS, "ChecksLate"}
-    ]
-    return [f"{one.alarm.name} ({one.about})" for one in found if one.on], wrong
+    machines = (name for name in service_health.around(deployment, cluster) if name not in away)
+    services = await service_health.problems(deployment, machines)
+    findings = (*list_problems(state, cluster), *list_service_findings(services), *find_link_problems(state, cluster))
+    active = (judged for judged in judge_alarms(measure_cluster(cluster, state, services)) if judged.on)
+    ignored_alarms = {*COUNTED_ALARMS, "ChecksLate"}
+    names = [f"{judged.alarm.name} ({judged.about})" for judged in active if judged.alarm.name not in ignored_alarms]
+    return names, tuple(finding.text for finding in findings)

@@ -10,7 +10,7 @@ from tuchanka.cluster.alarms import judge_alarms, measure_clusters
 from tuchanka.cluster.contract.stack import observe_for_decision
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.health import list_findings, problems
+from tuchanka.cluster.health import list_findings, list_problems
 from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import make_ready
 from tuchanka.manage.operations.restore import RestoreRequest, plan_restore, restore_copies
@@ -46,7 +46,8 @@ async def repair_cluster(deployment: Deployment, cluster: Cluster, progress: Pro
         command = next(list_repairs(state, cluster), ())
         if command and not (ended and time.monotonic() < ended[-1] + paced(EFFECT_S)):
             if len(ended) == MOST_COMMANDS:
-                what = f"the advised {quote_command(command)} has not helped: {'; '.join(problems(state, cluster))}"
+                remaining = "; ".join(problem.text for problem in list_problems(state, cluster))
+                what = f"the advised {quote_command(command)} has not helped: {remaining}"
                 raise DeploymentError(what, where=cluster.name, hint="report this run as a bug")
             await _run_command(deployment, cluster, command, progress)
             ended.append(time.monotonic())

@@ -16,7 +16,7 @@ from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.folder import topology_at
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.manage.adopt.drills import prepare_heartbeat
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.operations.up import bring_up
@@ -215,9 +215,10 @@ class _Campaign:
     async def _healthy(self, cluster: Cluster, number: int) -> None:
         """Bring the cluster up; where that fails, once more from its snapshot. Servers have to be healthy."""
         if not isinstance(self.deployment, Lab):
-            if wrong := problems(await stack_of(cluster).observe(self.deployment, cluster, thorough=True), cluster):
+            state = await stack_of(cluster).observe(self.deployment, cluster, thorough=True)
+            if problems := list_problems(state, cluster):
                 hint = "a drill needs a healthy cluster: see 'tuchanka status'"
-                raise DeploymentError(wrong[0], where=cluster.name, hint=hint, code="unhealthy")
+                raise DeploymentError(problems[0].text, where=cluster.name, hint=hint, code="unhealthy")
             return
         try:
             await bring_up(self.deployment, cluster, self.progress)

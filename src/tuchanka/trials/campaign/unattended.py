@@ -8,7 +8,7 @@ from tuchanka.base.waiting import wait_until
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.cluster.health import list_reported_problems, problems
+from tuchanka.cluster.health import list_findings, list_problems
 from tuchanka.cluster.rejoin import resume_rejoin
 from tuchanka.stacks.common.server_progress import ServerProgress
 from tuchanka.topology.types import Cluster
@@ -27,9 +27,10 @@ async def wait_for_rejoin(deployment: Deployment, cluster: Cluster, note: Note =
     async def is_decided() -> bool:
         nonlocal reasons, reached
         state = await stack_of(cluster).observe(deployment, cluster)
-        reasons = problems(state, cluster) and list_reported_problems(state, cluster)
-        if not reasons:
+        if not list_problems(state, cluster):
+            reasons = ()
             return True
+        reasons = tuple(finding.text for finding in list_findings(state, cluster))
         if waiting := [node for node in state.nodes if node.needs_administrator]:
             reasons = tuple(f"{node.name} waits for an administrator: {node.rejoin}" for node in waiting)
             return True

@@ -13,7 +13,7 @@ from tuchanka.base.errors import InputError
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.topology.types import Cluster
 from tuchanka.ui.cli.context import Clusters, call_of
 from tuchanka.ui.cli.options import settings
@@ -65,7 +65,7 @@ async def _seen(deployment: Deployment, chosen: tuple[Cluster, ...]) -> list[Pic
     states = await together(*(stack_of(cluster).observe(deployment, cluster) for cluster in chosen))
     when = f"{datetime.now():%Y-%m-%d %H:%M:%S}"  # noqa: DTZ005 - local
     return [
-        seen(deployment.topology, cluster, state, problems(state, cluster), when=when)
+        seen(deployment.topology, cluster, state, list_problems(state, cluster), when=when)
         for cluster, state in zip(chosen, states, strict=True)
     ]
 

@@ -58,7 +58,7 @@ class _StatusOutput(Output):
             return
         for state in seen.states:
             warnings = [self.reword(warning.text) for warning in seen.warnings.get(state.name, ())]
-            show(state_view(state, seen.reasons[state.name], warnings, seen.age_s))
+            show(state_view(state, seen.map_texts(state.name), warnings, seen.age_s))
         if seen.services:
             show(service_table(seen.services))
 

@@ -1,9 +1,10 @@
 """The picture of a cluster as it was seen. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import get_args
 
+from tuchanka.base.findings import Finding
 from tuchanka.base.sizes import size
 from tuchanka.cluster.links import is_explained
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState
@@ -25,9 +26,9 @@ ROLES: dict[str, Role] = {"primary": "primary", "standby": "standby", "unknown":
 
 
 def seen(
-    topology: Topology, cluster: Cluster, state: ClusterState, problems: tuple[str, ...], *, when: str
+    topology: Topology, cluster: Cluster, state: ClusterState, problems: Sequence[Finding], *, when: str
 ) -> Picture:
-    """Return the picture of a state; ``problems`` are those of ``health.problems``, ``when`` is for the caption."""
+    """Return the picture of a state with its problems; ``when`` is the time for the caption."""
     quorum = state.quorum
     machines = {node.name: _machine(cluster, node, state) for node in cluster.nodes}
     voter = {True: "gives the deciding vote", False: "gives no vote", None: ""}[quorum.device]
@@ -37,7 +38,7 @@ def seen(
         caption=f"as seen {when}; {votes}{fenced_by(cluster)}",
         verdict="not healthy" if problems else "healthy",
         tone="bad" if problems else "good",
-        problems=problems,
+        problems=tuple(problem.text for problem in problems),
         instances=tuple(instance.name for instance in cluster.instances),
         sites=sites(topology, cluster, machines, voter),
         links=tuple(link for instance in state.instances for link in _links(instance)),

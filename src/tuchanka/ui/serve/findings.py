@@ -79,7 +79,6 @@ def findings(
 ) -> Findings:
     """Judge a state as ``status`` and ``alarms`` do; ``services`` and ``jobs`` are as for ``measure_clusters``."""
     problems = (*list_findings(state, cluster), *list_service_findings(services))
-    texts = tuple(problem.text for problem in problems)
     active = (alarm for alarm in judge_alarms(measure_clusters([(cluster, state)], services, jobs)) if alarm.on)
     alarms = [_reword_no_primary(alarm, state) for alarm in active]
     alarms.sort(key=lambda alarm: LEVELS.index(alarm.alarm.severity))
@@ -109,10 +108,10 @@ def findings(
         hint="" if level == "good" else remedies[0],
         state=state,
         # If the roles are unknown, every server would be drawn as stopped.
-        picture=None if unknown else seen(topology, cluster, state, texts, when=""),
+        picture=None if unknown else seen(topology, cluster, state, problems, when=""),
         alarms=tuple(alarms),
         problems=problems,
-        notes=(*describe_changes(state, texts), *describe_pairs(state), *describe_pending_restarts(state)),
+        notes=(*describe_changes(state, problems), *describe_pairs(state), *describe_pending_restarts(state)),
         unready=unready,
     )
 

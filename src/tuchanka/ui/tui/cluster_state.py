@@ -1,12 +1,13 @@
 """The state of a cluster, and of the machines for services, as people read them on a terminal. Pure."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 
 from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from tuchanka.base.findings import Finding
 from tuchanka.cluster.deployment.service_health import MachineHealth
 from tuchanka.cluster.health import describe_changes, describe_pairs, describe_pending_restarts
 from tuchanka.cluster.promotability import find_promotion_obstacles
@@ -19,12 +20,13 @@ ROLE_COLOURS = {"primary": "bold green", "standby": "cyan", "stopped": "red", "u
 
 
 def state_view(
-    state: ClusterState, problems: Sequence[str], warnings: Sequence[str] = (), age_s: float | None = None
+    state: ClusterState, problems: Mapping[Finding, str], warnings: Sequence[str] = (), age_s: float | None = None
 ) -> RenderableType:
-    """Return a heading that says healthy or why not, then nodes, instances and floating addresses."""
+    """Return a cluster's health, nodes, instances and VIPs; ``problems`` maps each finding to the text to show."""
     if state.unreached:
         return Group(
-            Text(f"{state.name}: can't be seen", "bold red"), *(Text(f"  - {why}", "red") for why in problems)
+            Text(f"{state.name}: can't be seen", "bold red"),
+            *(Text(f"  - {why}", "red") for why in problems.values()),
         )
     heading = Text(f"{state.name}: ", "bold").append("healthy", "bold green")
     if problems:
@@ -67,13 +69,9 @@ def state_view(
     )
 
 
-def _omit_quoted(problems: Sequence[str]) -> list[str]:
-    """Leave out the problems that an earlier line has quoted as the cause of stopped writes."""
-    return [
-        problem
-        for place, problem in enumerate(problems)
-        if not any(earlier.endswith((f"; {problem}", f"because {problem}")) for earlier in problems[:place])
-    ]
+def _omit_quoted(problems: Mapping[Finding, str]) -> list[str]:
+    """Return the texts of the problems, except those that another line quotes as the cause of stopped writes."""
+    return [text for problem, text in problems.items() if not any(other.quotes(problem) for other in problems)]
 
 
 def _fencing(state: ClusterState) -> list[RenderableType]:

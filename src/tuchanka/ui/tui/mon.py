@@ -180,7 +180,7 @@ class Mon:
     def show(self, seen: Seen, changes: Iterable[Change], when: str) -> None:
         """Show a look that was taken at the time ``when``, and append its changes to the log."""
         for state in seen.states:
-            self._clusters[state.name] = state_view(state, seen.reasons[state.name])
+            self._clusters[state.name] = state_view(state, seen.map_texts(state.name))
         self._services = service_table(seen.services) if seen.services else Group()
         self._log.extend(change_line(change, when) for change in changes)
         self._when = when

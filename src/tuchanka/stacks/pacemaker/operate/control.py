@@ -11,7 +11,7 @@ from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.cluster.deployment.system import ENABLE
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.cluster.logical_slots import wait_for_node_slots
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.machines.unattended import run_to_its_end
@@ -158,7 +158,7 @@ async def wait_healthy(
     async def healthy() -> PacemakerState | None:
         nonlocal last, reached
         state = await observe(deployment, cluster)
-        last, reached = problems(state, cluster), state.reached
+        last, reached = tuple(problem.text for problem in list_problems(state, cluster)), state.reached
         await servers.measure(state)
         with contextlib.suppress(IndexError):
             note(last[0])

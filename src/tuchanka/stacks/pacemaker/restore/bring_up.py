@@ -8,7 +8,7 @@ from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.contract.restore import PlannedStep
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.cluster.unknowns import find_start_unknowns, find_unknown_copies, observe_until_known
 from tuchanka.machines.base import Power, make_ready
 from tuchanka.stacks.common.server_progress import ServerProgress
@@ -34,7 +34,7 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
     """
     await together(*map(make_ready, deployment.machines_of((cluster,))))
     state = await observe_until_known(partial(observe, deployment, cluster), find_start_unknowns)
-    if not problems(state, cluster):
+    if not list_problems(state, cluster):
         if any(node.failures for node in state.nodes):  # Pacemaker has recovered the resource, and still counts
             await forget_failures(deployment, cluster)
             return await observe(deployment, cluster)
@@ -170,9 +170,9 @@ async def _settle(deployment: Deployment, cluster: Cluster, note: Note) -> Pacem
         nonlocal last
         last = await observe(deployment, cluster)
         await servers.measure(last)
-        missing = problems(last, cluster)
+        missing = list_problems(last, cluster)
         if missing:
-            note(missing[0])
+            note(missing[0].text)
         ready = all(instance.primary for instance in last.instances) and not (
             _list_expected(last) and _list_expected(last) - await read_bans(deployment, last)
         )

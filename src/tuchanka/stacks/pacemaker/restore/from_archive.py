@@ -11,12 +11,13 @@ from functools import partial
 
 from tuchanka.base.directories import parent_of
 from tuchanka.base.errors import DeploymentError, RestoreRefused
+from tuchanka.base.findings import Finding
 from tuchanka.base.waiting import together
 from tuchanka.cluster.archive.refill import leave_nodes_out
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.cluster.unknowns import find_start_unknowns, observe_until_known
 from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.node.postgres import storage
@@ -49,7 +50,7 @@ class PacemakerSwap:
     refills: Sequence[Refill]
     away: Sequence[str]
     keeps_running: bool = False
-    unrelated: set[str] = field(default_factory=set)
+    unrelated: set[Finding] = field(default_factory=set)
 
     @property
     def _nodes(self) -> list[Node]:
@@ -73,7 +74,7 @@ class PacemakerSwap:
         self.keeps_running = bool(online) and state.quorum.quorate and any(copy.has_old_data for copy in self.refills)
         if not self.keeps_running:
             return
-        self.unrelated = {*problems(state, self.cluster)}
+        self.unrelated = {*list_problems(state, self.cluster)}
         cib = (await self.deployment.machine(online[0]).run(["cibadmin", "--query"])).stdout
         cib = re.sub(f'<rsc_location [^>]*id="{bans.PREFIX}[^>]*>', "", cib)
         for copy in self.refills:
@@ -164,5 +165,8 @@ class PacemakerSwap:
         if not self.away:
             with progress.step("healthy", cluster.name) as note:
                 await control.wait_healthy(
-                    deployment, cluster, note=note, unless=lambda seen: {*problems(seen, cluster)} <= self.unrelated
+                    deployment,
+                    cluster,
+                    note=note,
+                    unless=lambda seen: {*list_problems(seen, cluster)} <= self.unrelated,
                 )

@@ -9,7 +9,7 @@ from tuchanka.cluster.contract.restore import PlannedStep, Restore
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress, Silent
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.cluster.unknowns import find_node_unknowns, observe_until_known
 from tuchanka.machines.base import Node, make_ready
 from tuchanka.node.postgres import replicator
@@ -214,7 +214,7 @@ def extract_node(state: PacemakerState, name: str) -> NodeSeen:
 def only_counts_failures(state: PacemakerState, cluster: Cluster, node: str) -> bool:
     """Say whether nothing is wrong except fail counts on other nodes, which this node's restore does not reset."""
     nodes = tuple(seen if seen.name == node else replace(seen, fail_counts={}) for seen in state.nodes)
-    return not problems(replace(state, nodes=nodes), cluster)
+    return not list_problems(replace(state, nodes=nodes), cluster)
 
 
 async def wait_fenced(deployment: Deployment, cluster: Cluster, node: str) -> None:
