@@ -39,6 +39,16 @@ def test_a_trial_that_names_its_interruption_only_as_a_problem_was_interrupted(t
     assert load_history(tmp_path / FILE) == [TrialEnded(1.0, 1, "interrupted", interrupted=True)]
 
 
+@pytest.mark.parametrize(
+    ("note", "is_simulated"),
+    [("This tests the client, not an HA stack: the failover is simulated.", True), ("", False)],
+)
+def test_a_run_of_try_is_recognised_by_its_note(tmp_path: Path, note: str, is_simulated: bool):
+    event = {"kind": "drill-started", "t": 1.0, "user": "dba", "host": "desk", "note": note}
+    (tmp_path / FILE).write_text(json.dumps(event) + "\n")
+    assert [drill.is_simulated for drill in load_history(tmp_path / FILE)] == [is_simulated]
+
+
 def test_the_topology_of_a_run_is_migrated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(topology_migration, "TEXT_STEPS", (lambda text: text.replace("removed = 1\n", ""),))
     file = unpack_stored(LABS[0], "run", tmp_path) / TOPOLOGY

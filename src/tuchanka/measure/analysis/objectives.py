@@ -35,10 +35,13 @@ class Objectives:
         few = self.max_lost is None or commits <= self.max_lost
         return few and (self.max_lost_s is None or round(seconds, 3) <= self.max_lost_s)
 
-    def to_event(self, t: float, application: str = "", note: str = "") -> DrillStarted:
+    def to_event(
+        self, t: float, application: str = "", note: str = "", *, is_simulated: bool = False
+    ) -> DrillStarted:
         """Return the event that records these objectives, and who pursues them."""
         user, host = identify_operator()
-        return DrillStarted(t, user, host, application, self.max_outage_s, self.max_lost, self.max_lost_s, note)
+        limits = (self.max_outage_s, self.max_lost, self.max_lost_s)
+        return DrillStarted(t, user, host, application, *limits, note, is_simulated)
 
 
 @dataclass(frozen=True, slots=True)

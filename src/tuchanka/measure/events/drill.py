@@ -9,8 +9,6 @@ from typing import ClassVar, Literal
 from tuchanka.measure.events.kinds import Event
 
 AttemptOutcome = Literal["ok", "failed", "silent", "ended"]
-SIMULATED = "This tests the client, not an HA stack: the failover is simulated."
-"""The beginning of the note of each run of ``try``."""
 NOT_TESTED = "not tested"
 
 
@@ -19,7 +17,7 @@ class DrillStarted(Event):
     """Who started the run on which host, and the objectives of the trials that follow; null means no objective.
 
     ``max_lost`` is a number of commits. ``application`` is ``probe`` or ``client`` if the user's program took part.
-    ``note`` is shown below the report's headline.
+    ``note`` is shown below the report's headline. A failover that ``is_simulated`` is one of ``try``.
     """
 
     kind: ClassVar[str] = "drill-started"
@@ -30,6 +28,7 @@ class DrillStarted(Event):
     max_lost: int | None = None
     max_lost_s: float | None = None
     note: str = ""
+    is_simulated: bool = False
 
 
 @dataclass(frozen=True, slots=True)

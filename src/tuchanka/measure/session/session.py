@@ -106,6 +106,7 @@ class MeasureOptions:
     stable_s: float = STABLE_S
     effect_s: float = EFFECT_S
     note: str = ""
+    is_simulated: bool = False
 
 
 class Session:
@@ -177,7 +178,8 @@ class Session:
         self._keep(Clock(now, time.time()))
         self._keep(_run_started(self.options, about))
         application = self.options.application
-        self._keep(self.options.objectives.to_event(now, application.kind if application else "", self.options.note))
+        kind, options = application.kind if application else "", self.options
+        self._keep(options.objectives.to_event(now, kind, options.note, is_simulated=options.is_simulated))
         self.trials.begin(now, self.primary)
         streams = _streams(self.options, self.visit, self.servers)
         chore = asyncio.create_task(self._look_after())

@@ -18,7 +18,6 @@ from tuchanka.measure.analysis.objectives import Objectives
 from tuchanka.measure.application.environment import mask_secrets
 from tuchanka.measure.application.program import Application
 from tuchanka.measure.client.target import Target
-from tuchanka.measure.events.drill import SIMULATED
 from tuchanka.measure.events.history import FILE
 from tuchanka.measure.session.session import MeasureOptions, Session
 from tuchanka.trials.campaign.history import History
@@ -194,7 +193,9 @@ def _check_plan(plan: TrialPlan, application: Application | None) -> None:
 
 
 def _compose_note(faults: Sequence[PairFault]) -> str:
-    return " ".join([SIMULATED, *(fault.caveat for fault in faults if fault.caveat)])
+    """Return the note on what a run of ``try`` with these faults does not test."""
+    simulated = "This tests the client, not an HA stack: the failover is simulated."
+    return " ".join([simulated, *(fault.caveat for fault in faults if fault.caveat)])
 
 
 @dataclass(frozen=True, slots=True)
@@ -295,6 +296,7 @@ class _Runner:
             expects_loss=plan.fault.loses_commits,
             stable_s=STABLE_S,
             note=_compose_note([plan.fault]),
+            is_simulated=True,
             again=_repeat(self.context, plan),
         )
 

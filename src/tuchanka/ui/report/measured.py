@@ -11,7 +11,6 @@ from markupsafe import Markup
 
 from tuchanka.measure.analysis.losses import Loss
 from tuchanka.measure.analysis.outages import Outage, outages, service_beats, waits
-from tuchanka.measure.events.drill import SIMULATED
 from tuchanka.ui.report.charts.timeline import timeline
 from tuchanka.ui.report.findings import (
     compare_with_database,
@@ -114,7 +113,7 @@ def _headline(report: Report, aways: Sequence[Away], loss: str) -> str:
         alone = len(aways) == 1 and slowest.verdict.recovery.database_s != 0
         told = compare_with_database(slowest.verdict) if alone else f"{told}; {describe_application(slowest.verdict)}"
     sentence = "; ".join(filter(None, (worst_finding(report.trials), told, loss)))
-    if all(trial.recorded.drill and trial.recorded.drill.note.startswith(SIMULATED) for trial in report.trials):
+    if all(trial.recorded.drill and trial.recorded.drill.is_simulated for trial in report.trials):
         return f"{'PASS' if all(verdict.recovered for verdict in report.verdicts) else 'FAIL'}: {sentence}"
     return sentence[0].upper() + sentence[1:]
 
