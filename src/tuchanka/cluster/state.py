@@ -83,8 +83,9 @@ class Copy:
     the server answered and refused logins, ``received`` how far a standby has the log, replayed or not. ``found`` is
     what a thorough look has against the copy. ``pending`` are the settings that were changed and hold after its next
     restart. ``closed``: it streams, and refuses connections. ``other_server`` is the data directory of another server
-    that has the instance's port. ``diverged`` says what a standby has that the primary has not. ``replaying``
-    is the WAL segment of a server that recovers, and takes no connections yet.
+    that has the instance's port. ``diverged`` says what a standby has that the primary has not; it
+    ``is_ahead`` if that is more WAL of the same database cluster. ``replaying`` is the WAL segment of a server that
+    recovers, and takes no connections yet.
     ``gauges`` are the instance's metrics that a thorough look has found on this node, without their prefix.
     """
 
@@ -105,6 +106,7 @@ class Copy:
     closed: bool = False
     other_server: str = ""
     diverged: str = ""
+    is_ahead: bool = False
     replaying: str = ""
     silent: bool = False
     gauges: Mapping[str, float] = field(default_factory=dict, hash=False)

@@ -92,3 +92,14 @@ def test_adopt_refuses_views_that_disagree() -> None:
     last = replace(HOSTS[-1], shown={**HOSTS[-1].shown, "api 17-main": json.dumps(CURRENT)})
     with raises_code(DeploymentError, "state-unknown", "the leader"):
         adopt([*HOSTS[:-1], last])
+
+
+@pytest.mark.parametrize(("system", "refusal"), [("7", ""), ("8", "a base backup may not correct that")])
+def test_only_a_standby_of_the_same_database_cluster_is_copied_anew(system: str, refusal: str) -> None:
+    primary = {"in_recovery": False, "system": "7", "timeline": 2, "lsn": "0/9000000", "history": ""}
+    standby = {"in_recovery": True, "system": system, "wal_timeline": 3, "received": "0/6000000"}
+    reports = {
+        node: NodeReport("on", views={"main": CURRENT}, answers={"main": primary if node == "pat2" else standby})
+        for node in (node.name for node in CLUSTER.nodes)
+    }
+    assert refuse_base_backup(join_reports(TOPOLOGY, CLUSTER, reports), "main", "pat1") == refusal

@@ -195,7 +195,8 @@ def copies(
             "received": answer.get("received"),
             "replaying": answers.get(node, {}).get("replaying", ""),
             "other_server": answers.get(node, {}).get("other_server", ""),
-            "diverged": describe_divergence(answer, source),
+            "diverged": (diverged := describe_divergence(answer, source)),
+            "is_ahead": bool(diverged) and answer["system"] == source["system"],
         }
     return found
 

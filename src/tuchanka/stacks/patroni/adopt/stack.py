@@ -72,7 +72,7 @@ def refuse_base_backup(state: PatroniState, instance: str, node: str) -> str:
         return "Patroni is paused"
     if primary is None or primary.node == node:
         return "no other node has a running primary"
-    if copy is None or not copy.diverged.startswith("is ahead"):
+    if copy is None or not copy.is_ahead:
         return "a base backup may not correct that"
     return ""
 
