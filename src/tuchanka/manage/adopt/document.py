@@ -14,7 +14,7 @@ from pydantic import ValidationError
 from tuchanka.base.errors import Problem
 from tuchanka.base.files import printable
 from tuchanka.manage.adopt.verdicts import find_doubts
-from tuchanka.stacks.common.survey import FILES, UNSEEN, Account, Table, plain_name
+from tuchanka.stacks.common.survey import FILES, Account, Table, Unseen, note_unseen, plain_name
 from tuchanka.topology.found import SERVERS, FoundCluster
 from tuchanka.topology.load import parse
 from tuchanka.topology.model import TopologyInput
@@ -42,7 +42,7 @@ class Adoption:
     @property
     def unseen(self) -> list[str]:
         """The notes of what could not be seen."""
-        return [note for note in self.notes if note.startswith(UNSEEN)]
+        return [note for note in self.notes if isinstance(note, Unseen)]
 
     @property
     def whole(self) -> bool:
@@ -66,7 +66,7 @@ def adoption_of(known_as: str, account: Account, config: str | None, *, reached:
     unread = [member.known_as for member in account.members if not (member.host or account.files)]
     refused = [*_take_out_refused(document)]
     notes = tuple(
-        dict.fromkeys((*(f"{UNSEEN}: the node {node} itself" for node in unread), *account.notes, *refused))
+        dict.fromkeys((*(note_unseen(f"the node {node} itself") for node in unread), *account.notes, *refused))
     )
     risks = tuple(dict.fromkeys(account.risks))
     (cluster,) = document["clusters"].values()

@@ -12,7 +12,7 @@ from tuchanka.machines.servers import server
 from tuchanka.manage.adopt.document import Adoption, adoption_of, with_choices_of
 from tuchanka.manage.adopt.files import survey_files
 from tuchanka.manage.adopt.verdicts import find_doubts
-from tuchanka.stacks.common.survey import ASK_S, SECTIONS, UNSEEN, Host, report_risk
+from tuchanka.stacks.common.survey import ASK_S, SECTIONS, Host, note_unseen, report_risk
 from tuchanka.stacks.reader import readers
 from tuchanka.topology.types import Cluster, Topology
 from tuchanka.topology.values import expand_home
@@ -76,7 +76,7 @@ async def survey(names: Sequence[str], config: str | None) -> Adoption:
     account = reader.account_of(sorted(hosts, key=lambda host: host.ssh))
     witness = account.top.get("witness", {}).get("address", "")
     outside = (host.ssh for host in answers if not (reader.cluster_name(host) or host.has(witness)))
-    account.notes += (f"{UNSEEN}: {ssh} as a member of {name}; it doesn't have {reader.NEEDS}" for ssh in outside)
+    account.notes += (note_unseen(f"{ssh} as a member of {name}; it doesn't have {reader.NEEDS}") for ssh in outside)
     account.risks += (report_risk(f"{error.where}: {error.what}", error.hint or "try again") for error in troubles)
     return adoption_of(name, account, config, reached=not troubles)
 

@@ -18,7 +18,6 @@ from tuchanka.topology.values import SECRET_NAME, is_setting
 
 Table = dict[str, Any]
 ASK_S = 15
-UNSEEN = "not seen"
 """How a note begins that tells of a gap."""
 SECTIONS = {"name": "uname -n", "user": "id -un", "addresses": "ip -4 -oneline address show scope global"}
 """Section → the shell command that shows it, on any server."""
@@ -84,6 +83,17 @@ class Member:
     known_as: str
     address: str
     host: Host | None
+
+
+class Unseen(str):
+    """A note on something that the survey could not read; with such a note, an adoption is not whole."""
+
+    __slots__ = ()
+
+
+def note_unseen(what: str) -> Unseen:
+    """Return the note that the survey could not read something."""
+    return Unseen(f"not seen: {what}")
 
 
 def report_risk(what: str, hint: str, severity: Literal["error", "warning"] = "error") -> Problem:
@@ -253,7 +263,7 @@ def _read_version(account: Account, instance: str, hosts: Iterable[Host], found:
     shown = re.search(r"\d+", " ".join(host[f"version {instance}"] for host in hosts))
     named = re.search(r"(?<=[/a-z-])(9(?=\.\d)|[12]\d)(?=[./-]|$)", f"{found['programs']}/ {found['data']}/")
     if not (version := shown or named):
-        account.notes.append(f"{UNSEEN}: the PostgreSQL version of {instance}; add the key postgresql")
+        account.notes.append(note_unseen(f"the PostgreSQL version of {instance}; add the key postgresql"))
         return None
     if not OLDEST <= int(version[0]) <= NEWEST:
         what = f"runs PostgreSQL {version[0]}, but tuchanka can adopt only versions {OLDEST} to {NEWEST}"
@@ -272,9 +282,9 @@ def _of_copies(instance: str, hosts: Mapping[str, Host], settings: Mapping[str, 
                     yield f"{instance} on {node} has a different {name}: {own.get(name, 'the default')}"
         elif host["user"] in {"root", user}:
             why = host[f"postgres {instance}"].partition("\n")[0] or "its server is not running"
-            yield f"{UNSEEN}: the settings of {instance} on {node}: {why}"
+            yield note_unseen(f"the settings of {instance} on {node}: {why}")
         else:
-            yield f"{UNSEEN}: the settings of {instance} on {node}: use sudo, or log in as {user}"
+            yield note_unseen(f"the settings of {instance} on {node}: use sudo, or log in as {user}")
 
 
 def synchronous(standby_names: str) -> Table | None:
