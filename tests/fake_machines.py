@@ -173,7 +173,7 @@ class FakeMachine:
 
     def _must_be_on(self, what: str = "is off") -> None:
         if not self.on:
-            raise MachineError(what, where=self.name, hint="power the machine on first")
+            raise MachineError(what, where=self.name, hint="power the machine on first", code="machine-off")
 
     def _must_be_off(self) -> None:
         if self.on:

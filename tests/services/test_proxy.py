@@ -31,7 +31,7 @@ def test_a_proxy_is_checked_only_for_the_started_clusters(
         scripts.extend(checks)
         return ()
 
-    monkeypatch.setattr(service_health, "_of", record)
+    monkeypatch.setattr(service_health, "_run_checks", record)
     lab = Lab(StateFolder(tmp_path), topology, FakeProvider())
     clock.run(service_health.serve(lab, "proxy1", topology.clusters[:started], lambda _: None))
     assert sum(f"{CONTROL} shop" in script for script in scripts) == started

@@ -42,7 +42,7 @@ class Finding:
 
     The finding explains the ``alarms`` of its subject, or those of the whole cluster if it ``is_general``.
     An advisory finding stops no planned work. ``cause`` is another finding, with whose text this one ends.
-    ``server_error`` is the message of PostgreSQL that ``says`` quotes. ``observer`` is the machine that has found
+    ``quote`` is another program's error that ``says`` contains. ``observer`` is the machine that has found
     the problem, at ``observed_at`` in seconds since 1970.
     """
 
@@ -59,7 +59,7 @@ class Finding:
     is_advisory: bool = False
     is_limited_to_database: bool = False
     cause: "Finding | None" = None
-    server_error: str = ""
+    quote: str = ""
     observer: str = ""
     observed_at: float | None = None
 
@@ -86,7 +86,7 @@ class Finding:
         """Return the finding with that copy as its subject, and with the copy's name in front of ``says``."""
         return replace(self.locate_on_copy(instance, node), says=f"{name_copy(instance, node)} {self.says}")
 
-    def quotes(self, other: "Finding") -> bool:
+    def has_cause(self, other: "Finding") -> bool:
         """Say whether the other finding is this one's ``cause``, whatever observer or advice it has got since."""
         cause = self.cause
         if cause is None:

@@ -223,6 +223,14 @@ class StateFolder:
         return True
 
 
+class LabBusy(DeploymentBusy):
+    """Another command holds a lab's lock; ``holder`` is the content of the lock file."""
+
+    def __init__(self, holder: str, lab: Path) -> None:
+        super().__init__(f"{holder} is working on this lab", where=str(lab), hint="wait for that command to finish")
+        self.holder = holder
+
+
 def _open_locked(lock: Path, lab: Path) -> IO[str]:
     """Open and lock a lab's lock file, or raise ``DeploymentBusy``. Retry if its holder has just removed it."""
     while True:
@@ -234,9 +242,7 @@ def _open_locked(lock: Path, lab: Path) -> IO[str]:
             file.seek(0)
             holder = file.read().strip() or "another command"
             file.close()
-            raise DeploymentBusy(
-                f"{holder} is working on this lab", where=str(lab), hint="wait for that command to finish"
-            ) from error
+            raise LabBusy(holder, lab) from error
         if lock.exists() and lock.stat().st_ino == os.fstat(file.fileno()).st_ino:
             return file
         file.close()

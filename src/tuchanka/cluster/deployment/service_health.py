@@ -9,7 +9,7 @@ from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.machine_checks import list_checks
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note
-from tuchanka.machines.base import Node, Power, PowerState, make_ready
+from tuchanka.machines.base import Power, PowerState, make_ready
 from tuchanka.services import registry
 from tuchanka.services.archive.repository import is_repository_host
 from tuchanka.services.proxy.service import ProxyService, render_check
@@ -47,8 +47,8 @@ async def wait_for_proxies(deployment: Deployment, machine: str, clusters: Itera
 async def problems(deployment: Deployment, names: Iterable[str]) -> dict[str, tuple[str, ...]]:
     """Return machine → a line for each problem of a service there."""
     asked = tuple(dict.fromkeys(names))
-    found = await together(*(_of(deployment, name, list_checks(deployment.topology, name)) for name in asked))
-    return dict(zip(asked, found, strict=True))
+    checks = (_run_checks(deployment, name, list_checks(deployment.topology, name)) for name in asked)
+    return dict(zip(asked, await together(*checks), strict=True))
 
 
 def around(deployment: Deployment, cluster: Cluster) -> tuple[str, ...]:
@@ -60,19 +60,15 @@ def around(deployment: Deployment, cluster: Cluster) -> tuple[str, ...]:
     return names
 
 
-async def machines(deployment: Deployment, found: Mapping[str, tuple[str, ...]]) -> tuple[MachineHealth, ...]:
-    """Return how each machine for services is; ``found`` is what ``problems`` said of them."""
+async def machines(deployment: Deployment, lines: Mapping[str, tuple[str, ...]]) -> tuple[MachineHealth, ...]:
+    """Return the health of each machine for services, given the result of ``problems``."""
 
-    async def one(machine: ServiceMachine) -> MachineHealth:
-        power = await _power(deployment.machine(machine.name))
-        address = str(machine.address)
-        return MachineHealth(machine.name, machine.site, address, machine.runs, power, found.get(machine.name, ()))
+    async def describe(machine: ServiceMachine) -> MachineHealth:
+        node, address = deployment.machine(machine.name), str(machine.address)
+        power = await node.power_state() if isinstance(node, Power) else "on"
+        return MachineHealth(machine.name, machine.site, address, machine.runs, power, lines.get(machine.name, ()))
 
-    return tuple(await together(*map(one, deployment.topology.services)))
-
-
-async def _power(machine: Node) -> PowerState:
-    return await machine.power_state() if isinstance(machine, Power) else "on"
+    return tuple(await together(*map(describe, deployment.topology.services)))
 
 
 async def serve(lab: Lab, name: str, clusters: tuple[Cluster, ...], note: Note) -> None:
@@ -81,7 +77,7 @@ async def serve(lab: Lab, name: str, clusters: tuple[Cluster, ...], note: Note) 
     A proxy is checked only for the instances of ``clusters``: other clusters may be down.
 
     Raises:
-        DeadlineExceeded: one still had; the message has the first.
+        DeadlineExceeded: a service still has a problem.
     """
     machine = lab.machine(name)
     await make_ready(machine)
@@ -91,11 +87,12 @@ async def serve(lab: Lab, name: str, clusters: tuple[Cluster, ...], note: Note) 
 
 
 async def _wait_for_checks(deployment: Deployment, name: str, scripts: Sequence[str], note: Note) -> None:
+    """Wait until none of these checks reports a problem on the machine, or raise ``DeadlineExceeded``."""
     last: tuple[str, ...] = ()
 
     async def without_problems() -> bool:
         nonlocal last
-        last = await _of(deployment, name, scripts)
+        last = await _run_checks(deployment, name, scripts)
         if last:
             note(last[0])
         return not last
@@ -110,22 +107,25 @@ async def _wait_for_checks(deployment: Deployment, name: str, scripts: Sequence[
 
 
 def _narrow_proxies(topology: Topology, clusters: tuple[Cluster, ...]) -> Topology:
+    """Return the topology without the proxies of all other clusters than these."""
+
     def drop_proxies(cluster: Cluster) -> Cluster:
+        if cluster in clusters:
+            return cluster
         return replace(cluster, instances=tuple(replace(instance, proxy=None) for instance in cluster.instances))
 
-    return replace(
-        topology, clusters=tuple(own if own in clusters else drop_proxies(own) for own in topology.clusters)
-    )
+    return replace(topology, clusters=tuple(map(drop_proxies, topology.clusters)))
 
 
-async def _of(deployment: Deployment, name: str, scripts: Iterable[str]) -> tuple[str, ...]:
-    async def one(script: str) -> list[str]:
+async def _run_checks(deployment: Deployment, name: str, scripts: Iterable[str]) -> tuple[str, ...]:
+    """Run the checks of a machine's services at once, and return a line for each problem or failed check."""
+
+    async def run_check(script: str) -> list[str]:
         try:
             done = await ask(deployment.machine(name), script, timeout=CHECK_S, check=True)
         except (MachineError, DeadlineExceeded) as error:
-            reason = f"it {error.what}" if error.what.startswith("is ") else error.what
+            reason = f"it {error.what}" if error.code == "machine-off" else error.what
             return [f"the services of {name} can't be checked: {reason}"]
         return [f"{name}: {line}" for line in done.stdout.splitlines() if line.strip()]
 
-    found = await together(*map(one, scripts))
-    return tuple(dict.fromkeys(line for lines in found for line in lines))
+    return tuple(dict.fromkeys(line for lines in await together(*map(run_check, scripts)) for line in lines))

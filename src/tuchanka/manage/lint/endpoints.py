@@ -69,11 +69,11 @@ def _lint_ipv6(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
 
 def _lint_vips(topology: Topology, cluster: Cluster, instance: Instance) -> Iterator[Problem]:
     key = instance_key(cluster, instance)
-    subnets = " and ".join(map(str, dict.fromkeys(map(topology.subnet_of, instance.nodes))))
-    if instance.vips and " and " in subnets:
+    subnets = [*dict.fromkeys(str(topology.subnet_of(node)) for node in instance.nodes)]
+    if instance.vips and len(subnets) > 1:
         name = "primary_vip" if instance.has_vip else "standby_vips"
         hint = f"remove {name}, and let clients use a proxy or the list of hosts that 'tuchanka uri' shows"
-        yield Problem(f"{key}.{name}", f"a VIP can't move between the subnets {subnets}", hint)
+        yield Problem(f"{key}.{name}", f"a VIP can't move between the subnets {' and '.join(subnets)}", hint)
     must_be_told = cluster.traits.standbys_follow_vip and not instance.has_vip and len(instance.nodes) > 2
     if must_be_told and topology.helpers.stock:
         what = "without a VIP, the standbys learn of a new primary only from tuchanka's resource agent"

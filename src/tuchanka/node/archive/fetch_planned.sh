@@ -2,7 +2,8 @@
 # The restore_command of a recovery: gets exactly the WAL segments that lead to the recovery's target.
 # Arguments: the file's name, and where to put the file. Variables: stanza, timeline (the one to follow), newest (the
 # highest timeline number in use), outage_s, segments (pairs of the first and the last name on each timeline),
-# repositories (a line with the command prefix of each), and floor_bytes (the disk space that must stay free).
+# repositories (a line with the command prefix of each), floor_bytes (the disk space that must stay free), and
+# no_space (the message for less space).
 #
 # PostgreSQL takes the status 1 for the end of the WAL, or goes on with an abandoned timeline's segment of the same
 # number. A failed fetch is therefore repeated, and in the end gives a status above 125, which aborts the recovery.
@@ -24,7 +25,7 @@ esac
 
 abort() { echo "FATAL:  $name can't be fetched: $1" >&2; exit $fatal; }
 read_clock() { cut -d . -f 1 /proc/uptime; }
-[ $(($(stat -f -c '%a * %S' .))) -ge "$floor_bytes" ] || abort "the disk is nearly full"
+[ $(($(stat -f -c '%a * %S' .))) -ge "$floor_bytes" ] || abort "$no_space"
 
 # The repository that has answered last is asked first, so a lost repository costs its timeout only once.
 [ ! -e "$0.last" ] || repositories=$(echo "$repositories" | cat "$0.last" - | awk '!seen[$0]++')

@@ -46,6 +46,12 @@ TELLING = {"archive-gap": 0, "target-after-archive": 1}
 """Where several lineages fail to reach a target, these reasons are reported first."""
 
 
+class HistoryLost(DeploymentError):
+    """The archive lacks a timeline's history file, or has only a part of it."""
+
+    code = "archive-gap"
+
+
 class ArchiveGap(DeploymentError):
     """The archived WAL has a gap before the target; a recovery can still get to ``reachable``."""
 
@@ -274,7 +280,7 @@ def _explain_lost_history(search: Search, timeline: int) -> DeploymentError:
     instance = search.sources.instance
     what = f"the archive of {instance} lacks a whole {timeline:08X}.history"
     hint = f"run 'tuchanka archive verify {instance}' to archive the primary's copy, or pass an earlier --timeline"
-    return DeploymentError(what, where=search.machine.name, hint=hint, code="archive-gap")
+    return HistoryLost(what, where=search.machine.name, hint=hint)
 
 
 async def _find_last_written(search: Search, timelines: Timelines) -> tuple[int, str]:

@@ -68,6 +68,8 @@ select left(file, 8), coalesce(pg_read_file('pg_wal/' || left(file, 8) || '.hist
   from pg_walfile_name(pg_current_wal_insert_lsn()) as file;
 """
 IS_REMOVED = 'cd "$0/pg_wal"; [ -e "$1" ] || echo removed'
+NO_SPACE = "the disk is nearly full"
+"""The mark with which ``fetch_planned.sh`` reports a lack of space through the server's log."""
 BAD_PAGES = re.compile(r"invalid pages?\b|could not read blocks? ")
 HALF_DROPPED = "select quote_ident(datname) from pg_database where datconnlimit = -2 order by 1"
 
@@ -126,6 +128,7 @@ def render_fetcher(stanza: str, point: RecoveryPoint, floor_bytes: int = 0) -> s
         FETCH_PLANNED,
         stanza=stanza,
         floor_bytes=floor_bytes,
+        no_space=NO_SPACE,
         repositories="\n".join(shlex.join(["env", *place.environment]) for place in point.repositories),
         timeline=point.timeline,
         newest=point.newest_timeline,
@@ -194,7 +197,7 @@ class Recovery:
         causes = complaints(log)
         if causes and BAD_PAGES.search(str(causes[0])):
             return BackupDamaged(self.point.backup.label, str(causes[0]), self.machine.name)
-        if causes and "disk is nearly full" in str(causes[0]):
+        if causes and NO_SPACE in str(causes[0]):
             hint = "free disk space, or recover the live instance with --in-place"
             return DeploymentError(f"{self.stanza}: {causes[0]}", where=self.machine.name, hint=hint, code="no-space")
         return self._refuse(str(causes[0]) if causes else f"the server has stopped; see {self.log}")

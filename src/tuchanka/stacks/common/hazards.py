@@ -105,38 +105,35 @@ def _judge_archive(instance: str, repository: Repository, report: str, text: str
         advice = advise("repair the data, then run {}; good backups are kept", *backup)
         yield Finding("backup", f"has pages with wrong checksums in the backup {text}{where}", *advice)
     elif report == "failed":
-        yield Finding(
-            "backup", f"has a failing archive{where} ({text})", *advise("run {}", "tuchanka", "archive", "status")
-        )
+        advice = advise("run {}", "tuchanka", "archive", "status")
+        yield Finding("backup", f"has a failing archive{where} ({text})", *advice, quote=text)
     elif report in TITLES and text.endswith("}") and (problem := json.loads(text)["problem"]):
         check = (CHECKER, repository.qualify(instance), "--now")
         advice = advise("correct the cause or take a full backup, then run {} on that node", *check)
-        yield Finding("backup", f"has an archive whose {TITLES[report]} has failed{where} ({problem})", *advice)
+        says = f"has an archive whose {TITLES[report]} has failed{where} ({problem})"
+        yield Finding("backup", says, *advice, quote=problem)
 
 
-def _describe_replica(finding: str) -> Finding:
-    """Word a line of the node's watch; there is no line if the watch has stopped."""
-    if not finding:
+def _describe_replica(line: str) -> Finding:
+    """Return the finding for a line of the node's replica watch; the line is empty if that watch has stopped."""
+    if not line:
         return Finding(
             "replica",
             "has replicas that are not watched",
             *advise("run {} there", "systemctl", "status", "replica-watch"),
         )
-    name, _, problem = finding.partition(" ")
+    name, _, problem = line.partition(" ")
     return Finding(
         "replica", f"has the replica {name}, which {problem}", *advise("run {} for the cause", "tuchanka", "replicas")
     )
 
 
 def _judge_backlog(age_s: float, failure: str) -> Iterator[Finding]:
-    """An idle server has no segment that waits, however long ago it last archived."""
+    """Yield a finding if a WAL segment has waited too long for the archive; an idle server has no such segment."""
     if age_s > UNARCHIVED_S:
         says = f"has WAL that has waited {age_s / 60:.0f} min for the archive{failure and f' ({failure})'}"
-        yield Finding(
-            "archive",
-            says,
-            *advise("check the repository's free space and link, then run {}", "tuchanka", "archive", "status"),
-        )
+        advice = advise("check the repository's free space and link, then run {}", "tuchanka", "archive", "status")
+        yield Finding("archive", says, *advice, quote=failure)
 
 
 def _judge_server(server: Mapping[str, Any]) -> Iterator[Finding]:

@@ -382,7 +382,7 @@ def of_last_words(copy: Copy, here: Inspected, primary: str | None) -> Iterator[
     """Yield why a copy streams nothing, or is stopped, in its server's words."""
     if copy.role == "standby" and primary and copy.state != "streaming" and "ERROR:" in here.last_words:
         advice = advise("run {} to resynchronize the standby", "tuchanka", "restore", copy.node)
-        yield Finding("not-streaming", f'receives no WAL: "{here.last_words}"', *advice)
+        yield Finding("not-streaming", f'receives no WAL: "{here.last_words}"', *advice, quote=here.last_words)
     if copy.role == "stopped" and here.last_words:
         back = advise("correct the cause, then run {}", "tuchanka", "restore", copy.node)
-        yield Finding("stopped", f'stopped with "{here.last_words}"', *back)
+        yield Finding("stopped", f'stopped with "{here.last_words}"', *back, quote=here.last_words)

@@ -10,13 +10,12 @@ import typer
 from rich.table import Table
 from rich.text import Text
 
-from tuchanka.api.opening import load_topology, locate_lab, lock_deployment, open_as_deployed
+from tuchanka.api.opening import locate_lab, lock_deployment, open_as_deployed
 from tuchanka.api.operating import run_planned_work
 from tuchanka.api.running import run
-from tuchanka.base.errors import DeploymentBusy
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import truth, wait_until
-from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.cluster.deployment.folder import LabBusy, StateFolder
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.engine import Handed
@@ -98,8 +97,8 @@ def _held_in_turn(context: typer.Context) -> Iterator[Deployment]:
             try:
                 held = stack.enter_context(lock_deployment(call_of(context)))
                 break
-            except DeploymentBusy as busy:
-                if COPYING not in busy.what or load_topology(call_of(context))[0].on_servers:
+            except LabBusy as busy:
+                if not busy.holder.startswith(COPYING):
                     raise
                 free = truth(StateFolder(locate_lab(call_of(context))).free)
                 with TerminalProgress() as progress, progress.step("wait", busy.what):

@@ -71,7 +71,7 @@ def state_view(
 
 def _omit_quoted(problems: Mapping[Finding, str]) -> list[str]:
     """Return the texts of the problems, except those that another line quotes as the cause of stopped writes."""
-    return [text for problem, text in problems.items() if not any(other.quotes(problem) for other in problems)]
+    return [text for problem, text in problems.items() if not any(other.has_cause(problem) for other in problems)]
 
 
 def _fencing(state: ClusterState) -> list[RenderableType]:
