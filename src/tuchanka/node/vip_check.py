@@ -16,7 +16,7 @@ def read_output(*argv: str) -> str | None:
     actions = [(os.POSIX_SPAWN_DUP2, writer, 1), (os.POSIX_SPAWN_OPEN, 2, os.devnull, os.O_WRONLY, 0)]
     pid = os.posix_spawnp(argv[0], argv, os.environ, file_actions=actions)
     os.close(writer)
-    with os.fdopen(reader) as output:
+    with os.fdopen(reader, encoding="utf-8") as output:
         text = output.read().strip()
     return None if os.waitpid(pid, 0)[1] else text
 

@@ -48,7 +48,7 @@ def _query_server(query: str) -> str:
     argv = ["timeout", "3", "setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "psql", "-XAtq"]
     argv += ["-h", os.environ["OCF_RESKEY_socket"], "-p", os.environ["OCF_RESKEY_port"], "-d", DATABASE]
     argv += ["-c", "set default_transaction_isolation = 'read committed'"]  # a standby refuses serializable queries
-    return subprocess.run([*argv, "-c", query], capture_output=True, text=True, check=False).stdout.strip()
+    return subprocess.run([*argv, "-c", query], capture_output=True, encoding="utf-8", check=False).stdout.strip()
 
 
 def _examine_copy() -> str:
@@ -68,7 +68,7 @@ def _update_attribute(*arguments: str) -> bool:
 
 
 def _monitor(state: Path) -> None:
-    previous, count, value = (state.read_text() or "no 0 0").split()
+    previous, count, value = (state.read_text(encoding="utf-8") or "no 0 0").split()
     answer = _examine_copy()
     unknowns = int(count) + 1 if answer == "unknown" else 0
     if answer == previous == "yes":
@@ -76,7 +76,7 @@ def _monitor(state: Path) -> None:
     elif answer == "no" or unknowns > MOST_UNKNOWN:
         value = "0"
     _update_attribute("--update", value)
-    state.write_text(f"{answer} {unknowns} {value}\n")
+    state.write_text(f"{answer} {unknowns} {value}\n", encoding="utf-8")
 
 
 def run_action(action: str) -> int:
@@ -87,7 +87,7 @@ def run_action(action: str) -> int:
     elif action == "start" and not state.exists():
         if not _update_attribute("--update", "0"):
             return ERR_GENERIC
-        state.write_text("no 0 0\n")
+        state.write_text("no 0 0\n", encoding="utf-8")
     elif action == "stop":
         _update_attribute("--delete")
         state.unlink(missing_ok=True)

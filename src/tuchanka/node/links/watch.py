@@ -24,7 +24,9 @@ T = TypeVar("T")
 def run_script(script: str) -> str:
     """Run a shell script, and return why it has failed; empty if it has succeeded."""
     try:
-        done = subprocess.run(["sh", "-ec", script], capture_output=True, text=True, timeout=COMMAND_S, check=False)
+        done = subprocess.run(
+            ["sh", "-ec", script], capture_output=True, encoding="utf-8", timeout=COMMAND_S, check=False
+        )
     except (OSError, subprocess.TimeoutExpired) as error:
         return str(error)
     if done.returncode:

@@ -241,7 +241,7 @@ def begin_rewind(programs: str, data: Path, fork: Fork) -> None:
     Raises:
         Rejection: WAL is lost; the data is unchanged.
     """
-    version = subprocess.check_output([f"{programs}/pg_rewind", "--version"], text=True).strip()
+    version = subprocess.check_output([f"{programs}/pg_rewind", "--version"], encoding="utf-8").strip()
     if UNSAFE_REWIND.search(version):
         sys.exit(f"error: {version} can miss changed pages; update PostgreSQL")
     files, unlogged = _survey(programs, data, fork, AHEAD_S if fork.is_routine else math.inf)
@@ -279,7 +279,7 @@ def _read_list(data: Path) -> "Iterator[tuple[Path, int | None, dict[str, int], 
 def _run_pg_rewind(argv: list[str], data: Path, page_bytes: int) -> dict[Path, list[range]]:
     """Return the offsets of the pages that pg_rewind has written, or exit with its status."""
     written = defaultdict(list)
-    with subprocess.Popen([*argv, "--debug"], stderr=subprocess.PIPE, text=True, errors="replace") as process:
+    with subprocess.Popen([*argv, "--debug"], stderr=subprocess.PIPE, encoding="utf-8", errors="replace") as process:
         for line in process.stderr or ():
             if found := WRITE.search(line):
                 written[data / found[1]].append(range(int(found[2]), int(found[2]) + int(found[3]), page_bytes))

@@ -239,7 +239,8 @@ class Supervisor:
 
     def _write_state(self) -> None:
         texts = {key: value if isinstance(value, bytes) else str(value) for key, value in self.state.items()}
-        (self.directory / "state.new").write_text("".join(f"{key}={quote(texts[key], '/ :')}\n" for key in texts))
+        lines = "".join(f"{key}={quote(texts[key], '/ :')}\n" for key in texts)
+        (self.directory / "state.new").write_text(lines, encoding="utf-8")
         (self.directory / "state.new").replace(self.directory / "state")
 
     def _spawn(self, argv: "list[str]", stdin: str, user: "str | None") -> "subprocess.Popen[bytes]":

@@ -53,7 +53,9 @@ def try_login(names: ProxyNames, address: str, port: int) -> str:
     target = f"host={address} port={port} user={CHECK_ROLE} dbname=postgres passfile={names.find_config('pgpass')}"
     psql = ["psql", "-XAtqw", f"{target} gssencmode=disable", "-c", f"{FOR_TRANSACTION}select pg_is_in_recovery()"]
     try:
-        done = subprocess.run(psql, capture_output=True, text=True, errors="replace", timeout=LOGIN_S, check=False)
+        done = subprocess.run(
+            psql, capture_output=True, encoding="utf-8", errors="replace", timeout=LOGIN_S, check=False
+        )
     except subprocess.TimeoutExpired:
         return f"no answer within {LOGIN_S:g} s"
     if done.returncode:

@@ -60,7 +60,7 @@ def refuse_ports(names: ProxyNames, address: str, ports: Collection[int]) -> Non
         match = f"ip daddr {address} tcp dport {{ {', '.join(map(str, ports))} }} tcp flags & (syn | ack) == syn"
         chain = f"chain input {{ type filter hook input priority 0; {match} reject with tcp reset; }}"
         script += f"table {table} {{ {chain}; }}\n"
-    subprocess.run(["/usr/sbin/nft", "-f", "-"], input=script, text=True, timeout=NFT_S, check=True)
+    subprocess.run(["/usr/sbin/nft", "-f", "-"], input=script, encoding="utf-8", timeout=NFT_S, check=True)
 
 
 def prepare_route(names: ProxyNames, settings: Settings) -> None:

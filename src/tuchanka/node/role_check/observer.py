@@ -57,7 +57,7 @@ class Observer:
     def _ask_pacemaker(self) -> bool:
         locate = ["crm_resource", "--locate", f"--resource={self._instance}-clone"]
         try:
-            said = subprocess.run(locate, capture_output=True, text=True, timeout=LOCATE_S, check=False).stdout
+            said = subprocess.run(locate, capture_output=True, encoding="utf-8", timeout=LOCATE_S, check=False).stdout
         except subprocess.TimeoutExpired:
             return False
         return re.findall(r"running on: (\S+) (?:Promoted|Master)", said) == [self._node]

@@ -163,11 +163,11 @@ def serve_roles(settings: Settings, looks: Iterable[tuple[float, Role]]) -> None
     reading, writing = os.pipe()
     if os.fork() == 0:
         os.close(writing)
-        _serve_unprivileged(server, os.fdopen(reading))
+        _serve_unprivileged(server, os.fdopen(reading, encoding="utf-8"))
         return
     os.close(reading)
     server.server_close()
-    with os.fdopen(writing, "w", buffering=1) as pipe:
+    with os.fdopen(writing, "w", buffering=1, encoding="utf-8") as pipe:
         for number, (seen_at, role) in enumerate(looks):
             pipe.write(reporter.format_report(seen_at, role))
             if number == 0:

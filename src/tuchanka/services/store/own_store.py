@@ -85,7 +85,9 @@ def make_bucket(settings: Mapping[str, Any]) -> str:
 
 def stopped(units: list[str]) -> list[str]:
     """Return a line for each unit that doesn't run."""
-    states = subprocess.run(["systemctl", "is-active", *units], stdout=subprocess.PIPE, text=True, check=False).stdout
+    states = subprocess.run(
+        ["systemctl", "is-active", *units], stdout=subprocess.PIPE, encoding="utf-8", check=False
+    ).stdout
     return [f"{unit} is {state}" for unit, state in zip(units, states.split(), strict=False) if state != "active"]
 
 
@@ -99,7 +101,7 @@ def full(folder: str) -> str:
 
 def main() -> int:
     """Make the bucket, or print the problems (``check``)."""
-    settings = json.loads(SETTINGS.read_text())
+    settings = json.loads(SETTINGS.read_text(encoding="utf-8"))
     if sys.argv[1:] == ["check"]:
         for line in (*stopped(settings["units"]), problem(settings), full(settings["devices"])):
             if line:

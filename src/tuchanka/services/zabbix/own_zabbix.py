@@ -153,7 +153,7 @@ def _template(api: Api, name: str) -> dict[str, str]:
 def problems(settings: Mapping[str, Any]) -> list[str]:
     """Return what is wrong with the server and everything around it."""
     units = settings["units"]
-    done = subprocess.run(["systemctl", "is-active", *units], stdout=subprocess.PIPE, text=True, check=False)
+    done = subprocess.run(["systemctl", "is-active", *units], stdout=subprocess.PIPE, encoding="utf-8", check=False)
     states = zip(units, done.stdout.split(), strict=False)
     wrong = [f"{unit} is {state}" for unit, state in states if state != "active"]
     if wrong:
@@ -163,13 +163,13 @@ def problems(settings: Mapping[str, Any]) -> list[str]:
     except (OSError, ValueError, Refused) as error:
         return [f"its frontend doesn't answer: {error}"]
     asked = ["setpriv", "--reuid=zabbix", "--regid=zabbix", "--init-groups", "psql", "-Atc", UNREAD, "zabbix"]
-    said = subprocess.run(asked, stdout=subprocess.PIPE, text=True, check=False, cwd="/").stdout
+    said = subprocess.run(asked, stdout=subprocess.PIPE, encoding="utf-8", check=False, cwd="/").stdout
     return [f"Zabbix can't read the state of the clusters: {line}" for line in said.splitlines()]
 
 
 def main() -> int:
     """Make the hosts, or print the problems (``check``)."""
-    settings = json.loads(SETTINGS.read_text())
+    settings = json.loads(SETTINGS.read_text(encoding="utf-8"))
     if sys.argv[1:] == ["check"]:
         for line in problems(settings):
             print(f"Zabbix: {line}")  # noqa: T201 - it is its output

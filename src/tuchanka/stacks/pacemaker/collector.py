@@ -95,5 +95,5 @@ def ask(address: str) -> str:
 def _item(address: str, key: str, seconds: int) -> str:
     asked = ["zabbix_get", "-s", address, "-p", str(AGENT_PORT), "-k", key, "-t", str(seconds)]
     asked += ["--tls-connect", "psk", "--tls-psk-identity", IDENTITY, "--tls-psk-file", PSK]
-    done = subprocess.run(asked, capture_output=True, text=True, errors="replace", check=False)
+    done = subprocess.run(asked, capture_output=True, encoding="utf-8", errors="replace", check=False)
     return done.stdout if done.returncode == 0 else ""

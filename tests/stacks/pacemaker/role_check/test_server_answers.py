@@ -137,7 +137,7 @@ def test_the_child_gives_up_root_and_has_a_role_before_it_serves(process: MagicM
     server.serve_roles(settings, [])
     dropping = [call.getpwnam("nobody"), call.setgroups([]), call.setgid(65533), call.setuid(65534)]
     assert process.mock_calls[2:] == [
-        *(call.close(4), call.fdopen(3), call.geteuid(), *([] if user else dropping)),
+        *(call.close(4), call.fdopen(3, encoding="utf-8"), call.geteuid(), *([] if user else dropping)),
         call.take_report("first\n"),
         *call.Thread(target=process.serve_forever, daemon=True).start().call_list(),
         call.take_report("second\n"),

@@ -52,7 +52,7 @@ def find(chosen: list[Processes]) -> set[int]:
 def state(pid: int) -> str:
     """Return the state's letter (proc_pid_stat(5)), or X where the process is gone."""
     try:
-        return (PROC / str(pid) / "stat").read_text().rpartition(")")[2].split()[0]
+        return (PROC / str(pid) / "stat").read_text(encoding="utf-8").rpartition(")")[2].split()[0]
     except GONE:
         return "X"
 

@@ -74,7 +74,7 @@ def damage(settings: dict[str, Any]) -> int:
         return NOTHING_TO_DAMAGE
     _, name, path = newest
     new = MARK.with_suffix(".new")
-    with new.open("w") as file:
+    with new.open("w", encoding="utf-8") as file:
         file.write(name)
         file.flush()
         os.fsync(file.fileno())
@@ -94,7 +94,7 @@ def damage(settings: dict[str, Any]) -> int:
 def forget(settings: dict[str, Any]) -> int:
     """Delete the object that was damaged."""
     try:
-        name = MARK.read_text()
+        name = MARK.read_text(encoding="utf-8")
     except FileNotFoundError:
         return 0
     end, status = time.monotonic() + SERVE_S, 0
@@ -111,4 +111,4 @@ def forget(settings: dict[str, Any]) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit({"damage": damage, "forget": forget}[sys.argv[1]](json.loads(SETTINGS.read_text())))
+    sys.exit({"damage": damage, "forget": forget}[sys.argv[1]](json.loads(SETTINGS.read_text(encoding="utf-8"))))
