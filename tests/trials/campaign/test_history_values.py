@@ -2,6 +2,7 @@
 
 import json
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -9,7 +10,7 @@ import pytest
 from tests.refusals import raises_code
 from tuchanka.base.errors import InputError
 from tuchanka.measure.events.facts import CopyFacts, NodeFacts
-from tuchanka.measure.events.history import from_json, to_json
+from tuchanka.measure.events.history import from_json, stream, to_json
 from tuchanka.measure.events.kinds import KINDS, Event
 
 JOURNAL = {"kind": "journal", "t": 335.9, "node": "tuchanka2b", "unit": "corosync", "message": "Token …"}
@@ -48,6 +49,15 @@ def test_what_an_event_holds_is_looked_at_too():
 
 def test_a_text_from_undecodable_bytes_is_kept():
     assert from_json(json.dumps(JOURNAL | {"message": "\udcff"})).values()["message"] == "\udcff"
+
+
+def test_a_history_is_utf8_with_or_without_a_bom(tmp_path: Path):
+    file, line = tmp_path / "history.jsonl", json.dumps(JOURNAL)
+    file.write_bytes(f"{line}\r\n".encode("utf-8-sig"))
+    assert list(stream(file)) == [from_json(line)]
+    file.write_bytes(line.encode("utf-16"))
+    with raises_code(InputError, "not-utf8", "save the file as UTF-8"):
+        list(stream(file))
 
 
 def test_whole_seconds_are_seconds():

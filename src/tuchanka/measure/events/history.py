@@ -117,6 +117,8 @@ def stream(path: Path) -> Iterator[Event]:
     try:
         with path.open(encoding="utf-8-sig") as text:
             yield from read_history(read_lines(text, where=str(path), hint=HINT), where=str(path))
-    except (OSError, UnicodeDecodeError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "it isn't UTF-8"
-        raise InputError(f"can't be read: {reason}", where=str(path), hint=HINT, code="file-unreadable") from error
+    except UnicodeDecodeError as error:
+        raise InputError("isn't UTF-8", where=str(path), hint="save the file as UTF-8", code="not-utf8") from error
+    except OSError as error:
+        what = f"can't be read: {error.strerror}"
+        raise InputError(what, where=str(path), hint=HINT, code="file-unreadable") from error
