@@ -81,7 +81,9 @@ class ClusterWatch:
         if thorough:
             names = [*chain(*self._machines.values())]
             probes = both(looks, service_health.problems(self.deployment, names))
-            _, (states, self._problems) = await both(self._read_kept(names if reads_kept else ()), probes)
+            _, (states, self._problems) = await both(
+                self._refresh_monitor_reports(names if reads_kept else ()), probes
+            )
             states = await together(*map(self._add_losses, self.chosen, states, strict=True))
             self._blank = await self._find_blank(states)
             states = [blank.correct_state(state, self._blank) for state in states]
@@ -101,7 +103,8 @@ class ClusterWatch:
                 suspects.update(blank.list_suspects(self.deployment.topology, cluster, state))
         return frozenset(await blank.find_blank(self.deployment, suspects))
 
-    async def _read_kept(self, machines: Sequence[str]) -> None:
+    async def _refresh_monitor_reports(self, machines: Sequence[str]) -> None:
+        """Replace the last reports of these machines' monitors; a machine that does not answer has none."""
         for name in machines:
             self._kept.pop(name, None)
         await read_kept(self.deployment, machines, self._kept)
@@ -133,7 +136,7 @@ class ClusterWatch:
 
         A probe that is slow on an idle node points to a fault, so no report hides that probe.
         """
-        reading = asyncio.create_task(self._read_kept([*chain(*self._machines.values())]))
+        reading = asyncio.create_task(self._refresh_monitor_reports([*chain(*self._machines.values())]))
         fresh: asyncio.Task[Seen] | None = None
         late_at, is_told = time.monotonic() + paced(KEPT_S), False
         try:

@@ -167,14 +167,20 @@ class EventFinder:
             if (source := re.fullmatch(rule.program, program)) and (found := re.search(rule.message, message))
         ]
         for rule, groups in [match for match in matches if match[0].text][:1]:
-            yield from self._apply_rule(rule, groups, step, entry.get("_PID", ""))
+            yield from self._make_event(rule, groups, step, entry.get("_PID", ""))
         if any(rule.point for rule, _ in matches):
             yield step
 
-    def _apply_rule(self, rule: EventRule, groups: dict[str, str], line: NodeEvent, pid: str) -> Iterator[NodeEvent]:
+    def _make_event(self, rule: EventRule, groups: dict[str, str], line: NodeEvent, pid: str) -> Iterator[NodeEvent]:
+        """Yield the event for a journal line that has matched a rule with these regular expression ``groups``.
+
+        A complaint is only remembered, with its process. A failure quotes that process's complaint of the last
+        minute, and is no event without one.
+        """
         if "failed" in groups:
-            own = (event for author, event in self._complaints if author == (groups["failed"] or pid))
-            groups["error"] = last_complaint("\n".join(event.text for event in own if event.time > line.time - 60))
+            complaints = (event for author, event in self._complaints if author == (groups["failed"] or pid))
+            recent = (complaint.text for complaint in complaints if complaint.time > line.time - 60)
+            groups["error"] = last_complaint("\n".join(recent))
             if not groups["error"]:
                 return
         event = line._replace(
