@@ -30,7 +30,7 @@ from tuchanka.manage.moves.statements import keep_from_now
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.written import ORIGINS, Tail, written_after
 from tuchanka.node.slots import timeouts
-from tuchanka.node.slots.timeouts import TimeoutKeeper, TimeoutSettings, is_logical_consumer
+from tuchanka.node.slots.timeouts import is_logical_consumer
 from tuchanka.postgres.durability import find_unsafe_settings
 from tuchanka.postgres.logical_slots import SlotState
 from tuchanka.postgres.lost_commits import count_loss
@@ -139,27 +139,6 @@ def test_a_role_default_spares_logical_consumers_and_not_standbys(server: Server
     assert server.sql(f"select {timeouts.SERVER_TIMEOUT_MS}") == [(5000,)]
     server.sql("alter role all set wal_sender_timeout = '7min'", timeouts.SET_ROLE_DEFAULT)
     assert show_timeout("database") == "7min"
-
-
-@pytest.mark.parametrize(
-    ("signal", "answer", "names"),
-    [
-        ("standby.signal", ["10s"], []),
-        ("none", ["1min"], ["wal_receiver_timeout"]),
-        ("none", None, ["wal_receiver_timeout"]),
-        ("none", ["10s"], ["wal_receiver_timeout", "wal_sender_timeout"]),
-    ],
-)
-def test_a_primary_keeps_the_short_timeout_for_a_standby_of_an_earlier_version(
-    signal: str, answer: list[str] | None, names: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(timeouts, "Session", lambda *_: Mock(ask=lambda _: answer))
-    monkeypatch.setattr(timeouts, "send_signal", Mock())
-    (tmp_path / ".s.PGSQL.5432.lock").write_text(f"1\n{tmp_path}\n")
-    (tmp_path / "postmaster.pid").write_text(7 * "9\n" + "ready   \n")
-    (tmp_path / signal).touch()
-    TimeoutKeeper(str(tmp_path), TimeoutSettings(5432, 10000, ["peer"], str(tmp_path / "overrides"))).maintain()
-    assert re.findall(r"(\w+) = ", (tmp_path / "overrides").read_text()) == names
 
 
 @pytest.mark.parametrize(

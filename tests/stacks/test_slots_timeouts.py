@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.stacks.fake_slots import PORT, FakeServer
-from tuchanka.node.slots.timeouts import TimeoutKeeper, TimeoutSettings
+from tuchanka.node.slots.timeouts import TimeoutKeeper, TimeoutSettings, read_timeout_settings
 
 
 @pytest.fixture
@@ -25,19 +25,21 @@ def make_keeper(server: FakeServer, overrides: Path | str = "", timeout_ms: int 
     return TimeoutKeeper(server.sockets, TimeoutSettings(PORT, timeout_ms, ["old", "new"], str(overrides)))
 
 
-def test_only_an_outdated_peer_is_asked_again_and_only_a_change_is_reloaded(server: FakeServer, tmp_path: Path):
-    server.peers = {"old": ["10s"], "new": ["1min"]}
-    rounds = [*6 * [lambda: None], lambda: server.peers.update(old=["1min"]), *10 * [lambda: None]]
-    server.run_loop(make_keeper(server, tmp_path / "overrides").watch, *rounds)
-    assert server.asked_peers == ["old", "new", "old", "old"]
-    assert server.effects == 2 * [f"SIGHUP {os.getpid()}"]
-    assert "wal_sender_timeout" not in (tmp_path / "overrides").read_text()
+def test_a_primary_gets_the_default_timeout_for_subscriptions_with_one_reload(server: FakeServer, tmp_path: Path):
+    server.run_loop(make_keeper(server, tmp_path / "overrides").watch, *6 * [lambda: None])
+    assert server.effects == [f"SIGHUP {os.getpid()}"]
+    assert (tmp_path / "overrides").read_text() == "wal_receiver_timeout = '60000ms'\n"
+
+
+def test_the_settings_of_the_previous_release_are_read():
+    text = '{"port": 5432, "sender_timeout_ms": 10000, "peers": ["b"], "overrides": "/x", "login": "user=u"}'
+    assert read_timeout_settings(text) == TimeoutSettings(5432, 10000, ["b"], "/x")
 
 
 def test_a_stopped_server_gets_a_standbys_timeouts(server: FakeServer, tmp_path: Path):
     server.lock.unlink()
     make_keeper(server, tmp_path / "overrides").maintain()
-    assert ((tmp_path / "overrides").read_text(), server.asked_peers, server.effects) == ("", [], [])
+    assert ((tmp_path / "overrides").read_text(), server.effects) == ("", [])
 
 
 def test_a_server_that_has_started_during_the_change_is_reloaded_once(server: FakeServer, tmp_path: Path):

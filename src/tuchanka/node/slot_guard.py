@@ -16,7 +16,7 @@ from tuchanka.node.session import Session
 from tuchanka.node.slots.leftovers import drop_former_slots, drop_unwanted_slots, find_data
 from tuchanka.node.slots.rules import REPLICA_PREFIX, STREAM_SLOT, SyncSettings
 from tuchanka.node.slots.sync import SlotSync
-from tuchanka.node.slots.timeouts import TimeoutKeeper, TimeoutSettings
+from tuchanka.node.slots.timeouts import TimeoutKeeper, read_timeout_settings
 
 EVERY_S, QUERY_S = 5, 600
 # A slot is "extended" when it keeps more than max_wal_size.
@@ -78,7 +78,7 @@ def main() -> int:
     """
     reserve_percent, sockets, *arguments = sys.argv[1:]
     instances = [argument.split(":") for argument in arguments if not argument.startswith("/")]
-    timeouts = [TimeoutSettings(**json.loads(Path(file).read_bytes())) for file in arguments if file.startswith("/")]
+    timeouts = [read_timeout_settings(Path(file).read_text("utf-8")) for file in arguments if file.startswith("/")]
     settings = [SyncSettings(**json.loads(Path(file).read_bytes())) for fields in instances for file in fields[2:]]
     threads = [Thread(target=SlotSync(sockets, copy).watch, daemon=True) for copy in settings]
     threads += [Thread(target=TimeoutKeeper(sockets, copy).watch, daemon=True) for copy in timeouts]

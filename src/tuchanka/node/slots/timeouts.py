@@ -4,6 +4,7 @@ PostgreSQL takes ``wal_sender_timeout`` from a connection's options, or from the
 names a database, as a logical consumer does. Before version 19, ``wal_receiver_timeout`` is a setting of the server.
 """
 
+import json
 import os
 import signal
 import sys
@@ -19,9 +20,11 @@ from tuchanka.node.session import Session
 from tuchanka.node.slots.leftovers import find_data
 from tuchanka.node.slots.sync import send_signal, update_file
 
-DEFAULT_MS, DEFAULT_SHOWN = 60000, "1min"
-"""PostgreSQL's default of both timeouts, and how SHOW prints it."""
-EVERY_S, ASK_EVERY_S = 1.0, 5.0
+DEFAULT_MS = 60000
+"""PostgreSQL's default of both timeouts."""
+PRIMARY_TIMEOUTS = f"wal_receiver_timeout = '{DEFAULT_MS}ms'\n"
+"""The included file of a primary, on which that timeout applies only to subscriptions."""
+EVERY_S, RETRY_S = 1.0, 5.0
 ROLE_DEFAULT = """select from pg_db_role_setting, unnest(setconfig) entry
  where setrole = 0 and setdatabase = 0 and entry like 'wal_sender_timeout=%'"""
 SET_ROLE_DEFAULT = f"""do $$ begin if not exists ({ROLE_DEFAULT}) then
@@ -42,25 +45,20 @@ SERVER_TIMEOUT_MS = f"""(select case when source !~ 'global|database|user' then 
 class TimeoutSettings:
     """One copy, the cluster's ``wal_sender_timeout``, and the addresses of the other copies.
 
-    Under Pacemaker, postgresql.conf includes ``overrides``, and ``login`` is for a replication connection to a peer.
+    Under Pacemaker, postgresql.conf includes ``overrides``.
     """
 
     port: int
     sender_timeout_ms: int
     peers: Sequence[str]
     overrides: str = ""
-    login: str = ""
 
 
-def render_timeouts(settings: TimeoutSettings, *, is_primary: bool, has_outdated_peer: bool) -> str:
-    """Return the included file. On a primary, ``wal_receiver_timeout`` applies only to subscriptions.
-
-    A standby of an earlier version does not ask for the cluster's timeout, so the whole server keeps that timeout.
-    """
-    if not is_primary:
-        return ""
-    text = f"wal_receiver_timeout = '{DEFAULT_MS}ms'\n"
-    return f"{text}wal_sender_timeout = '{settings.sender_timeout_ms}ms'\n" if has_outdated_peer else text
+def read_timeout_settings(text: str) -> TimeoutSettings:
+    """Read a copy's settings from their JSON."""
+    fields = json.loads(text)
+    fields.pop("login", None)  # the previous release has written that key
+    return TimeoutSettings(**fields)
 
 
 def is_logical_consumer(title: str, peers: Sequence[str]) -> bool:
@@ -73,8 +71,7 @@ class TimeoutKeeper:
 
     def __init__(self, sockets: str, settings: TimeoutSettings) -> None:
         self._sockets, self._settings = sockets, settings
-        self._peer_timeouts: dict[str, str] = {}
-        self._next_question_at, self._has_role_default = 0.0, False
+        self._next_attempt_at, self._has_role_default = 0.0, False
         self._owes_reload = False
 
     def watch(self) -> NoReturn:
@@ -96,10 +93,7 @@ class TimeoutKeeper:
         pid, state = _read_postmaster(data) if data else (0, "")
         is_primary = data is not None and state == "ready" and not any(data.glob("*.signal"))
         if self._settings.overrides:
-            if is_primary and self._is_question_due():
-                self._ask_peers()
-            is_outdated = any(value != DEFAULT_SHOWN for value in self._peer_timeouts.values())
-            text = render_timeouts(self._settings, is_primary=is_primary, has_outdated_peer=is_outdated)
+            text = PRIMARY_TIMEOUTS if is_primary else ""
             is_new, is_up = update_file(self._settings.overrides, text), state in {"ready", "standby"}
             if data and pid and (is_new or (self._owes_reload and is_up)):
                 send_signal(pid, data, signal.SIGHUP)
@@ -112,24 +106,10 @@ class TimeoutKeeper:
             if data and state == "stopping":
                 self._end_consumers(data, pid)
 
-    def _is_question_due(self) -> bool:
-        if time.monotonic() < self._next_question_at:
-            return False
-        self._next_question_at = time.monotonic() + ASK_EVERY_S
-        return True
-
-    def _ask_peers(self) -> None:
-        """Ask each peer until it has this version's configuration, whose server-wide timeout is the default."""
-        settings = self._settings
-        for peer in (peer for peer in settings.peers if self._peer_timeouts.get(peer) != DEFAULT_SHOWN):
-            with closing(Session(peer, settings.port, "slot-guard", settings.login)) as session:
-                answers = (session.ask("SHOW wal_sender_timeout") for _ in range(3))  # a busy peer connects slowly
-                if row := next(filter(None, answers), None):
-                    self._peer_timeouts[peer] = row[0]
-
     def _set_role_default(self) -> None:
         """Patroni writes ``primary_conninfo`` without options, so its standbys need the server's timeout."""
-        if not self._has_role_default and self._is_question_due():
+        if not self._has_role_default and time.monotonic() >= self._next_attempt_at:
+            self._next_attempt_at = time.monotonic() + RETRY_S
             with closing(Session(self._sockets, self._settings.port, "slot-guard")) as session:
                 self._has_role_default = session.ask(SET_ROLE_DEFAULT) is not None
 

@@ -6,11 +6,9 @@ from dataclasses import asdict
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PG_SOCKETS
-from tuchanka.node.postgres.replicator import verifying
 from tuchanka.node.slots.rules import name_replica
 from tuchanka.node.slots.timeouts import TimeoutSettings
 from tuchanka.postgres.logical_slots import TIMEOUT_OVERRIDES, derive_sync_settings
-from tuchanka.postgres.tls import offers_tls
 from tuchanka.services.node_package import render_program
 from tuchanka.topology.types import Cluster, Instance
 
@@ -84,9 +82,7 @@ def derive_timeout_settings(
     peers = [str(cluster.node(name).address) for name in instance.nodes if name != node]
     if is_patroni:
         return TimeoutSettings(instance.port, sender_timeout_ms, peers) if instance.synchronous else None
-    login = f"user={instance.paths.replicator} passfile={instance.paths.pgpass} dbname=replication replication=true"
-    login += verifying(instance.name) if offers_tls(instance) else ""
-    return TimeoutSettings(instance.port, sender_timeout_ms, peers, f"{TIMEOUT_OVERRIDES}{instance.port}.conf", login)
+    return TimeoutSettings(instance.port, sender_timeout_ms, peers, f"{TIMEOUT_OVERRIDES}{instance.port}.conf")
 
 
 def is_guard_file(path: str) -> bool:
