@@ -12,6 +12,7 @@ from tests.real.runbooks import read_inline
 from tests.real.test_long_work import recycle_wal
 from tuchanka.node.common import files
 from tuchanka.node.pair.settings import PairFiles
+from tuchanka.node.rejoin.report import parse_report
 from tuchanka.stacks.pacemaker.render.helpers import SETTINGS
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart, pytest.mark.long]
@@ -53,7 +54,7 @@ def wait_for_report(lab: RealLab, node: str, words: str) -> None:
 
     def is_reported() -> bool:
         report = lab.execute(node, "sh", "-c", f"cat {files.REPORT}; systemctl start {files.UNIT}", status=None)
-        return report.startswith("waiting") and words in report
+        return (parsed := parse_report(report)).needs_administrator and words in parsed.text
 
     try:
         wait_for(is_reported, f"{words!r} on {node}", every=2)
@@ -63,7 +64,7 @@ def wait_for_report(lab: RealLab, node: str, words: str) -> None:
 
 
 def wait_for_state(lab: RealLab, node: str, state: str) -> None:
-    wait_for(lambda: f"state: {state};" in lab.execute(node, "cat", files.REPORT, status=None), state, every=1)
+    wait_for(lambda: parse_report(lab.execute(node, "cat", files.REPORT, status=None)).state == state, state, every=1)
 
 
 def lose_primary_with_unconfirmed_commit(lab: RealLab, primary: str, nodes: tuple[str, ...] = NODES) -> None:

@@ -47,6 +47,7 @@ from tuchanka.manage.apply.planning.scope import find_refused_keys
 from tuchanka.manage.install.inventory import list_ports
 from tuchanka.manage.install.own_files import read_url
 from tuchanka.manage.lint.monitoring import check_monitoring
+from tuchanka.node.rejoin.report import RejoinReport, format_report
 from tuchanka.services.node_package import LINK, render_package
 from tuchanka.stacks.pacemaker.monitor import join_texts
 from tuchanka.topology.load import load, parse
@@ -348,7 +349,7 @@ def test_a_late_probe_is_not_critical_while_the_primary_answers(tmp_path: Path):
 
 def test_a_silent_peer_hides_only_its_own_facts():
     cluster = replace(SETTINGS.cluster, rejoin="automatic")
-    report = "@@stack\ninactive\ninactive\n@@rejoin\nwaiting its disk is full\n"
+    report = "@@stack\ninactive\ninactive\n@@rejoin\n" + format_report(RejoinReport("its disk is full", True))
     view = make_view(replace(SETTINGS, cluster=cluster), join_texts, {A: report}, {B: "no route"})
     alarms = {alarm.key: alarm.causes for alarm in judged(view.figures) if alarm.on}
     assert f"{B}: no route" in alarms.pop("Unread tuchanka2")

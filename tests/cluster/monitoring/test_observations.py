@@ -103,8 +103,8 @@ def test_a_trial_takes_the_advice_of_the_worst_alarm_first():
     assert not [*list_repairs(HEALTHY, CLUSTER)]
 
 
-def test_the_rejoins_report_is_data_and_that_of_an_earlier_release_is_understood():
+def test_the_rejoins_report_is_data_and_that_of_the_previous_release_is_understood():
     report = RejoinReport("two\nlines (state: copying;", state="stopped", remedy=("tuchanka", "restore", A))
     assert (parse_report(format_report(report)), report.is_restoring) == (report, False)
-    assert parse_report("waiting no space\n") == RejoinReport("no space", needs_administrator=True)
+    assert parse_report(f"working {report.text}\n{format_report(report)}") == report
     assert parse_report("") == RejoinReport()

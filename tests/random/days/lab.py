@@ -17,7 +17,7 @@ from tuchanka.node.common.files import CLEAR, REPORT, STANDALONE
 from tuchanka.topology.load import parse
 
 TOPOLOGY = ARCHIVE + render_pair(IN_IMAGE)
-IS_RESTING = f"grep -qsE '^waiting|state: (paused|awaiting-[pa])' {REPORT}"
+IS_RESTING = f"""grep -qsE '"needs_administrator": true|"state": "(paused|awaiting-[pa])' {REPORT}"""
 
 
 class LabSite(Site):

@@ -51,10 +51,15 @@ def stop_by_hand() -> None:
     Path(files.WANTED).unlink()
 
 
+def describe_report() -> str:
+    report = parse_report(read_text(files.REPORT))
+    return f"{'waiting' if report.needs_administrator else 'working'} {report.text}"
+
+
 def check_waiting(node: FakeNode, reason: str, effects: tuple[str, ...] = ()) -> None:
     """Assert that the node asks for an administrator after only these effects."""
     assert node.heal() == 3
-    report = read_text(files.REPORT)
+    report = describe_report()
     assert report.startswith("waiting ")
     assert reason in report
     assert node.effects == [*effects]
@@ -160,7 +165,7 @@ def test_damage_is_recorded_while_pacemaker_repairs_and_forgotten_with_health(no
 
 def read_report_at(node: FakeNode, second: float, **changes: object) -> list[str]:
     reports: list[str] = []
-    node.when(second, lambda: reports.append(read_text(files.REPORT)), **changes)
+    node.when(second, lambda: reports.append(describe_report()), **changes)
     return reports
 
 
@@ -170,7 +175,7 @@ def test_a_full_disk_is_named_and_waited_out_without_a_new_copy(node: FakeNode):
     reports = read_report_at(node, 900, answers={})
     assert (node.heal(), node.effects, node.now < 910, state.read_record()) == (0, JOIN, True, Record(starts=1))
     assert reports[0].startswith("waiting the disk of /")
-    assert parse_report(reports[0]).text.endswith(
+    assert reports[0].endswith(
         "is full; free disk space; the node then continues (state: disk-full; owner: the rejoin)"
     )
 

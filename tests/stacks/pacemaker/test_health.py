@@ -10,6 +10,7 @@ from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, look, primary, 
 from tuchanka.cluster.health import CAUGHT_UP_BYTES, problems
 from tuchanka.cluster.state import DeviceState
 from tuchanka.node.crm import INFINITY, CrmView
+from tuchanka.node.rejoin.report import RejoinReport, format_report
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 from tuchanka.topology.failover import Fencing, FencingLevel
 
@@ -167,7 +168,7 @@ RUNS, HELD, OFF = (
         (HELD, RUNS, "starts it"),
         (RUNS, RUNS, "starts it"),
         (OFF, OFF, "starts it"),
-        (replace(RUNS, rejoin="waiting damaged"), OFF, "starts it"),
+        (replace(RUNS, rejoin=format_report(RejoinReport("damaged", needs_administrator=True))), OFF, "starts it"),
     ],
 )
 def test_a_start_at_boot_is_promised_only_if_a_boot_is_all_that_is_missing(

@@ -1,7 +1,4 @@
-"""What a node's automatic rejoin tells ``status`` and the monitors. Pure.
-
-The first line of the file is for people and for earlier releases. The second line has the same report as JSON.
-"""
+"""What a node's automatic rejoin tells ``status`` and the monitors. Pure."""
 
 import json
 from contextlib import suppress
@@ -11,7 +8,7 @@ from tuchanka.base.advice import Words
 
 
 class RejoinReport(NamedTuple):
-    """``state`` is a label of ``decision.State``; it is empty if the node could not decide, or is older."""
+    """``state`` is a label of ``decision.State``; it is empty if the node could not decide."""
 
     reason: str = ""
     needs_administrator: bool = False
@@ -32,13 +29,12 @@ class RejoinReport(NamedTuple):
 
 def format_report(report: RejoinReport) -> str:
     """Return the text of the file."""
-    return f"{'waiting' if report.needs_administrator else 'working'} {report.text}\n{json.dumps(report._asdict())}\n"
+    return json.dumps(report._asdict()) + "\n"
 
 
 def parse_report(text: str) -> RejoinReport:
-    """Read the file, which a healthy node lacks."""
+    """Read the file, which a healthy node lacks; a text that is no report gives an empty report."""
     with suppress(ValueError, KeyError, TypeError):
-        members = json.loads(text.strip().rpartition("\n")[2])
+        members = json.loads(text.strip().rpartition("\n")[2])  # the previous release writes a sentence first
         return RejoinReport(*(members[name] for name in RejoinReport._fields))._replace(remedy=(*members["remedy"],))
-    word, _, reason = text.strip().partition(" ")
-    return RejoinReport(reason, word == "waiting")
+    return RejoinReport()

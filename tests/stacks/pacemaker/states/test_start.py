@@ -35,6 +35,7 @@ from tuchanka.node.rejoin.decision import (
 )
 from tuchanka.node.rejoin.exchange import Announcement, match_copies, parse_announcement
 from tuchanka.node.rejoin.limits import Record
+from tuchanka.node.rejoin.report import parse_report
 from tuchanka.node.restore.pair_marks import KEEPER
 from tuchanka.node.restore.ranking import Found
 
@@ -238,7 +239,7 @@ def test_a_half_restored_copy_tells_its_peer_that_it_yields(node: FakeNode):
     node.when(110, peer="primary")
     reports: list[str] = []
     assert (node.heal(), node.effects[:2], "basebackup" in node.effects) == (0, ASIDE, True)
-    assert (node.announced[-1], "state: no-data" in reports[0]) == ({NODE: {"krogan2": asdict(STANDBY)}}, True)
+    assert (node.announced[-1], parse_report(reports[0]).state) == ({NODE: {"krogan2": asdict(STANDBY)}}, "no-data")
 
 
 @pytest.mark.parametrize("epoch", [2, 3])
