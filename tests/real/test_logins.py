@@ -22,7 +22,7 @@ from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.machines.servers import Server, server
 from tuchanka.machines.slowness import wait_for_slow_machines
-from tuchanka.manage.apply.acting.directories import find_repairs
+from tuchanka.migrations.servers.r02_directories import find_migration
 from tuchanka.topology.load import load
 
 pytestmark = [pytest.mark.lab, pytest.mark.apart]
@@ -116,10 +116,10 @@ def test_directories_of_a_strict_umask_are_opened_and_those_of_secrets_stay_clos
     closed = "/etc/tuchanka /usr/lib/tuchanka /etc/tuchanka/fencing"
     with reached(tmp_path, f"umask 077; mkdir -p {closed}") as (node, running):
         lab: Any = SimpleNamespace(topology=load(EXAMPLE), machine=lambda _: node)
-        (migration,) = asyncio.run(find_repairs(lab, lab.topology.clusters[0]))
+        migration = asyncio.run(find_migration(lab, lab.topology.clusters[0]))
         asyncio.run(migration.run(lab, AsyncMock(), Silent()))
         assert running.console(f"stat --format=%a {closed}").split() == ["755", "755", "700"]
-        assert not asyncio.run(find_repairs(lab, lab.topology.clusters[0]))
+        assert not asyncio.run(find_migration(lab, lab.topology.clusters[0]))
 
 
 def test_a_slow_server_is_waited_for_and_a_lost_server_is_not(tmp_path: Path) -> None:

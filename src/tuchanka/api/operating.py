@@ -27,6 +27,7 @@ from tuchanka.manage.operations.restore import RestoreRequest
 from tuchanka.manage.operations.switchover import switch_over
 from tuchanka.manage.operations.up import wait_healthy
 from tuchanka.manage.procedure.record import end_stopping_changes
+from tuchanka.migrations.servers.older_nodes import prepare_start
 from tuchanka.postgres.prewarm import PREWARM_S
 from tuchanka.topology.links import find_client_address
 from tuchanka.topology.types import Cluster
@@ -166,6 +167,7 @@ def _run_standalone(
     if not dry_run:
         steps = "; ".join(step.text for step in plan.steps)
         call.frontend.confirm(f"{steps}. The other nodes must be off, or there are two primaries")
+        run(prepare_start(deployment, cluster, away={other.name for other in cluster.nodes} - {node}))
         run(marks.mark_forced_start(deployment, cluster, {other.name for other in cluster.nodes} - {node}))
         with call.frontend.show_progress() as progress:
             run(plan.carry_out(progress))

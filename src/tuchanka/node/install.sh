@@ -1,5 +1,5 @@
 # shellcheck shell=sh disable=SC2154
-# Functions that install the package, for sh -e. Variables: home, version (the package's hash), replaced, and
+# Functions that install the package, for sh -e. Variables: home, version (the package's hash), and
 # choose_python (the beginning of a launcher).
 directory=$home/versions/$version
 
@@ -23,19 +23,4 @@ remove_unused_packages() {
     for old in "$home"/versions/*; do
         [ "$(realpath "$old")" = "$(realpath "$home/node")" ] || flock --nonblock -E 0 "$old" rm -r "$old"
     done
-    # Before the package, each program had its own modules, and locked nothing. They may have been edited by hand.
-    for bundle in "$home"/*/tuchanka; do
-        program=${bundle%/*}
-        grep -qs run_program "$program/__main__.py" || continue
-        ! is_running_bundle "$program" || { sleep 1 && ! is_running_bundle "$program"; } || continue
-        cp -r --parents "$bundle" "$replaced"
-        rm -r "$bundle"
-    done
-}
-
-is_running_bundle() {
-    for pid in $(pgrep -f "python3[^ ]* (-[A-Z]+ )*$1( |\$)"); do
-        grep -qs FLOCK "/proc/$pid"/fdinfo/* || return 0
-    done
-    return 1
 }

@@ -15,7 +15,6 @@ from tuchanka.node.main import PROGRAMS
 SOURCE = Path(__file__).parents[1]
 HOME = "/usr/lib/tuchanka"
 LINK = f"{HOME}/node/"
-OLD_BUNDLES = tuple(f"{HOME}/{name}/tuchanka/" for name in PROGRAMS)
 SCRIPT_BESIDE = re.compile(r'Path\(__file__\)\.with_name\("([\w.]+)"\)')
 SCRIPT_OF_SIBLING = re.compile(r'Path\(__file__\)\.parents\[1\] / "([\w/]+\.pl)"')
 # Imports are read as text: parsing the monitor's modules would slow down every command that renders files.

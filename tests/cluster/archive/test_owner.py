@@ -33,7 +33,6 @@ def test_the_same_an_upgraded_or_the_first_database_may_write(replies: Mapping[s
     ("replies", "found", "code", "facts"),
     [
         ({}, FOUND, "no-own-archive", FOUND.identifier),
-        (SAME | {"^ls ": "source-shop.conf"}, FOUND, "no-own-archive", "source-shop.conf"),
         ({"/x .* info$": INFO}, NOTHING, "no-own-archive", "in /base/deployments/x; "),
         ({"/x .* info$": REFUSED}, NOTHING, "no-own-archive", r"in /base/deployments/x \(unable to open\); "),
         ({"repo-ls": REFUSED}, NOTHING, "archive-unreadable", "unable to open"),

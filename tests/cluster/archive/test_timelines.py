@@ -44,9 +44,7 @@ def test_no_command_archives_a_timeline_without_the_permit():
     assert node.find_all("archive-push") == []
 
 
-def test_only_an_earlier_version_may_fail_to_answer_for_the_permit():
-    older = RecordingNode({"--permit": Completed(1, "", "usage: pgbackrest-push STANZA PATH")})
-    assert not clock.run(explain_missing_permit(older, "shop", "/data"))
+def test_a_program_that_fails_gives_no_permit():
     with pytest.raises(CommandFailed):
         clock.run(explain_missing_permit(RecordingNode({"--permit": Completed(137, "", "")}), "shop", "/data"))
 

@@ -10,8 +10,9 @@ import pytest
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.manage.apply.acting.files import activate_files, write_files
+from tuchanka.migrations.servers.old_files import OLD_BUNDLES
 from tuchanka.services import monitor
-from tuchanka.services.node_package import HOME, LINK, OLD_BUNDLES
+from tuchanka.services.node_package import HOME, LINK
 from tuchanka.stacks.pacemaker.render.pairs import RESTART_KEEPERS
 from tuchanka.topology.load import load
 from tuchanka.topology.monitoring import Metrics

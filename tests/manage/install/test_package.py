@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tuchanka.base.quoting import with_variables
+from tuchanka.migrations.servers.old_files import REMOVE_BUNDLES
 from tuchanka.node.main import PROGRAMS
 from tuchanka.services.node_package import HOME, LINK, read_node_file, render_package, render_program
 
@@ -81,15 +82,15 @@ def test_the_same_version_repairs_an_edited_module(tmp_path: Path):
         install(tmp_path, "same")
 
 
-def test_a_bundle_of_the_release_stays_while_it_runs(tmp_path: Path):
+def test_an_old_bundle_stays_while_it_runs(tmp_path: Path):
     for name in ("pair", "collector"):
         write(tmp_path / name / "__main__.py", f"{WAITS}main()")
         write(tmp_path / name / "tuchanka/late.py", "VERSION = 'bundle'")
     with running(tmp_path, "bundle"):
         install(tmp_path, "new")
-        call(tmp_path, "new", "remove_unused_packages")
+        call(tmp_path, "new", REMOVE_BUNDLES)
     with running(tmp_path, "new"):
-        call(tmp_path, "new", "remove_unused_packages")
+        call(tmp_path, "new", REMOVE_BUNDLES)
     assert {path.parent.name for path in tmp_path.glob("*/tuchanka")} == {"node", "collector"}
 
 

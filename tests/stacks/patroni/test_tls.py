@@ -31,11 +31,11 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.secrets import certificate_files, role_certificate
 from tuchanka.cluster.deployment.system import system_files
 from tuchanka.manage.apply.planning.wanted import find_impact
+from tuchanka.migrations.servers.r02_etcd_tls import keep_added_settings, read_phases, with_certificates
 from tuchanka.node import http_relay
 from tuchanka.services import registry
 from tuchanka.services.base import ETCD_KEY, PATRONI_CA, PATRONI_CERTIFICATE, PATRONI_KEY
 from tuchanka.stacks.patroni import render
-from tuchanka.stacks.patroni.etcd_tls import keep_added_settings, read_phases, with_certificates
 from tuchanka.stacks.patroni.names import InstanceNames, Member, members
 
 TOPOLOGY = example()

@@ -14,7 +14,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.node.archive.contents import cannot_ask, info
 from tuchanka.node.archive.owner import StoredArchive, create_stanza, list_archives
-from tuchanka.node.archive.paths import FIRST, Repository, keeper_unit, locate_archive, source_conf
+from tuchanka.node.archive.paths import FIRST, Repository, keeper_unit, locate_archive
 from tuchanka.node.archive.pgbackrest import Unavailable
 from tuchanka.node.archive.repositories import try_each
 from tuchanka.services.archive.service import archive_of, archived_here, render_own_conf
@@ -157,9 +157,3 @@ async def create_archive(machine: Node, instance: str, *, is_running: bool) -> s
     except (Unavailable, DeadlineExceeded) as error:
         return str(error)
     return ""
-
-
-async def end_reading(deployment: Deployment, instance: Instance) -> None:
-    """Let the instance's home node read its own archive again, after an interrupted restore of tuchanka 0.3.0."""
-    script = '[ ! -e "$1" ] || { rm "$1" && sync "${1%/*}"; }'
-    await deployment.machine(instance.home).run(["sh", "-c", script, "own", source_conf(instance.name)])

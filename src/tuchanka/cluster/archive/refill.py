@@ -8,8 +8,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from tuchanka.base.errors import DeploymentError, InputError, MachineError, RestoreRefused, TuchankaError
-from tuchanka.base.files import File
-from tuchanka.base.instance_paths import FETCH, InstancePaths
+from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
 from tuchanka.cluster.archive.backup import list_skipped_wal, must_be_archived, push_all
@@ -22,7 +21,6 @@ from tuchanka.cluster.state import ClusterState, InstanceState
 from tuchanka.machines.base import Node
 from tuchanka.node.archive.aside import Aside
 from tuchanka.node.archive.owner import StoredArchive
-from tuchanka.node.archive.pgbackrest import CHOICE
 from tuchanka.node.archive.repositories import try_each
 from tuchanka.node.archive.resolve import EVERYTHING, ArchiveGap, Scope, check_archive, resolve_target
 from tuchanka.node.archive.restore import (
@@ -35,7 +33,6 @@ from tuchanka.node.postgres import storage
 from tuchanka.node.postgres.controldata import ControlData, lsn, parse_controldata
 from tuchanka.node.postgres.data_files import handle
 from tuchanka.node.postgres.psql import psql
-from tuchanka.services.archive.service import read_resource
 from tuchanka.topology.types import Cluster, Instance
 
 # Only a copy that is half changed, or lacks a whole control file, is none. Any other failure leaves that unknown.
@@ -365,15 +362,6 @@ def _list_reachable(state: ClusterState, instance: Instance, node: str) -> list[
     """Return ``node``, and the instance's other nodes that answer."""
     away = {other.name for other in state.nodes if other.power == "off" or other.silent} - {node}
     return [other for other in instance.nodes if other not in away]
-
-
-async def update_restore_command(machine: Node) -> None:
-    """Replace a ``restore_command`` of tuchanka 0.3.0 or earlier, with which a foreign timeline prevents any start.
-
-    ``apply`` cannot do that for a cluster without a primary.
-    """
-    if (await machine.run(["grep", "-Fc", CHOICE, FETCH], check=False)).stdout.strip() == "0":
-        await machine.put({FETCH: File(read_resource("fetch.pl"), mode=0o755)})
 
 
 async def abandon_recoveries(deployment: Deployment, cluster: Cluster, node: str, note: Note) -> None:

@@ -4,7 +4,7 @@ Each stack has a ``CONFIGURATION`` in ``stacks/NAME/configuration.py``.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from importlib import import_module
 from typing import Literal, Protocol, get_args
 
@@ -73,24 +73,6 @@ class FormerVoter:
     show_life: str
     release: str
     show_owned: str = ""
-
-
-WriteFiles = Callable[[str, Collection[str]], Awaitable[None]]
-"""Gives the named machine these paths as the topology renders them, and records them as applied."""
-
-
-@dataclass(frozen=True, slots=True)
-class Migration:
-    """A new default that a running cluster can only reach in an order of its own, such as TLS for etcd.
-
-    The plan shows ``title`` and ``consequence``. ``run`` is safe to repeat, and moves no primary. It puts ``paths``
-    in force itself, so the update of the nodes, which follows it, leaves them out.
-    """
-
-    title: str
-    consequence: str
-    paths: frozenset[str]
-    run: Callable[[Deployment, WriteFiles, Progress], Awaitable[None]] = field(compare=False)
 
 
 class Members(Protocol):
@@ -194,9 +176,6 @@ class Configuration(Protocol):
 
     async def is_witness_trusted(self, deployment: Deployment, cluster: Cluster) -> bool:
         """Say whether the witness has the certificates that it has made itself, and all nodes trust them."""
-
-    async def find_migrations(self, deployment: Deployment, cluster: Cluster) -> Sequence[Migration]:
-        """Return the migrations that the cluster has not completed, in their order; nothing is changed."""
 
     def find_file_impact(self, cluster: Cluster, path: str) -> ChangeImpact | None:
         """Return what it takes to change a file of the cluster; ``None`` if the stack doesn't use the file."""

@@ -25,6 +25,7 @@ from tuchanka.manage.apply.steps.base import Step
 from tuchanka.manage.apply.steps.configuration import ChangeFiles, ChangeSharedConfiguration, ReloadStack
 from tuchanka.manage.apply.steps.servers import ConfigureServer
 from tuchanka.manage.lint.topology import lint
+from tuchanka.migrations.servers.old_files import REMOVE_PATCHED_PAF
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Instance, Topology
 from tuchanka.topology.values import SECRET_NAME, is_setting
@@ -204,6 +205,8 @@ async def apply_managed(servers: Deployment, work: ManagedWork, progress: Progre
         with progress.step(adjustment.action, adjustment.where) as note:
             note(adjustment.subject)
             await adjustment.run(kept)
+            if adjustment.action == "write":
+                await servers.machine(adjustment.where).run(["sh", "-ec", REMOVE_PATCHED_PAF, "helpers"])
     with progress.step("healthy", cluster.name) as note:
         await stack.wait_healthy(servers, cluster, note)
     with progress.step("compare", cluster.name):

@@ -1,7 +1,7 @@
 """Installs the nodes' package on a machine, with the functions of ``node/install.sh``."""
 
 from tuchanka.base.quoting import with_variables
-from tuchanka.cluster.deployment.record import REPLACED, digest
+from tuchanka.cluster.deployment.record import digest
 from tuchanka.machines.base import Node
 from tuchanka.services.node_package import CHOOSE_PYTHON, HOME, LINK, read_node_file, render_package
 
@@ -13,7 +13,7 @@ def _hash_package() -> str:
 def render_call(function: str) -> str:
     """Return the script that calls a function of install.sh."""
     script = f"{read_node_file('install.sh')}{function}\n"
-    return with_variables(script, home=HOME, version=_hash_package(), replaced=REPLACED, choose_python=CHOOSE_PYTHON)
+    return with_variables(script, home=HOME, version=_hash_package(), choose_python=CHOOSE_PYTHON)
 
 
 async def stage_package(machine: Node) -> str:

@@ -11,6 +11,7 @@ from tuchanka.cluster.archive.placement import describe_place
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.migrations.servers.older_nodes import prepare_start
 from tuchanka.node.archive import aside as temporary
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.aside import Aside
@@ -81,7 +82,7 @@ async def begin_archive(deployment: Deployment, instance: Instance, primary: str
     with progress.step("begin", instance.name):
         await together(*(deployment.machine(node).run(["true"]) for node in instance.nodes))  # all or none switch
         await ownership.switch_archive(deployment, instance)
-        await ownership.end_reading(deployment, instance)
+        await prepare_start(deployment, deployment.topology.cluster_with_instance(instance.name))
         machine = deployment.machine(primary)
         if problem := await ownership.create_archive(machine, instance.name, is_running=True):
             what = f"the archive of {instance.name} can't be created: {problem}"

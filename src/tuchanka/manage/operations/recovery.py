@@ -24,6 +24,7 @@ from tuchanka.manage.operations.up import prepare_boot
 from tuchanka.manage.procedure.owed import note_owed
 from tuchanka.manage.procedure.record import read_open_changes
 from tuchanka.manage.procedure.tasks import Procedure, Task, carry_out
+from tuchanka.migrations.servers.older_nodes import prepare_start
 from tuchanka.node.archive.aside import Aside, discard_aside
 from tuchanka.node.archive.owner import StoredArchive
 from tuchanka.node.archive.restore import Recovered
@@ -171,7 +172,7 @@ class _Recovering:
 
     async def check(self) -> None:
         await self.swap.check()
-        await together(*(ownership.end_reading(self.deployment, own.instance) for own in self.refillers))
+        await prepare_start(self.deployment, self.plan.cluster, self.plan.away)
 
     async def prepare(self) -> None:
         for refiller in self.refillers:

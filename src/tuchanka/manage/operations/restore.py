@@ -10,6 +10,7 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.machines.base import make_ready
 from tuchanka.manage.install import renewal
 from tuchanka.manage.operations.up import prepare_boot
+from tuchanka.migrations.servers.older_nodes import prepare_start
 from tuchanka.node.postgres import storage
 from tuchanka.node.postgres.discarded_wal import WalVanished, find_discarded, save_wal
 from tuchanka.node.postgres.identity import refuse_other_server
@@ -91,6 +92,8 @@ async def plan_standalone(deployment: Deployment, cluster: Cluster, node: str, p
 async def restore_copies(deployment: Deployment, plan: RestorePlan, progress: Progress) -> tuple[PlannedStep, ...]:
     """Carry out a planned restore, and return the steps that the nodes needed."""
     request, stack = plan.request, stack_of(plan.request.cluster)
+    if plan.cold or request.node is None:
+        await prepare_start(deployment, request.cluster, plan.cold.away if plan.cold else ())
     if plan.cold is not None:
         await plan.cold.carry_out(progress)
         await renewal.catch_up(deployment, request.cluster, progress)

@@ -12,6 +12,7 @@ from tuchanka.cluster.recording import record_shared
 from tuchanka.cluster.state import ClusterState
 from tuchanka.machines.base import Node, Power
 from tuchanka.manage.install import pipeline, renewal
+from tuchanka.migrations.servers.older_nodes import prepare_start
 from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.types import Cluster
 
@@ -63,6 +64,7 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
     """
     machines = needed_by(deployment.topology, [cluster])
     await renewal.catch_up(deployment, cluster, progress, machines)
+    await prepare_start(deployment, cluster)
     await stack_of(cluster).bring_up(deployment, cluster, progress)
     await renewal.complete(deployment, cluster, progress, machines)
 
@@ -89,6 +91,7 @@ async def plan_start(deployment: Deployment, cluster: Cluster, progress: Progres
 async def start_cluster(deployment: Deployment, cluster: Cluster, cold: ColdStart | None, progress: Progress) -> None:
     """Start the cluster, by the ``cold`` plan if there is one, and wait until its standbys stream."""
     stack = stack_of(cluster)
+    await prepare_start(deployment, cluster, cold.away if cold else ())
     if cold is None:
         with progress.step("start", cluster.name) as note:
             await stack.start(deployment, cluster, note)

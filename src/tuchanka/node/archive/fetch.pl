@@ -36,9 +36,7 @@ if ( @ARGV != 3 ) {
 my %settings = ( FETCH_TIMEOUT_S => 5, BREAKER_S => 10, Bounded::settings() );
 my $patient  = ( $ENV{ARCHIVE_FETCH} // '' ) eq 'patient';
 my ( $absent, $last_answer, $stream_first ) = map { Bounded::until_boot("$stanza.$_") } qw(fetch-absent fetch-last stream-first);
-
-# A cold start may install this program beside the pgbackrest-bounded.pl of tuchanka 0.3.0.
-my @repositories = $settings{SECOND} ? Bounded::list_repositories( $settings{SECOND} ) : {%ENV};
+my @repositories = Bounded::list_repositories( $settings{SECOND} );
 
 # PostgreSQL's startup process leads the process group of its restore_command.
 my $startup = '/proc/' . getpgrp;
@@ -303,7 +301,7 @@ sub fetch_from_repository {
 sub compare_history {
     my ( $name, $within_s, $said ) = @_;
     my ($timeline) = $name =~ /^([0-9A-F]{8})[0-9A-F]{16}$/;
-    return 0 if !$programs || !$timeline || !defined &Bounded::find_reused_timeline;
+    return 0 if !$programs || !$timeline;
     return Bounded::find_reused_timeline( $stanza, 'pg_wal', hex $timeline, $within_s, $said, sub { 0 } );
 }
 

@@ -13,7 +13,7 @@ from tuchanka.base.waiting import wait_until
 from tuchanka.node.archive import pgbackrest
 from tuchanka.node.archive.contents import ask, cannot_ask, find_reused_timeline, info, list_folder
 from tuchanka.node.archive.lineage import Lineage, read_lineage
-from tuchanka.node.archive.paths import CONF, DEPLOYMENTS, Repository, locate_archive, source_conf
+from tuchanka.node.archive.paths import CONF, DEPLOYMENTS, Repository, locate_archive
 from tuchanka.node.archive.pgbackrest import NOTHING, Info, Unavailable
 from tuchanka.node.archive.repositories import get_repository, list_repositories, try_each, use_repository
 from tuchanka.node.postgres.psql import psql
@@ -122,11 +122,6 @@ async def create_stanza(machine: Runner, instance: str, *options: str) -> None:
 
 async def find_write_obstacle(machine: Runner, instance: str, port: int, version: int, found: Info) -> str:
     """Say why the instance's running server may not write to the archive that has ``found``; empty if it may."""
-    if (await machine.run(["ls", source_conf(instance)], check=False)).stdout:
-        return (
-            "no backups are taken, because a restore from another deployment's archive has not ended; "
-            f"repeat that restore, or remove {source_conf(instance)}"
-        )
     identifier = (await psql(machine, port, IDENTIFIER)).stdout.strip()
     if not found.exists:
         for other in {*await list_repositories(machine)} - {get_repository(machine)}:

@@ -93,11 +93,6 @@ def own_conf(instance: str) -> str:
     return f"/etc/pgbackrest/conf.d/own-{instance}.conf"
 
 
-def source_conf(instance: str) -> str:
-    """Return the path of the file that tuchanka 0.3.0 wrote during a restore from another deployment's archive."""
-    return f"/etc/pgbackrest/conf.d/source-{instance}.conf"
-
-
 def pusher_conf(node: str) -> str:
     """Return the path of the repository host's configuration for the ``archive_command`` of a node."""
     return f"/etc/tuchanka/archive-from-{node}.conf"

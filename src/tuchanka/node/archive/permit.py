@@ -13,11 +13,12 @@ from tuchanka.node.archive.repositories import use_repository
 async def explain_missing_permit(machine: Runner, instance: str, data: str) -> str:
     """Say why the data may not be archived; empty if it may.
 
-    There are no permits on a machine without pgbackrest-push, or with that program of tuchanka 0.3.0.
+    A machine has permits only if it has pgbackrest-push, and that program has the option.
     """
-    argv = ["sh", "-c", '[ ! -e "$0" ] || exec "$0" "$@"', PUSH, instance, "--permit", data]
+    script = '[ ! -e "$0" ] || [ "$(grep -c -e "$2" "$0")" = 0 ] || exec "$0" "$@"'
+    argv = ["sh", "-c", script, PUSH, instance, "--permit", data]
     done = await use_repository(machine, FIRST).run(argv, user="postgres", check=False)
-    if done.status and not done.stderr.startswith("usage:"):
+    if done.status:
         raise CommandFailed(machine.name, "pgbackrest-push --permit", done.status, done.stderr)
     return done.stdout.strip()
 

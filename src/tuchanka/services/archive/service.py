@@ -33,7 +33,6 @@ from tuchanka.node.archive.paths import (
     keeper_unit,
     own_conf,
     pusher_conf,
-    source_conf,
 )
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service
 from tuchanka.services.claims import OwnedPath, Port
@@ -375,7 +374,6 @@ class ArchiveService(Service):
         archive = topology.archive
         if not (archive and topology.is_node(machine) and archived_here(topology.cluster_of(machine), machine)):
             return
-        yield OwnedPath(source_conf("*"), "the path of an archive")
         yield OwnedPath("/run/archive-check-*.lock", "a lock of the archive")
         for repository, place in archive.repositories.items():
             yield OwnedPath(repository.locate(SECRETS), "the file with the archive's passphrase", "installed")

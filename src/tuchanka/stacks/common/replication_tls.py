@@ -13,15 +13,13 @@ from tuchanka.base.certificates import join_certificates
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.base.files import File
 from tuchanka.base.waiting import apart, together, wait_until
-from tuchanka.cluster.contract.configuration import Migration, WriteFiles
 from tuchanka.cluster.deployment.authorities import read_retired
 from tuchanka.cluster.deployment.edits import filter_file, replace_file
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.secrets import authority
 from tuchanka.machines.base import Node
 from tuchanka.node.postgres.psql import AS_POSTGRES
-from tuchanka.node.postgres.replicator import trust_file, verifying
+from tuchanka.node.postgres.replicator import trust_file
 from tuchanka.postgres.config import APPLY_NONLOCAL_BIND
 from tuchanka.postgres.tls import listens_everywhere, offers_tls, wanted_settings
 from tuchanka.services.base import LAB_CA
@@ -39,38 +37,26 @@ cd "$1" 2> /dev/null
 HANDSHAKE = "timeout 5 openssl s_client -starttls postgres -connect 127.0.0.1:{} < /dev/null > /dev/null 2>&1"
 
 
-async def find_migrations(deployment: Deployment, cluster: Cluster) -> list[Migration]:
-    """Return what the cluster's instances lack: TLS, or trust in a certificate that the user has replaced."""
-    instances = [instance for instance in cluster.instances if offers_tls(instance)]
-    trusted = await together(*(_read_trust(deployment, instance) for instance in instances))
-    plain, untrusted = [], []
-    for instance, texts in zip(instances, trusted, strict=True):
-        if not all(texts):
-            plain.append(instance)
-        elif not await _is_trusted(deployment, instance, texts):
+async def find_untrusted(deployment: Deployment, cluster: Cluster) -> list[Instance]:
+    """Return the instances that offer TLS with a certificate that a node does not trust, as after its replacement."""
+    untrusted = []
+    for instance in filter(offers_tls, cluster.instances):
+        texts = await read_trust(deployment, instance)
+        if all(texts) and await _is_trusted(deployment, instance, texts):
+            continue
+        if all(texts) or not await is_tls_off(deployment, instance):
             untrusted.append(instance)
-    migrations = []
-    if plain:
-        consequence = (
-            "PostgreSQL reloads and offers TLS, and standbys verify it; clients may still connect without TLS"
-        )
-        migrations.append(_migration("TLS for PostgreSQL", consequence, plain))
-    if untrusted:
-        consequence = "the nodes trust the CAs of the certificates that are now in ssl_cert_file"
-        migrations.append(_migration("new certificates for replication", consequence, untrusted))
-    return migrations
+    return untrusted
 
 
-def _migration(title: str, consequence: str, instances: Sequence[Instance]) -> Migration:
-    async def run(deployment: Deployment, _write: WriteFiles, progress: Progress) -> None:
-        for instance in instances:
-            with progress.step("TLS", instance.name):
-                await secure_replication(deployment, instance)
-
-    return Migration(title, consequence, frozenset(), run)
+async def is_tls_off(deployment: Deployment, instance: Instance) -> bool:
+    """Say whether the files of any of the instance's servers leave ``ssl`` off."""
+    return "off" in await together(
+        *(_read_setting(deployment.machine(node), instance, "ssl") for node in instance.nodes)
+    )
 
 
-async def _read_trust(deployment: Deployment, instance: Instance) -> list[str]:
+async def read_trust(deployment: Deployment, instance: Instance) -> list[str]:
     """Return the content of each node's trust file; empty where there is none."""
     reads = (deployment.machine(node).run(["cat", trust_file(instance.name)], check=False) for node in instance.nodes)
     return [done.stdout for done in await together(*reads)]
@@ -122,21 +108,17 @@ async def prepare_node(deployment: Deployment, machine: Node) -> None:
 
 
 async def trust_new_instance(deployment: Deployment, instance: Instance) -> None:
-    """Give the nodes of a new instance their trust, unless an earlier version has installed them without TLS."""
-    if offers_tls(instance) and await _setting(deployment.machine(instance.home), instance, "ssl") == "on":
+    """Give the nodes of a new instance their trust, if its home node's server offers TLS."""
+    if offers_tls(instance) and await _read_setting(deployment.machine(instance.home), instance, "ssl") == "on":
         anchors = await _collect_anchors([deployment.machine(name) for name in instance.nodes], instance)
         await _write_trust(deployment, instance, anchors)
 
 
 async def admit(deployment: Deployment, cluster: Cluster, name: str) -> None:
-    """Have a node that was installed anew replicate as the others do: with their trust, or still without TLS."""
-    node = deployment.machine(name)
-    for instance in (instance for instance in cluster.instances if name in instance.nodes and offers_tls(instance)):
-        if all(await _read_trust(deployment, instance)):
+    """Let a reinstalled node and the other nodes of its instances trust each other's certificates."""
+    for instance in filter(offers_tls, cluster.instances):
+        if name in instance.nodes and all(await read_trust(deployment, instance)):
             await trust_new_instance(deployment, instance)
-            continue
-        await node.run(["rm", "-f", trust_file(instance.name)])
-        await _edit_settings(node, instance, "sed", f"s|{verifying(instance.name)}||")
 
 
 async def renew_trust(deployment: Deployment, node: Node, instance: Instance) -> None:
@@ -148,13 +130,14 @@ async def renew_trust(deployment: Deployment, node: Node, instance: Instance) ->
 
 
 async def _write_trust(deployment: Deployment, instance: Instance, anchors: Iterable[str]) -> None:
+    """Have all nodes of the instance trust exactly the deployment's CA and these ``anchors``."""
     text = join_certificates([authority(deployment.folder, deployment.topology).read_text(), *anchors])
-    held = zip(instance.nodes, await _read_trust(deployment, instance), strict=True)
-    path = trust_file(instance.name)
-    await together(*(replace_file(deployment.machine(name), path, File(text)) for name, own in held if own != text))
+    present = dict(zip(instance.nodes, await read_trust(deployment, instance), strict=True))
+    differing = [deployment.machine(name) for name in present if present[name] != text]
+    await together(*(replace_file(node, trust_file(instance.name), File(text)) for node in differing))
 
 
-async def _setting(node: Node, instance: Instance, name: str) -> str:
+async def _read_setting(node: Node, instance: Instance, name: str) -> str:
     """Return a parameter as the node's files have it, with ALTER SYSTEM; empty where they can't be read."""
     argv = [f"{instance.paths.programs}/postgres", "-D", instance.paths.config, "-C", name]
     return (await node.run(argv, user="postgres", check=False)).stdout.strip()
@@ -181,8 +164,10 @@ async def _read_anchors(node: Node, instance: Instance, known: str = "") -> str:
     """Return the authorities of the wanted certificate, and of the configured one if that is still valid."""
     script = files("tuchanka.postgres").joinpath("tls_anchors.sh").read_bytes()
     wanted = _wanted_files(instance)
-    certificate, ca = await together(*(_setting(node, instance, name) for name in ("ssl_cert_file", "ssl_ca_file")))
-    found = ""
+    certificate, ca = await together(
+        *(_read_setting(node, instance, name) for name in ("ssl_cert_file", "ssl_ca_file"))
+    )
+    anchors = ""
     for pair in dict.fromkeys((wanted, (certificate, ca))):
         argv = ["sh", "-s", instance.paths.data, *pair, LAB_CA, known]
         done = await node.run(argv, stdin=script, user="postgres", check=False)
@@ -192,11 +177,11 @@ async def _read_anchors(node: Node, instance: Instance, known: str = "") -> str:
             if done.status == NO_ROOT:
                 hint = "use a valid certificate, and append its issuers up to the root to that file"
             raise DeploymentError(what, where=node.name, hint=hint)
-        found += done.stdout
-    return found
+        anchors += done.stdout
+    return anchors
 
 
-async def _edit_settings(node: Node, instance: Instance, *command: str) -> None:
+async def edit_settings(node: Node, instance: Instance, *command: str) -> None:
     """Pass the rendered postgresql.conf, which Patroni renames, through a command."""
     rendered, base = (f"{instance.paths.config}/{name}" for name in ("postgresql.conf", "postgresql.base.conf"))
     is_renamed = not (await node.run(["test", "-e", base], user="postgres", check=False)).status
@@ -215,19 +200,19 @@ async def _offer_tls(node: Node, instance: Instance) -> None:
     async def is_offering() -> bool:
         return not (await node.run(["sh", "-c", offers], check=False)).status
 
-    is_off = await _setting(node, instance, "ssl") == "off"
+    is_off = await _read_setting(node, instance, "ssl") == "off"
     if not is_off and await is_offering():
         return
     quoted = {name: value.replace("'", "''") for name, value in wanted_settings(instance).items()}
     lines = [f"{name} = '{value}'" for name, value in quoted.items() if name in TO_OFFER]
     if is_off:
-        await _edit_settings(node, instance, "sh", "-c", 'cat; printf "%s\\n" "$@"', "append", *lines)
+        await edit_settings(node, instance, "sh", "-c", 'cat; printf "%s\\n" "$@"', "append", *lines)
     await node.run(["sh", "-c", f"! {pg_ctl} status || {pg_ctl} reload"])
     try:
         await wait_until(is_offering, deadline_s=OFFER_S, interval_s=0.2, what=f"TLS on {node.name}")
     except DeadlineExceeded as error:
         if is_off:  # with files that it can't load, the server would not start again
-            await _edit_settings(node, instance, "head", f"--lines=-{len(lines)}")
+            await edit_settings(node, instance, "head", f"--lines=-{len(lines)}")
         hint = f"see 'tuchanka logs {node.name}', and correct the certificate's files, or ALTER SYSTEM RESET ssl"
         raise DeploymentError(
             f"{instance.name} does not offer TLS after a reload", where=node.name, hint=hint

@@ -15,7 +15,7 @@ from tuchanka.base.quoting import with_variables
 from tuchanka.base.sections import limited
 from tuchanka.base.system_paths import list_environments
 from tuchanka.base.waiting import UNLIMITED_S
-from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Migration, Part, Succession
+from tuchanka.cluster.contract.configuration import ChangeImpact, Configuration, Members, Part, Succession
 from tuchanka.cluster.contract.stack import observe_for_decision
 from tuchanka.cluster.deployment.late_address import LATE_ADDRESS
 from tuchanka.cluster.deployment.model import Deployment
@@ -73,7 +73,6 @@ WITHOUT_MONITORS = f"if systemctl is-active --quiet pacemaker; then\n{IN_MAINTEN
 OF_HELPERS = (
     *(helpers.SETTINGS, helpers.FOLDER, helpers.WATCH, helpers.POSTGRES_WATCH, helpers.RULES, helpers.INSTANCE_UNIT),
     *(f"{helpers.UNITS}/{name}" for name in (*helpers.SERVICES, "pacemaker.service.d/")),
-    *helpers.FORMER_FILES,
 )
 RELOAD_HELPERS = ChangeImpact("service", activation=helpers.IN_FORCE, guard=WITHOUT_MONITORS)
 RESTART_QNETD = ChangeImpact("qdevice", activation="systemctl daemon-reload; systemctl try-restart corosync-qnetd")
@@ -174,10 +173,6 @@ class PacemakerConfiguration:
     async def is_witness_trusted(self, deployment: Deployment, cluster: Cluster) -> bool:
         """Compare the quorum server's certificate authority with that of the nodes."""
         return await membership.is_witness_trusted(deployment, cluster)
-
-    async def find_migrations(self, deployment: Deployment, cluster: Cluster) -> Sequence[Migration]:
-        """Return the migrations that the cluster has not completed."""
-        return await replication_tls.find_migrations(deployment, cluster)
 
     def find_file_impact(self, cluster: Cluster, path: str) -> ChangeImpact | None:
         """Look it up."""

@@ -18,7 +18,6 @@ from tuchanka.cluster.contract.configuration import (
     ChangeImpact,
     Configuration,
     Members,
-    Migration,
     Needs,
     Part,
     Succession,
@@ -31,8 +30,7 @@ from tuchanka.postgres.config import APPLY_NONLOCAL_BIND, NONLOCAL_BIND
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.stacks.common import replication_tls
 from tuchanka.stacks.patroni import (
-    connect_privilege,
-    etcd_tls,
+    etcd_restart,
     etcd_witness,
     lease,
     new_authority,
@@ -94,7 +92,7 @@ systemctl start {relay}
 """
 # Only a newer version restarts a member: for members that come and go, ``regroup`` puts the file in force.
 RESTART_ETCD_AFTERWARDS = f"""\
-{etcd_tls.restart_functions()}
+{etcd_restart.restart_functions()}
 if systemctl is-active --quiet etcd; then hand_over_lead; trap restart_etcd EXIT; fi
 """
 READ_AT_EACH_USE = ChangeImpact("nothing", activation="")
@@ -160,9 +158,8 @@ class PatroniConfiguration:
                 yield OwnedPath(f"{instance.paths.config}/{name}", "a file that Patroni writes")
 
     async def admit(self, deployment: Deployment, cluster: Cluster, machine: str) -> None:
-        """Have it speak TLS only as far as the others do; a start replaces a member of etcd that has no data."""
+        """Give the machine its trust and the revocations; a start replaces a member of etcd that has no data."""
         await replication_tls.admit(deployment, cluster, machine)
-        await etcd_tls.admit(deployment, cluster, machine)
         await revocation.give_revocations(deployment, cluster, deployment.machine(machine))
 
     def secret_files(self, deployment: Deployment) -> Mapping[str, File]:
@@ -174,14 +171,6 @@ class PatroniConfiguration:
         """Return true: etcd's certificates are among the deployment's secrets, which a plan compares."""
         del deployment, cluster
         return True
-
-    async def find_migrations(self, deployment: Deployment, cluster: Cluster) -> Sequence[Migration]:
-        """Return the migrations that the cluster has not completed."""
-        return [
-            *await replication_tls.find_migrations(deployment, cluster),
-            *await etcd_tls.find_migrations(deployment, cluster),
-            *await connect_privilege.find_migrations(deployment, cluster),
-        ]
 
     def find_file_impact(self, cluster: Cluster, path: str) -> ChangeImpact | None:
         """Patroni writes a postgresql.conf of its own, which includes ours under another name."""

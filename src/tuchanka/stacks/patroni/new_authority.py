@@ -2,7 +2,7 @@
 
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.unattended import run_to_its_end
-from tuchanka.stacks.patroni.etcd_tls import RESTART_S, restart_functions, wait_for_members
+from tuchanka.stacks.patroni.etcd_restart import RESTART_S, restart_functions, wait_for_members
 from tuchanka.stacks.patroni.names import members
 from tuchanka.topology.types import Cluster
 

@@ -13,7 +13,7 @@ from typing import Literal
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.runner import Completed
 from tuchanka.base.waiting import together, wait_until
-from tuchanka.cluster.archive.refill import abandon_recoveries, update_restore_command
+from tuchanka.cluster.archive.refill import abandon_recoveries
 from tuchanka.cluster.deployment.asking import collect_reports, run_probes, why_silent
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
@@ -26,7 +26,6 @@ from tuchanka.node.postgres.work_state import Measurement
 from tuchanka.postgres.rewind import render_grants
 from tuchanka.stacks.common import instance as instances
 from tuchanka.stacks.common.server_progress import ServerProgress
-from tuchanka.stacks.patroni import etcd_tls
 from tuchanka.stacks.patroni.etcd import go_on_alone, make_room
 from tuchanka.stacks.patroni.names import (
     AS_ETCD_CLIENT,
@@ -161,7 +160,6 @@ async def start(deployment: Deployment, cluster: Cluster, note: Note = lambda _:
     await start_etcd(deployment, cluster, note)
     for node in cluster.nodes:
         await abandon_recoveries(deployment, cluster, node.name, note)
-        await update_restore_command(deployment.machine(node.name))
     await together(*(enable(node, _without_etcd(deployment, node.name)) for node in deployment.nodes(cluster)))
 
 
@@ -266,7 +264,7 @@ async def change_members(by: Node, argv: Sequence[str], what: str) -> Completed:
 
 
 async def _peer_scheme(node: Node) -> str:
-    """Return how a member is configured to speak to its peers; one of an earlier version has no TLS."""
+    """Return the scheme of the URL on which a member's configuration listens for its peers."""
     plain = await node.run(["grep", "-q", "^ETCD_LISTEN_PEER_URLS=.http:", ETCD_CONFIG], check=False)
     return "https" if plain.status else "http"
 
@@ -290,7 +288,6 @@ async def _with_data(deployment: Deployment, cluster: Cluster, voters: Sequence[
     for member in voters:
         await member.run(["systemctl", "stop", "etcd"], timeout=STOP_S)
         await member.run(["rm", "-rf", ETCD_DATA])
-    await etcd_tls.align_witness(deployment, cluster)
     return []
 
 

@@ -165,7 +165,7 @@ def _facts(topology: Topology, cluster: Cluster, instance: Instance, here: Node)
 def patroni_config(
     topology: Topology, cluster: Cluster, instance: Instance, here: Node, *, tls: bool = True, verifies: bool = True
 ) -> str:
-    """Return patroni.yml; without ``tls`` or ``verifies`` for a node that joins a cluster of an earlier version."""
+    """Return patroni.yml. ``tls`` is for etcd and the REST API; with ``verifies``, replication uses TLS, too."""
     return fill(
         PACKAGE,
         "patroni.yml.j2",

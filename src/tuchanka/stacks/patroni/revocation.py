@@ -10,7 +10,7 @@ from tuchanka.base.files import File
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.machines.pki import make_revocation_list
-from tuchanka.stacks.patroni.etcd_tls import restart_functions
+from tuchanka.stacks.patroni.etcd_restart import restart_functions
 from tuchanka.stacks.patroni.names import ETCD, members
 from tuchanka.stacks.patroni.operate import START_S
 from tuchanka.stacks.patroni.render import UNITS

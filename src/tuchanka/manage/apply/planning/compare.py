@@ -14,6 +14,7 @@ from tuchanka.manage.apply.planning.model import Difference, Origin, find_graves
 from tuchanka.manage.apply.planning.observe import Observed, ObservedFile
 from tuchanka.manage.apply.planning.server import SYSTEM, Server, Setting
 from tuchanka.manage.apply.planning.wanted import PROGRAMS, Wanted
+from tuchanka.migrations.servers.old_files import FORMER_RIGHTS
 from tuchanka.node.pair.settings import PairFiles
 from tuchanka.node.slots.rules import SLOT_PARAMETERS
 from tuchanka.postgres.known import Parameter, in_unit
@@ -31,8 +32,6 @@ Each file has its own way of quoting, so the rest of the line goes with it. Coro
 
 
 UNWANTED = "is no longer wanted"
-FORMER_RIGHTS = {"postgresql.conf": "640 postgres:postgres"}
-"""What earlier versions always gave a file of this name."""
 
 
 def mask_secrets(line: str) -> str:

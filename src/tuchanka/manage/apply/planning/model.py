@@ -4,8 +4,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Literal, get_args
 
-from tuchanka.cluster.contract.configuration import Consequence, Migration
+from tuchanka.cluster.contract.configuration import Consequence
 from tuchanka.cluster.deployment.revision import Stamp
+from tuchanka.migrations.servers.migration import Migration
 from tuchanka.postgres.sizing import Sizing
 from tuchanka.topology.single_server import Inheritance
 from tuchanka.topology.types import Cluster

@@ -13,8 +13,8 @@ from tuchanka.cluster.deployment.revision import Stamp, parse_stamp
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply.planning.server import QUERY, SYSTEM, Server, read_server
 from tuchanka.manage.apply.planning.wanted import PROGRAMS, Wanted
+from tuchanka.migrations.servers.old_files import OLD_BUNDLES
 from tuchanka.node.postgres.psql import as_owner, command
-from tuchanka.services.node_package import OLD_BUNDLES
 from tuchanka.topology.types import Instance
 
 LOOK_S, SQL_S = 20, 6

@@ -8,7 +8,7 @@ from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.files import File
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.blueprint import with_topology
-from tuchanka.cluster.contract.configuration import Migration, configuration_of
+from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment, Lab, needed_by
 from tuchanka.cluster.deployment.record import digest
@@ -16,7 +16,6 @@ from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.system import system_files
 from tuchanka.cluster.recording import read_shared_record
 from tuchanka.manage.apply import changes
-from tuchanka.manage.apply.acting.directories import find_migrations
 from tuchanka.manage.apply.pending import read_pending
 from tuchanka.manage.apply.planning import bare as bare_servers
 from tuchanka.manage.apply.planning.archive_place import inspect_place
@@ -28,6 +27,7 @@ from tuchanka.manage.apply.planning.compare import (
 )
 from tuchanka.manage.apply.planning.lacks import find_lacks
 from tuchanka.manage.apply.planning.membership import list_cluster_versions, narrow_to_stable_part
+from tuchanka.manage.apply.planning.migrating import find_migrations, warn_of_older_nodes
 from tuchanka.manage.apply.planning.model import Difference, FormerOwner, Obstacle, Origin, Plan
 from tuchanka.manage.apply.planning.observe import Observed, observe_machine
 from tuchanka.manage.apply.planning.outdated import find_reverts
@@ -36,6 +36,7 @@ from tuchanka.manage.apply.planning.wanted import Wanted, parse_settings, render
 from tuchanka.manage.install.machines import all_secrets, given_secrets, read_proxy_files
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.manage.install.ownership import check_paths
+from tuchanka.migrations.servers.migration import Migration
 from tuchanka.services import registry
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Cluster, Instance, Topology
@@ -150,10 +151,12 @@ async def _add_migrations(deployment: Deployment, observed: Mapping[str, Observe
     for cluster in deployment.topology.clusters:
         if cluster.name not in {*plan.new, *plan.idle} and all(node.name in observed for node in cluster.nodes):
             try:
-                migrations += ((cluster.name, migration) for migration in await find_migrations(deployment, cluster))
+                open_migrations = await find_migrations(deployment, cluster, plan)
+                migrations += ((cluster.name, migration) for migration in open_migrations)
             except (MachineError, DeadlineExceeded) as error:
                 unseen.append((cluster.name, f"the migrations of {cluster.name}: {error}"))
-    return replace(plan, migrations=tuple(migrations), unseen=tuple(unseen))
+    warnings = (*plan.warnings, *warn_of_older_nodes(plan, deployment.topology))
+    return replace(plan, migrations=tuple(migrations), unseen=tuple(unseen), warnings=warnings)
 
 
 def _list_uncreated_clusters(deployment: Deployment, topology: Topology) -> tuple[tuple[str, ...], tuple[str, ...]]:

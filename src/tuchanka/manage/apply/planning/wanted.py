@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PGPASS, SPARE_PGPASS
@@ -11,6 +11,7 @@ from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.system import CHRONY, NOT_KEPT, SECOND_LINK
 from tuchanka.machines.systems.server_files import NOTE_DRIVER, is_server_file
 from tuchanka.manage.install.needs import instances_on
+from tuchanka.migrations.servers.old_files import name_ports
 from tuchanka.node.archive.paths import KEPT as ARCHIVE_SCHEDULE
 from tuchanka.node.archive.paths import SETTINGS as ARCHIVE_SETTINGS
 from tuchanka.services import links, monitor, observer, replicas
@@ -60,14 +61,9 @@ def render_wanted(
     before = tuple(files if other == topology else _files(other, machine) for other in having or [topology])
     paths = sorted({*files, *secrets}.union(*before))
     usages = {path: find_impact(topology, machine, path) for path in paths}
-    former = {path: _name_ports(secrets[path], topology, machine) for path in secrets.keys() & {PGPASS, SPARE_PGPASS}}
+    ports = {instance.port for instance in instances_on(topology, machine)}
+    former = {path: name_ports(secrets[path], ports) for path in secrets.keys() & {PGPASS, SPARE_PGPASS}}
     return Wanted(machine, files, secrets, before, usages, former_secrets=former)
-
-
-def _name_ports(pgpass: File, topology: Topology, node: str) -> File:
-    """Return the password file as the oldest labs have it, with a line for each port."""
-    ports = sorted({instance.port for instance in instances_on(topology, node)})
-    return replace(pgpass, content="".join(pgpass.content.replace("*:*:", f"*:{port}:", 1) for port in ports))
 
 
 def _files(topology: Topology, machine: str) -> dict[str, File]:

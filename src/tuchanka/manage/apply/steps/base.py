@@ -196,6 +196,7 @@ class Work:
     The steps change the ``clusters``. Those that are ``serving`` have to be healthy first, and are measured.
     ``rebuilds`` says how each cluster gets the machines back that were lost during an unfinished change.
     Work that ``skips_updates`` leaves an unfinished update of the machines' files to a later ``apply``.
+    Work that ``is_pause`` only updates the nodes of clusters whose old and new programs must not meet.
     """
 
     steps: tuple[Step, ...]
@@ -205,11 +206,12 @@ class Work:
     serving: tuple[str, ...] = ()
     rebuilds: Mapping[str, Rebuild] = field(default_factory=dict)
     skips_updates: bool = False
+    is_pause: bool = False
 
     @property
     def is_partial(self) -> bool:
-        """Whether the work only rebuilds machines, and leaves an unfinished change to the next plan."""
-        return bool(self.rebuilds)
+        """Whether the work only rebuilds or updates machines, and leaves the rest of the change to the next plan."""
+        return bool(self.rebuilds) or self.is_pause
 
     @property
     def is_rehearsed_late(self) -> bool:

@@ -19,6 +19,7 @@ from tuchanka.manage.apply.steps.members import CreateCluster
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.manage.operations import standby
 from tuchanka.manage.procedure.tasks import Task
+from tuchanka.migrations.servers.order import match_other_machines
 from tuchanka.topology.types import Topology
 
 
@@ -91,6 +92,7 @@ class RejoinMachine(MachineStep):
         with progress.step("admit", self.machine):
             if rebuild and rebuild.joint_paths and deployment.topology.is_node(self.machine):
                 await align_nodes(deployment, rebuild)
+            await match_other_machines(deployment, cluster, self.machine)
             await configuration_of(cluster).admit(deployment, cluster, self.machine)
         absent_node = changes.read_absent_node(deployment.path)
         has_absent_node = any(node.name == absent_node for node in cluster.nodes)

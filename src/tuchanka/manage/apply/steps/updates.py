@@ -3,17 +3,16 @@
 An update works on the topology that was applied last, so a change of the topology finds up-to-date machines.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from typing import override
 
 from tuchanka.cluster.contract.configuration import configuration_of
-from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.manage.apply import pending
-from tuchanka.manage.apply.acting.directories import find_migrations
 from tuchanka.manage.apply.acting.files import activate_files, replace_in_force, reset_and_reload, write_files
 from tuchanka.manage.apply.acting.machines import add_packages
+from tuchanka.manage.apply.planning.migrating import find_migrations
 from tuchanka.manage.apply.planning.replacement import find_replacement
 from tuchanka.manage.apply.planning.wanted import PROGRAMS, find_impact
 from tuchanka.manage.apply.steps.base import ClusterStep, Context, CopyStep, FileStep, MachineStep
@@ -22,13 +21,14 @@ from tuchanka.manage.install.needs import instances_on
 from tuchanka.manage.install.package import render_call
 from tuchanka.manage.install.supplies import meet_requirements
 from tuchanka.manage.operations import up
+from tuchanka.migrations.servers.old_files import remove_old_files
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.dependencies import check_named_extensions
 from tuchanka.services import registry
 from tuchanka.services.node_package import LINK
-from tuchanka.services.proxy.service import PROXY_PATHS, ProxyService, render_lookup
-from tuchanka.topology.types import Topology
+from tuchanka.services.proxy.service import ProxyService, render_lookup
+from tuchanka.topology.types import Cluster, Topology
 
 ON_PRIMARY = "select not pg_is_in_recovery() as is_primary \\gset\n\\if :is_primary\n{}\\endif\n"
 
@@ -97,7 +97,7 @@ class MigrateCluster(ClusterStep):
         async def write(machine: str, paths: Collection[str]) -> None:
             await write_files(applied.machine(machine), applied.topology, paths)
 
-        for migration in await find_migrations(applied, applied.topology.cluster(self.cluster)):
+        for migration in await find_migrations(applied, applied.topology.cluster(self.cluster), context.plan):
             if migration.title == self.title:
                 await migration.run(applied, write, context.progress)
 
@@ -150,37 +150,54 @@ class UpdatePrograms(FileStep, MachineStep):
     async def take(self, context: Context) -> None:
         transition, stable = context.transition, context.transition.stable
         with context.progress.step("update", self.machine):
-            await self._replace_files(transition.find_last_with(self.machine)[1], context.deployment.topology)
+            await self._replace_files(transition.find_last_with(self.machine)[1])
         is_replacing_node = find_replacement(context.deployment.topology, transition.topologies)
-        if stable.topology.is_node(self.machine) and not is_replacing_node:
+        if stable.topology.is_node(self.machine) and not (is_replacing_node or context.work.is_pause):
             cluster = stable.topology.cluster_of(self.machine)
             if cluster.name not in context.plan.alone:
                 await up.wait_healthy(stable, cluster, context.progress)
 
-    async def _replace_files(self, applied: Deployment, desired: Topology) -> None:
+    async def _replace_files(self, applied: Deployment) -> None:
         """Write and activate this version's files for the applied topology."""
         topology, machine = applied.topology, applied.machine(self.machine)
         await add_packages(topology, machine)
-        paths = [*self.paths]
-        if any(path.startswith((LINK, *PROXY_PATHS)) for path in paths):
-            # A later step changes those files again, but this version's proxy cannot run on old files until then.
-            paths += [
-                path for path in _list_changed_proxy_files(topology, desired, self.machine) if path not in paths
-            ]
-        await replace_in_force(machine, topology, paths)
+        await replace_in_force(machine, topology, self.paths)
         await activate_files(machine, topology, self.paths)
         if any(find_impact(topology, self.machine, path).activation is None for path in self.paths):
             has_new_settings = any(not path.startswith(PROGRAMS) for path in self.paths)
             await _refresh_services(applied, self.machine, restart=has_new_settings)
         if any(path.startswith(LINK) for path in self.paths):
             await machine.run(["sh", "-e"], stdin=render_call("remove_unused_packages").encode())
+            await remove_old_files(topology, machine)
         pending.mark_done(applied.path, self.machine, self.paths)
 
 
-def _list_changed_proxy_files(applied: Topology, desired: Topology, machine: str) -> list[str]:
-    """Return the files of the machine's proxies that the desired topology changes or removes."""
-    old, new = machine_files(applied, machine), machine_files(desired, machine)
-    return [path for path in old if path.startswith(PROXY_PATHS) and old[path] != new.get(path)]
+class StopForUpdate(ClusterStep):
+    """Stops a cluster whose old programs cannot run beside this version's programs."""
+
+    summary = "stop the cluster, because its pair's keepers can't work with those of this version"
+    holds = ("a stopped cluster",)
+
+    @override
+    def list_pauses(self, cluster: Cluster) -> Iterable[str]:
+        return ["no service while both nodes are updated"]
+
+    @override
+    async def take(self, context: Context) -> None:
+        applied = context.transition.applied
+        await up.stop_cluster(applied, applied.topology.cluster(self.cluster), context.progress)
+
+
+class StartAfterUpdate(ClusterStep):
+    """Starts the cluster that ``StopForUpdate`` has stopped, and waits until it is healthy."""
+
+    summary = "start the cluster; a second plan then shows the remaining changes"
+    holds = StopForUpdate.holds
+
+    @override
+    async def take(self, context: Context) -> None:
+        applied = context.transition.applied
+        await up.bring_up(applied, applied.topology.cluster(self.cluster), context.progress)
 
 
 async def _refresh_services(deployment: Deployment, name: str, *, restart: bool) -> None:

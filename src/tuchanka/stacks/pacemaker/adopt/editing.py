@@ -76,7 +76,7 @@ def render_helpers(cluster: Cluster, timing: Timing) -> dict[str, File]:
 
 def list_helper_paths(cluster: Cluster, timing: Timing) -> list[str]:
     """Return every path that any helper may have."""
-    return sorted((*render_helpers(cluster, replace(timing, helpers=ALL)), *helpers.FORMER_FILES))
+    return sorted(render_helpers(cluster, replace(timing, helpers=ALL)))
 
 
 def find_refusals(

@@ -32,11 +32,6 @@ POSTGRES_WATCH = "/usr/local/sbin/postgres-watch"
 RULES = "/etc/tuchanka/vips.nft"
 UNITS = "/etc/systemd/system"
 INSTANCE_UNIT = f"{UNITS}/postgres-instance@.service"
-FORMER_FILES = (
-    *(f"{FOLDER}/patch_paf.pl", f"{FOLDER}/paf_shortcuts.pl"),
-    *(f"{UNITS}/patch-paf.service", f"{UNITS}/pacemaker.service.d/patch-paf.conf"),
-)
-"""The files with which version 0.2.0 generated ``paf.pl``. An update removes them."""
 SBIN = "/usr/sbin"
 """Where Pacemaker looks for fence agents."""
 SERVICES = ("pacemaker-watch.service", "postgres-watch.service", "vips-elsewhere.service")
@@ -50,8 +45,7 @@ test -e {RULES} || nft 'table inet vips-elsewhere; delete table inet vips-elsewh
 systemctl daemon-reload
 for unit in {" ".join(SERVICES)}; do
     test ! -e {UNITS}/$unit || ! systemctl is-active --quiet pacemaker || systemctl reload-or-restart $unit
-done
-rm -f {FOLDER}/paf.pl"""
+done"""
 """The script that puts changed files of the helpers in force while Pacemaker runs."""
 
 

@@ -7,7 +7,6 @@ from tuchanka.base.directories import parent_of
 from tuchanka.base.errors import DeploymentError, RestoreRefused
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.waiting import together
-from tuchanka.cluster.archive.refill import update_restore_command
 from tuchanka.cluster.contract.restore import PlannedStep
 from tuchanka.cluster.data_choice import record_data_choice
 from tuchanka.cluster.deployment.model import Deployment
@@ -191,7 +190,6 @@ async def prepare_copies(
     """Make the stopped copies fit to start, and return the marks of each pair."""
     nodes = [node for node in deployment.nodes(cluster) if node.name not in cold.away]
     await together(*(_end_recoveries(node, cluster, cold) for node in nodes))
-    await together(*map(update_restore_command, nodes))
     marks = {pair.name: await _confirm_marks(cold, pair.name, nodes) for pair in cluster.instances if pair.is_pair}
     for name, ranking in cold.rankings.items():
         best, paths = deployment.machine(ranking.best), cluster.instance(name).paths

@@ -5,7 +5,6 @@ from functools import partial
 from tuchanka.base.errors import RestoreRefused
 from tuchanka.base.instance_paths import FETCH
 from tuchanka.base.waiting import UNLIMITED_S, wait_until
-from tuchanka.cluster.archive.refill import update_restore_command
 from tuchanka.cluster.contract.restore import PlannedStep, Restore
 from tuchanka.cluster.data_choice import record_data_choice
 from tuchanka.cluster.deployment.model import Deployment
@@ -69,7 +68,6 @@ async def plan(deployment: Deployment, cluster: Cluster, node: str) -> Restore:
 async def _carry_out(machine: Node, cluster: Cluster, progress: Progress) -> None:
     with progress.step("stop", machine.name):
         await stop_node(cluster, machine)
-    await update_restore_command(machine)
     for instance in (instance for instance in cluster.instances if machine.name in instance.nodes):
         with progress.step("standalone", instance.name):
             await _promote(machine, instance)

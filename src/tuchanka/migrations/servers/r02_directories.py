@@ -1,15 +1,15 @@
 """Opens the directories that an earlier version created under a strict umask, where only root could enter them."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import PurePosixPath
 
 from tuchanka.base.files import File
 from tuchanka.base.waiting import together
-from tuchanka.cluster.contract.configuration import Migration, WriteFiles, configuration_of
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.machines.systems import system_of
+from tuchanka.migrations.servers.migration import Migration, WriteFiles
 from tuchanka.topology.types import Cluster
 
 TITLE = "open directories that a strict umask has closed"
@@ -37,20 +37,12 @@ async def _find_closed(deployment: Deployment, name: str) -> list[str]:
     return (await deployment.machine(name).run(argv)).stdout.splitlines()
 
 
-async def find_migrations(deployment: Deployment, cluster: Cluster) -> Sequence[Migration]:
-    """Return the migrations of the cluster's stack, after the repair of its nodes' directories if that is needed."""
-    return (
-        *await find_repairs(deployment, cluster),
-        *await configuration_of(cluster).find_migrations(deployment, cluster),
-    )
-
-
-async def find_repairs(deployment: Deployment, cluster: Cluster) -> Sequence[Migration]:
+async def find_migration(deployment: Deployment, cluster: Cluster) -> Migration | None:
     """Return the migration that opens the closed directories of the cluster's nodes, if there are any."""
     names = [node.name for node in cluster.nodes if not deployment.topology.environment.owns_machines]
     closed = dict(zip(names, await together(*(_find_closed(deployment, name) for name in names)), strict=True))
     if not any(closed.values()):
-        return ()
+        return None
 
     async def open_all(deployment: Deployment, _: WriteFiles, progress: Progress) -> None:
         for name, directories in closed.items():
@@ -59,4 +51,4 @@ async def find_repairs(deployment: Deployment, cluster: Cluster) -> Sequence[Mig
                     await deployment.machine(name).run(["chmod", "go+rx", "--", *directories])
 
     listed = ", ".join(sorted({directory for directories in closed.values() for directory in directories}))
-    return (Migration(TITLE, f"mode 755 for {listed}; the files keep their modes", frozenset(), open_all),)
+    return Migration(TITLE, f"mode 755 for {listed}; the files keep their modes", frozenset(), open_all)

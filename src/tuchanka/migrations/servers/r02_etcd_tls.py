@@ -12,14 +12,11 @@ reconfiguration".
 
 import re
 import shlex
-from collections.abc import Sequence
-from importlib import resources
 from typing import get_args
 
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import File
-from tuchanka.base.waiting import paced, together, wait_until
-from tuchanka.cluster.contract.configuration import Migration, WriteFiles
+from tuchanka.base.waiting import paced, together
 from tuchanka.cluster.deployment.edits import (
     ADD_TO_RECORD,
     NEW,
@@ -34,13 +31,13 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.record import RECORD
 from tuchanka.machines.base import Node
 from tuchanka.machines.unattended import run_to_its_end
+from tuchanka.migrations.servers.migration import Migration, WriteFiles
 from tuchanka.node.postgres.replicator import trust_file
 from tuchanka.stacks.patroni import render
+from tuchanka.stacks.patroni.etcd_restart import RESTART_S, restart_functions, wait_for_members
 from tuchanka.stacks.patroni.names import (
-    AS_ETCD_CLIENT,
     ETCD,
     ETCD_CONFIG,
-    ETCDCTL,
     ETCDCTL_ENV,
     PEER_PORT,
     InstanceNames,
@@ -53,7 +50,7 @@ from tuchanka.stacks.patroni.restarting import restart_patroni
 from tuchanka.topology.types import Cluster
 
 PHASES: tuple[Phase, ...] = get_args(Phase)
-RESTART_S, HEALTHY_S, TRY_S = 180.0, 90.0, 30
+TRY_S = 30
 TITLE = "TLS for etcd and Patroni's REST API"
 CONSEQUENCE = (
     "etcd, Patroni and vip-manager restart in turn while PostgreSQL keeps running; etcd then refuses clients without "
@@ -79,11 +76,6 @@ done
 exit 1
 """
 SETTING = re.compile(r"(\w+)=")
-
-
-def restart_functions() -> str:
-    """Return the beginning of a shell script that may call the functions of restart_etcd.sh."""
-    return AS_ETCD_CLIENT + resources.files(render.PACKAGE).joinpath("restart_etcd.sh").read_text(encoding="utf-8")
 
 
 def read_phases(text: str) -> list[Phase]:
@@ -123,7 +115,8 @@ async def _read_phases(machine: Node) -> list[Phase]:
 
 
 async def _has_reached(machine: Node, phase: Phase) -> bool:
-    return all(PHASES.index(own) >= PHASES.index(phase) for own in await _read_phases(machine))
+    """Say whether both the file and the running process of a member are in this phase, or in a later one."""
+    return all(PHASES.index(seen) >= PHASES.index(phase) for seen in await _read_phases(machine))
 
 
 def _voting_nodes(deployment: Deployment, cluster: Cluster) -> list[Node]:
@@ -132,27 +125,27 @@ def _voting_nodes(deployment: Deployment, cluster: Cluster) -> list[Node]:
     ]
 
 
-async def find_migrations(deployment: Deployment, cluster: Cluster) -> list[Migration]:
+async def find_migration(deployment: Deployment, cluster: Cluster) -> Migration | None:
     """Return the migration unless it is complete. The nodes come last in it, so the witness need not answer."""
     if all(await together(*(_has_reached(node, "tls") for node in _voting_nodes(deployment, cluster)))):
-        return []
+        return None
 
     async def run(deployment: Deployment, write: WriteFiles, progress: Progress) -> None:
         await migrate(deployment, cluster, write, progress)
 
     vip_configs = (InstanceNames(instance).vip_config for instance in cluster.instances)
-    return [Migration(TITLE, CONSEQUENCE, frozenset({ETCD_CONFIG, ETCDCTL_ENV, *vip_configs}), run)]
+    return Migration(TITLE, CONSEQUENCE, frozenset({ETCD_CONFIG, ETCDCTL_ENV, *vip_configs}), run)
 
 
 async def migrate(deployment: Deployment, cluster: Cluster, write: WriteFiles, progress: Progress) -> None:
-    """Take the steps that are left.
+    """Take those of the three steps to TLS that the cluster has not completed.
 
     Raises:
         DeploymentError: a patroni.yml can't be changed; nothing was.
         DeadlineExceeded: a member of etcd is not healthy, so no other is restarted.
     """
     voters = sorted(members(deployment.topology, cluster), key=lambda member: member in cluster.nodes)
-    machines = [deployment.machine(name) for name in dict.fromkeys(one.name for one in (*voters, *cluster.nodes))]
+    machines = [deployment.machine(name) for name in dict.fromkeys(host.name for host in (*voters, *cluster.nodes))]
     await together(*(run_to_its_end(machine, "wait", "", [], RESTART_S) for machine in machines))
     for instance in cluster.instances:
         for name in instance.nodes:
@@ -160,7 +153,7 @@ async def migrate(deployment: Deployment, cluster: Cluster, write: WriteFiles, p
     for member in voters:
         await _advance(deployment, cluster, member, "both", progress)
     phases = await together(*(_read_phases(deployment.machine(member.name)) for member in voters))
-    if not any("tls" in own for own in phases):
+    if not any("tls" in of_member for of_member in phases):
         for machine in machines:
             await write(machine.name, [ETCDCTL_ENV])
         await _certify_clients(deployment, cluster, progress)
@@ -192,28 +185,8 @@ async def _advance(
         await wait_for_members(deployment, voters)
 
 
-async def wait_for_members(deployment: Deployment, voters: Sequence[Member]) -> None:
-    """Wait until each member of etcd is healthy."""
-    ailing: list[str] = []
-
-    async def are_healthy() -> bool:
-        asked = (
-            deployment.machine(member.name).run([*ETCDCTL, "endpoint", "health"], check=False) for member in voters
-        )
-        ailing[:] = (member.name for member, done in zip(voters, await together(*asked), strict=True) if done.status)
-        return not ailing
-
-    await wait_until(
-        are_healthy,
-        deadline_s=HEALTHY_S,
-        interval_s=0.5,
-        what="all members of etcd",
-        why_not=lambda: f"etcd on {', '.join(ailing)} is not healthy",
-        hint="run 'tuchanka restore CLUSTER', then apply again",
-    )
-
-
 async def _certify_clients(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
+    """Have Patroni and vip-manager speak TLS to etcd, and restart them while PostgreSQL keeps running."""
     for instance in cluster.instances:
         names, nodes = InstanceNames(instance), [deployment.machine(name) for name in instance.nodes]
         with progress.step("Patroni TLS", instance.name):
@@ -241,23 +214,24 @@ async def _try_config(node: Node, names: InstanceNames, config: str) -> None:
 
 
 async def _replace_environment(machine: Node, path: str, rendered: str) -> None:
+    """Replace an environment file by the rendered text, and keep the variables that an administrator has added."""
     text = keep_added_settings(rendered, await read_text(machine, path))
     await replace_file(machine, path, File(text), record_line(path, rendered))
 
 
-async def _write_variant(machine: Node, path: str, text: str) -> None:
+async def _write_and_record(machine: Node, path: str, text: str) -> None:
     await replace_file(machine, path, File(text), record_line(path, text))
 
 
-async def admit(deployment: Deployment, cluster: Cluster, name: str) -> None:
-    """Take a machine that was installed anew back to the phase of the others; the next ``apply`` migrates all."""
+async def match_other_members(deployment: Deployment, cluster: Cluster, name: str) -> None:
+    """Take a reinstalled machine's etcd, Patroni and vip-manager back to the phase of the other members."""
     machine, voters = deployment.machine(name), members(deployment.topology, cluster)
     others = [deployment.machine(member.name) for member in voters if member.name != name]
-    phases = {phase for own in await together(*map(_read_phases, others)) for phase in own}
+    phases = {phase for of_member in await together(*map(_read_phases, others)) for phase in of_member}
     is_plain = "plain" in phases
     for member in voters:
         if member.name == name and phases - {"tls"}:
-            await _write_variant(machine, ETCD_CONFIG, render.etcd_config(cluster, member, voters, "both"))
+            await _write_and_record(machine, ETCD_CONFIG, render.etcd_config(cluster, member, voters, "both"))
     if is_plain:
         await _forget_certificate(machine)
     for instance in instances_on(cluster, name):
@@ -266,7 +240,7 @@ async def admit(deployment: Deployment, cluster: Cluster, name: str) -> None:
         config = render.patroni_config(
             deployment.topology, cluster, instance, here, tls=phases <= {"tls"}, verifies=verifies
         )
-        await _write_variant(machine, names.config, config if is_plain else with_certificates(config))
+        await _write_and_record(machine, names.config, config if is_plain else with_certificates(config))
         if is_plain:
             plain = render.vip_config(deployment.topology, cluster, instance, here, tls=False)
             card = re.findall(r"^VIP_INTERFACE=.*\n", await read_text(machine, names.vip_config), re.MULTILINE)
@@ -279,15 +253,3 @@ async def _forget_certificate(machine: Node) -> None:
     await machine.run(
         ["sh", "-ec", f"rm -f {ETCDCTL_ENV}; [ ! -e {RECORD} ] || sed -i '\\|  {ETCDCTL_ENV}$|d' {RECORD}"]
     )
-
-
-async def align_witness(deployment: Deployment, cluster: Cluster) -> None:
-    """Before a new etcd starts: take the witness back to plain HTTP if the nodes went back to an earlier version."""
-    voters = members(deployment.topology, cluster)
-    if await _read_phases(_voting_nodes(deployment, cluster)[0]) != ["plain"]:
-        return
-    for member in (member for member in voters if member not in cluster.nodes):
-        witness = deployment.machine(member.name)
-        if await _read_phases(witness) != ["plain"]:
-            await _write_variant(witness, ETCD_CONFIG, render.etcd_config(cluster, member, voters, "plain"))
-            await _forget_certificate(witness)

@@ -4,9 +4,9 @@ Administrators often revoke that privilege from PUBLIC. Patroni then starts a fo
 """
 
 from tuchanka.base.waiting import together
-from tuchanka.cluster.contract.configuration import Migration, WriteFiles
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.migrations.servers.migration import Migration, WriteFiles
 from tuchanka.node.postgres.psql import psql
 from tuchanka.topology.types import Cluster, Instance
 
@@ -20,7 +20,7 @@ select format('grant connect on database postgres to %I', rolname) from pg_roles
 WRITABLE = "set synchronous_commit = local;\nset default_transaction_read_only = off;\n"
 
 
-async def find_migrations(deployment: Deployment, cluster: Cluster) -> list[Migration]:
+async def find_migration(deployment: Deployment, cluster: Cluster) -> Migration | None:
     """Return the migration if a primary lacks a grant; the plan itself reports a server that does not answer."""
 
     async def ask(instance: Instance, node: str, ending: str, *, check: bool) -> str:
@@ -37,4 +37,4 @@ async def find_migrations(deployment: Deployment, cluster: Cluster) -> list[Migr
             with progress.step("grant", instance.name):
                 await ask(instance, node, "\\gexec\n", check=True)
 
-    return [Migration(TITLE, CONSEQUENCE, frozenset(), run)] if lacking else []
+    return Migration(TITLE, CONSEQUENCE, frozenset(), run) if lacking else None

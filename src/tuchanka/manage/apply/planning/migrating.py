@@ -1,0 +1,49 @@
+"""Finds what a running cluster needs before its files are updated: migrations, and trust in new certificates."""
+
+from collections.abc import Iterator
+
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.revision import REVISION
+from tuchanka.manage.apply.planning.model import Obstacle, Plan
+from tuchanka.migrations.servers import order
+from tuchanka.migrations.servers.migration import Migration, WriteFiles
+from tuchanka.migrations.servers.older_nodes import list_older
+from tuchanka.stacks.common.replication_tls import find_untrusted, secure_replication
+from tuchanka.topology.types import Cluster, Topology
+
+NEW_CERTIFICATES = "new certificates for replication"
+NEW_TRUST = "the nodes trust the CAs of the certificates that are now in ssl_cert_file"
+
+
+def is_up_to_date(plan: Plan, cluster: Cluster) -> bool:
+    """Say whether each node of the cluster has this version's stamp, and no outdated file. Pure."""
+    nodes = {node.name for node in cluster.nodes}
+    if any(stamp.revision < REVISION for name, stamp in plan.stamps.items() if name in nodes):
+        return False
+    return not any(difference.outdated and difference.where in nodes for difference in plan.differences)
+
+
+async def find_migrations(deployment: Deployment, cluster: Cluster, plan: Plan) -> list[Migration]:
+    """Return the cluster's open migrations, and then the renewal of its trust if a certificate was replaced."""
+    migrations = [] if is_up_to_date(plan, cluster) else await order.find_migrations(deployment, cluster)
+    untrusted = await find_untrusted(deployment, cluster)
+
+    async def renew_trust(deployment: Deployment, _write: WriteFiles, progress: Progress) -> None:
+        for instance in untrusted:
+            with progress.step("TLS", instance.name):
+                await secure_replication(deployment, instance)
+
+    if untrusted:
+        migrations.append(Migration(NEW_CERTIFICATES, NEW_TRUST, frozenset(), renew_trust))
+    return migrations
+
+
+def warn_of_older_nodes(plan: Plan, topology: Topology) -> Iterator[Obstacle]:
+    """Yield a warning if nodes have programs that this version's programs do not fully work with. Pure."""
+    if older := [name for name in list_older(plan.stamps) if topology.is_node(name)]:
+        what = (
+            "the programs are older than the previous release, so until all machines are updated, "
+            "a blackout may need 'tuchanka restore', and proxies may drop connections"
+        )
+        yield Obstacle(", ".join(older), what, "run apply when all machines answer, and let it finish")

@@ -1,0 +1,1 @@
+"""What servers of earlier versions need. A module ``rNN_*`` dates from revision NN."""

@@ -1,0 +1,37 @@
+"""What a restart of one member of etcd after the other needs: the shell functions, and the wait in between."""
+
+from collections.abc import Sequence
+from importlib import resources
+
+from tuchanka.base.waiting import together, wait_until
+from tuchanka.cluster.deployment.model import Deployment
+from tuchanka.stacks.patroni.names import AS_ETCD_CLIENT, ETCDCTL, Member
+from tuchanka.stacks.patroni.render import PACKAGE
+
+RESTART_S, HEALTHY_S = 180.0, 90.0
+
+
+def restart_functions() -> str:
+    """Return the beginning of a shell script that may call the functions of restart_etcd.sh."""
+    return AS_ETCD_CLIENT + resources.files(PACKAGE).joinpath("restart_etcd.sh").read_text(encoding="utf-8")
+
+
+async def wait_for_members(deployment: Deployment, voters: Sequence[Member]) -> None:
+    """Wait until each member of etcd is healthy."""
+    ailing: list[str] = []
+
+    async def are_healthy() -> bool:
+        asked = (
+            deployment.machine(member.name).run([*ETCDCTL, "endpoint", "health"], check=False) for member in voters
+        )
+        ailing[:] = (member.name for member, done in zip(voters, await together(*asked), strict=True) if done.status)
+        return not ailing
+
+    await wait_until(
+        are_healthy,
+        deadline_s=HEALTHY_S,
+        interval_s=0.5,
+        what="all members of etcd",
+        why_not=lambda: f"etcd on {', '.join(ailing)} is not healthy",
+        hint="run 'tuchanka restore CLUSTER', then apply again",
+    )
