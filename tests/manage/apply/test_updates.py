@@ -11,7 +11,7 @@ from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import PGPASS
-from tuchanka.cluster.contract.configuration import ChangeImpact, Migration
+from tuchanka.cluster.contract.configuration import ChangeImpact
 from tuchanka.cluster.deployment.record import STAMP, digest
 from tuchanka.cluster.deployment.revision import REVISION, Stamp, parse_stamp
 from tuchanka.manage.apply import words
@@ -21,6 +21,7 @@ from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.observe import Observed, ObservedFile
 from tuchanka.manage.apply.planning.wanted import render_wanted
 from tuchanka.manage.apply.steps.base import Work
+from tuchanka.migrations.servers.migration import Migration
 from tuchanka.stacks.pacemaker.render.helpers import AGENT, WATCH
 from tuchanka.topology.load import load
 from tuchanka.topology.types import Topology
@@ -176,3 +177,46 @@ def test_a_lone_node_gets_the_fencing_timeout_before_corosync_or_gets_neither():
     restarting = replace(plan, differences=(*own, replace(key, consequence="restart")))
     unread = replace(plan, unseen=(("prod", "the CIB of prod: cannot be read on pg1"),))
     assert decide_steps(restarting, PROD, PROD).steps == decide_steps(unread, PROD, PROD).steps == ()
+
+
+PAIR = load(ROOT / "examples/servers.toml")
+FIRST_PAIRS = dict.fromkeys(("pg1", "pg2"), Stamp(8))
+
+
+def plan_pair(stamps: Mapping[str, Stamp], **more: Any) -> Plan:
+    """Return the plan for a pair whose nodes with an older stamp have an outdated agent."""
+    differences = tuple(
+        Difference(node, "programs", "programs", "version", "service", outdated=True, paths=(AGENT,))
+        for node, stamp in stamps.items()
+        if stamp.revision < REVISION
+    )
+    return Plan(differences=differences, stamps=stamps, **{"primaries": {"shop": "pg1"}, **more})
+
+
+def test_the_first_pairs_are_stopped_while_both_nodes_are_updated_and_the_plan_says_so():
+    plan = plan_pair(FIRST_PAIRS)
+    work = decide_steps(plan, PAIR, PAIR)
+    updates = ["update programs pg2", "update programs pg1"]
+    assert (steps(work), work.is_partial) == (["stop for update prod", *updates, "start after update prod"], True)
+    assert "no service" in words.predict_outages(plan, work.steps, PAIR)["prod"]
+    assert steps(decide_steps(plan_pair(dict.fromkeys(FIRST_PAIRS, Stamp(45))), PAIR, PAIR)) == updates
+
+
+def test_a_pause_that_was_killed_between_the_nodes_goes_on_without_a_primary():
+    plan = plan_pair(FIRST_PAIRS | {"pg2": Stamp(REVISION)}, primaries={}, unseen=(("prod", "the settings"),))
+    work = decide_steps(plan, PAIR, PAIR, [PAIR])
+    assert (steps(work), work.serving) == (
+        ["stop for update prod", "update programs pg1", "start after update prod"],
+        (),
+    )
+
+
+@pytest.mark.parametrize(("bare", "is_partial"), [((), False), (("pg2",), True)], ids=["lost", "reinstalled"])
+def test_the_only_node_of_a_first_pair_is_updated_without_a_pause(bare: tuple[str, ...], is_partial: bool):
+    work = decide_steps(plan_pair({"pg1": Stamp(8)}, alone=("prod",), bare=bare), PAIR, PAIR)
+    assert (steps(work), work.is_partial) == (["update programs pg1"], is_partial)
+
+
+def test_a_first_pair_is_updated_before_its_topology_changes():
+    with raises_code(DeploymentError, "older-version", "unchanged topology"):
+        decide_steps(plan_pair(FIRST_PAIRS), PAIR, replace(PAIR, profile="fast"))

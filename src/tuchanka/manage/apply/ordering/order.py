@@ -26,7 +26,7 @@ from tuchanka.manage.apply.steps.machines import InstallMachines, RetireMachine
 from tuchanka.manage.apply.steps.members import CreateCluster
 from tuchanka.manage.apply.steps.updates import AdmitProxies
 from tuchanka.manage.install.renewal import Renewable
-from tuchanka.topology.types import Topology
+from tuchanka.topology.types import Cluster, Topology
 
 
 def decide_steps(
@@ -41,13 +41,16 @@ def decide_steps(
 ) -> Work:
     """Return the work for a plan; ``unfinished`` are the topologies of unfinished changes.
 
-    The replacement of a node, a renewal and the rejoin of a reinstalled machine each exclude all other changes.
+    An update with a pause, the replacement of a node, a renewal and the rejoin of a reinstalled machine each exclude
+    all other changes.
 
     Raises:
         DeploymentError: the change is unsupported, needs an option, or has no safe order.
     """
     change = TopologyChange(plan, desired, (applied, *unfinished))
     refusals.refuse_unsupported_change(change, prune=prune)
+    if paused := updates.find_paused_clusters(change):
+        return _decide_pause(change, paused, take_over=take_over)
     replacement = find_replacement(replace(desired, clusters=change.running_clusters), change.earlier)
     if replacement and not renew:
         refuse_unsafe_replacement(replacement, desired, change.earlier, prune=prune)
@@ -116,12 +119,32 @@ def order_lone_update(change: TopologyChange) -> Iterator[Step]:
         yield from updates.plan_lone_timeouts(change, change.desired.cluster(name))
 
 
+def order_pause(change: TopologyChange, paused: Sequence[Cluster]) -> Iterator[Step]:
+    """Yield the steps for clusters whose old and new programs must not meet; the next plan has the rest."""
+    yield from updates.plan_prerequisites(change)
+    yield from updates.plan_proxy_rule_updates(change)
+    yield from updates.plan_paused_updates(change, paused)
+
+
+def _take_differences(change: TopologyChange, *, take_over: bool) -> TopologyChange:
+    """Return the change with all differences that ``apply`` may remove, or refuse the manual changes in their way."""
+    taken = (difference for difference in change.plan.differences if is_taken(difference, take_over=take_over))
+    change = replace(change, taken=tuple(taken))
+    refusals.refuse_manual_changes(change)
+    return change
+
+
+def _decide_pause(change: TopologyChange, paused: Sequence[Cluster], *, take_over: bool) -> Work:
+    """Return the work of an update with a pause. It needs no healthy cluster, since a killed run leaves none."""
+    refusals.refuse_obstacles(change.plan, take_over=take_over)
+    change = _take_differences(change, take_over=take_over)
+    return replace(_assemble_updates(change, [*order_pause(change, paused)]), serving=(), is_pause=True)
+
+
 def _decide_ordinary_change(change: TopologyChange, *, take_over: bool) -> Work:
     """Return the work that removes all differences that ``apply`` may remove; for a lone pair, only updates."""
     plan = change.plan
-    taken = (difference for difference in plan.differences if is_taken(difference, take_over=take_over))
-    change = replace(change, taken=tuple(taken))
-    refusals.refuse_manual_changes(change)
+    change = _take_differences(change, take_over=take_over)
     files = select_files(change)
     if plan.alone and not (change.changed_keys or plan.bare):
         return _decide_lone_update(change)
@@ -136,14 +159,18 @@ def _decide_ordinary_change(change: TopologyChange, *, take_over: bool) -> Work:
 
 def _decide_lone_update(change: TopologyChange) -> Work:
     """Return the work while a pair is running alone. That pair's cluster need not be healthy for it."""
-    steps = [*order_lone_update(change)]
+    work = _assemble_updates(change, [*order_lone_update(change)])
+    return replace(work, serving=tuple(name for name in work.serving if name not in change.plan.alone))
+
+
+def _assemble_updates(change: TopologyChange, steps: Sequence[Step]) -> Work:
+    """Return the work of steps that remove only some of the taken differences; the others are left."""
     changed = {subject for step in steps for subject in step.list_subjects()}
 
     def is_removed(difference: Difference) -> bool:
         return all((difference.where, subject) in changed for subject in difference.paths or [difference.subject])
 
-    work = _assemble_work(replace(change, taken=tuple(filter(is_removed, change.taken))), steps)
-    return replace(work, serving=tuple(name for name in work.serving if name not in change.plan.alone))
+    return _assemble_work(replace(change, taken=tuple(filter(is_removed, change.taken))), steps)
 
 
 def _decide_replacement(change: TopologyChange, replacement: Replacement, *, take_over: bool) -> Work:

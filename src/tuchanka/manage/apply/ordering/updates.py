@@ -5,8 +5,9 @@ then the files of one machine after the other, the primaries' nodes last. Files 
 or a node's absence, join the steps of a change of the topology, so that the primary moves at most once for them.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
+from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.manage.apply.ordering.change import TopologyChange
 from tuchanka.manage.apply.ordering.files import find_outdated_files, is_written_alone
@@ -17,9 +18,12 @@ from tuchanka.manage.apply.steps.updates import (
     InstallRequirements,
     InstallSecrets,
     MigrateCluster,
+    StartAfterUpdate,
+    StopForUpdate,
     UpdatePrograms,
     UpdateProxyRules,
 )
+from tuchanka.migrations.servers.r09_pair_keepers import needs_pause
 from tuchanka.topology.types import Cluster
 
 
@@ -61,12 +65,51 @@ def plan_proxy_rule_updates(change: TopologyChange) -> Iterator[Step]:
             yield UpdateProxyRules(file.where, file.instance, (file.subject,))
 
 
-def plan_program_updates(change: TopologyChange) -> Iterator[Step]:
+def plan_program_updates(change: TopologyChange) -> Iterator[UpdatePrograms]:
     """Yield a step for each machine with outdated files that it can get by itself, while it serves."""
     outdated = find_outdated_files(change)
     for machine in _order_machines(change):
         if paths := tuple(path for path, impact in outdated.get(machine, {}).items() if is_written_alone(impact)):
             yield UpdatePrograms(machine, paths)
+
+
+def find_paused_clusters(change: TopologyChange) -> list[Cluster]:
+    """Return the clusters whose nodes must get their programs before anything else, and not while both nodes serve.
+
+    A pair that is running alone needs no pause, unless its other node is about to be installed.
+
+    Raises:
+        DeploymentError: the topology of such a cluster changes, too.
+    """
+    plan, paused = change.plan, []
+    for cluster in change.applied.clusters:
+        nodes = {node.name for node in cluster.nodes}
+        has_bare_node = not nodes.isdisjoint(plan.bare)
+        if not needs_pause(cluster, plan.stamps) or cluster.name in plan.idle:
+            continue
+        if cluster.name in plan.alone and not has_bare_node:
+            continue
+        if change.changed_keys:
+            what, hint = "its programs are too old for a change of the topology", "apply the unchanged topology first"
+            raise DeploymentError(what, where=cluster.name, hint=hint, code="older-version")
+        if has_bare_node or (nodes <= plan.stamps.keys() and not plan.bare):
+            paused.append(cluster)
+    return paused
+
+
+def plan_paused_updates(change: TopologyChange, clusters: Sequence[Cluster]) -> Iterator[Step]:
+    """Yield the updates of the machines that are no nodes, and then of these clusters' nodes.
+
+    A cluster is stopped meanwhile, unless one of its nodes is bare, and so runs no old programs.
+    """
+    steps = [*plan_program_updates(change)]
+    yield from (step for step in steps if not change.desired.is_node(step.machine))
+    for cluster in clusters:
+        of_nodes = [step for step in steps if step.concerns(cluster)]
+        if any(node.name in change.plan.bare for node in cluster.nodes):
+            yield from of_nodes
+        else:
+            yield from (StopForUpdate(cluster.name), *of_nodes, StartAfterUpdate(cluster.name))
 
 
 def plan_lone_timeouts(change: TopologyChange, cluster: Cluster) -> Iterator[Step]:
