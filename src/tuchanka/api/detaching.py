@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from tuchanka.api.call import Call
-from tuchanka.api.opening import load_topology, lock_deployment, lock_servers
+from tuchanka.api.opening import load_topology, lock_deployment, lock_servers, require_recent_nodes
 from tuchanka.api.running import run
 from tuchanka.base.errors import InputError, TuchankaError
 from tuchanka.cluster.deployment.servers import Servers
@@ -72,6 +72,7 @@ def _end_record(call: Call, cluster: str) -> None:
 
 def _hand_over(call: Call, replica: Servers, name: str, plan: Detachment, review: Review) -> Detachment:
     with lock_servers(call) as servers:
+        require_recent_nodes(call, servers)
         first = f"{plan.cluster}: stop the cluster for good", f"{name}: replay all WAL, so that no commit is lost"
         plan = replace(plan, steps=[*first, *plan.steps], losses=run(handover.check_planned(servers, name)))
         if not review(plan):

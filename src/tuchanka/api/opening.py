@@ -39,10 +39,12 @@ from tuchanka.machines import logbook
 from tuchanka.machines.providers import registry
 from tuchanka.machines.providers.machine import track_machines
 from tuchanka.manage.install.own_files import missing_files
+from tuchanka.manage.moves import record as moves
 from tuchanka.manage.procedure.owed import collect_owed
 from tuchanka.manage.procedure.record import abandon_changes
 from tuchanka.migrations import folder as folder_migration
 from tuchanka.migrations.local_copy import import_copy_without_id
+from tuchanka.migrations.servers.older_nodes import refuse_older_nodes
 from tuchanka.topology.differ import differences, in_short
 from tuchanka.topology.load import default_text, load, parse, read
 from tuchanka.topology.types import Cluster, Topology
@@ -66,6 +68,11 @@ DEPLOYED = MANAGED | {
 BESIDE_REJOIN = frozenset({"test", "fault", "patience", "power-on", "power-off", "reset", "fence", "move"})
 """The commands that hold the lock while nodes may rejoin by themselves."""
 TRIALS = frozenset({"test", "fault", "acceptance"})
+PLANNED_WORK = TRIALS | {
+    *("inject", "patience", "demo", "switchover", "standby", "update", "reboot", "upgrade", "move", "staging"),
+    *("watchdog", "leave", "hand-back"),
+}
+"""The commands that refuse nodes from before the previous release. The others start, repair or update a cluster."""
 LAB_ACCESS = "access to a lab's machines"
 _CHANGING: dict[str, threading.Lock] = {}
 """By the name of a deployment. The lock on servers excludes other processes only; these exclude other threads."""
@@ -357,6 +364,8 @@ def lock_servers(call: Call, wanted: Topology | None = None) -> Iterator[Servers
         refuse_newer(read_stamp(servers.path), wanted.name)
         if call.command != "leave":
             refuse_while_leaving(servers.path, wanted.name)
+        if call.command in PLANNED_WORK:
+            require_recent_nodes(call, servers)
         if hold.overridden:
             call.frontend.warn(f"{wanted.name}: {hold.overridden}; continuing as requested")
         outer = HOLD.set(hold)
@@ -389,8 +398,18 @@ def lock_lab(call: Call, *, create: bool = False) -> Iterator[Lab]:
         folder_migration.store_migration(folder.path)  # a lab's daemons read its topology from the file
         lab = open_lab(call, create=create)
         asyncio.run(lab.provider.tidy())
+        if call.command in PLANNED_WORK:
+            require_recent_nodes(call, lab)
         with log_causes(lab), _report_changes(call, lab), _pause_rejoin(call, lab), _flush_afterwards(call, lab):
             yield lab
+
+
+def require_recent_nodes(call: Call, deployment: Lab | Servers) -> None:
+    """Refuse nodes from before the previous release, unless the command ends a change, which ``apply`` cannot."""
+    if deployment.topology.adopted or (call.command in {"move", "upgrade"} and moves.read_all(deployment.path)):
+        return
+    if all(call.command not in {change.resume[0], *change.undo[:1]} for change in abandon_changes(deployment.path)):
+        run(refuse_older_nodes(deployment))
 
 
 @contextmanager
