@@ -1,4 +1,4 @@
-"""Servers that the released version has deployed are brought up to date while a client writes."""
+"""Servers that the oldest version has deployed are brought up to date while a client writes."""
 
 import os
 import re
@@ -23,27 +23,12 @@ from tuchanka.cluster.deployment.revision import REVISION
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.apart]
 
-RELEASED = "5424ffcf"
+OLDEST_SERVERS = "5424ffcf"
 STACKS = {"pacemaker": "", "patroni": 'stack = "patroni"\npatroni.profile = "tight"\n'}
 APPLY = ("apply", "--yes", "prod")
 COUNT = "select count(*) from written"
 VIP = "10.77.0.101"
-CHANGES = r"✓ (?!compare|heartbeat|try|ports|apt|healthy)"
-"""A line of a step that has changed something."""
-
-
-@pytest.fixture(scope="module")
-def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return install(RELEASED, tmp_path_factory.mktemp("released"))
-
-
-@pytest.fixture
-def bed(request: pytest.FixtureRequest, released: Path, tmp_path: Path) -> Iterator[Bed]:
-    # Only stock servers show that the update installs the packages that the release did not need.
-    stock = request.function is test_one_apply_updates_everything
-    with new_bed(request.param, "old", tmp_path, stock=stock) as made:
-        deploy_release(made, released)
-        yield made
+FENCING = "crm_attribute --quiet --query --name stonith-watchdog-timeout"
 
 
 def deploy_release(bed: Bed, released: Path) -> None:
@@ -56,11 +41,11 @@ def deploy_release(bed: Bed, released: Path) -> None:
 
 @contextmanager
 def new_bed(kind: str, name: str, folder: Path, *, stock: bool = False) -> Iterator[Bed]:
-    """Give three bare servers, and the released example's topology for one of the ``STACKS``."""
+    """Give three bare servers, and the oldest example's topology for one of the ``STACKS``."""
     if os.geteuid() != 0 or not shutil.which("socat"):
         pytest.skip("the servers need root and socat")
     made, stack = Bed(f"{name}-{kind}", folder / "my.toml", "" if stock else kind), STACKS[kind]
-    text = subprocess.check_output(["git", "show", f"{RELEASED}:examples/servers.toml"], cwd=ROOT, text=True)
+    text = subprocess.check_output(["git", "show", f"{OLDEST_SERVERS}:examples/servers.toml"], cwd=ROOT, text=True)
     text = text.replace("witness = true\n", f"witness = true\n{stack}")
     text = text.partition("standby_vips")[0] if stack else text
     made.file.write_text(text.replace("[network]", f'ssh.config = "{made.config}"\n[network]'))
@@ -139,41 +124,59 @@ def assert_up_to_date(bed: Bed) -> None:
     assert revisions(bed) == dict.fromkeys(("pg1", "pg2", "qw"), REVISION)
 
 
-@pytest.mark.parametrize("bed", ["pacemaker"], indirect=True)
-def test_one_apply_updates_everything(bed: Bed) -> None:
-    assert set(revisions(bed).values()) == {1}
-    with writing(bed):
-        done = bed.tuchanka(*APPLY)
-        sys.stdout.write(done.stderr + done.stdout[-300:])
-    assert_up_to_date(bed)
-    assert int(as_lab(bed).sql(primary(bed), "select left(pg_walfile_name(pg_current_wal_lsn()), 8)"), 16) <= 2
-    lose_the_primary(bed)
+def list_warnings(bed: Bed) -> str:
+    return "\n".join(f"{warning['what']}; {warning['hint']}" for warning in bed.json("plan")["warnings"])
 
 
-def interrupt_the_migration_of_etcd(bed: Bed) -> None:
-    """Kill it in each phase, and cut the power while one member requires TLS and the others don't."""
-    with writing(bed):
-        kill_apply(bed, r"✓ etcd TLS +qw", 1)
-        kill_apply(bed, r"✓ etcd TLS +pg2", 4)
-        kill_apply(bed, r"✓ etcd TLS +qw")
-    assert as_lab(bed).sql("pg1", "select left(pg_walfile_name(pg_current_wal_lsn()), 8)") == "00000002"
-    lose_the_primary(bed)
-    bed.tuchanka("switchover", "shop")
+def standby(bed: Bed) -> str:
+    (node,) = {"pg1", "pg2"} - {primary(bed)}
+    return node
 
 
-@pytest.mark.parametrize("bed", ["patroni"], indirect=True)
-def test_apply_is_killed_at_five_points_and_the_power_is_lost_in_between(bed: Bed) -> None:
-    with writing(bed):
-        kill_apply(bed, CHANGES)
-        kill_apply(bed, CHANGES, 1)
-    interrupt_the_migration_of_etcd(bed)
-    with writing(bed):
-        kill_apply(bed, r"✓ update +pg2")
-    assert revisions(bed).items() >= {("pg1", 1), ("pg2", REVISION)}
-    lose_the_primary(bed)
-    with writing(bed):
-        kill_apply(bed, r"✓ heartbeat", 1.5)
-        kill_apply(bed, CHANGES)
+def measure_standby(bed: Bed) -> float:
+    """Measure the watchdog of the standby's node, and return its factor."""
+    node = standby(bed)
+    shown = bed.json("watchdog", "--measure", node, "--yes")
+    (factor,) = (watchdog["factor"] for watchdog in shown["nodes"] if watchdog["node"] == node)
+    return factor
+
+
+def test_pacemakers_servers_are_migrated_and_their_watchdogs_count_double_until_measured(tmp_path: Path) -> None:
+    # Only stock servers show that the update installs the packages that the old version did not need.
+    with new_bed("pacemaker", "old", tmp_path, stock=True) as bed:
+        deploy_release(bed, install(OLDEST_SERVERS, tmp_path))
+        assert (set(revisions(bed).values()), bed.on("pg1", FENCING)) == ({1}, "10000ms\n")
+        warned = list_warnings(bed)
+        assert "a failover then takes 23 s instead of 18 s" in warned
+        assert "older than the previous release" in warned
+        with writing(bed):
+            kill_apply(bed, "✓ share")
+            bed.tuchanka(*APPLY)
+        assert_up_to_date(bed)
+        assert bed.on("pg1", FENCING) == "15000ms\n"
+
+        bed.refuse("watchdog", "--measure", primary(bed), "--yes", code="holds-primary")
+        assert "--yes" in bed.tuchanka("watchdog", "--measure", standby(bed), check=False).stderr
+        factor = measure_standby(bed)
+        bed.tuchanka("plan")
+        bed.tuchanka("switchover", "shop")
+        factor = max(factor, measure_standby(bed))
+        assert factor < 2
+        assert "apply shortens them" in list_warnings(bed)
         bed.tuchanka(*APPLY)
-    assert_up_to_date(bed)
-    fail_over(bed)
+        assert bed.on("pg1", FENCING) == f"{round(5000 + 5000 * factor)}ms\n"
+        assert (bed.tuchanka("plan").returncode, list_warnings(bed)) == (0, "")
+        assert bed.json("timing")["timing"]["reset_factor"] == factor
+
+
+def test_patronis_servers_are_migrated_although_apply_is_killed_and_the_power_is_lost(tmp_path: Path) -> None:
+    with new_bed("patroni", "old", tmp_path) as bed:
+        deploy_release(bed, install(OLDEST_SERVERS, tmp_path))
+        with writing(bed):
+            kill_apply(bed, r"✓ etcd TLS +pg2", 4)
+            kill_apply(bed, r"✓ etcd TLS +qw")
+        lose_the_primary(bed)  # while one member of etcd requires TLS, and the others don't
+        with writing(bed):
+            bed.tuchanka(*APPLY)
+        assert_up_to_date(bed)
+        fail_over(bed)

@@ -1,4 +1,4 @@
-"""The life of proxies: from the released version through faults and changes, and onto the cluster's own machines."""
+"""The life of proxies: from the previous release through faults and changes, and onto the cluster's own machines."""
 
 import json
 import subprocess
@@ -13,9 +13,7 @@ from tests.manage.apply.test_proxies import HOSTED, THREE_MACHINES
 from tests.patience import HANGS_S
 from tests.real.conftest import Watched
 from tests.real.lab import UP_S, RealLab, new_lab, wait_for
-from tests.real.pairs import CRASH_FAILOVER, HEALING, MAX_WAIT, remove_keys
-from tests.real.test_old_labs import install
-from tests.real.test_pair_upgrade import RELEASED, TOO_NEW
+from tests.real.test_old_labs import PREVIOUS_RELEASE, install
 from tests.real.test_routed import (
     EXAMPLE,
     NODES,
@@ -46,12 +44,11 @@ def lab(
     request: pytest.FixtureRequest, watched: Watched, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RealLab]:
     assert watched
-    released, file = install(RELEASED, tmp_path_factory.mktemp("released")), tmp_path_factory.mktemp("t") / "t.toml"
-    file.write_text(
-        remove_keys(EXAMPLE.replace(FENCING, request.param), HEALING, MAX_WAIT, CRASH_FAILOVER, reason=TOO_NEW)
-    )
+    folder = tmp_path_factory.mktemp("proxies")
+    (folder / "t.toml").write_text(EXAMPLE.replace(FENCING, request.param))
     with new_lab() as made:
-        RealLab(made.folder, released).run("--topology", str(file), "up", seconds=UP_S)
+        released = RealLab(made.folder, install(PREVIOUS_RELEASE, folder))
+        released.run("--topology", str(folder / "t.toml"), "up", seconds=UP_S)
         made.run("psql", "shop", "--", "-c", "create user app password 'app'", "-c", "create database app owner app")
         subprocess.run(as_client(made, "pgbench", "-iq", "-h", PROXIES["proxy1"]), check=True)
         yield made
@@ -98,7 +95,6 @@ def test_one_apply_updates_released_proxies_without_an_error(lab: RealLab, tmp_p
     lab.run("status")
     with run_clients(lab, tmp_path):
         lab.run("apply", "--yes", "main", seconds=UP_S)
-        apply(lab, EXAMPLE, tmp_path)  # the further tests run with the keys that the release lacks
     lab.sql(find_primary(lab), "revoke connect on database postgres from public")
     lab.run("status")
 

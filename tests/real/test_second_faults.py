@@ -230,9 +230,10 @@ def test_a_released_pair_that_a_foreign_timeline_keeps_down_is_started_and_updat
     with new_lab() as lab:
         released = RealLab(lab.folder, install("68c5ec60", tmp_path))
         released.run("--topology", str(topology), "up", seconds=UP_S)
-        lab.run("archive", "backup", INSTANCE)
+        released.run("archive", "backup", INSTANCE)
         primary, standby = begin(lab)
         write(lab, primary, 2)
+        before_third_row = lab.sql(primary, "select clock_timestamp()")
         as_postgres(lab, standby, CLONE)
         write(lab, primary, 3)
         for node in (primary, standby):
@@ -243,5 +244,6 @@ def test_a_released_pair_that_a_foreign_timeline_keeps_down_is_started_and_updat
         lab.run("restore", CLUSTER, "--yes", seconds=UP_S)
         lab.run("apply", "--yes", CLUSTER, seconds=UP_S)
         lab.run("plan")
-        lab.run("switchover", INSTANCE, seconds=UP_S)
         assert_rows(lab, "1 2 3")
+        lab.run("archive", "restore", INSTANCE, "--yes", "--at", before_third_row, seconds=UP_S)
+        assert_rows(lab, "1 2")
