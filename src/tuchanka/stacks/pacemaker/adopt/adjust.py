@@ -69,7 +69,8 @@ class NodeView:
         return installed.MARK in self.settings.splitlines()
 
 
-async def _look(machine: Node, cluster: Cluster, timing: Timing) -> NodeView:
+async def _inspect_node(machine: Node, cluster: Cluster, timing: Timing) -> NodeView:
+    """Read a node's corosync.conf, its running timeouts, and the state of its helpers."""
     sections = installed.SECTIONS | {
         "cmap": limited(ASK_S, "corosync-cmapctl runtime.config.totem."),
         "device": limited(ASK_S, "corosync-qdevice-tool -sv"),
@@ -79,8 +80,8 @@ async def _look(machine: Node, cluster: Cluster, timing: Timing) -> NodeView:
     shown = read_sections((await machine.run(["sh"], stdin=side_by_side(sections).encode())).stdout)
     running = dict(read_corosync("", shown["cmap"]).timeouts)
     for key, label in OF_DEVICE.items():
-        if cluster.witness and (told := re.search(rf"^{label}:\s+(\d+)ms", shown["device"], re.MULTILINE)):
-            running[key] = int(told[1])
+        if cluster.witness and (match := re.search(rf"^{label}:\s+(\d+)ms", shown["device"], re.MULTILINE)):
+            running[key] = int(match[1])
     digests = {path: digest for digest, path in map(str.split, shown["digests"].splitlines())}
     lacking = tuple(path for path in NEEDED if path not in shown["programs"].split())
     return NodeView((await machine.get(COROSYNC)).decode(), running, digests, shown["helpers"], lacking)
@@ -104,6 +105,7 @@ def find_helper_changes(view: NodeView, wanted: Mapping[str, File]) -> dict[str,
 def _adjust_helpers(
     tools: Tools, view: NodeView, wanted: Mapping[str, File], *, is_in_use: bool
 ) -> Iterator[Adjustment]:
+    """Yield the step that gives a node the wanted files; the node is in maintenance if its agent ``is_in_use``."""
     if not (changes := find_helper_changes(view, wanted)):
         return
     lines = [
@@ -119,12 +121,14 @@ def _adjust_helpers(
 
 
 def _list_stale(view: NodeView, timing: Timing) -> list[str]:
+    """Return the timeouts with which Corosync or its quorum device runs, and that differ from ``timing``."""
     return [key for key, value in view.running.items() if value != getattr(timing, key)]
 
 
 def _adjust_corosync(
     deployment: Deployment, cluster: Cluster, timing: Timing, views: Mapping[str, NodeView]
 ) -> Iterator[Adjustment]:
+    """Yield the step that edits and reloads corosync.conf, and restarts the quorum devices if they need that."""
     texts = {node: editing.edit_corosync(view.corosync, timing) for node, view in views.items()}
     lines = [
         describe_change(key, view.running[key], getattr(timing, key))
@@ -134,9 +138,11 @@ def _adjust_corosync(
     lines += (line for node, view in views.items() for line in _diff(view.corosync, texts[node]))
     restarting = [node for node, view in views.items() if OF_DEVICE.keys() & {*_list_stale(view, timing)}]
 
-    async def run(kept: str) -> None:
+    async def run(backup_directory: str) -> None:
         changed = (node for node, view in views.items() if texts[node] != view.corosync)
-        await together(*(replace_files(deployment.machine(n), {COROSYNC: File(texts[n])}, kept) for n in changed))
+        await together(
+            *(replace_files(deployment.machine(n), {COROSYNC: File(texts[n])}, backup_directory) for n in changed)
+        )
         await deployment.nodes(cluster)[0].run(RELOAD.split())
         for node in restarting:
             await control.wait_healthy(deployment, cluster)
@@ -145,8 +151,8 @@ def _adjust_corosync(
         await control.wait_healthy(deployment, cluster)
 
     async def is_in_force() -> bool:
-        now = await together(*(_look(machine, cluster, timing) for machine in deployment.nodes(cluster)))
-        return not any(_list_stale(view, timing) for view in now)
+        latest = await together(*(_inspect_node(machine, cluster, timing) for machine in deployment.nodes(cluster)))
+        return not any(_list_stale(view, timing) for view in latest)
 
     if lines:
         shown = tuple(dict.fromkeys(lines))
@@ -156,23 +162,23 @@ def _adjust_corosync(
 
 
 async def _adjust_server(machine: Node, instance: Instance, timing: Timing) -> list[Adjustment]:
+    """Return the step that sets a server's replication timeouts with ALTER SYSTEM; none if they are as wanted."""
     paths = instance.paths
     ask = partial(psql, machine, instance.port, programs=paths.programs, sockets=paths.sockets)
-    told = await ask(READ_TIMEOUTS)
-    found = dict(line.split("|") for line in told.stdout.split())
-    wanted = {name: value for name in OF_POSTGRES if found[name] != (value := str(getattr(timing, f"{name}_ms")))}
+    running = dict(line.split("|") for line in (await ask(READ_TIMEOUTS)).stdout.split())
+    wanted = {name: value for name in OF_POSTGRES if running[name] != (value := str(getattr(timing, f"{name}_ms")))}
     system = f"{paths.data}/postgresql.auto.conf"
     # With the stock agent, a hung consumer with a long timeout would make a stop fail.
     spares_consumers = not timing.helpers.stock and int(wanted.get("wal_sender_timeout", DEFAULT_MS)) < DEFAULT_MS
 
-    async def run(kept: str) -> None:
-        await keep_file_of_postgres(machine, kept, system)
+    async def run(backup_directory: str) -> None:
+        await keep_file_of_postgres(machine, backup_directory, system)
         if spares_consumers:
             await ask(f"select {literal(SET_ROLE_DEFAULT)} where not pg_is_in_recovery() \\gexec\n")
         statements = "".join(f"alter system set {name} = '{value}ms';\n" for name, value in wanted.items())
         await ask(f"{statements}select pg_reload_conf();")
 
-    lines = tuple(describe_change(name, f"{found[name]} ms", f"{value} ms") for name, value in wanted.items())
+    lines = tuple(describe_change(name, f"{running[name]} ms", f"{value} ms") for name, value in wanted.items())
     lines += ("logical consumers get 60 s by ALTER ROLE ALL",) if spares_consumers else ()
     subject = "the replication timeouts"
     adjustment = Adjustment("configure", machine.name, subject, "reload", lines, run, (system,), instance.name)
@@ -201,11 +207,11 @@ class CibChange:
 def change_cib(live: str, cluster: Cluster, timing: Timing, found_wait_ms: float | None) -> CibChange:
     """Return what makes a CIB as wanted; ``found_wait_ms`` is its wait for the watchdog, if it has any. Pure."""
     tree = fromstring(live)  # noqa: S314 - Pacemaker wrote it, on the user's own server
-    own, old = next(tree.iter("configuration")), tostring(tree, encoding="unicode")
-    editing.edit_timeouts(own, cluster, timing)
+    section, old = next(tree.iter("configuration")), tostring(tree, encoding="unicode")
+    editing.edit_timeouts(section, cluster, timing)
     if found_wait_ms is not None:
-        editing.edit_fencing_wait(own, found_wait_ms, timing.stonith_watchdog_timeout_ms)
-    timeouts, changed = tostring(tree, encoding="unicode"), editing.edit_agents(own, cluster, timing)
+        editing.edit_fencing_wait(section, found_wait_ms, timing.stonith_watchdog_timeout_ms)
+    timeouts, changed = tostring(tree, encoding="unicode"), editing.edit_agents(section, cluster, timing)
     clones = tuple(clone_of(instance) for instance in cluster.instances if instance.resource in changed)
     return CibChange(old, timeouts, tostring(tree, encoding="unicode"), clones)
 
@@ -216,7 +222,11 @@ async def _read_cib(machine: Node) -> str:
 
 
 async def _find_side_effects(machine: Node, change: CibChange) -> list[tuple[str, str]]:
-    """Ask the scheduler. It announces restarts for the missing secrets too, and knows nothing of the refresh."""
+    """Return a refusal for each action that the new timeouts would cause, according to crm_simulate.
+
+    The actions for the old CIB are subtracted, because its missing secrets alone cause restarts. The exchange of
+    agents is not simulated, because the scheduler would announce a restart that does not happen.
+    """
 
     async def simulate(text: str) -> set[tuple[str, str]]:
         done = await machine.run(["sh", "-ec", SIMULATE, "crm_simulate"], stdin=Patch(change.old, text).archive)
@@ -229,7 +239,7 @@ async def _find_side_effects(machine: Node, change: CibChange) -> list[tuple[str
 
 
 async def _write_cib(
-    deployment: Deployment, cluster: Cluster, timing: Timing, found_wait_ms: float | None, kept: str
+    deployment: Deployment, cluster: Cluster, timing: Timing, found_wait_ms: float | None, backup_directory: str
 ) -> None:
     """Patch the CIB in one step. The node completes an exchange of agents even if the caller is killed.
 
@@ -240,7 +250,7 @@ async def _write_cib(
     change = change_cib(await _read_cib(machine), cluster, timing, found_wait_ms)
     for what, hint in await _find_side_effects(machine, change):
         raise DeploymentError(what, where=cluster.name, hint=hint)
-    await keep_output(machine, kept, "cib.xml", "cibadmin", "--query")
+    await keep_output(machine, backup_directory, "cib.xml", "cibadmin", "--query")
     archive = Patch(change.old, change.agents).archive
     if change.exchanged:
         await machine.run(["sh", "-ec", f"umask 077; cat > {BOTH_CIBS}", "cibadmin"], stdin=archive)
@@ -253,12 +263,12 @@ async def _write_cib(
 async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> Comparison:
     """Compare the helpers, PostgreSQL's timeouts, Corosync and the CIB with the topology."""
     timing, machines = timing_of(deployment.topology, cluster), deployment.nodes(cluster)
-    looks = await together(*(_look(machine, cluster, timing) for machine in machines))
-    views, live = dict(zip((own.name for own in machines), looks, strict=True)), await _read_cib(machines[0])
+    looks = await together(*(_inspect_node(machine, cluster, timing) for machine in machines))
+    views, live = dict(zip((machine.name for machine in machines), looks, strict=True)), await _read_cib(machines[0])
     written = next(fromstring(live).iter("configuration"))  # noqa: S314 - Pacemaker wrote it
-    was, wanted = read_cib(written), editing.render_helpers(cluster, timing)
+    live_cib, wanted = read_cib(written), editing.render_helpers(cluster, timing)
     refusals = [
-        *editing.find_refusals(cluster, timing, was, found=found.overrides, asked=deployment.topology.overrides)
+        *editing.find_refusals(cluster, timing, live_cib, found=found.overrides, asked=deployment.topology.overrides)
     ]
     for node, view in views.items():
         hint = "install Debian's packages nftables and pacemaker, or set helpers.stock = true"
@@ -275,7 +285,7 @@ async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> 
         if change.exchanged:
             of_cib[0] = replace(of_cib[0], consequence="maintenance")
 
-    is_in_use = any(database.primitive.get("provider") == "tuchanka" for database in was.databases)
+    is_in_use = any(database.primitive.get("provider") == "tuchanka" for database in live_cib.databases)
     of_helpers = [
         adjustment
         for machine in machines
@@ -287,6 +297,6 @@ async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> 
     of_servers = await together(*(_adjust_server(machine, instance, timing) for machine, instance in servers))
     of_corosync = [*_adjust_corosync(deployment, cluster, timing, views)]
     waits_longer = wait_ms is not None and timing.stonith_watchdog_timeout_ms > wait_ms
-    steps = [*(own for found in of_servers for own in found)]
+    steps = [step for of_server in of_servers for step in of_server]
     steps += [*of_cib, *of_corosync] if waits_longer else [*of_corosync, *of_cib]
     return Comparison((*steps, *of_helpers) if timing.helpers.stock else (*of_helpers, *steps), tuple(refusals))

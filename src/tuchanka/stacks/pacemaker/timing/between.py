@@ -35,50 +35,56 @@ OF_THE_VOTE = (quorum_device_decides_in_time, stale_vote_expires_in_time)
 """Asked at both ends only: the heartbeat's bound is in a node's file, but follows from Corosync's timeouts."""
 
 
-def _states(was: Timing, now: Timing, parts: Sequence[Part]) -> Iterator[Timing]:
+def _list_states(old: Timing, new: Timing, parts: Sequence[Part]) -> Iterator[Timing]:
     """Yield the timeouts in force after each part. What only one of two profiles promises isn't asked of them."""
-    state = was if was.profile == now.profile else replace(was, profile="")
+    state = old if old.profile == new.profile else replace(old, profile="")
     for part in parts:
-        state = replace(state, **{key: getattr(now, key) for key in FIELDS[part]})
+        state = replace(state, **{key: getattr(new, key) for key in FIELDS[part]})
         yield state
 
 
-def order(cluster: str, was: Timing, begun: Sequence[Timing], now: Timing) -> tuple[Part, ...]:
-    """Return the order of the parts. A change that was ``begun`` is taken back the way that it came.
+def order(cluster: str, old: Timing, begun: Sequence[Timing], new: Timing) -> tuple[Part, ...]:
+    """Return the order in which the CIB, Corosync and the nodes' files get the ``new`` timeouts.
+
+    ``begun`` are the targets of unfinished changes; such a change is reverted in the reverse order.
 
     Raises:
-        DeploymentError: there is none; or the cluster is somewhere on its way to other timeouts than these.
+        DeploymentError: no order is safe, or a change to other timeouts is unfinished.
     """
-    under_way = {*begun} - {was}
-    if under_way and now == was:
-        return _safe_order(cluster, was, under_way.pop())[::-1]
-    if under_way - {now}:
+    under_way = {*begun} - {old}
+    if under_way and new == old:
+        return _find_safe_order(cluster, old, under_way.pop())[::-1]
+    if under_way - {new}:
         hint = "run that apply again, or revert it with 'tuchanka apply' without --topology"
         what = "a change to other timeouts or helpers is unfinished"
         raise DeploymentError(what, where=cluster, hint=hint, code="change-unfinished")
-    return _safe_order(cluster, was, now)
+    return _find_safe_order(cluster, old, new)
 
 
-def _safe_order(cluster: str, was: Timing, now: Timing) -> tuple[Part, ...]:
-    """The rules hold all the way for watchdogs that both ends allow for, and as early as possible for slower ones."""
-    factor = min(was.reset_factor, now.reset_factor)
+def _find_safe_order(cluster: str, old: Timing, new: Timing) -> tuple[Part, ...]:
+    """Return the order of the parts in which no timing rule is violated on the way from ``old`` to ``new``.
+
+    The rules must hold for the watchdogs that both ends allow for. Among such orders, that one wins in which they
+    hold soonest for slower watchdogs.
+    """
+    factor = min(old.reset_factor, new.reset_factor)
 
     def broken_rules(states: Iterable[Timing], reset_factor: float) -> list[RuleResult]:
         late = (replace(state, reset_factor=reset_factor) for state in states)
         results = (rule(state) for state in late for rule in asked(state) if rule not in {*OF_THE_VOTE, *PAIR_RULES})
         return [rule for rule in results if not rule.holds]
 
-    ends = {rule.name for rule in broken_rules((was, now), factor)}
+    ends = {rule.name for rule in broken_rules((old, new), factor)}
     broken = {
-        parts: [rule for rule in broken_rules(_states(was, now, parts), factor) if rule.name not in ends]
+        parts: [rule for rule in broken_rules(_list_states(old, new, parts), factor) if rule.name not in ends]
         for parts in permutations(PARTS)
-        if _has_its_agents(was, now, parts)
+        if _has_its_agents(old, new, parts)
     }
 
     def count_broken(parts: Sequence[Part]) -> tuple[int, int, bool]:
-        slower = broken_rules(_states(was, now, parts), now.reset_factor) if now.reset_factor > factor else []
-        # A pair of an earlier version may run with shorter timeouts than ``was``; its fencing has to grow first.
-        is_fencing_late = was.has_pairs and parts.index("quorum") < parts.index("shared")
+        slower = broken_rules(_list_states(old, new, parts), new.reset_factor) if new.reset_factor > factor else []
+        # A pair of an earlier version may run with shorter timeouts than ``old``; its fencing has to grow first.
+        is_fencing_late = old.has_pairs and parts.index("quorum") < parts.index("shared")
         return len(broken[tuple(parts)]), len(slower), is_fencing_late
 
     best = min(broken, key=count_broken)
@@ -90,8 +96,8 @@ def _safe_order(cluster: str, was: Timing, now: Timing) -> tuple[Part, ...]:
     return best
 
 
-def _has_its_agents(was: Timing, now: Timing, parts: Sequence[Part]) -> bool:
+def _has_its_agents(old: Timing, new: Timing, parts: Sequence[Part]) -> bool:
     """Say whether the nodes have our resource agent, and that of the commit fence, whenever the CIB names them."""
     nodes_first = parts.index("nodes") < parts.index("shared")
-    changes = ((not was.helpers.stock, not now.helpers.stock), (was.only_pairs, now.only_pairs))
+    changes = ((not old.helpers.stock, not new.helpers.stock), (old.only_pairs, new.only_pairs))
     return all(comes in {had, nodes_first} for had, comes in changes)

@@ -96,9 +96,9 @@ def predict_power_off(timing: Timing) -> Prediction:
     The phases follow one another; their names are those that the journals' anatomy measures. A device that fences the
     node is taken to answer: it has power of its own.
     """
-    *before, write = _failover(timing, device=timing.fencing.device)
+    *before, write = _list_failover_phases(timing, device=timing.fencing.device)
     if timing.waits_for_tcp:
-        waits = _until_followed_s(timing, sum(phase.seconds for phase in before))
+        waits = _predict_reconnection_s(timing, sum(phase.seconds for phase in before))
         rule = (
             f"commits wait until a standby reconnects: the standby reports its status after {STATUS_S:g} s, "
             "and TCP doubles each retransmission interval"
@@ -107,7 +107,7 @@ def predict_power_off(timing: Timing) -> Prediction:
     return Prediction(reaction="failover", phases=(*before, write))
 
 
-def _until_followed_s(timing: Timing, moved_s: float) -> float:
+def _predict_reconnection_s(timing: Timing, moved_s: float) -> float:
     """Return how long a standby keeps its dead connection after the VIP has moved, ``moved_s`` after the fault.
 
     The VIP's new node resets it at the next attempt. Each comes after twice the time of the last, so on average the
@@ -119,12 +119,12 @@ def _until_followed_s(timing: Timing, moved_s: float) -> float:
 
 def predict_lost_standby_s(timing: Timing) -> float:
     """Return how long the commits of a synchronous pair wait after the standby's node has fallen silent."""
-    detected, decided, *_ = failover(timing)
+    detected, decided, *_ = _predict_failover(timing)
     return detected.seconds + decided.seconds + RELOAD_S
 
 
-def _failover(timing: Timing, *, device: bool, silent: bool = True) -> tuple[Phase, ...]:
-    """Return the phases of a node's loss; ``device``: one answers that switches it off.
+def _list_failover_phases(timing: Timing, *, device: bool, silent: bool = True) -> tuple[Phase, ...]:
+    """Return the phases of a node's loss; with ``device``, a fencing device powers the node off.
 
     Only a node that is ``silent`` is fenced by its commits; a member of the cluster needs the next level.
     """
@@ -133,10 +133,10 @@ def _failover(timing: Timing, *, device: bool, silent: bool = True) -> tuple[Pha
     heartbeat = qdevice.heartbeat_ms(timing) / 1000
     late = qdevice.mean_vote_delay_ms(timing) / 1000 if timing.quorum_device else 0.0
     vote = f", then the quorum device's vote (heartbeat {heartbeat:g} s; corosync-qdevice(8))"
-    made_sure, by = _made_sure(timing, device=device)
+    fencing_s, by = _predict_fencing(timing, device=device)
     if silent and timing.fencing.commit_fence:
-        made_sure, by = COMMIT_FENCE_S, f"the commit fence, {COMMIT_FENCE_S:g} s (calibrated)"
-    request = requested(timing)
+        fencing_s, by = COMMIT_FENCE_S, f"the commit fence, {COMMIT_FENCE_S:g} s (calibrated)"
+    request = predict_fencing_request_s(timing)
     woken = f" (from 3.0.2 on up to {SLEEPS_S:g} s)"
     why = ": its controller sleeps twice" if timing.helpers.stock else woken
     promoted = PROMOTED_S + (ASKED_S if timing.helpers.stock else 0.0)
@@ -149,7 +149,7 @@ def _failover(timing: Timing, *, device: bool, silent: bool = True) -> tuple[Pha
         ),
         Phase(
             "fenced",
-            made_sure + request,
+            fencing_s + request,
             f"{by}, and {request:g} s until Pacemaker requests the fencing{why} (calibrated)",
         ),
         Phase(
@@ -162,14 +162,14 @@ def _failover(timing: Timing, *, device: bool, silent: bool = True) -> tuple[Pha
     )
 
 
-def _made_sure(timing: Timing, *, device: bool) -> tuple[float, str]:
-    """Return how long it takes from the request until the node is known to be off, and why."""
+def _predict_fencing(timing: Timing, *, device: bool) -> tuple[float, str]:
+    """Return the seconds from the fencing request until the node is known to be off, and their explanation."""
     if not timing.fencing.levels:
         return 0.0, "nothing is fenced"
     if device:
         rule = f"the fencing device powers the node off and confirms it within {DEVICE_S:g} s (calibrated)"
-        own = f", {timing.device_waits:g} s of its waits and delays" if timing.device_waits else ""
-        return DEVICE_S + timing.device_waits, rule + own
+        delays = f", {timing.device_waits:g} s of its waits and delays" if timing.device_waits else ""
+        return DEVICE_S + timing.device_waits, rule + delays
     waits = timing.stonith_watchdog_timeout_ms / 1000
     rule = f"stonith-watchdog-timeout {timing.stonith_watchdog_timeout_ms} ms (Pacemaker waits for the self-fence)"
     if timing.fencing.device and not timing.counts_at_once:
@@ -177,38 +177,38 @@ def _made_sure(timing: Timing, *, device: bool) -> tuple[float, str]:
     return waits, rule
 
 
-def requested(timing: Timing) -> float:
-    """Return the seconds until the coordinator asks for a fencing."""
+def predict_fencing_request_s(timing: Timing) -> float:
+    """Return the seconds until the coordinating node requests a fencing."""
     return SLEEPS_S if timing.helpers.stock else REQUEST_S
 
 
 FIRST_WRITE = Phase("first write", FIRST_WRITE_S, "measured time of a client that reconnects immediately")
 
 
-def failover(timing: Timing) -> tuple[Phase, ...]:
-    """The node falls silent: as after a power loss."""
+def _predict_failover(timing: Timing) -> tuple[Phase, ...]:
+    """Return the phases after the primary's node has fallen silent, as after a power loss."""
     return predict_power_off(timing).phases
 
 
-def failover_without_device(timing: Timing) -> tuple[Phase, ...] | None:
-    """The node falls silent, and its fencing device with it: without a watchdog behind it nothing can be said."""
-    return _failover(timing, device=False) if timing.fencing.watchdog else None
+def _predict_failover_without_device(timing: Timing) -> tuple[Phase, ...] | None:
+    """Return the phases after a node and its fencing device have failed together; ``None`` without a watchdog."""
+    return _list_failover_phases(timing, device=False) if timing.fencing.watchdog else None
 
 
-def after_a_reset(delay_s: float, rule: str, timing: Timing) -> tuple[Phase, ...]:
-    """The node goes on until its own watchdog resets it; then as after a power loss."""
-    detected, *rest = failover(timing)
+def _predict_watchdog_reset(delay_s: float, rule: str, timing: Timing) -> tuple[Phase, ...]:
+    """Return the phases of a failover that begins when the node's watchdog resets it, ``delay_s`` after the fault."""
+    detected, *rest = _predict_failover(timing)
     return (replace(detected, seconds=delay_s + detected.seconds, rule=f"{rule}; then the {detected.rule}"), *rest)
 
 
-def unfed(timing: Timing) -> tuple[Phase, ...]:
-    """No process feeds the watchdog any more."""
+def _predict_self_fence(timing: Timing) -> tuple[Phase, ...]:
+    """Return the phases after sbd has stopped feeding the watchdog."""
     delay = timing.reset_ms / 1000 - SBD_LOOP_S / 2
-    return after_a_reset(delay, f"{timing.watchdog_term}, less half of sbd's loop interval", timing)
+    return _predict_watchdog_reset(delay, f"{timing.watchdog_term}, less half of sbd's loop interval", timing)
 
 
-def monitored(timing: Timing) -> Phase:
-    """The next monitor finds it."""
+def _predict_detection_by_monitor(timing: Timing) -> Phase:
+    """Return the phase until the primary's next monitor action detects a failure."""
     return Phase(
         "detected",
         timing.monitor_primary_s / 2 + NOTICED_S,
@@ -216,11 +216,15 @@ def monitored(timing: Timing) -> Phase:
     )
 
 
-def crash(timing: Timing) -> tuple[Phase, ...]:
-    """Predict a crash: postgres-watch restarts the server at once, stock Pacemaker after the next monitor."""
+def _predict_crash(timing: Timing) -> tuple[Phase, ...]:
+    """Return the phases after a crash: postgres-watch restarts the server at once, PAF after the next monitor."""
     if timing.helpers.stock:
         rule = "measured time to demote, stop, start and promote PostgreSQL"
-        return (monitored(timing), Phase("recovered", RECOVERED_S + MONITORED_S, rule), FIRST_WRITE)
+        return (
+            _predict_detection_by_monitor(timing),
+            Phase("recovered", RECOVERED_S + MONITORED_S, rule),
+            FIRST_WRITE,
+        )
     return (
         Phase("detected", EVENT_S, "measured time until postgres-watch learns of the crash, and begins the restart"),
         Phase("recovered", RECOVERED_S, "measured time to restart PostgreSQL, including crash recovery"),
@@ -228,8 +232,8 @@ def crash(timing: Timing) -> tuple[Phase, ...]:
     )
 
 
-def hang(timing: Timing) -> tuple[Phase, ...]:
-    """Predict a suspended server: postgres-watch kills and restarts it.
+def _predict_hang(timing: Timing) -> tuple[Phase, ...]:
+    """Return the phases after PostgreSQL was suspended; postgres-watch kills and restarts it.
 
     With PAF, every action on the server waits for its timeout, until the stop has failed and the node is fenced.
     """
@@ -240,88 +244,88 @@ def hang(timing: Timing) -> tuple[Phase, ...]:
             f"the timeouts of two monitors ({monitors} s), notify ({notify} s), demote ({demote} s) and stop "
             f"({stop} s), one after the other (measured)"
         )
-        return _given_up(timing, monitors + notify + demote + stop, rule)
-    _, *rest = crash(timing)
+        return _predict_fencing_after_stop(timing, monitors + notify + demote + stop, rule)
+    _, *rest = _predict_crash(timing)
     rule = f"a sixth of hang_timeout {timing.hang_timeout_s} s, and {EVENT_S:g} s (calibrated)"
     return (Phase("detected", timing.stopped_patience_s + EVENT_S, rule), *rest)
 
 
-def moved(timing: Timing) -> tuple[Phase, ...] | None:
-    """The next monitor finds that the primary can't write, and Pacemaker moves it; no node is fenced.
+def _predict_move(timing: Timing) -> tuple[Phase, ...] | None:
+    """Return the phases after the primary has become unable to write; Pacemaker moves it, and fences no node.
 
-    PAF's own monitor doesn't look whether it can, so for stock PAF nothing is predicted.
+    PAF's monitor does not test writes, so for stock PAF nothing is predicted.
     """
     if timing.helpers.stock:
         return None
-    _, _, _, _, vip, write = failover(timing)
+    _, _, _, _, vip, write = _predict_failover(timing)
     return (
-        monitored(timing),
+        _predict_detection_by_monitor(timing),
         Phase("promoted", MOVED_S, "measured time to demote and stop the primary, and to promote a standby"),
         vip,
         write,
     )
 
 
-def given_up(timing: Timing) -> tuple[Phase, ...]:
-    """A monitor fails, then demotion and stop: the node is fenced, though it still answers."""
-    return _given_up(timing, GIVEN_UP_S, f"{GIVEN_UP_S:g} s until the stop has failed (calibrated)")
+def _predict_failed_stop(timing: Timing) -> tuple[Phase, ...]:
+    """Return the phases after a monitor, the demotion and the stop have failed on a node that still answers."""
+    return _predict_fencing_after_stop(timing, GIVEN_UP_S, f"{GIVEN_UP_S:g} s until the stop has failed (calibrated)")
 
 
-def stuck(timing: Timing) -> tuple[Phase, ...] | None:
-    """A monitor gets nothing written, and neither demotion nor stop can end what waits for the storage.
+def _predict_stuck_stop(timing: Timing) -> tuple[Phase, ...] | None:
+    """Return the phases after the primary's storage has hung, so that neither a demotion nor a stop can end.
 
     PAF's own monitor writes nothing, so for stock PAF nothing is predicted.
     """
     if timing.helpers.stock:
         return None
     rule = f"storage_timeout {timing.storage_timeout_s} s, {STUCK_S:g} s until the stop has failed (calibrated)"
-    return _given_up(timing, timing.storage_timeout_s + STUCK_S, rule)
+    return _predict_fencing_after_stop(timing, timing.storage_timeout_s + STUCK_S, rule)
 
 
-def _given_up(timing: Timing, fails_s: float, rule: str) -> tuple[Phase, ...]:
-    """The node is fenced when demotion and stop have failed, ``fails_s`` after the monitor.
+def _predict_fencing_after_stop(timing: Timing, fails_s: float, rule: str) -> tuple[Phase, ...]:
+    """Return the phases of a fencing that follows a failed stop, ``fails_s`` after the monitor.
 
     A device switches it off. Without one it stops its own sbd from feeding the watchdog, while the others already
     wait out stonith-watchdog-timeout.
     """
-    detected, decided, fenced, *rest = _failover(timing, device=timing.fencing.device, silent=False)
-    asked = timing.monitor_primary_s / 2 + NOTICED_S + fails_s
+    detected, decided, fenced, *rest = _list_failover_phases(timing, device=timing.fencing.device, silent=False)
+    stop_failed_s = timing.monitor_primary_s / 2 + NOTICED_S + fails_s
     if timing.fencing.device:
         why = f"half of the monitor's interval of {timing.monitor_primary_s} s, {rule}"
-        return (replace(detected, seconds=asked, rule=why), fenced, *rest)
-    silent = asked + timing.reset_ms / 1000 - SBD_LOOP_S / 2 + detected.seconds
-    left = asked + timing.stonith_watchdog_timeout_ms / 1000 - silent - decided.seconds
+        return (replace(detected, seconds=stop_failed_s, rule=why), fenced, *rest)
+    detected_s = stop_failed_s + timing.reset_ms / 1000 - SBD_LOOP_S / 2 + detected.seconds
+    remaining_s = stop_failed_s + timing.stonith_watchdog_timeout_ms / 1000 - detected_s - decided.seconds
     return (
         replace(
             detected,
-            seconds=silent,
+            seconds=detected_s,
             rule=f"half of the monitor's interval of {timing.monitor_primary_s} s, {rule}, "
             f"then {timing.watchdog_term}; then the {detected.rule}",
         ),
         decided,
         replace(
             fenced,
-            seconds=max(0.0, left) + requested(timing),
+            seconds=max(0.0, remaining_s) + predict_fencing_request_s(timing),
             rule=f"the remainder of stonith-watchdog-timeout {timing.stonith_watchdog_timeout_ms} ms, which began "
-            f"when the stop had failed, and {requested(timing):g} s until Pacemaker requests the "
+            f"when the stop had failed, and {predict_fencing_request_s(timing):g} s until Pacemaker requests the "
             "promotion (calibrated)",
         ),
         *rest,
     )
 
 
-def left(timing: Timing) -> tuple[Phase, ...]:
-    """The controller ends on a node that stays a member, about which nothing is decided: the others fence it."""
-    detected, _, *rest = _failover(timing, device=timing.fencing.device, silent=False)
+def _predict_lost_controller(timing: Timing) -> tuple[Phase, ...]:
+    """Return the phases after Pacemaker's controller has exited on a node that stays a member, and is fenced."""
+    detected, _, *rest = _list_failover_phases(timing, device=timing.fencing.device, silent=False)
     rule = f"measured time until the other nodes notice that Pacemaker's controller has exited: {LEFT_S:g} s"
     return (replace(detected, seconds=LEFT_S, rule=rule), *rest)
 
 
-def left_late(timing: Timing) -> tuple[Phase, ...]:
-    """The same when the watch has killed the daemon that the controller lives on; without it sbd resets the node."""
+def _predict_hung_controller(timing: Timing) -> tuple[Phase, ...]:
+    """Return the phases after the controller has hung: pacemaker-watch ends it, or else sbd resets the node."""
     if timing.helpers.stock:
-        return silent_pacemaker(timing)
-    detected, *rest = left(timing)
+        return _predict_reset_by_sbd(timing)
+    detected, *rest = _predict_lost_controller(timing)
     rule = (
         f"the timeout of pacemaker-watch, which is a sixth of SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s; "
         f"then {detected.rule}"
@@ -329,48 +333,48 @@ def left_late(timing: Timing) -> tuple[Phase, ...]:
     return (replace(detected, seconds=timing.watch_patience_s + detected.seconds, rule=rule), *rest)
 
 
-def silent_pacemaker(timing: Timing) -> tuple[Phase, ...]:
-    """A Pacemaker that hangs is left to sbd, which stops feeding the watchdog when its servant has fallen silent."""
+def _predict_reset_by_sbd(timing: Timing) -> tuple[Phase, ...]:
+    """Return the phases after Pacemaker has hung, and sbd has therefore stopped feeding the watchdog."""
     delay = timing.sbd_servant_s + SBD_LOOP_S + timing.reset_ms / 1000
     rule = f"sbd's -I {timing.sbd_servant_s} s, a loop and {timing.watchdog_term}"
-    return after_a_reset(delay, rule, timing)
+    return _predict_watchdog_reset(delay, rule, timing)
 
 
-def pacemakerd_frozen(timing: Timing) -> tuple[Phase, ...]:
-    """The watch kills it, systemd starts it again, and no client notices; without the watch sbd resets the node."""
-    return silent_pacemaker(timing) if timing.helpers.stock else unnoticed(timing)
+def _predict_hung_pacemakerd(timing: Timing) -> tuple[Phase, ...]:
+    """Return the phases after pacemakerd has hung; there are none if pacemaker-watch restarts it."""
+    return _predict_reset_by_sbd(timing) if timing.helpers.stock else _predict_no_outage(timing)
 
 
-def pacemakerd_killed(timing: Timing) -> tuple[Phase, ...]:
-    """Systemd starts it again, at once with the watch's drop-in; else sbd may not believe in it in time."""
+def _predict_killed_pacemakerd(timing: Timing) -> tuple[Phase, ...]:
+    """Return the phases after pacemakerd was killed; there are none if sbd accepts its restart in time."""
     if not timing.helpers.stock or timing.watchdog_s >= SYSTEMD_S + SBD_BELIEVES * SBD_LOOP_S:
-        return unnoticed(timing)
+        return _predict_no_outage(timing)
     rule = f"SBD_WATCHDOG_TIMEOUT {timing.watchdog_s} s, which expires before sbd accepts the restarted pacemakerd"
-    return after_a_reset(timing.watchdog_s, rule, timing)
+    return _predict_watchdog_reset(timing.watchdog_s, rule, timing)
 
 
-def unnoticed(timing: Timing) -> tuple[Phase, ...]:
-    """No client notices anything."""
+def _predict_no_outage(timing: Timing) -> tuple[Phase, ...]:
+    """Return no phases, for a fault that no client notices."""
     del timing
     return ()
 
 
 PHASES: Mapping[Reaction, Callable[[Timing], tuple[Phase, ...] | None]] = {
-    "failover": failover,
-    "failover without device": failover_without_device,
-    "self-fence": unfed,
-    "failed stop": given_up,
-    "stuck stop": stuck,
-    "move": moved,
-    "crash": crash,
-    "hang": hang,
-    "controller lost": left,
-    "controller hung": left_late,
-    "daemon lost": unnoticed,
-    "daemon hung": unnoticed,
-    "supervisor lost": pacemakerd_killed,
-    "supervisor hung": pacemakerd_frozen,
-    "unnoticed": unnoticed,
+    "failover": _predict_failover,
+    "failover without device": _predict_failover_without_device,
+    "self-fence": _predict_self_fence,
+    "failed stop": _predict_failed_stop,
+    "stuck stop": _predict_stuck_stop,
+    "move": _predict_move,
+    "crash": _predict_crash,
+    "hang": _predict_hang,
+    "controller lost": _predict_lost_controller,
+    "controller hung": _predict_hung_controller,
+    "daemon lost": _predict_no_outage,
+    "daemon hung": _predict_no_outage,
+    "supervisor lost": _predict_killed_pacemakerd,
+    "supervisor hung": _predict_hung_pacemakerd,
+    "unnoticed": _predict_no_outage,
 }
 """Reaction → its phases; an empty tuple: no client should notice; ``None``: nothing can be said."""
 
@@ -383,6 +387,6 @@ def predict(timing: Timing, reaction: Reaction) -> Prediction | None:
 
 
 def predict_all(timing: Timing, reactions: Mapping[str, Reaction]) -> dict[str, Prediction]:
-    """Predict the reaction to every fault of which something can be said, from what each makes of the node."""
+    """Return fault → prediction, given fault → kind of reaction; faults without a prediction are left out."""
     predictions = {fault: predict(timing, reaction) for fault, reaction in reactions.items()}
-    return {fault: one for fault, one in predictions.items() if one is not None}
+    return {fault: prediction for fault, prediction in predictions.items() if prediction is not None}

@@ -217,7 +217,7 @@ class Pacemaker:
         return self.has_score and not is_behind and not peer.pacemaker.is_promoting
 
     def _fence(self) -> None:
-        self.process.sleep(predict.requested(self.timing))
+        self.process.sleep(predict.predict_fencing_request_s(self.timing))
         if self.timing.fencing.commit_fence and self.fence_commits():
             self.process.sleep(predict.COMMIT_FENCE_S)
         else:
