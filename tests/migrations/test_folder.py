@@ -16,6 +16,7 @@ from tuchanka.cluster.deployment.folder import StateFolder, recall_topology, top
 from tuchanka.cluster.deployment.majority import Version
 from tuchanka.cluster.deployment.revision import REVISION, read_stamp
 from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.cluster.deployment.shared_state import find_last_copy
 from tuchanka.cluster.state_store import record
 from tuchanka.cluster.state_store.marker import FORMAT
 from tuchanka.cluster.state_store.record import TextRecord, list_records
@@ -24,6 +25,7 @@ from tuchanka.migrations import folder as migration
 from tuchanka.migrations import topology as topology_migration
 from tuchanka.migrations.local_copy import import_copy_without_id
 from tuchanka.migrations.state import State
+from tuchanka.topology.load import parse
 
 ALL = [*((commit, "lab") for commit in LABS), *((commit, "servers") for commit in SERVERS)]
 
@@ -169,13 +171,12 @@ def test_a_newer_format_is_refused_with_the_advice_to_upgrade(tmp_path: Path):
         StateFolder(tmp_path).read_stages()
 
 
-def test_a_copy_without_an_id_is_imported_once_and_stays(tmp_path: Path):
-    old = StateFolder(unpack_stored("5424ffcf", "servers", tmp_path / "shop"))
+def test_a_copy_without_an_id_is_imported_once_for_its_own_servers(tmp_path: Path):
+    old = StateFolder(unpack_stored("5424ffcf", "servers", tmp_path / "prod"))
     state_copy.write_version(old, Version(3, "abc", "hash"))
-    files = read_files(old.path)
-    import_copy_without_id(StateFolder(tmp_path / "shop.unknown"))
-    new = StateFolder(tmp_path / "shop.abc")
+    unknown, topology, files = StateFolder(tmp_path / "prod.unknown"), old.load_topology(), read_files(old.path)
+    assert import_copy_without_id(unknown, parse(old.read_topology().replace("10.77.", "10.78."), "other")) == unknown
+    new = import_copy_without_id(unknown, topology)
+    assert new == find_last_copy(tmp_path, topology) == StateFolder(tmp_path / "prod.abc")
     assert (state_copy.read_state(new), state_copy.read_version(new).serial) == (state_copy.read_state(old), 3)
-    state_copy.write_version(new, Version(4, "abc", "other"))
-    import_copy_without_id(new)
-    assert (state_copy.read_version(new).serial, read_files(old.path)) == (4, files)
+    assert (import_copy_without_id(unknown, topology), read_files(old.path)) == (unknown, files)

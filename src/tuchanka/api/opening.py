@@ -285,8 +285,7 @@ def open_servers(call: Call, hold: Hold | None = None) -> Servers:
 def _find_copy(topology: Topology) -> StateFolder:
     """Return the local copy of the state that was last used with the topology's servers."""
     folder = folder_of(topology)
-    import_copy_without_id(folder)
-    return folder
+    return folder if folder.exists else import_copy_without_id(folder, topology)
 
 
 def borrow_files(call: Call) -> None:
