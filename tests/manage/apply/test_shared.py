@@ -10,6 +10,7 @@ from benchmarks.results import read
 from tuchanka.cluster.contract.configuration import ChangeImpact, configuration_of
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.manage.apply.planning.compare import compare_shared_keys
+from tuchanka.migrations.servers.r02_shared_record import infer_shared_record
 from tuchanka.stacks.pacemaker.cib import actions, meaning, with_keys, with_provider
 from tuchanka.stacks.pacemaker.configuration import Patch
 from tuchanka.stacks.patroni.configuration import flatten, read_bootstrap
@@ -61,7 +62,7 @@ def test_without_a_record_the_former_timeout_of_a_promotion_is_no_manual_change(
     wanted, found = (
         meaning(LIVE.replace('"promote" timeout="1800s"', f'"promote" timeout="{value}"')) for value in ("24h", live)
     )
-    record = configuration_of(cluster).infer_record(topology, cluster, wanted)
+    record = infer_shared_record(topology, cluster, wanted)
     differences = compare_shared_keys("c", wanted, [wanted], found, lambda _: ChangeImpact("nothing"), "hand", record)
     assert [difference.origin for difference in differences] == [origin]
 

@@ -207,9 +207,6 @@ class Configuration(Protocol):
     ) -> Mapping[str, str]:
         """Return the shared configuration for a topology. The node may compute it, and is not changed."""
 
-    def infer_record(self, topology: Topology, cluster: Cluster, rendered: Mapping[str, str]) -> Mapping[str, str]:
-        """Return what the versions that kept no record of the shared configuration wrote in place of ``rendered``."""
-
     async def try_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
         """Check that ``write_shared`` would do no more than the plan says; nothing is changed.
 

@@ -223,13 +223,6 @@ class PacemakerConfiguration:
         """Return what the pcs scripts make of an empty CIB."""
         return cib.meaning(await _render(deployment, topology, cluster, deployment.machine(node)))
 
-    def infer_record(self, topology: Topology, cluster: Cluster, rendered: Mapping[str, str]) -> Mapping[str, str]:
-        """With first aid, those versions gave a promotion only ``busy_timeout_s``."""
-        timing = timing_of(topology, cluster)
-        former = f"interval=0s timeout={max(timing.promote_timeout_s, timing.busy_timeout_s)}s"
-        instances = () if timing.helpers.stock else cluster.instances
-        return {**rendered, **{f"resource {instance.name} op promote": former for instance in instances}}
-
     async def try_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
         """Ask crm_simulate."""
         node = await _contact(deployment, cluster)

@@ -257,11 +257,6 @@ class PatroniConfiguration:
             for path, value in read_bootstrap(files[InstanceNames(instance).config].content)
         }
 
-    def infer_record(self, topology: Topology, cluster: Cluster, rendered: Mapping[str, str]) -> Mapping[str, str]:
-        """Those versions wrote the same values."""
-        del topology, cluster
-        return rendered
-
     async def try_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
         """There is nothing to find out: Patroni restarts no server for a parameter unless it is told to."""
 

@@ -37,6 +37,7 @@ from tuchanka.manage.install.machines import all_secrets, given_secrets, read_pr
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.manage.install.ownership import check_paths
 from tuchanka.migrations.servers.migration import Migration
+from tuchanka.migrations.servers.r02_shared_record import infer_shared_record
 from tuchanka.services import registry
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Cluster, Instance, Topology
@@ -377,6 +378,6 @@ async def _compare_shared(
     find_impact = partial(configuration.find_key_impact, cluster)
     record: Mapping[str, str] | None = read_shared_record(deployment.path, cluster.name)
     if record is None and list_cluster_versions(cluster.name, earlier[:1]):
-        record = configuration.infer_record(earlier[0], earlier[0].cluster(cluster.name), rendered_earlier[0])
+        record = infer_shared_record(earlier[0], earlier[0].cluster(cluster.name), rendered_earlier[0])
     drift = compare_shared_keys(cluster.name, wanted, rendered_earlier, live, find_impact, default_origin, record)
     return [*drift], []
