@@ -15,6 +15,7 @@ from tuchanka.manage.moves.side import PASSWORD_FILE
 from tuchanka.manage.upgrade.by_hand import take_system_settings, with_changes
 from tuchanka.manage.upgrade.maintenance import reconfigurer_of, set_maintenance
 from tuchanka.migrations.servers.r71_pair_settings import put_pair_settings
+from tuchanka.migrations.servers.r73_monitor_settings import omit_unreadable_settings
 from tuchanka.node.postgres import pg_ctl, storage
 from tuchanka.node.postgres.base_backup import base_backup, is_fresh_copy
 from tuchanka.node.postgres.psql import psql
@@ -73,6 +74,7 @@ async def put_files(deployment: Deployment, cluster: Cluster, now: Topology, *, 
                 await own_folders(node, instance)
                 old = deployment.topology.cluster(cluster.name).instance(instance.name)
                 files = await with_changes(node, old, instance, before, files)
+        files = await omit_unreadable_settings(node, files)
         await node.put(await put_pair_settings(node, files))
         # The units of services name folders of the data; the archive's server reads its configuration when it starts.
         await node.run(["systemctl", "daemon-reload"])
