@@ -51,16 +51,18 @@ async def find_replicas(
     """
     query = REPLICAS.format(
         role=literal(instance.paths.replicator),
-        nodes=_format_array((*instance.nodes, *(name_replica(own.name) for own in deployment.topology.replicas))),
+        nodes=_format_array(
+            (*instance.nodes, *(name_replica(replica.name) for replica in deployment.topology.replicas))
+        ),
         joining=_format_array(
             f"{name}@{deployment.topology.machine(node).address}" for node, name in (joining or {}).items()
         ),
         slots=_format_array(instance.inherited.slots if instance.inherited else ()),
     )
-    found = []
+    names = []
     for node in nodes:
-        found += (await psql(deployment.machine(node), instance.port, query)).stdout.splitlines()
-    return sorted(found)
+        names += (await psql(deployment.machine(node), instance.port, query)).stdout.splitlines()
+    return sorted(names)
 
 
 def check_limits(
@@ -102,6 +104,7 @@ async def add_obstacles(deployment: Deployment, topology: Topology, plan: Plan, 
 def _report_raised(
     instance: Instance, replicas: Sequence[str], raised: Collection[str], wanted: Mapping[str, str]
 ) -> Iterator[Obstacle]:
+    """Yield an obstacle for each ``raised`` limit above the value that ``replica_settings`` declares."""
     declared = instance.replica_settings or {}
     for name in sorted(raised):
         has_enough = amount(declared.get(name, "0"), "", whole=True) >= amount(wanted[name], "", whole=True)

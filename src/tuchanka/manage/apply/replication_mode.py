@@ -15,11 +15,13 @@ STANDBYS = "select sync_state || ' ' || application_name from pg_stat_replicatio
 
 def find_shortfall(instance: Instance, states: Mapping[str, str]) -> str:
     """Say how the streaming standbys' ``sync_state`` falls short; a standby that is away does not count. Pure."""
-    own = [state for node, state in states.items() if node in instance.nodes]
+    node_states = [state for node, state in states.items() if node in instance.nodes]
     wanted = instance.synchronous.count if instance.synchronous else 0
-    found = sum(state in {"sync", "quorum"} for state in own)
-    is_short = found < min(wanted, len(own))
-    return f"PostgreSQL has {found} synchronous standbys, but the topology requires {wanted}" if is_short else ""
+    synchronous = sum(state in {"sync", "quorum"} for state in node_states)
+    is_short = synchronous < min(wanted, len(node_states))
+    return (
+        f"PostgreSQL has {synchronous} synchronous standbys, but the topology requires {wanted}" if is_short else ""
+    )
 
 
 async def verify_replication(deployment: Deployment, plan: Plan) -> None:

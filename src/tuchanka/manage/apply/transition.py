@@ -48,14 +48,15 @@ class Transition:
             (text, other)
             for text, other in self.earlier.items()
             if other.topology.has_machine(machine)
-            and instance in {"", *(one.name for one in instances_on(other.topology, machine))}
+            and instance in {"", *(copied.name for copied in instances_on(other.topology, machine))}
         )
 
     def narrow_with(self, machine: str, instance: str = "") -> Lab | Servers:
         """Return the stable part of the deployment, plus a machine or a copy that is being removed."""
-        had = self.find_last_with(machine, instance)[1].topology
+        former = self.find_last_with(machine, instance)[1].topology
         return with_topology(
-            self.deployment, narrow_to_stable_part(had, (*self.topologies, self.deployment.topology), but=[machine])
+            self.deployment,
+            narrow_to_stable_part(former, (*self.topologies, self.deployment.topology), but=[machine]),
         )
 
     async def find_problems(self, cluster: str, servers: ServerProgress | None = None) -> tuple[Finding, ...]:
@@ -63,18 +64,18 @@ class Transition:
         wanted = self.stable.topology.cluster(cluster)
         if wanted.witness and is_witness_moved(self.topologies, self.deployment.topology):
             return tuple(find_vote_obstacles(await stack_of(wanted).observe(self.stable, wanted)))
-        found = []
+        problems = []
         for deployment in {
-            repr(one.topology): one for one in (self.stable, *self.earlier.values(), self.deployment)
+            repr(view.topology): view for view in (self.stable, *self.earlier.values(), self.deployment)
         }.values():
-            for own in list_cluster_versions(cluster, [deployment.topology]):
-                state = await stack_of(own).observe(deployment, own)
+            for version in list_cluster_versions(cluster, [deployment.topology]):
+                state = await stack_of(version).observe(deployment, version)
                 if servers and deployment.topology == self.deployment.topology:
                     await servers.measure(state)
-                found.append(list_problems(state, own))
-                if not found[-1]:
+                problems.append(list_problems(state, version))
+                if not problems[-1]:
                     return ()
-        return found[0]
+        return problems[0]
 
 
 def make_transition(deployment: Lab | Servers, topology: Topology) -> Transition:
@@ -85,8 +86,9 @@ def make_transition(deployment: Lab | Servers, topology: Topology) -> Transition
         else ""
     )
     earlier = {text: deployment.topology} | {
-        begun: one for begun, one in changes.read_unfinished_texts(deployment).items() if begun != text
+        begun: version for begun, version in changes.read_unfinished_texts(deployment).items() if begun != text
     }
     return Transition(
-        with_topology(deployment, topology), {text: with_topology(deployment, one) for text, one in earlier.items()}
+        with_topology(deployment, topology),
+        {text: with_topology(deployment, version) for text, version in earlier.items()},
     )

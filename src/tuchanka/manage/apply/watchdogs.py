@@ -77,17 +77,18 @@ async def plan_with_watchdogs(
     The timeouts stay as they are with ``postpone``, and where changing them would block the rest of the plan.
     ``measure``: new servers are about to be measured, so an earlier failure is no obstacle.
     """
-    found, silences = await both(
+    survey, silences = await both(
         _plan_clusters(deployment, topology, postpone=postpone, take_over=take_over, measure=measure),
         find_silences(deployment, topology),
     )
-    plan = await add_replicas(deployment, found.topology, found.plan, silences, take_over=take_over)
-    return replace(found, plan=plan)
+    plan = await add_replicas(deployment, survey.topology, survey.plan, silences, take_over=take_over)
+    return replace(survey, plan=plan)
 
 
 async def _plan_clusters(
     deployment: Lab | Servers, topology: Topology, *, postpone: bool, take_over: bool, measure: bool
 ) -> Survey:
+    """Return the plan of ``plan_with_watchdogs`` without the replicas."""
     if isinstance(deployment, Lab):
         plan = await plan_deployment(deployment, topology)
         return Survey(topology, await outside_replicas.add_obstacles(deployment, topology, plan, take_over=take_over))
@@ -98,7 +99,9 @@ async def _plan_clusters(
     watchdogs = await rate_watchdogs(deployment.at(topology))
     needed = rules.find_needed_factors(topology, watchdogs, read_record(deployment.path).applied)
     running = {
-        one.name: one.reset_factor for one in deployment.topology.clusters if changes.is_set_up(deployment, one)
+        cluster.name: cluster.reset_factor
+        for cluster in deployment.topology.clusters
+        if changes.is_set_up(deployment, cluster)
     }
     earlier = (deployment.topology, *changes.read_unfinished_topologies(deployment))
     wanted = with_factors(topology, rules.choose_next_factors(topology, needed, earlier, running, postpone=postpone))

@@ -49,16 +49,16 @@ class Leftovers:
     silent: tuple[TuchankaError, ...]
 
 
-def _nodes(deployment: Lab | Servers) -> dict[str, Node]:
+def _map_nodes(deployment: Lab | Servers) -> dict[str, Node]:
     """Return the installed nodes, and the servers that were nodes."""
-    own = {
-        one.name: deployment.machine(one.name)
-        for one in deployment.topology.machines
-        if deployment.topology.is_node(one.name)
+    current = {
+        machine.name: deployment.machine(machine.name)
+        for machine in deployment.topology.machines
+        if deployment.topology.is_node(machine.name)
     }
-    gone = changes.read_retired_machines(deployment) if isinstance(deployment, Servers) else {}
-    was = {name: Servers(topology).machine(name) for name, topology in gone.items() if topology.is_node(name)}
-    return {name: machine for name, machine in own.items() if deployment.made(name)} | was
+    retired = changes.read_retired_machines(deployment) if isinstance(deployment, Servers) else {}
+    former = {name: Servers(topology).machine(name) for name, topology in retired.items() if topology.is_node(name)}
+    return {name: machine for name, machine in current.items() if deployment.made(name)} | former
 
 
 async def record_directories(machine: Node, paths: InstancePaths) -> None:
@@ -86,31 +86,31 @@ async def find_kept_copies(machine: Node) -> list[KeptCopy]:
 
 async def find_leftovers(deployment: Lab | Servers) -> Leftovers:
     """Return everything that was set aside, on all current and former nodes."""
-    answers, failed = await apart(*map(find_kept_copies, _nodes(deployment).values()))
+    answers, failed = await apart(*map(find_kept_copies, _map_nodes(deployment).values()))
     machines = tuple(changes.read_retired_machines(deployment)) if isinstance(deployment, Lab) else ()
-    return Leftovers(tuple(kept for answer in answers for kept in answer), machines, tuple(failed))
+    return Leftovers(tuple(copy for answer in answers for copy in answer), machines, tuple(failed))
 
 
-async def delete_leftovers(deployment: Lab | Servers, found: Leftovers, progress: Progress) -> None:
+async def delete_leftovers(deployment: Lab | Servers, leftovers: Leftovers, progress: Progress) -> None:
     """Delete the copies that were set aside, with their tablespaces, and a lab's removed machines.
 
     Raises:
         DeploymentError: a server is running in one of the directories.
     """
-    nodes = _nodes(deployment)
-    for kept in found.copies:
-        with progress.step("forget", kept.machine):
-            if not (await nodes[kept.machine].run(["sh", "-c", pg_ctl.runs(kept.folder)], check=False)).status:
+    nodes = _map_nodes(deployment)
+    for copy in leftovers.copies:
+        with progress.step("forget", copy.machine):
+            if not (await nodes[copy.machine].run(["sh", "-c", pg_ctl.runs(copy.folder)], check=False)).status:
                 raise DeploymentError(
-                    f"a PostgreSQL server is running in {kept.folder}",
-                    where=kept.machine,
+                    f"a PostgreSQL server is running in {copy.folder}",
+                    where=copy.machine,
                     hint="stop that server first",
                 )
-            await data_files.set_aside(nodes[kept.machine], kept.paths, kept.change, "drop-old")
+            await data_files.set_aside(nodes[copy.machine], copy.paths, copy.change, "drop-old")
     for name, topology in changes.read_retired_machines(deployment).items():
         if isinstance(deployment, Lab):
             with progress.step("forget", name):
-                then = with_topology(deployment, topology)
-                await go_back(then, then.machine(name), None)
-        if name not in {error.where for error in found.silent}:
+                former = with_topology(deployment, topology)
+                await go_back(former, former.machine(name), None)
+        if name not in {error.where for error in leftovers.silent}:
             changes.record_retired_machine(deployment.path, name, "")

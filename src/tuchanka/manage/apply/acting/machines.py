@@ -65,7 +65,11 @@ async def install_machines(deployment: Deployment, names: Sequence[str], progres
     await open_shared_directory(deployment, names)
     if isinstance(deployment, Lab):  # a lab owns its S3 store, KDC and Zabbix server, so it waits for them
         # A new proxy finds the primary only when the nodes have their role checks.
-        services = [one.name for one in deployment.topology.services if one.name in names and PROXY not in one.runs]
+        services = [
+            machine.name
+            for machine in deployment.topology.services
+            if machine.name in names and PROXY not in machine.runs
+        ]
         await together(*(up.start_service_machine(deployment, name, (), progress) for name in services))
 
 
@@ -206,24 +210,30 @@ async def change_services(
     topology, machine = deployment.topology, deployment.machine(name)
     await add_packages(topology, machine)
     await carry_hosting_packages(deployment, machine)
-    before = [other for other in earlier if other.topology.has_machine(name)]
+    before = [old_deployment for old_deployment in earlier if old_deployment.topology.has_machine(name)]
     if PROBE in paths:  # the node begins to use an archive
         await open_shared_directory(deployment, [name])
-    elif directories := list_new_directories([other.topology for other in before], topology, name):
+    elif directories := list_new_directories([old_deployment.topology for old_deployment in before], topology, name):
         await open_shared_directory(deployment, [name], directories)
-    certifies = name in registry.certified(topology) and any(
-        one.topology.accounts != topology.accounts for one in before
+    needs_certificate = name in registry.certified(topology) and any(
+        old_deployment.topology.accounts != topology.accounts for old_deployment in before
     )
-    if certifies:  # one that was made for backups may lack VIPs that have come since
+    if needs_certificate:  # a certificate that was made for backups may lack VIPs that were added since
         forget_certificates(deployment.folder, [name])
     units, secrets = registry.units(topology, name), machines.all_secrets(deployment, name)
-    if old := sorted({unit for other in before for unit in registry.units(other.topology, name)} - {*units}):
-        await machine.run(["systemctl", "disable", "--quiet", "--now", *old], check=False)
+    if removed_units := sorted(
+        {unit for old_deployment in before for unit in registry.units(old_deployment.topology, name)} - {*units}
+    ):
+        await machine.run(["systemctl", "disable", "--quiet", "--now", *removed_units], check=False)
     consumed = {path for service in registry.used(topology) for path in service.consumes} & secrets.keys()
-    other = {path for one in before for path, _ in machines.all_secrets(one, name).items() ^ secrets.items()}
-    if certifies:
-        other |= certificate_files(deployment.folder, topology, topology.machine(name)).keys()
-    await write_files(machine, topology, {*paths, *consumed, *other}, secrets)
+    changed_secrets = {
+        path
+        for old_deployment in before
+        for path, _ in machines.all_secrets(old_deployment, name).items() ^ secrets.items()
+    }
+    if needs_certificate:
+        changed_secrets |= certificate_files(deployment.folder, topology, topology.machine(name)).keys()
+    await write_files(machine, topology, {*paths, *consumed, *changed_secrets}, secrets)
     await machines.prepare(topology, machine)
     await machine.run(["systemctl", "daemon-reload"])
     if (
@@ -231,7 +241,7 @@ async def change_services(
         and not machine_files(topology, name).keys() & render_package().keys()
     ):
         await machine.run(["sh", "-ec", REMOVE_PACKAGE])
-    if any(find_impact(topology, name, path).activation is None for path in {*paths, *other}):
+    if any(find_impact(topology, name, path).activation is None for path in {*paths, *changed_secrets}):
         for server in {SERVER, repository.UNIT}.intersection(units):  # it reads its configuration when it starts
             await machine.run(["systemctl", "try-restart", server])
     if units:
@@ -286,14 +296,14 @@ async def stop_services(deployment: Deployment, name: str) -> None:
 async def remove_installation(deployment: Deployment, name: str) -> None:
     """Remove tuchanka's files and secrets from a machine; its data and its packages stay."""
     topology, machine = deployment.topology, deployment.machine(name)
-    own = machine_files(topology, name).keys() - system_files(topology, topology.machine(name)).keys()
-    own |= {*machines.all_secrets(deployment, name), RECORD}
-    removals = "".join(f"{line_for(path, 'rm', '-f', path)}\n" for path in sorted(own))
-    for drop_ins in list_drop_in_directories(own):
+    paths = machine_files(topology, name).keys() - system_files(topology, topology.machine(name)).keys()
+    paths |= {*machines.all_secrets(deployment, name), RECORD}
+    removals = "".join(f"{line_for(path, 'rm', '-f', path)}\n" for path in sorted(paths))
+    for drop_ins in list_drop_in_directories(paths):
         removals += f"[ ! -d {drop_ins} ] || rmdir --ignore-fail-on-non-empty {drop_ins}\n"
-    if own & render_package().keys():
+    if paths & render_package().keys():
         removals += REMOVE_PACKAGE
-    if any(map(links.is_routes_file, own)):
+    if any(map(links.is_routes_file, paths)):
         removals += f"{links.ACTIVATE_ROUTES}\n"
     if topology.machine(name) in list_proxy_hosts(topology):
         removals += RELOAD

@@ -39,10 +39,11 @@ async def update_replicas(deployment: Lab | Servers, names: Iterable[str], progr
 
 
 async def _update_replica(deployment: Lab | Servers, name: str, note: Note) -> None:
+    """Install a replica's machine if necessary, write the files that differ, and request its missing copies."""
     topology, machine = deployment.topology, deployment.machine(name)
     cluster, secrets = topology.find_replica(name)[0], machines.all_secrets(deployment, name)
-    was = await keepers.read_mark(machine, files.SETTINGS)
-    if not was or "install" not in deployment.stages(name):
+    old_settings = await keepers.read_mark(machine, files.SETTINGS)
+    if not old_settings or "install" not in deployment.stages(name):
         deployment.keep_stages(name, ("create",))
         await machine.run(["sh", "-ec", FORGET])
         await machines.install(deployment, machine, note)
@@ -56,9 +57,11 @@ async def _update_replica(deployment: Lab | Servers, name: str, note: Note) -> N
     if not paths and await keepers.read_mark(machine, COMPLETE):
         return
     await machine.run(["rm", "-f", COMPLETE])
-    await _supply(deployment, machine, note)
-    if was:
-        await _stop_changed_servers(machine, files.parse_replica_settings(was), make_replica_settings(topology, name))
+    await _install_dependencies(deployment, machine, note)
+    if old_settings:
+        await _stop_changed_servers(
+            machine, files.parse_replica_settings(old_settings), make_replica_settings(topology, name)
+        )
     await write_files(machine, topology, paths, secrets)
     for path in await find_differing(machine, machine_files(topology, name) | secrets):
         raise DeploymentError(f"{path} still differs after it was written", where=name, hint="check what rewrites it")
@@ -67,14 +70,14 @@ async def _update_replica(deployment: Lab | Servers, name: str, note: Note) -> N
     await machine.run(["sh", "-ec", f"{APPLY_NONLOCAL_BIND}; {reload}; systemctl start {files.TARGET}"])
     await machine.run(["sh", "-ec", observer.ACTIVATION])
     for instance in cluster.instances:
-        if was and await is_standby(machine, instance.paths):
+        if old_settings and await is_standby(machine, instance.paths):
             await keepers.restart_keeper(machine, instance)
         else:
             await keepers.request_restore(deployment, name, instance, "restore", note)
     await keepers.write_mark(machine, COMPLETE, "yes")
 
 
-async def _supply(deployment: Lab | Servers, machine: Node, note: Note) -> None:
+async def _install_dependencies(deployment: Lab | Servers, machine: Node, note: Note) -> None:
     """Give the replica its packages and open ports, and the libraries, locales and files that the databases use."""
     topology, name = deployment.topology, machine.name
     if topology.environment.has_mirror:
@@ -86,14 +89,11 @@ async def _supply(deployment: Lab | Servers, machine: Node, note: Note) -> None:
         note(await supply_joining_node(view, instance, name, [node for node in instance.nodes if node != name]))
 
 
-async def _stop_changed_servers(machine: Node, was: files.ReplicaSettings, now: files.ReplicaSettings) -> None:
+async def _stop_changed_servers(machine: Node, old: files.ReplicaSettings, new: files.ReplicaSettings) -> None:
     """Stop the servers whose command line changes, and those of removed instances; the data stays."""
-    staying = {(kept.name, kept.postgresql, kept.port) for kept in now.instances}
-    for kept in was.instances:
-        if (was.delay_s, was.limits) != (now.delay_s, now.limits) or (
-            kept.name,
-            kept.postgresql,
-            kept.port,
-        ) not in staying:
-            await machine.run(["systemctl", "stop", files.KEEPER.format(kept.name)])
-            await stop_server(machine, kept)
+    staying = {(instance.name, instance.postgresql, instance.port) for instance in new.instances}
+    has_new_options = (old.delay_s, old.limits) != (new.delay_s, new.limits)
+    for instance in old.instances:
+        if has_new_options or (instance.name, instance.postgresql, instance.port) not in staying:
+            await machine.run(["systemctl", "stop", files.KEEPER.format(instance.name)])
+            await stop_server(machine, instance)

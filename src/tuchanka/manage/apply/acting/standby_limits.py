@@ -55,18 +55,18 @@ def find_needed_limits(standby: Limits, primary: Limits) -> dict[str, int]:
 
 async def find_low_standbys(deployment: Deployment, cluster: Cluster, state: ClusterState) -> list[LowStandby]:
     """Return the running standbys that lack a limit; nothing is changed."""
-    found = []
+    low_standbys = []
     for instance in cluster.instances:
-        seen = state.instance(instance.name)
-        standbys = [copy.node for copy in seen.copies if copy.role == "standby" and copy.in_recovery]
-        if not (seen.writable_primary and standbys):
+        observed = state.instance(instance.name)
+        standbys = [copy.node for copy in observed.copies if copy.role == "standby" and copy.in_recovery]
+        if not (observed.writable_primary and standbys):
             continue
-        nodes = map(deployment.machine, (seen.writable_primary.node, *standbys))
+        nodes = map(deployment.machine, (observed.writable_primary.node, *standbys))
         primary, *others = await together(*(_read_limits(node, instance) for node in nodes))
         for node, standby in zip(standbys, others, strict=True):
             if primary and standby and (needs := find_needed_limits(standby, primary)):
-                found.append(LowStandby(instance, node, needs))
-    return found
+                low_standbys.append(LowStandby(instance, node, needs))
+    return low_standbys
 
 
 async def raise_limits(deployment: Deployment, cluster: Cluster, low: LowStandby, progress: Progress) -> None:
@@ -93,13 +93,13 @@ async def raise_limits(deployment: Deployment, cluster: Cluster, low: LowStandby
 
 
 async def _read_limits(machine: Node, instance: Instance) -> Limits | None:
-    """Return ``None`` without a complete answer; the check of the cluster's health reports such a server."""
+    """Return a server's limits; ``None`` without a complete answer, which the check of the health reports."""
     paths = instance.paths
     with suppress(MachineError, DeadlineExceeded):
         answer = skip_to_json((await psql(machine, instance.port, RUNNING, programs=paths.programs)).stdout)
         argv = ["env", "LC_ALL=C", f"{paths.programs}/pg_controldata", paths.data]
         read = least_settings((await machine.run(argv, user="postgres")).stdout)
         if answer and read.keys() >= AT_LEAST:
-            told = json.loads(answer)
-            return Limits(told["limits"], read, told["replayed"])
+            report = json.loads(answer)
+            return Limits(report["limits"], read, report["replayed"])
     return None

@@ -35,7 +35,7 @@ def archiving_nodes(cluster: Cluster) -> list[str]:
     return [node.name for node in cluster.nodes if archived_here(cluster, node.name)]
 
 
-def _all_archiving_nodes(topology: Topology) -> list[str]:
+def _list_all_archiving_nodes(topology: Topology) -> list[str]:
     return [name for cluster in topology.clusters for name in archiving_nodes(cluster)] if topology.archive else []
 
 
@@ -44,14 +44,16 @@ def _list_shared_directories(topology: Topology) -> list[Archive]:
     return [place for place in places if place.directory and not place.host]
 
 
-def list_new_directories(earlier: Sequence[Topology], now: Topology, node: str) -> list[Archive]:
+def list_new_directories(earlier: Sequence[Topology], desired: Topology, node: str) -> list[Archive]:
     """Return the shared directories that the node begins to use. Pure."""
 
     def list_used(topology: Topology) -> set[str]:
-        return {place.path for place in _list_shared_directories(topology) if node in _all_archiving_nodes(topology)}
+        return {
+            place.path for place in _list_shared_directories(topology) if node in _list_all_archiving_nodes(topology)
+        }
 
-    paths = {path for was in earlier for path in list_used(now) - list_used(was)}
-    return [place for place in _list_shared_directories(now) if place.path in paths]
+    paths = {path for version in earlier for path in list_used(desired) - list_used(version)}
+    return [place for place in _list_shared_directories(desired) if place.path in paths]
 
 
 async def inspect_place(
@@ -64,9 +66,13 @@ async def inspect_place(
     topology = deployment.topology
     if not (topology.archive and any(place.directory for place in topology.archive.repositories.values())):
         return [], []
-    nodes = [name for name in _all_archiving_nodes(topology) if name in {*bare, *seen}]
-    using = [name for name in nodes if name in seen and all(name in _all_archiving_nodes(was) for was in earlier)]
-    coming = [
+    nodes = [name for name in _list_all_archiving_nodes(topology) if name in {*bare, *seen}]
+    using = [
+        name
+        for name in nodes
+        if name in seen and all(name in _list_all_archiving_nodes(version) for version in earlier)
+    ]
+    mount_checks = [
         _run_script(deployment.machine(name), place, "mounted")
         for name in nodes
         for place in (
@@ -78,10 +84,10 @@ async def inspect_place(
         instance = archived_here(topology.cluster_of(name), name)[0].name
         return await _find_problem(deployment.machine(name), probe_command(instance), user=OWNER)
 
-    found = await together(*coming, *map(probe, using))
+    problems = await together(*mount_checks, *map(probe, using))
     if is_archive_moved(earlier, topology):
-        return await _inspect_holder(deployment, earlier, is_in_use=not all(found))
-    return [*filter(None, found[: len(coming)])], [*filter(None, found[len(coming) :])]
+        return await _inspect_holder(deployment, earlier, is_in_use=not all(problems))
+    return [*filter(None, problems[: len(mount_checks)])], [*filter(None, problems[len(mount_checks) :])]
 
 
 def find_holder(deployment: Lab | Servers, earlier: Sequence[Topology]) -> Deployment:
@@ -127,6 +133,7 @@ async def _find_problem(
 
 
 async def _run_script(machine: Runner, archive: Archive, verb: str, name: str = "") -> Obstacle | None:
+    """Run one ``verb`` of shared_directory.sh on a machine, and return the problem that it reports."""
     argv = ["sh", "-s", verb, archive.directory or "", archive.path, name]
     return await _find_problem(machine, argv, user=None if verb == "mounted" else OWNER, stdin=SCRIPT)
 
@@ -190,7 +197,7 @@ def find_version_conflicts(versions: Mapping[str, str], host: str) -> Iterator[O
 async def refuse_other_versions(deployment: Deployment, machines: Collection[str]) -> None:
     """Raise ``DeploymentError`` if these servers' pgBackRest would differ between a node and the repository host."""
     topology = deployment.topology
-    host, nodes = topology.archive and topology.archive.host, _all_archiving_nodes(topology)
+    host, nodes = topology.archive and topology.archive.host, _list_all_archiving_nodes(topology)
     names = nodes if host in machines else [name for name in nodes if name in machines]
     if host and names:
         asked = [host, *names]

@@ -9,63 +9,71 @@ from tuchanka.topology.differ import find_key_changes
 from tuchanka.topology.types import Topology
 
 
-def is_removed(earlier: Sequence[Topology], now: Topology) -> bool:
-    """Say whether the deployment has an archive, or a part of an archive, that the topology lacks."""
-    return any(_list_removed_keys(was, now) for was in earlier)
+def is_removed(earlier: Sequence[Topology], desired: Topology) -> bool:
+    """Say whether the desired topology ends the archiving of any instance."""
+    return any(_list_removed_keys(topology, desired) for topology in earlier)
 
 
-def match_repositories(was: Topology, now: Topology) -> dict[Repository, Repository]:
+def match_repositories(applied: Topology, desired: Topology) -> dict[Repository, Repository]:
     """Return old rank → new rank of each repository that stays, or that is copied to another repository host.
 
     A new passphrase beside a second repository means a new, empty repository instead of a copy.
     """
-    old, new = was.archive, now.archive
+    old, new = applied.archive, desired.archive
     if not (old and new):
         return {}
-    ranks = {own.place: rank for rank, own in new.repositories.items()}
-    matches = {rank: ranks[own.place] for rank, own in old.repositories.items() if own.place in ranks}
-    is_rotated = SECOND in matches and len({Path(own.passphrase_file or "").name for own in (old, new)}) > 1
+    ranks = {repository.place: rank for rank, repository in new.repositories.items()}
+    matches = {
+        rank: ranks[repository.place] for rank, repository in old.repositories.items() if repository.place in ranks
+    }
+    is_rotated = (
+        SECOND in matches and len({Path(repository.passphrase_file or "").name for repository in (old, new)}) > 1
+    )
     return matches | {FIRST: FIRST} if old.host and new.host and not is_rotated else matches
 
 
-def is_first_exchanged(was: Topology, now: Topology) -> bool:
+def is_first_exchanged(applied: Topology, desired: Topology) -> bool:
     """Say whether another repository becomes the first, while a repository stays."""
-    matches = match_repositories(was, now)
+    matches = match_repositories(applied, desired)
     return bool(matches) and matches.get(FIRST) != FIRST
 
 
-def list_retired(was: Topology, now: Topology) -> list[str]:
+def list_retired(applied: Topology, desired: Topology) -> list[str]:
     """Return the places of the repositories that a remaining archive gives up."""
-    places = was.archive.repositories if was.archive and now.archive else {}
-    return [own.place for rank, own in places.items() if rank not in match_repositories(was, now)]
+    repositories = applied.archive.repositories if applied.archive and desired.archive else {}
+    return [
+        repository.place
+        for rank, repository in repositories.items()
+        if rank not in match_repositories(applied, desired)
+    ]
 
 
-def _list_removed_keys(was: Topology, now: Topology) -> list[str]:
+def _list_removed_keys(applied: Topology, desired: Topology) -> list[str]:
     """Return the keys that end the archiving of all instances, or of single instances."""
-    if not (was.archive and now.archive):
-        return ["archive", f"services.{was.archive.host}"] if was.archive else []
-    archived = {instance.name for cluster in was.clusters for instance in cluster.instances if instance.archive}
+    if not (applied.archive and desired.archive):
+        return ["archive", f"services.{applied.archive.host}"] if applied.archive else []
+    archived = {instance.name for cluster in applied.clusters for instance in cluster.instances if instance.archive}
     return [
         f"clusters.{cluster.name}.instances.{instance.name}.archive"
-        for cluster in now.clusters
+        for cluster in desired.clusters
         for instance in cluster.instances
         if instance.name in archived and not instance.archive
     ]
 
 
-def refuse_unsafe_removal(was: Topology, now: Topology, *, prune: bool) -> None:
+def refuse_unsafe_removal(applied: Topology, desired: Topology, *, prune: bool) -> None:
     """Refuse a removal that is not confirmed, or that comes with changes whose files must be written first."""
-    if (retired := list_retired(was, now)) and not prune:
+    if (retired := list_retired(applied, desired)) and not prune:
         what = f"no recovery would use the backups in {' and '.join(retired)} any more"
         raise DeploymentError(
-            what, where=now.source, hint="pass --prune to retire that repository", code="needs-prune"
+            what, where=desired.source, hint="pass --prune to retire that repository", code="needs-prune"
         )
-    own = _list_removed_keys(was, now)
-    if not own:
+    removed_keys = _list_removed_keys(applied, desired)
+    if not removed_keys:
         return
-    if others := [change.key for change in find_key_changes(was, now) if change.key not in own]:
+    if others := [change.key for change in find_key_changes(applied, desired) if change.key not in removed_keys]:
         what, hint = "apply can't change this key while it removes the archive", "change it with a separate apply"
-        raise DeploymentError(what, where=f"{now.source}: {others[0]}", hint=hint, code="key-unchangeable")
+        raise DeploymentError(what, where=f"{desired.source}: {others[0]}", hint=hint, code="key-unchangeable")
     if not prune:
         what, hint = "without archiving, backups and PITR end", "pass --prune to confirm the removal"
-        raise DeploymentError(what, where=now.source, hint=hint, code="needs-prune")
+        raise DeploymentError(what, where=desired.source, hint=hint, code="needs-prune")

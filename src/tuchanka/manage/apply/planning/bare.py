@@ -104,6 +104,7 @@ def _list_spare_addresses(topology: Topology, machine: str) -> list[str]:
 
 
 def _report_used_vips(machine: str, shown: Mapping[str, str]) -> Iterator[Obstacle]:
+    """Yield an obstacle for each VIP whose check shows that another machine answers for its address."""
     for heading in (heading for heading in shown if heading.startswith("vip ") and shown[heading]):
         name, (verdict, *owner) = heading.partition(" ")[2], shown[heading].split()
         if verdict != "proxy":
@@ -181,9 +182,11 @@ def list_new_files(topology: Topology, earlier: Sequence[Topology], machine: str
 
     A removed service may have left its secrets in tuchanka's own directory.
     """
-    had = {path for was in earlier if was.has_machine(machine) for path in list_installed_files(was, machine)}
+    old_paths = {
+        path for version in earlier if version.has_machine(machine) for path in list_installed_files(version, machine)
+    }
     rendered = machine_files(topology, machine)
-    new = {*list_installed_files(topology, machine)} - had if had else set()
+    new = {*list_installed_files(topology, machine)} - old_paths if old_paths else set()
     return {path for path in new if path in rendered or not path.startswith(f"{SETTINGS}/")}
 
 
@@ -203,15 +206,23 @@ async def inspect_deployed_server(
     """Return obstacles to a deployed server's new ports and VIPs, and warnings about its existing ports."""
     topology = deployment.topology
     ports = [port.number for port in list_ports(topology, machine)]
-    had = {port.number for one in earlier if one.has_machine(machine) for port in list_ports(one, machine)}
-    addresses = {vip.address for one in earlier for c in one.clusters for i in c.instances for vip in i.vips}
+    old_ports = {
+        port.number for version in earlier if version.has_machine(machine) for port in list_ports(version, machine)
+    }
+    addresses = {
+        vip.address
+        for version in earlier
+        for cluster in version.clusters
+        for old_instance in cluster.instances
+        for vip in old_instance.vips
+    }
     homed = (instance for instance in instances_on(topology, machine) if instance.home == machine)
     vips = [vip for instance in homed for vip in instance.vips if vip.address not in addresses]
-    asked = {"listening": LISTENING, "claims": claims_command(ports)} | _list_vip_checks(topology, machine, vips)
+    checks = {"listening": LISTENING, "claims": claims_command(ports)} | _list_vip_checks(topology, machine, vips)
     if machine in list_rewired(topology, earlier):
-        asked["interfaces"] = SHOW_INTERFACES
-    shown = read_sections((await ask(deployment.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
-    claims, new = read_claims(shown.get("claims", "")), [port for port in ports if port not in had]
+        checks["interfaces"] = SHOW_INTERFACES
+    shown = read_sections((await ask(deployment.machine(machine), side_by_side(checks), timeout=LOOK_S)).stdout)
+    claims, new = read_claims(shown.get("claims", "")), [port for port in ports if port not in old_ports]
     obstacles = [
         *(check_client_interface(topology, machine, shown["interfaces"]) if "interfaces" in shown else ()),
         *_report_used_vips(machine, shown),
@@ -229,18 +240,18 @@ async def inspect_bare_server(
     A ``known`` server may still have our password file on its data disk.
     """
     topology = deployment.topology
-    asked = list_checks(topology, machine, vips)
+    checks = list_checks(topology, machine, vips)
     if has_observer(topology, machine) and not (ours or known):
-        asked["former owner"] = shlex.join(["sh", "-c", render_script(topology, "show")])
+        checks["former owner"] = shlex.join(["sh", "-c", render_script(topology, "show")])
     is_witness = topology.machine(machine) == topology.witness
     if is_witness:
-        asked["recorded"] = SHOW_RECORDED
+        checks["recorded"] = SHOW_RECORDED
     try:
-        shown = read_sections((await ask(deployment.machine(machine), side_by_side(asked), timeout=LOOK_S)).stdout)
+        shown = read_sections((await ask(deployment.machine(machine), side_by_side(checks), timeout=LOOK_S)).stdout)
         namesakes = await _find_namesakes(deployment, machine) if is_witness and not (ours or known) else []
     except (MachineError, DeadlineExceeded) as error:
         return [Obstacle(machine, error.what, error.hint)], None
-    if shown.keys() != asked.keys():
+    if shown.keys() != checks.keys():
         return [Obstacle(machine, "cannot be inspected", "check the free space in the server's /tmp")], None
     for path in _list_password_files(topology, machine) if known else ():
         shown["files"] = shown["files"].replace(path, "").strip()
@@ -252,7 +263,7 @@ async def inspect_bare_server(
 
 
 async def _find_namesakes(deployment: Deployment, witness: str) -> list[Obstacle]:
-    """A shared witness tells the clusters apart by their names."""
+    """Return an obstacle for each cluster whose name the witness already knows from another deployment."""
     hint = "choose another name for this cluster, or another witness"
     return [
         Obstacle(witness, f"already votes for another cluster named {cluster.name}", hint)
@@ -311,16 +322,16 @@ async def try_ports(
         await deployment.machine(name).run(["perl", "-e", LISTEN, local, *wanted], timeout=TRIAL_S + KNOCK_S)
 
     async def knock(name: str) -> list[str]:
-        own = {
+        probes = {
             f"{port.protocol}:{address}:{port.number}": (to, port)
             for to in ports
             for port in ports[to]
             if name in port.callers
             for address in _list_called_addresses(topology, name, to, port)
         }
-        ways.update(own)
+        ways.update(probes)
         done = await deployment.machine(name).run(
-            ["perl", "-e", KNOCK, f"{paced(KNOCK_S):.0f}", *own], timeout=TRIAL_S
+            ["perl", "-e", KNOCK, f"{paced(KNOCK_S):.0f}", *probes], timeout=TRIAL_S
         )
         return sorted(done.stdout.split())
 
@@ -331,8 +342,8 @@ async def try_ports(
         for listener in listeners:
             listener.cancel()
         await asyncio.gather(*listeners, return_exceptions=True)
-    for name, own in zip(machines, closed, strict=True):
-        if own:
-            what = ", ".join(_describe_way(topology, *ways[way], way.split(":")[1]) for way in own)
+    for name, blocked in zip(machines, closed, strict=True):
+        if blocked:
+            what = ", ".join(_describe_way(topology, *ways[way], way.split(":")[1]) for way in blocked)
             hint = "open the firewall; docs/how-to/deploy.md lists the ports"
             raise DeploymentError(f"can't reach {what}", where=name, hint=hint, code="port-blocked")

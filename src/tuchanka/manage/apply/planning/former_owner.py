@@ -74,17 +74,17 @@ def judge_former_owner(topology: Topology, machine: str, shown: str) -> FormerOw
     if not shown.strip():
         return None
     lines = [line.partition(" ") for line in shown.splitlines()]
-    facts = {kind: [value for found, _, value in lines if found == kind] for kind in KINDS}
+    facts = {kind: [value for word, _, value in lines if word == kind] for kind in KINDS}
     if not facts["end"]:
         return Obstacle(machine, "has another deployment's files, which cannot be inspected", "check the server")
     for role in facts["role"]:
         return Obstacle(machine, f"is a {role} of another deployment", HAS_DATA[role])
     if topology.is_replica(machine):
         return Obstacle(machine, "serves another deployment", HAS_DATA["node"])
-    own, nodes = _list_own_addresses(topology), [line.split()[1:] for line in facts["node"]]
-    unaccounted = {address: name for name, address in nodes if address not in own}
+    own_addresses, nodes = _list_own_addresses(topology), [line.split()[1:] for line in facts["node"]]
+    unaccounted = {address: name for name, address in nodes if address not in own_addresses}
     is_lost = bool(nodes) and not unaccounted
-    if sign := next(_list_signs_of_life(facts, own, unaccounted, is_lost=is_lost), ""):
+    if sign := next(_list_signs_of_life(facts, own_addresses, unaccounted, is_lost=is_lost), ""):
         hint = "use another machine; or switch that deployment's nodes off, and repeat the command in 3 minutes"
         return Obstacle(machine, f"still serves another deployment: {sign}", hint)
     missing = " and ".join(f"{name} ({address})" for address, name in unaccounted.items())
@@ -99,11 +99,12 @@ def judge_former_owner(topology: Topology, machine: str, shown: str) -> FormerOw
 
 
 def _list_signs_of_life(
-    facts: Mapping[str, Sequence[str]], own: Collection[str], nodes: Mapping[str, str], *, is_lost: bool
+    facts: Mapping[str, Sequence[str]], own_addresses: Collection[str], nodes: Mapping[str, str], *, is_lost: bool
 ) -> Iterator[str]:
+    """Yield the evidence that the other deployment still runs; ``nodes`` maps its unexplained addresses to names."""
     yield from facts["life"]
     yield from (f"its node {nodes[address]} ({address}) answers" for address in facts["answers"])
-    yield from (f"{address} is connected to it" for address in facts["peer"] if address not in own)
+    yield from (f"{address} is connected to it" for address in facts["peer"] if address not in own_addresses)
     if facts["written"] and not is_lost:
         yield "its archive was written in the last 3 minutes"
 
@@ -128,11 +129,11 @@ async def release_machine(deployment: Deployment, planned: FormerOwner) -> None:
     """
     topology, machine = deployment.topology, deployment.machine(planned.machine)
     shown = await ask(machine, render_script(topology, "show"), timeout=LOOK_S)
-    found = judge_former_owner(topology, machine.name, shown.stdout)
-    if isinstance(found, FormerOwner) and found.doubt != planned.doubt:
-        found = Obstacle(machine.name, "has changed since the plan was made", "repeat the command")
-    if isinstance(found, Obstacle):
-        raise DeploymentError(found.what, where=found.where, hint=found.hint, code="obstacle")
-    if found:
+    verdict = judge_former_owner(topology, machine.name, shown.stdout)
+    if isinstance(verdict, FormerOwner) and verdict.doubt != planned.doubt:
+        verdict = Obstacle(machine.name, "has changed since the plan was made", "repeat the command")
+    if isinstance(verdict, Obstacle):
+        raise DeploymentError(verdict.what, where=verdict.where, hint=verdict.hint, code="obstacle")
+    if verdict:
         script = f"{render_script(topology, 'release')}{ACTIVATE_ROUTES}\n"
         await machine.run(["sh", "-ec", script, "release"], timeout=RELEASE_S)

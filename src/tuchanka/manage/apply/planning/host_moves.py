@@ -16,7 +16,7 @@ from tuchanka.topology.differ import find_key_changes
 from tuchanka.topology.endpoint import find_local_address
 from tuchanka.topology.types import Topology
 
-OWN_KEYS = re.compile(r"(witness|services|sites|ssh|archive)\..+|accept_systems|clusters\..+\.proxy\.machines")
+MOVE_KEYS = re.compile(r"(witness|services|sites|ssh|archive)\..+|accept_systems|clusters\..+\.proxy\.machines")
 """The keys that may change together with a move."""
 BACKUPS_LOST = "its archive can't be read, so apply copies no backups to the new repository host"
 
@@ -27,66 +27,71 @@ def locate_repository(topology: Topology) -> str:
     return archive.place if archive and archive.host else ""
 
 
-def is_archive_moved(earlier: Sequence[Topology], now: Topology) -> bool:
+def is_archive_moved(earlier: Sequence[Topology], desired: Topology) -> bool:
     """Say whether the archive gets another repository host, or another directory there."""
-    place = locate_repository(now)
+    place = locate_repository(desired)
     return bool(place) and any(
-        locate_repository(was) not in {"", place} and not is_first_exchanged(was, now) for was in earlier
+        locate_repository(topology) not in {"", place} and not is_first_exchanged(topology, desired)
+        for topology in earlier
     )
 
 
-def list_readdressed(earlier: Sequence[Topology], now: Topology) -> list[str]:
+def list_readdressed(earlier: Sequence[Topology], desired: Topology) -> list[str]:
     """Return the witness and the machines for services that keep their names, but have other addresses."""
     return [
         machine.name
-        for machine in now.machines
-        if not now.is_node(machine.name)
+        for machine in desired.machines
+        if not desired.is_node(machine.name)
         and any(
             (old.address, find_local_address(old)) != (machine.address, find_local_address(machine))
-            for old in (was.machine(machine.name) for was in earlier if was.has_machine(machine.name))
+            for old in (topology.machine(machine.name) for topology in earlier if topology.has_machine(machine.name))
         )
     ]
 
 
-def list_former_witnesses(earlier: Sequence[Topology], now: Topology) -> list[str]:
+def list_former_witnesses(earlier: Sequence[Topology], desired: Topology) -> list[str]:
     """Return the machines whose vote another machine takes over."""
-    names = {was.witness.name for was in earlier if was.witness}
-    return sorted(names - {now.witness.name}) if now.witness else []
+    names = {topology.witness.name for topology in earlier if topology.witness}
+    return sorted(names - {desired.witness.name}) if desired.witness else []
 
 
-def is_witness_moved(earlier: Sequence[Topology], now: Topology) -> bool:
+def is_witness_moved(earlier: Sequence[Topology], desired: Topology) -> bool:
     """Say whether the witness gets another name or address."""
-    if now.witness is None:
+    if desired.witness is None:
         return False
-    return bool(list_former_witnesses(earlier, now)) or now.witness.name in list_readdressed(earlier, now)
+    return bool(list_former_witnesses(earlier, desired)) or desired.witness.name in list_readdressed(earlier, desired)
 
 
-def has_moves(earlier: Sequence[Topology], now: Topology) -> bool:
+def has_moves(earlier: Sequence[Topology], desired: Topology) -> bool:
     """Say whether the witness, the archive or the address of a machine for services changes."""
-    return is_witness_moved(earlier, now) or is_archive_moved(earlier, now) or bool(list_readdressed(earlier, now))
+    return (
+        is_witness_moved(earlier, desired)
+        or is_archive_moved(earlier, desired)
+        or bool(list_readdressed(earlier, desired))
+    )
 
 
-def refuse_unsafe_move(plan: Plan, earlier: Sequence[Topology], now: Topology, *, prune: bool) -> None:
+def refuse_unsafe_move(plan: Plan, earlier: Sequence[Topology], desired: Topology, *, prune: bool) -> None:
     """Refuse a move that is not confirmed, or that comes with changes which need an order of their own."""
-    if not has_moves(earlier, now):
+    if not has_moves(earlier, desired):
         return
-    for key in (change.key for was in earlier for change in find_key_changes(was, now)):
-        if not OWN_KEYS.fullmatch(key):
+    for key in (change.key for topology in earlier for change in find_key_changes(topology, desired)):
+        if not MOVE_KEYS.fullmatch(key):
             what = "apply can't change this key while it moves the witness or the archive"
             hint = "change it with a separate apply"
-            raise DeploymentError(what, where=f"{now.source}: {key}", hint=hint, code="no-safe-order")
+            raise DeploymentError(what, where=f"{desired.source}: {key}", hint=hint, code="no-safe-order")
     outdated = (difference for difference in plan.differences if difference.outdated and difference.kind == "file")
-    if plan.migrations or any(find_impact(now, file.where, file.subject).fences for file in outdated):
+    if plan.migrations or any(find_impact(desired, file.where, file.subject).fences for file in outdated):
         what = "the update to this version of tuchanka must come before the move"
         hint = "run apply with the unchanged topology first"
-        raise DeploymentError(what, where=now.source, hint=hint, code="no-safe-order")
-    losses = [f"{name} would lose its vote" for name in list_former_witnesses(earlier, now)]
-    if is_archive_moved(earlier, now):
+        raise DeploymentError(what, where=desired.source, hint=hint, code="no-safe-order")
+    losses = [f"{name} would lose its vote" for name in list_former_witnesses(earlier, desired)]
+    if is_archive_moved(earlier, desired):
         is_lost = are_backups_lost(plan)
-        losses.append(f"the archive would move to {locate_repository(now)}{' without its backups' * is_lost}")
+        losses.append(f"the archive would move to {locate_repository(desired)}{' without its backups' * is_lost}")
     if losses and not prune:
         hint = "pass --prune to confirm the move"
-        raise DeploymentError(", and ".join(losses), where=now.source, hint=hint, code="needs-prune")
+        raise DeploymentError(", and ".join(losses), where=desired.source, hint=hint, code="needs-prune")
 
 
 def are_backups_lost(plan: Plan) -> bool:

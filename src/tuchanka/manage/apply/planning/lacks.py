@@ -13,31 +13,36 @@ from tuchanka.topology.types import Cluster, Topology
 
 
 async def find_lacks(
-    deployment: Deployment, stable: Topology, seen: Mapping[str, Observed], unmade: Collection[str]
+    deployment: Deployment, stable: Topology, observed: Mapping[str, Observed], uncreated: Collection[str]
 ) -> tuple[list[Difference], list[tuple[str, str]]]:
-    """Return the differences, and for each cluster that could not be asked the reason."""
-    found, unknown = list[Difference](), []
-    running = {cluster.name: cluster for cluster in stable.clusters if cluster.name not in unmade}
+    """Return what the observed machines lack, and an entry of ``Plan.unseen`` for each cluster that fails to answer.
+
+    Data and certificates are checked only in the ``stable`` part of the clusters that are not ``uncreated``.
+    """
+    lacks, unseen = list[Difference](), []
+    running = {cluster.name: cluster for cluster in stable.clusters if cluster.name not in uncreated}
     for cluster in deployment.topology.clusters:
-        looks = [_compare_requirements(deployment, node.name) for node in cluster.nodes if node.name in seen]
+        comparisons = [
+            _compare_requirements(deployment, node.name) for node in cluster.nodes if node.name in observed
+        ]
         if cluster.name in running:
-            found += list_lost_data(running[cluster.name], seen)
-            if all(name in seen for name in needed_by(stable, [running[cluster.name]])):
-                looks.append(_compare_trust(deployment, running[cluster.name]))
+            lacks += list_lost_data(running[cluster.name], observed)
+            if all(name in observed for name in needed_by(stable, [running[cluster.name]])):
+                comparisons.append(_compare_trust(deployment, running[cluster.name]))
         try:
-            found += (difference for differences in await together(*looks) for difference in differences)
+            lacks += (difference for differences in await together(*comparisons) for difference in differences)
         except (MachineError, DeadlineExceeded) as error:
-            unknown.append((cluster.name, f"the requirements and certificates of {cluster.name}: {error}"))
-    return found, unknown
+            unseen.append((cluster.name, f"the requirements and certificates of {cluster.name}: {error}"))
+    return lacks, unseen
 
 
-def list_lost_data(cluster: Cluster, seen: Mapping[str, Observed]) -> list[Difference]:
+def list_lost_data(cluster: Cluster, observed: Mapping[str, Observed]) -> list[Difference]:
     """Return a difference for each copy without data. Pure."""
     return [
         Difference(node, "data", f"the data of {instance.name}", "lost", "nothing")
         for instance in cluster.instances
         for node in instance.nodes
-        if node in seen and instance.name in seen[node].without_data
+        if node in observed and instance.name in observed[node].without_data
     ]
 
 
@@ -52,6 +57,7 @@ async def _compare_requirements(deployment: Deployment, node: str) -> list[Diffe
 
 
 async def _compare_trust(deployment: Deployment, cluster: Cluster) -> list[Difference]:
+    """Return a difference if the cluster's nodes do not trust the certificates of its witness."""
     witness = deployment.topology.witness
     if not (cluster.witness and witness) or await configuration_of(cluster).is_witness_trusted(deployment, cluster):
         return []

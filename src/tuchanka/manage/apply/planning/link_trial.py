@@ -22,12 +22,12 @@ def check_client_interface(topology: Topology, machine: str, shown: str) -> Iter
     address, subnet = find_second_address(topology.machine(machine)), topology.network.client_subnet
     if address is None:
         return
-    found = [interface for interface in map(IPv4Interface, shown.split()) if interface.ip == address]
-    if not found:
+    interfaces = [interface for interface in map(IPv4Interface, shown.split()) if interface.ip == address]
+    if not interfaces:
         hint = "configure that interface, or correct client_address in the topology"
         yield Obstacle(machine, f"no interface has the client address {address}", hint)
-    elif all(interface.network != subnet for interface in found):
-        what = f"its interface has {found[0]}, but network.client_subnet is {subnet}"
+    elif all(interface.network != subnet for interface in interfaces):
+        what = f"its interface has {interfaces[0]}, but network.client_subnet is {subnet}"
         yield Obstacle(machine, what, "correct the prefix length of the interface, or that key")
 
 
@@ -53,8 +53,10 @@ async def try_links(deployment: Deployment, cluster: Cluster, machines: Collecti
             hint = "give both interfaces the same MTU, which the switches between them must allow"
         return DeploymentError(what, where=node, hint=hint, code="link-unusable")
 
-    ways = [
+    pairs = [
         (node.name, other) for node in cluster.nodes if node.name in linked for other in linked if other != node.name
     ]
-    for failure in filter(None, await together(*(ping(*way, network) for way in ways for network in links[way[0]]))):
+    for failure in filter(
+        None, await together(*(ping(*pair, network) for pair in pairs for network in links[pair[0]]))
+    ):
         raise failure

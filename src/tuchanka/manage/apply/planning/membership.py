@@ -4,7 +4,7 @@
 whatever any of them has in excess is removed. So a change can be finished, or undone, from any point.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from tuchanka.base.errors import DeploymentError
@@ -22,8 +22,8 @@ Copy = tuple[Instance, str]
 class Reshape:
     """The nodes, instances and copies that are added to a cluster or removed from it.
 
-    ``new_copies`` are of instances that stay. ``witness`` and ``devices``: 1 where they come or change, -1 where
-    they go.
+    ``coming`` and ``going`` are nodes, and ``new_copies`` belong to instances that stay. ``witness`` and ``devices``
+    are 1 if those are added or changed, and -1 if they are removed.
     """
 
     coming: tuple[str, ...] = ()
@@ -63,47 +63,63 @@ class Reshape:
 
 def list_cluster_versions(cluster: str, topologies: Sequence[Topology]) -> list[Cluster]:
     """Return the cluster of this name in each topology that has it."""
-    return [one for topology in topologies for one in topology.clusters if one.name == cluster]
+    return [version for topology in topologies for version in topology.clusters if version.name == cluster]
 
 
-def _copies(cluster: Cluster) -> dict[tuple[str, str], Copy]:
+def _map_copies(cluster: Cluster) -> dict[tuple[str, str], Copy]:
     return {(instance.name, node): (instance, node) for instance in cluster.instances for node in instance.nodes}
 
 
-def find_member_changes(now: Cluster, earlier: Sequence[Topology]) -> Reshape:
+def find_member_changes(desired: Cluster, earlier: Sequence[Topology]) -> Reshape:
     """Return what must be added to the cluster and removed from it."""
-    before = list_cluster_versions(now.name, earlier)
-    nodes, instances = [node.name for node in now.nodes], [instance.name for instance in now.instances]
-    had_nodes = [[node.name for node in was.nodes] for was in before]
-    had_instances = [{instance.name: instance for instance in was.instances} for was in before]
-    had_copies = [_copies(was) for was in before]
-    new = tuple(instance for instance in now.instances if any(instance.name not in had for had in had_instances))
-    comes = any(device not in was.fencing.devices for was in before for device in now.fencing.devices)
+    versions = list_cluster_versions(desired.name, earlier)
+    nodes, copies = [node.name for node in desired.nodes], _map_copies(desired)
+    instances = {instance.name: instance for instance in desired.instances}
+    old_nodes = [[node.name for node in version.nodes] for version in versions]
+    old_instances = [{instance.name: instance for instance in version.instances} for version in versions]
+    old_copies = [_map_copies(version) for version in versions]
+    new_instances = _list_added(instances, old_instances)
+    if any(device not in version.fencing.devices for version in versions for device in desired.fencing.devices):
+        devices = 1
+    else:
+        devices = -any(
+            replace(version.fencing, commit_fence=desired.fencing.commit_fence) != desired.fencing
+            for version in versions
+        )
     return Reshape(
-        tuple(name for name in nodes if any(name not in had for had in had_nodes)),
-        tuple({name: None for had in had_nodes for name in had if name not in nodes}),
-        new,
-        tuple({name: one for had in had_instances for name, one in had.items() if name not in instances}.values()),
-        tuple(
-            copy for key, copy in _copies(now).items() if copy[0] not in new and any(key not in h for h in had_copies)
+        coming=tuple(name for name in nodes if any(name not in names for names in old_nodes)),
+        going=tuple(dict.fromkeys(name for names in old_nodes for name in names if name not in nodes)),
+        new_instances=new_instances,
+        old_instances=_list_removed(instances, old_instances),
+        new_copies=tuple(copy for copy in _list_added(copies, old_copies) if copy[0] not in new_instances),
+        old_copies=_list_removed(copies, old_copies),
+        witness=next(
+            (desired.witness - version.witness for version in versions if version.witness != desired.witness), 0
         ),
-        tuple({key: copy for had in had_copies for key, copy in had.items() if key not in _copies(now)}.values()),
-        next((now.witness - was.witness for was in before if was.witness != now.witness), 0),
-        1
-        if comes
-        else -any(replace(was.fencing, commit_fence=now.fencing.commit_fence) != now.fencing for was in before),
+        devices=devices,
     )
 
 
-def refuse_unsafe_members(now: Topology, cluster: Cluster, earlier: Sequence[Topology], *, prune: bool) -> None:
+def _list_added[K, V](desired: Mapping[K, V], earlier: Sequence[Mapping[K, V]]) -> tuple[V, ...]:
+    """Return the desired values whose keys any earlier mapping lacks."""
+    return tuple(value for key, value in desired.items() if any(key not in mapping for mapping in earlier))
+
+
+def _list_removed[K, V](desired: Mapping[K, V], earlier: Sequence[Mapping[K, V]]) -> tuple[V, ...]:
+    """Return a value for each key that any earlier mapping has, and the desired mapping lacks."""
+    return tuple({key: value for mapping in earlier for key, value in mapping.items() if key not in desired}.values())
+
+
+def refuse_unsafe_members(desired: Topology, cluster: Cluster, earlier: Sequence[Topology], *, prune: bool) -> None:
     """Refuse a change of members that would interrupt the service, or remove something without ``prune``."""
-    for what, hint in _list_refusals(now, cluster, earlier, prune=prune):
+    for what, hint in _list_refusals(desired, cluster, earlier, prune=prune):
         raise DeploymentError(what, where=cluster.name, hint=hint)
 
 
 def _list_refusals(
-    now: Topology, cluster: Cluster, earlier: Sequence[Topology], *, prune: bool
+    desired: Topology, cluster: Cluster, earlier: Sequence[Topology], *, prune: bool
 ) -> Iterator[tuple[str, str]]:
+    """Yield what is wrong with the change of a cluster's members, and what to do instead."""
     reshape, before = find_member_changes(cluster, earlier), list_cluster_versions(cluster.name, earlier)
     if not reshape:
         return
@@ -112,26 +128,29 @@ def _list_refusals(
             "the change both adds and removes members",
             "replace one node per apply, and add or remove other members with a separate apply",
         )
-    if any((was.profile, was.overrides, was.helpers) != (now.profile, now.overrides, now.helpers) for was in earlier):
+    if any(
+        (old.profile, old.overrides, old.helpers) != (desired.profile, desired.overrides, desired.helpers)
+        for old in earlier
+    ):
         yield (
             "timeouts or helpers would change together with the cluster's members",
             "change the timeouts or helpers with a separate apply",
         )
-    yield from filter(None, (configuration_of(cluster).members.refusal(was, cluster) for was in before))
+    yield from filter(None, (configuration_of(cluster).members.refusal(old, cluster) for old in before))
     for instance in reshape.new_instances:
-        if any(instance.name == kept.name for kept in before[0].instances):
+        if any(instance.name == applied.name for applied in before[0].instances):
             yield (
                 f"the removal of {instance.name} has already begun",
                 "finish that apply first; the data directory is kept",
             )
-    for instance in narrow_to_stable_part(now, earlier).cluster(cluster.name).instances:
-        wanted = (one.instance(instance.name).synchronous for one in (cluster, *before))
+    for instance in narrow_to_stable_part(desired, earlier).cluster(cluster.name).instances:
+        modes = (version.instance(instance.name).synchronous for version in (cluster, *before))
         if not instance.nodes:
             yield (
                 f"no existing copy of {instance.name} would remain",
                 "add the new node with one apply, then remove the old node with a second",
             )
-        if max((one.count for one in wanted if one), default=0) >= len(instance.nodes):
+        if max((mode.count for mode in modes if mode), default=0) >= len(instance.nodes):
             what = f"commits of {instance.name} would wait for a standby that is being added or removed"
             yield what, "change 'synchronous' with a separate apply"
     gone = [*reshape.going, *(instance.name for instance in reshape.old_instances)]
@@ -151,44 +170,55 @@ def narrow_to_stable_part(topology: Topology, others: Sequence[Topology], but: C
     return replace(topology, clusters=tuple(clusters))
 
 
-def _narrow_proxy(now: Proxy | None, before: Sequence[Proxy | None], cluster: Cluster) -> Proxy | None:
-    """Return the proxies that serve throughout, on the same port and with the same programs."""
-    versions = [proxy for proxy in (now, *before) if proxy]
-    if not now or not all(before):
+def _narrow_proxy(desired: Proxy | None, earlier: Sequence[Proxy | None], cluster: Cluster) -> Proxy | None:
+    """Return the proxies that serve throughout the change, on the same port and with the same pooling."""
+    versions = [proxy for proxy in (desired, *earlier) if proxy]
+    if not desired or not all(earlier):
         return None
-    kept = replace(
-        now, machines=tuple(name for name in now.machines if all(name in was.machines for was in versions))
+    stable = replace(
+        desired,
+        machines=tuple(name for name in desired.machines if all(name in version.machines for version in versions)),
     )
     nodes = {node.name for node in cluster.nodes}
-    ways = {(proxy.pooling, proxy.port or nodes.isdisjoint(proxy.machines)) for proxy in (kept, *versions)}
-    return kept if kept.machines and len(ways) == 1 else None
+    modes = {(proxy.pooling, proxy.port or nodes.isdisjoint(proxy.machines)) for proxy in (stable, *versions)}
+    return stable if stable.machines and len(modes) == 1 else None
 
 
 def _narrow_cluster(cluster: Cluster, others: Sequence[Cluster], but: Collection[str]) -> Cluster:
+    """Return the cluster with only what all ``others`` have, too, and with the nodes in ``but``."""
+
     def narrow(instance: Instance) -> Instance:
-        before = [other.instance(instance.name) for other in others]
+        versions = [other.instance(instance.name) for other in others]
         return replace(
             instance,
-            nodes=tuple(node for node in instance.nodes if node in but or all(node in was.nodes for was in before)),
-            primary_vip=instance.primary_vip if all(was.has_vip for was in before) else NO_VIP,
-            proxy=_narrow_proxy(instance.proxy, [was.proxy for was in before], cluster),
+            nodes=tuple(
+                node for node in instance.nodes if node in but or all(node in version.nodes for version in versions)
+            ),
+            primary_vip=instance.primary_vip if all(version.has_vip for version in versions) else NO_VIP,
+            proxy=_narrow_proxy(instance.proxy, [version.proxy for version in versions], cluster),
             standby_vips=tuple(
-                vip for vip in instance.standby_vips if all(vip in was.standby_vips for was in before)
+                vip for vip in instance.standby_vips if all(vip in version.standby_vips for version in versions)
             ),
             synchronous=instance.synchronous
-            if all(was.synchronous == instance.synchronous for was in before)
+            if all(version.synchronous == instance.synchronous for version in versions)
             else None,
         )
 
-    nodes = {node.name for node in cluster.nodes}.intersection(*([n.name for n in one.nodes] for one in others))
-    kept = {one.name for one in cluster.instances}.intersection(*([i.name for i in one.instances] for one in others))
-    devices = tuple(one for one in cluster.fencing.devices if all(one in other.fencing.devices for other in others))
+    node_names, instance_names = (
+        {node.name for node in cluster.nodes},
+        {instance.name for instance in cluster.instances},
+    )
+    devices = cluster.fencing.devices
+    for other in others:
+        node_names &= {node.name for node in other.nodes}
+        instance_names &= {instance.name for instance in other.instances}
+        devices = tuple(device for device in devices if device in other.fencing.devices)
     if not all(map(has_two_networks, others)):
         cluster = replace(cluster, nodes=tuple(replace(node, client_address=None) for node in cluster.nodes))
     return replace(
         cluster,
-        nodes=tuple(node for node in cluster.nodes if node.name in {*but, *nodes}),
-        instances=tuple(narrow(instance) for instance in cluster.instances if instance.name in kept),
+        nodes=tuple(node for node in cluster.nodes if node.name in {*but, *node_names}),
+        instances=tuple(narrow(instance) for instance in cluster.instances if instance.name in instance_names),
         witness=all(other.witness for other in (cluster, *others)),
         fencing=Fencing(cluster.fencing.levels, devices),
     )

@@ -9,44 +9,46 @@ from tuchanka.topology.endpoint import list_proxy_ports
 from tuchanka.topology.types import Instance, Topology
 
 
-def _map_instances(topology: Topology, unmade: Collection[str] = ()) -> dict[str, Instance]:
-    clusters = (cluster for cluster in topology.clusters if cluster.name not in unmade)
+def _map_instances(topology: Topology, uncreated: Collection[str] = ()) -> dict[str, Instance]:
+    clusters = (cluster for cluster in topology.clusters if cluster.name not in uncreated)
     return {instance.name: instance for cluster in clusters for instance in cluster.instances}
 
 
-def refuse_new_breaches(was: Topology, now: Topology, unmade: Collection[str]) -> None:
+def refuse_new_breaches(applied: Topology, desired: Topology, uncreated: Collection[str]) -> None:
     """Refuse rules that a proxy cannot enforce, unless the proxies are deployed with the same rules."""
-    deployed = {name: find_proxy_rules(was, instance) for name, instance in _map_instances(was, unmade).items()}
-    for name, instance in _map_instances(now).items():
-        rules = find_proxy_rules(now, instance)
+    deployed = {
+        name: find_proxy_rules(applied, instance) for name, instance in _map_instances(applied, uncreated).items()
+    }
+    for name, instance in _map_instances(desired).items():
+        rules = find_proxy_rules(desired, instance)
         if rules.breaches and rules != deployed.get(name):
             raise DeploymentError(rules.breaches[0], where=name, hint=BREACH_HINT, code="proxy-rule-unenforced")
 
 
-def list_removed_endpoints(was: Topology, now: Topology, unmade: Collection[str]) -> Iterator[str]:
+def list_removed_endpoints(applied: Topology, desired: Topology, uncreated: Collection[str]) -> Iterator[str]:
     """Yield the proxies, their ports and their machines that clients lose."""
-    kept = _map_instances(now)
-    for name, old in _map_instances(was, unmade).items():
-        if not old.proxy or name not in kept:
+    staying = _map_instances(desired)
+    for name, old in _map_instances(applied, uncreated).items():
+        if not old.proxy or name not in staying:
             continue
-        if not kept[name].proxy:
+        if not staying[name].proxy:
             yield f"the proxies of {name}"
             continue
-        ports = zip(list_proxy_ports(was, old), list_proxy_ports(now, kept[name]), strict=True)
+        ports = zip(list_proxy_ports(applied, old), list_proxy_ports(desired, staying[name]), strict=True)
         yield from (f"port {before} of the proxies" for before, after in ports if before != after)
-    yield from (machine.name for machine in was.services if not now.has_machine(machine.name))
+    yield from (machine.name for machine in applied.services if not desired.has_machine(machine.name))
 
 
 def select_proxy_rules(topology: Topology, taken: Sequence[Difference]) -> list[Difference]:
     """Return the differences in pg_hba.conf of instances with proxies, whose ports rely on that file."""
     proxied = {name for name, instance in _map_instances(topology).items() if instance.proxy}
-    return [change for change in taken if change.instance in proxied and change.subject.endswith("/pg_hba.conf")]
+    return [file for file in taken if file.instance in proxied and file.subject.endswith("/pg_hba.conf")]
 
 
-def list_new_proxied(was: Topology, now: Topology, unmade: Collection[str]) -> Iterator[Instance]:
+def list_new_proxied(applied: Topology, desired: Topology, uncreated: Collection[str]) -> Iterator[Instance]:
     """Yield the running instances that gain proxies or pooling, while their nodes and rules stay the same."""
-    before = _map_instances(was, unmade)
-    for name, new in _map_instances(now).items():
+    before = _map_instances(applied, uncreated)
+    for name, new in _map_instances(desired).items():
         old = before.get(name)
         if not (old and new.proxy) or (old.nodes, old.hba, old.ssl) != (new.nodes, new.hba, new.ssl):
             continue

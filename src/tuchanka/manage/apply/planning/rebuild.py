@@ -37,36 +37,37 @@ class Rebuild:
     joint_paths: tuple[str, ...] = ()
 
 
-def list_other_topologies(earlier: Sequence[Topology], now: Topology) -> list[Topology]:
-    """Return the earlier topologies that differ from ``now``, and from each other."""
+def list_other_topologies(earlier: Sequence[Topology], desired: Topology) -> list[Topology]:
+    """Return the earlier topologies that differ from ``desired``, and from each other."""
     others: list[Topology] = []
     for topology in earlier:
-        if not any(_is_same(topology, known) for known in (now, *others)):
+        if not any(_is_same(topology, known) for known in (desired, *others)):
             others.append(topology)
     return others
 
 
 def _is_same(first: Topology, second: Topology) -> bool:
+    """Say whether two topologies have the same keys and the same watchdog factors."""
     return not find_key_changes(first, second) and factors_of(first) == factors_of(second)
 
 
-def refuse_new_change(machine: str, earlier: Sequence[Topology], now: Topology) -> None:
-    """Refuse a topology that is neither applied nor begun."""
-    if all(find_key_changes(topology, now) for topology in earlier):
+def refuse_new_change(machine: str, earlier: Sequence[Topology], desired: Topology) -> None:
+    """Refuse to rebuild a machine with a topology that is neither applied nor begun."""
+    if all(find_key_changes(topology, desired) for topology in earlier):
         hint = "first run 'tuchanka apply' with the last applied topology to rebuild the machine"
         raise DeploymentError("has lost its installation", where=machine, hint=hint, code="installation-lost")
 
 
 def choose_rebuild(
-    plan: Plan, machine: str, cluster: Cluster, earlier: Sequence[Topology], now: Topology, order: Sequence[Part]
+    plan: Plan, machine: str, cluster: Cluster, earlier: Sequence[Topology], desired: Topology, order: Sequence[Part]
 ) -> Rebuild:
-    """Return how a cluster gets a machine back; ``order`` is that of the parts on the way to ``now``.
+    """Return how a cluster gets a machine back; ``order`` is that of the parts on the way to ``desired``.
 
     Raises:
         DeploymentError: no state is known to be safe.
     """
     survivors = [node.name for node in cluster.nodes if node.name not in plan.bare]
-    asked = {path: find_impact(now, node, path) for node in survivors for path in plan.asked.get(node, ())}
+    asked = {path: find_impact(desired, node, path) for node in survivors for path in plan.asked.get(node, ())}
     joint_paths = tuple(path for path, impact in asked.items() if impact.together)
     pending = [difference for difference in plan.differences if difference.asked and not difference.instance]
     files = {(difference.where, difference.subject) for difference in pending if difference.where in survivors}
@@ -75,18 +76,18 @@ def choose_rebuild(
     )
     # A part that has reached some nodes may be completed, whichever way the change goes.
     is_quorum_pending = any(all((node, path) in files for node in survivors) for path in joint_paths)
-    reshape, is_revert = find_member_changes(cluster, earlier), not find_key_changes(earlier[0], now)
+    reshape, is_revert = find_member_changes(cluster, earlier), not find_key_changes(earlier[0], desired)
 
     def refuse(what: str, hint: str) -> DeploymentError:
         what = f"has lost its installation during {what}"
         return DeploymentError(what, where=machine, hint=hint, code="installation-lost")
 
     before_nodes = order[: order.index("nodes")]
-    is_rewired = cluster.nodes[0].name in list_rewired(now, earlier)
-    changes_votes = reshape.regroups or is_rewired or host_moves.is_witness_moved(earlier, now)
+    is_rewired = cluster.nodes[0].name in list_rewired(desired, earlier)
+    changes_votes = reshape.regroups or is_rewired or host_moves.is_witness_moved(earlier, desired)
     if joint_paths or changes_votes or "shared" in before_nodes:
         _refuse_unknown_state(plan, cluster)
-    if not is_revert and (changes_votes or host_moves.has_moves(earlier, now)):
+    if not is_revert and (changes_votes or host_moves.has_moves(earlier, desired)):
         raise refuse("a change of the cluster's machines or networks", REVERT)
     if changes_votes:
         impacts = (asked[path] for _, path in files if path in asked)
@@ -97,8 +98,8 @@ def choose_rebuild(
 
     def choose_topology(*, is_pending: bool) -> Topology:
         if not is_pending:
-            return now
-        other, *more = list_other_topologies(earlier, now)
+            return desired
+        other, *more = list_other_topologies(earlier, desired)
         if more:
             raise refuse("several unfinished changes, so the other nodes' state is unknown", RECOVER)
         return other
@@ -107,12 +108,13 @@ def choose_rebuild(
     topology = choose_topology(is_pending=is_early)
     serving = topology.cluster(cluster.name)
     if not reshape:  # a VIP or a synchronous standby may not be in force yet
-        stable = narrow_to_stable_part(topology, (*earlier, now)).cluster(cluster.name)
+        stable = narrow_to_stable_part(topology, (*earlier, desired)).cluster(cluster.name)
         serving = replace(serving, instances=stable.instances)
     return Rebuild(topology, serving, choose_topology(is_pending=is_quorum_pending), joint_paths)
 
 
 def _refuse_unknown_state(plan: Plan, cluster: Cluster) -> None:
+    """Refuse to rebuild a machine unless all other nodes and the cluster's CIB or DCS were observed."""
     for node in (node.name for node in cluster.nodes if node.name in plan.silent):
         raise DeploymentError(plan.silent[node], where=node, hint="then run apply again", code="node-unavailable")
     for name, what in plan.unseen:

@@ -33,11 +33,11 @@ class Replacement:
     is_decided: bool
 
 
-def find_replacement(now: Topology, earlier: Sequence[Topology]) -> Replacement | None:
+def find_replacement(desired: Topology, earlier: Sequence[Topology]) -> Replacement | None:
     """Return the first replacement of a node; ``earlier`` begins with the applied topology."""
-    for cluster in now.clusters:
+    for cluster in desired.clusters:
         reshape, before = find_member_changes(cluster, earlier), list_cluster_versions(cluster.name, earlier)
-        if len(reshape.coming) == 1 and all(len(was.nodes) == len(cluster.nodes) for was in before):
+        if len(reshape.coming) == 1 and all(len(version.nodes) == len(cluster.nodes) for version in before):
             (new,) = reshape.coming
             staying = tuple(node.name for node in cluster.nodes if node.name != new)
             return Replacement(cluster.name, new, reshape.going, staying, earlier[0].is_node(new))
@@ -45,57 +45,73 @@ def find_replacement(now: Topology, earlier: Sequence[Topology]) -> Replacement 
 
 
 def refuse_unsafe_replacement(
-    change: Replacement, now: Topology, earlier: Sequence[Topology], *, prune: bool
+    replacement: Replacement, desired: Topology, earlier: Sequence[Topology], *, prune: bool
 ) -> None:
     """Refuse a replacement that is mixed with other changes, would block commits, or lacks ``prune``."""
-    for what, hint in _list_refusals(change, now, earlier):
-        raise DeploymentError(what, where=change.cluster, hint=hint, code="no-safe-order")
+    for what, hint in _list_refusals(replacement, desired, earlier):
+        raise DeploymentError(what, where=replacement.cluster, hint=hint, code="no-safe-order")
     if not prune:
-        what = f"{change.new} would replace {' and '.join(change.old)}"
+        what = f"{replacement.new} would replace {' and '.join(replacement.old)}"
         hint = "pass --prune to confirm the removal; the data directories are kept"
-        raise DeploymentError(what, where=change.cluster, hint=hint, code="needs-prune")
+        raise DeploymentError(what, where=replacement.cluster, hint=hint, code="needs-prune")
 
 
-def _list_refusals(change: Replacement, now: Topology, earlier: Sequence[Topology]) -> Iterator[tuple[str, str]]:
-    cluster = now.cluster(change.cluster)
+def _list_refusals(
+    replacement: Replacement, desired: Topology, earlier: Sequence[Topology]
+) -> Iterator[tuple[str, str]]:
+    """Yield what is wrong with a replacement, and what to do instead."""
+    cluster = desired.cluster(replacement.cluster)
     for other in earlier:
         hint = "replace the node first, then change that key" if other is earlier[0] else END_FIRST
-        for key in (found.key for found in find_key_changes(other, now)):
+        for key in (changed.key for changed in find_key_changes(other, desired)):
             if not re.match(ACCOMPANYING_KEYS.format(cluster=re.escape(cluster.name)), key):
                 yield f"{key} would change while a node is replaced", hint
-    for was in list_cluster_versions(cluster.name, earlier):
-        for old in (node for node in was.nodes if node.name in change.old):
-            if old.address == cluster.node(change.new).address:
-                yield f"{change.new} has the address of {old.name}", f"use another address, or the name {old.name}"
+    for version in list_cluster_versions(cluster.name, earlier):
+        for old in (node for node in version.nodes if node.name in replacement.old):
+            if old.address == cluster.node(replacement.new).address:
+                yield (
+                    f"{replacement.new} has the address of {old.name}",
+                    f"use another address, or the name {old.name}",
+                )
         for instance in cluster.instances:
-            copies = {change.new if node in change.old else node for node in was.instance(instance.name).nodes}
+            copies = {
+                replacement.new if node in replacement.old else node for node in version.instance(instance.name).nodes
+            }
             if copies != {*instance.nodes}:
-                hint = f"first give {change.new} exactly the copies of the node that it replaces"
+                hint = f"first give {replacement.new} exactly the copies of the node that it replaces"
                 yield f"other copies of {instance.name} would change while a node is replaced", hint
-    for instance in (instance for instance in cluster.instances if change.new in instance.nodes):
-        if instance.nodes == (change.new,):
+    for instance in (instance for instance in cluster.instances if replacement.new in instance.nodes):
+        if instance.nodes == (replacement.new,):
             yield f"no existing copy of {instance.name} would remain", "first give it a copy on a node that stays"
 
 
-def list_pauses(cluster: Cluster, new: str) -> Iterator[str]:
+def list_pauses(cluster: Cluster, new_node: str) -> Iterator[str]:
     """Yield the interruptions that a replacement causes beside a switchover."""
-    others = () if cluster.traits.has_etcd else [instance for instance in cluster.instances if not instance.is_pair]
-    if others and cluster.witness and len(cluster.nodes) == 2:
+    instances = (
+        () if cluster.traits.has_etcd else [instance for instance in cluster.instances if not instance.is_pair]
+    )
+    if instances and cluster.witness and len(cluster.nodes) == 2:
         yield "write downtime while the remaining node restarts its stack"
-    for instance in others:
-        if new in instance.nodes and instance.synchronous and instance.synchronous.count == len(instance.nodes) - 1:
-            yield f"commits of {instance.name} wait until {new} has joined"
+    for instance in instances:
+        if (
+            new_node in instance.nodes
+            and instance.synchronous
+            and instance.synchronous.count == len(instance.nodes) - 1
+        ):
+            yield f"commits of {instance.name} wait until {new_node} has joined"
 
 
-def join_topologies(change: Replacement, now: Topology, earlier: Sequence[Topology]) -> Topology:
+def join_topologies(replacement: Replacement, desired: Topology, earlier: Sequence[Topology]) -> Topology:
     """Return a topology with the old and the new nodes, for access rules and fencing. It never says who votes."""
-    cluster, before = now.cluster(change.cluster), list_cluster_versions(change.cluster, earlier)
+    cluster, before = desired.cluster(replacement.cluster), list_cluster_versions(replacement.cluster, earlier)
     nodes = {node.name: node for version in (*before, cluster) for node in version.nodes}
     devices = {device.node: device for version in (*before, cluster) for device in version.fencing.devices}
-    order = (*change.old, change.new, *change.staying)  # commands ask the last nodes first
+    order = (*replacement.old, replacement.new, *replacement.staying)  # commands ask the last nodes first
 
     def join_copies(instance: Instance) -> Instance:
-        copies = tuple(name for name in order if (change.new if name in change.old else name) in instance.nodes)
+        copies = tuple(
+            name for name in order if (replacement.new if name in replacement.old else name) in instance.nodes
+        )
         home = before[0].instance(instance.name).home if instance.failback == "automatic" else copies[-1]
         return replace(instance, nodes=copies, home=home)
 
@@ -105,10 +121,10 @@ def join_topologies(change: Replacement, now: Topology, earlier: Sequence[Topolo
         instances=tuple(map(join_copies, cluster.instances)),
         fencing=replace(cluster.fencing, devices=tuple(devices.values())),
     )
-    hosts = {name: host for version in (*earlier, now) for name, host in version.ssh.hosts.items()}
+    hosts = {name: host for version in (*earlier, desired) for name, host in version.ssh.hosts.items()}
     return replace(
-        now,
-        clusters=tuple(joint if other is cluster else other for other in now.clusters),
-        sites=tuple({site.name: site for version in (*earlier, now) for site in version.sites}.values()),
-        ssh=replace(now.ssh, hosts=hosts),
+        desired,
+        clusters=tuple(joint if other is cluster else other for other in desired.clusters),
+        sites=tuple({site.name: site for version in (*earlier, desired) for site in version.sites}.values()),
+        ssh=replace(desired.ssh, hosts=hosts),
     )

@@ -24,7 +24,7 @@ COMPLETE = f"{files.STATE}/complete"
 
 
 @dataclass(frozen=True, slots=True)
-class Surveyed:
+class ReplicaSurvey:
     """One replica: the ``work`` that it needs, in words, or what stands against that."""
 
     name: str
@@ -44,41 +44,49 @@ async def find_differing(machine: Node, wanted: Mapping[str, File]) -> list[str]
 async def _find_edited(machine: Node, paths: Collection[str]) -> list[str]:
     """Return those of the files, which have no secrets, that exist and are not as tuchanka has written them."""
     recorded = read_digests(await read_mark(machine, RECORD))
-    found = read_digests((await machine.run(["sha256sum", "/dev/null", *paths], check=False)).stdout)
-    return [path for path, value in found.items() if recorded.get(path, value) != value]
+    digests = read_digests((await machine.run(["sha256sum", "/dev/null", *paths], check=False)).stdout)
+    return [path for path, value in digests.items() if recorded.get(path, value) != value]
 
 
-async def _survey(
+async def _survey_replica(
     deployment: Lab | Servers, applied: Topology, name: str, silence: str, *, take_over: bool
-) -> Surveyed:
+) -> ReplicaSurvey:
+    """Compare one replica with the topology; ``silence`` says why it does not answer, and is empty if it does."""
     machine, install = deployment.machine(name), "install the replica, and copy the data"
     if isinstance(deployment, Lab) and "install" not in deployment.stages(name):
-        return Surveyed(name, install)
+        return ReplicaSurvey(name, install)
     if silence:
         what = f"this replica is left as it is, because it does not answer ({silence})"
-        return Surveyed(name, warnings=(Obstacle(name, what, "run apply again when it is back"),))
+        return ReplicaSurvey(name, warnings=(Obstacle(name, what, "run apply again when it is back"),))
     if isinstance(deployment, Servers) and not (deployment.made(name) and await read_mark(machine, files.SETTINGS)):
         is_begun = deployment.stages(name) == ("create",)
         obstacles, _ = await inspect_bare_server(deployment, name, (), ours=is_begun, known=deployment.made(name))
-        return Surveyed(name, install, tuple(obstacles))
+        return ReplicaSurvey(name, install, tuple(obstacles))
     secrets = all_secrets(with_topology(deployment, applied), name) if applied.is_replica(name) else {}
     if paths := await find_differing(machine, machine_files(deployment.topology, name) | secrets):
-        if not take_over and (edited := await _find_edited(machine, [own for own in paths if own not in secrets])):
+        if not take_over and (edited := await _find_edited(machine, [path for path in paths if path not in secrets])):
             what = f"this replica is left as it is, because of manual changes to {', '.join(edited)}"
-            return Surveyed(name, warnings=(Obstacle(name, what, TAKE_OVER),), has_drift=True)
+            return ReplicaSurvey(name, warnings=(Obstacle(name, what, TAKE_OVER),), has_drift=True)
         names = ", ".join(path.rpartition("/")[2] for path in paths) if len(paths) < 5 else f"{len(paths)} files"
-        return Surveyed(name, f"write {names} on the replica, and reload its servers")
-    return Surveyed(name, "" if await read_mark(machine, COMPLETE) else "complete the last change of the replica")
+        return ReplicaSurvey(name, f"write {names} on the replica, and reload its servers")
+    return ReplicaSurvey(
+        name, "" if await read_mark(machine, COMPLETE) else "complete the last change of the replica"
+    )
 
 
 def _list_replicas(topology: Topology, plan: Plan) -> list[str]:
-    return [own.name for cluster in topology.clusters if cluster.name not in plan.idle for own in cluster.replicas]
+    """Return the names of the replicas, except those of a lab's clusters that wait for ``up``."""
+    return [
+        replica.name for cluster in topology.clusters if cluster.name not in plan.idle for replica in cluster.replicas
+    ]
 
 
 async def find_silences(deployment: Lab | Servers, topology: Topology) -> dict[str, str]:
     """Return each existing replica → why it does not answer. Run this beside other work, to hide the wait."""
     reached = with_topology(deployment, topology)
-    names = [own.name for cluster in topology.clusters for own in cluster.replicas if reached.made(own.name)]
+    names = [
+        replica.name for cluster in topology.clusters for replica in cluster.replicas if reached.made(replica.name)
+    ]
     return dict(zip(names, await together(*(find_silence(reached.machine(name)) for name in names)), strict=True))
 
 
@@ -87,9 +95,9 @@ async def add_replicas(
 ) -> Plan:
     """Return the plan with the replicas of the clusters that run, or are about to."""
     names = _list_replicas(topology, plan)
-    found = await together(
+    surveys = await together(
         *(
-            _survey(
+            _survey_replica(
                 with_topology(deployment, topology),
                 deployment.topology,
                 name,
@@ -101,11 +109,11 @@ async def add_replicas(
     )
     return replace(
         plan,
-        replicas={replica.name: replica.work for replica in found if not replica.warnings},
-        edited_replicas=tuple(replica.name for replica in found if replica.has_drift),
+        replicas={replica.name: replica.work for replica in surveys if not replica.warnings},
+        edited_replicas=tuple(replica.name for replica in surveys if replica.has_drift),
         silent_replicas={name: silences[name] for name in names if silences.get(name)},
-        obstacles=(*plan.obstacles, *(obstacle for replica in found for obstacle in replica.obstacles)),
-        warnings=(*plan.warnings, *(warning for replica in found for warning in replica.warnings)),
+        obstacles=(*plan.obstacles, *(obstacle for replica in surveys for obstacle in replica.obstacles)),
+        warnings=(*plan.warnings, *(warning for replica in surveys for warning in replica.warnings)),
     )
 
 

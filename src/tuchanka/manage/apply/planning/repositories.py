@@ -22,23 +22,23 @@ timeout 30 runuser -u postgres -- pgbackrest info 2>&1 | grep -qaE 'FormatError|
 """
 
 
-async def _has_exchanged(node: Node, was: Topology, old: Repository, new: Repository) -> bool:
+async def _has_new_rank(node: Node, applied: Topology, old: Repository, new: Repository) -> bool:
     """Say whether an interrupted ``apply`` has already given the repository its new rank on the node."""
-    place = archive_of(was).repositories[old]
+    place = archive_of(applied).repositories[old]
     line = f"repo1-path={place.path}" if place.directory else f"repo1-s3-bucket={place.bucket}"
     return old != new and bool((await node.run(["grep", "-qsxF", line, old.locate(CONF)], check=False)).status)
 
 
-async def refuse_other_passphrase(deployment: Deployment, was: Topology, nodes: list[Node]) -> None:
+async def refuse_other_passphrase(deployment: Deployment, applied: Topology, nodes: list[Node]) -> None:
     """Refuse a passphrase other than the passphrase that a remaining repository was begun with."""
 
     async def compare(node: Node, old: Repository, new: Repository) -> str:
-        if await _has_exchanged(node, was, old, new):
+        if await _has_new_rank(node, applied, old, new):
             return ""
         wanted = archive_secrets(deployment, archive_of(deployment.topology))[new.locate(SECRETS)].content.encode()
         return (await node.run(old.redirect(["sh", "-c", COMPARE, old.locate(SECRETS)]), stdin=wanted)).stdout
 
-    for old, new in match_repositories(was, deployment.topology).items():
+    for old, new in match_repositories(applied, deployment.topology).items():
         if {*" ".join(await together(*(compare(node, old, new) for node in nodes))).split()} == {"other"}:
             file = archive_of(deployment.topology).repositories[new].passphrase_file or str(deployment.folder.secrets)
             what = "isn't the passphrase that the archive is encrypted with"
@@ -46,14 +46,16 @@ async def refuse_other_passphrase(deployment: Deployment, was: Topology, nodes: 
             raise DeploymentError(what, where=file, hint=hint, code="wrong-passphrase")
 
 
-async def refuse_losing_backups(deployment: Deployment, was: Topology) -> None:
+async def refuse_losing_backups(deployment: Deployment, applied: Topology) -> None:
     """Refuse to retire a repository while the remaining repository could not recover every instance."""
-    staying = match_repositories(was, deployment.topology) if list_retired(was, deployment.topology) else {}
-    instances = [(cluster, own) for cluster in was.clusters for own in cluster.instances if own.archive]
+    staying = match_repositories(applied, deployment.topology) if list_retired(applied, deployment.topology) else {}
+    instances = [
+        (cluster, archived) for cluster in applied.clusters for archived in cluster.instances if archived.archive
+    ]
     for old, new in staying.items():
         for cluster, instance in (pair for pair in instances if deployment.made(pair[1].home)):
             node = deployment.machine(await find_primary_node(deployment, cluster, instance))
-            client = use_repository(node, new if await _has_exchanged(node, was, old, new) else old)
+            client = use_repository(node, new if await _has_new_rank(node, applied, old, new) else old)
             for finding in (await archive_status(client, node.name, instance.name, instance.port)).findings:
                 what = f"only {old} would remain, where {finding}"
                 hint = f"run 'tuchanka archive backup {instance.name} --repository {old.name}' first"

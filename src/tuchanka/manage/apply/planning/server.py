@@ -64,8 +64,8 @@ class Setting:
 
     def direction(self, wanted: str | None) -> int:
         """Say whether a number has to go up (1) or down (-1) to this value, or to its default."""
-        goal, now = self.number(self.default if wanted is None else wanted), self.number(self.value)
-        return (goal > now) - (goal < now)
+        goal, current = self.number(self.default if wanted is None else wanted), self.number(self.value)
+        return (goal > current) - (goal < current)
 
     def means_the_same(self, first: str | None, second: str | None) -> bool:
         """Say whether two spellings mean the same value; ``None`` equals only ``None``."""
@@ -74,7 +74,7 @@ class Setting:
         if self.kind in {"integer", "real"}:
             # pg_settings has six digits of a real number.
             return math.isclose(self.number(first), self.number(second), rel_tol=1e-5 if self.kind == "real" else 0)
-        return self._word(first) == self._word(second)
+        return self._normalize(first) == self._normalize(second)
 
     def runs_with(self, wanted: str | None) -> bool:
         """Say whether the server has this value, or, for ``None``, the default value."""
@@ -91,7 +91,8 @@ class Setting:
             return words <= {*self.value.lower().split(", ")}
         return self.means_the_same(self.value, wanted)
 
-    def _word(self, text: str) -> str:
+    def _normalize(self, text: str) -> str:
+        """Return the spelling in which a value that is no number is compared."""
         if self.kind in {"bool", "enum"}:
             word = "debug2" if text.lower() == "debug" else boolean(text) or text.lower()
             return ALIASES.get((self.name, word), word)
@@ -132,11 +133,11 @@ class Server:
 
 
 def read_server(answer: str, raised: str = "") -> Server | None:
-    """Read the answer to ``QUERY``; ``None`` where there is none, or not all of it."""
+    """Parse the answer to ``QUERY``, and the names that first aid has ``raised``; ``None`` if it is incomplete."""
     try:
-        told = json.loads(answer)
+        report = json.loads(answer)
     except ValueError:
         return None
-    settings = {name: Setting(name, *row) for name, row in told["settings"].items()}
-    lines = tuple(Line(*row) for row in told["lines"])
-    return Server(told["primary"], told["loaded"], settings, lines, frozenset(raised.split()))
+    settings = {name: Setting(name, *row) for name, row in report["settings"].items()}
+    lines = tuple(Line(*row) for row in report["lines"])
+    return Server(report["primary"], report["loaded"], settings, lines, frozenset(raised.split()))

@@ -50,7 +50,7 @@ def find_obstacles(topology: Topology, releases: Mapping[str, Release], plan: Pl
             yield Obstacle(name, f"runs {release.name}, which is not supported", hint)
         else:
             yield from check_prerequisites(name, release)
-    yield from _find_mixtures(topology, releases, plan.new)
+    yield from _report_mixed_releases(topology, releases, plan.new)
 
 
 def check_prerequisites(server: str, release: Release) -> Iterator[Obstacle]:
@@ -60,7 +60,10 @@ def check_prerequisites(server: str, release: Release) -> Iterator[Obstacle]:
         yield Obstacle(server, "lacks programs with which tuchanka inspects a server", hint)
 
 
-def _find_mixtures(topology: Topology, releases: Mapping[str, Release], names: Collection[str]) -> Iterator[Obstacle]:
+def _report_mixed_releases(
+    topology: Topology, releases: Mapping[str, Release], names: Collection[str]
+) -> Iterator[Obstacle]:
+    """Yield a problem for each of the named clusters whose nodes run different releases, unless all are accepted."""
     for cluster in map(topology.cluster, names):
         running = sorted({releases[node.name].name for node in cluster.nodes if node.name in releases})
         if running[1:] and not {*running} <= {*topology.accept_systems}:
@@ -81,14 +84,17 @@ def list_warnings(topology: Topology, releases: Mapping[str, Release], plan: Pla
         elif release not in known and not plan.bare:
             yield Obstacle(topology.name, f"{release} is not supported", hint)
     running = [cluster.name for cluster in topology.clusters if cluster.name not in plan.new]
-    yield from _find_mixtures(topology, releases, running)
+    yield from _report_mixed_releases(topology, releases, running)
 
 
-async def _warn_of_server(deployment: Deployment, name: str, *, is_bare: bool) -> list[Obstacle]:
+async def _list_server_warnings(deployment: Deployment, name: str, *, is_bare: bool) -> list[Obstacle]:
+    """Return the warnings about a server: the ports that a bare server opens, or another's outdated packages."""
     topology, machine = deployment.topology, deployment.machine(name)
     system = system_of(topology)
     if is_bare:
-        ports = ", ".join(dict.fromkeys(f"{own.port}/{own.protocol}" for own in list_openings(topology, name)))
+        ports = ", ".join(
+            dict.fromkeys(f"{opening.port}/{opening.protocol}" for opening in list_openings(topology, name))
+        )
         what, hint = (
             f"apply opens {ports} in the firewall",
             "only the sites' subnets and client_networks are admitted",
@@ -109,7 +115,9 @@ async def _warn_of_server(deployment: Deployment, name: str, *, is_bare: bool) -
 async def add_systems(deployment: Deployment, releases: Mapping[str, Release], plan: Plan) -> Plan:
     """Return the plan with the findings about the systems. On an unfit system, other obstacles mean nothing."""
     topology = deployment.topology
-    answers, _ = await apart(*(_warn_of_server(deployment, name, is_bare=name in plan.bare) for name in releases))
+    answers, _ = await apart(
+        *(_list_server_warnings(deployment, name, is_bare=name in plan.bare) for name in releases)
+    )
     warnings = (*list_warnings(topology, releases, plan), *(warning for answer in answers for warning in answer))
     obstacles = (*find_obstacles(topology, releases, plan),)
     return replace(plan, obstacles=obstacles or plan.obstacles, warnings=(*warnings, *plan.warnings))

@@ -105,25 +105,25 @@ def choose_next_factors(
     ``earlier`` are the applied topology, and those of unfinished changes, the latest first. An unfinished change is
     ended, or taken back, with its own factors. Timeouts don't shrink while members come or go.
     """
-    was, *begun = earlier
-    same = (other for other in (*begun, was) if not differences(other, topology))
-    held = factors_of(was) | factors_of(next(same, begun[0] if begun else was))
+    applied, *unfinished = earlier
+    same = (other for other in (*unfinished, applied) if not differences(other, topology))
+    held = factors_of(applied) | factors_of(next(same, unfinished[0] if unfinished else applied))
     factors = dict(needed)
     for cluster in (cluster for cluster in topology.clusters if cluster.name in running):
         before = held.get(cluster.name, needed[cluster.name])
-        if begun or postpone:
+        if unfinished or postpone:
             factors[cluster.name] = before
         elif find_member_changes(cluster, earlier):
             factors[cluster.name] = max(before, needed[cluster.name])
     return factors
 
 
-def find_refusal(plan: Plan, earlier: Sequence[Topology], now: Topology, *, take_over: bool) -> Obstacle | None:
+def find_refusal(plan: Plan, earlier: Sequence[Topology], desired: Topology, *, take_over: bool) -> Obstacle | None:
     """Return why ``apply`` would refuse a plan, if something that was changed by hand may be the cause."""
     if not any(difference.by_hand for difference in plan.differences):
         return None
     try:
-        decide_steps(plan, earlier[0], now, earlier[1:], take_over=take_over, prune=True)
+        decide_steps(plan, earlier[0], desired, earlier[1:], take_over=take_over, prune=True)
     except DeploymentError as error:
         return Obstacle(error.where, error.what, error.hint)
     return None
@@ -132,8 +132,10 @@ def find_refusal(plan: Plan, earlier: Sequence[Topology], now: Topology, *, take
 def predict_failover_s(topology: Topology, cluster: str, factor: float) -> float:
     """Return the predicted time of a failover that no fencing device shortens, with timeouts for this factor."""
     adapted = with_factors(topology, {cluster: factor})
-    own = adapted.cluster(cluster)
-    (sheet,) = blueprint_of(own.stack).make_timing_sheets(adapted, [own], {"unlink": "failover without device"})
+    adapted_cluster = adapted.cluster(cluster)
+    (sheet,) = blueprint_of(adapted_cluster.stack).make_timing_sheets(
+        adapted, [adapted_cluster], {"unlink": "failover without device"}
+    )
     return sheet.predicted["unlink"].seconds
 
 
@@ -186,13 +188,13 @@ def explain_factors(
     """Yield the consequences of the watchdogs for each cluster; ``applied`` has the running clusters only."""
     for name in (cluster.name for cluster in topology.clusters if uses_watchdogs(cluster)):
         factor = needed[name]
-        was = applied.get(name, factor)
-        exact_s, was_s, needed_s = (predict_failover_s(topology, name, value) for value in (1.0, was, factor))
-        if was_s != needed_s:
-            what = f"its timeouts allow for a reset after {was:g} x the watchdog's timeout, not {factor:g} x"
-            risk, verb = (", so two primaries are possible", "lengthens") if factor > was else ("", "shortens")
+        current = applied.get(name, factor)
+        exact_s, current_s, needed_s = (predict_failover_s(topology, name, value) for value in (1.0, current, factor))
+        if current_s != needed_s:
+            what = f"its timeouts allow for a reset after {current:g} x the watchdog's timeout, not {factor:g} x"
+            risk, verb = (", so two primaries are possible", "lengthens") if factor > current else ("", "shortens")
             when = " after its other changes" if postponed else ""
-            cost = f"a failover then takes {needed_s:.0f} s instead of {was_s:.0f} s"
+            cost = f"a failover then takes {needed_s:.0f} s instead of {current_s:.0f} s"
             yield Obstacle(name, what + risk, f"apply {verb} them{when}; {cost}")
         assumed = [
             watchdog

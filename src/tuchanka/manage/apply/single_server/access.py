@@ -44,7 +44,7 @@ def list_standbys(instance: Instance) -> list[str]:
 async def admit_standbys(deployment: Deployment, instance: Instance, hba_file: str) -> None:
     """Create the role for replication, and let it in from the standbys. Safe to repeat."""
     topology, machine = deployment.topology, deployment.machine(str(instance.data_from))
-    own, *others = (str(topology.machine(node).address) for node in (machine.name, *list_standbys(instance)))
+    source, *others = (str(topology.machine(node).address) for node in (machine.name, *list_standbys(instance)))
     password = verifier(deployment.secrets().replication, os.urandom(16))
     name = instance.paths.replicator
     role = (
@@ -53,10 +53,12 @@ async def admit_standbys(deployment: Deployment, instance: Instance, hba_file: s
         f"grant connect on database postgres to {name};\ncommit;\n"
     )
     await psql(machine, instance.port, role)
-    closed = await machine.run(["sh", "-c", knock(own, instance.port)], check=False)
+    closed = await machine.run(["sh", "-c", knock(source, instance.port)], check=False)
     if closed.stdout:
-        await _start_unit(machine, instance, "relay", RELAY, "python3", own, str(instance.port), *others)
-    rules = (f"host replication,postgres {name} {address}/32 scram-sha-256 # {MARK}\n" for address in (own, *others))
+        await _start_unit(machine, instance, "relay", RELAY, "python3", source, str(instance.port), *others)
+    rules = (
+        f"host replication,postgres {name} {address}/32 scram-sha-256 # {MARK}\n" for address in (source, *others)
+    )
     await machine.run(["sh", "-ec", SET_RULES, "pg_hba", hba_file], stdin="".join(rules).encode(), user="postgres")
     await psql(machine, instance.port, "select pg_reload_conf();\n")
 

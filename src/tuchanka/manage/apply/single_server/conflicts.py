@@ -218,7 +218,7 @@ def find_replica_obstacles(
         findings.append(("the replica is not streaming", "repair it, or stop it and move its data away"))
     if replica.running["recovery_min_apply_delay"] != "0":
         findings.append(("the replica is delayed", "keep it outside the topology, or reset recovery_min_apply_delay"))
-    places = [(found.data, found.wal, *found.tablespaces) for found in (replica, server)]
+    places = [(compared.data, compared.wal, *compared.tablespaces) for compared in (replica, server)]
     if replica.is_fixed or places[0] != places[1]:
         what = f"the replica needs the server's paths, as plain directories: {', '.join(filter(None, places[1]))}"
         findings.append((what, "stop the replica, move its directories there, and start it again"))
@@ -234,9 +234,9 @@ def find_replica_obstacles(
 
 def list_replica_warnings(server: SingleServer, node: str, replica: SingleServer) -> Iterator[Obstacle]:
     """Yield what the clients of a replica lose when it gets the cluster's configuration."""
-    kept = {tuple(line.split()) for line in (*server.hba, *server.ident)}
+    server_rules = {tuple(line.split()) for line in (*server.hba, *server.ident)}
     for line in (*replica.hba, *replica.ident):
-        if tuple(line.split()) not in kept:
+        if tuple(line.split()) not in server_rules:
             what = f"the replica will lose the rule '{_format_rule(line)}'"
             yield Obstacle(node, what, "add the rule on the primary if clients need it")
     yield from (Obstacle(node, *finding) for finding in _check_dependents(replica))

@@ -17,21 +17,21 @@ LIBPQ_FILES = (".pgpass", ".pg_service.conf", *(f".postgresql/{name}" for name i
 LIST_FILES = 'for file; do [ ! -s "$file" ] || [ ! -r "$file" ] || echo "$file"; done'
 
 
-def merge_passwords(own: str, given: str) -> str:
+def merge_passwords(existing: str, given: str) -> str:
     """Return a password file with the ``given`` lines that it lacks at its end. Pure."""
-    lines = own.splitlines()
+    lines = existing.splitlines()
     return "".join(f"{line}\n" for line in (*lines, *(line for line in given.splitlines() if line not in lines)))
 
 
 async def copy_credentials(deployment: Deployment, source: str, node: str) -> None:
     """Give a node what it lacks of libpq's files on ``source``. Safe to repeat."""
     home = FAMILY_PATHS[deployment.topology.family].account_home
-    given, own = [await _read_files(deployment, name, home) for name in (source, node)]
-    texts = given | own
+    given, existing = [await _read_files(deployment, name, home) for name in (source, node)]
+    texts = given | existing
     if (pgpass := f"{home}/.pgpass") in given:
-        texts[pgpass] = merge_passwords(own.get(pgpass, ""), given[pgpass])
+        texts[pgpass] = merge_passwords(existing.get(pgpass, ""), given[pgpass])
     for path, text in texts.items():
-        if text != own.get(path):
+        if text != existing.get(path):
             await deployment.machine(node).put({path: File(text, mode=0o600, owner="postgres", group="postgres")})
 
 

@@ -42,9 +42,9 @@ def join_names(names: Collection[str]) -> str:
 
 async def is_handed_over(machine: Node, record: Inheritance) -> bool:
     """Say whether the server has the cluster's configuration, once a restart that is under way has ended."""
-    own = locate_own_config(record, machine.name)
+    directory = locate_own_config(record, machine.name)
     script = f'[ ! -d "$0" ] || flock --shared "$0" find "$0/" -maxdepth 1 -name postgresql.conf{SUFFIX}'
-    return bool((await machine.run(["sh", "-ec", script, own], timeout=WAIT_S)).stdout)
+    return bool((await machine.run(["sh", "-ec", script, directory], timeout=WAIT_S)).stdout)
 
 
 async def restart_as(

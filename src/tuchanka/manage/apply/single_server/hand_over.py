@@ -66,10 +66,10 @@ async def hand_over(deployment: Deployment, instance: Instance, progress: Progre
 
 async def _read_unchanged(deployment: Deployment, instance: Instance, record: Inheritance) -> SingleServer:
     """Read the server again: a copy may take hours, and the cluster's files have what the plan has read."""
-    server, now = await read_source(deployment.topology, instance, record.replicas, record.prefixed_cluster)
+    server, current = await read_source(deployment.topology, instance, record.replicas, record.prefixed_cluster)
     for obstacle in conflicts.find_server_obstacles(deployment.topology, instance, server):
         raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
-    if now != record:
+    if current != record:
         hint = "run apply again; a complete copy is kept"
         raise DeploymentError(
             "its configuration has changed since the plan", where=str(instance.data_from), hint=hint
@@ -110,7 +110,7 @@ async def start_stack(deployment: Deployment, cluster: Cluster, progress: Progre
     """
     instances = [instance for instance in cluster.instances if instance.data_from]
     if not instances or not all(
-        await together(*(is_primary(deployment, one, str(one.data_from)) for one in instances))
+        await together(*(is_primary(deployment, instance, str(instance.data_from)) for instance in instances))
     ):
         return
     with progress.step("start", cluster.name) as note:

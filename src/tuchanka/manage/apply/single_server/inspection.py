@@ -128,15 +128,15 @@ async def add_takeovers(deployment: Deployment, sources: Sources, plan: Plan) ->
         except (MachineError, DeadlineExceeded) as error:
             obstacles.append(Obstacle(error.where or node, error.what, error.hint))
         warnings += conflicts.list_warnings(topology, instance, server)
-        kept = (*_describe_kept(instance, server, sources.records[name]),)
-        takeovers.append(_describe_takeover(topology, instance, node, server, kept))
+        unchanged = (*_describe_kept(instance, server, sources.records[name]),)
+        takeovers.append(_describe_takeover(topology, instance, node, server, unchanged))
         for other, replica in sources.replicas[name].items():
             unfit = [*conflicts.find_replica_obstacles(topology, instance, server, other, replica)]
             obstacles += unfit
             if not unfit:
                 warnings += conflicts.list_replica_warnings(server, other, replica)
-                kept = (f"data directory: {replica.data}, as the standby, without a new copy",)
-                takeovers.append(_describe_takeover(topology, instance, other, replica, kept))
+                unchanged = (f"data directory: {replica.data}, as the standby, without a new copy",)
+                takeovers.append(_describe_takeover(topology, instance, other, replica, unchanged))
     return replace(
         plan,
         obstacles=(*dict.fromkeys((*obstacles, *plan.obstacles)),),
@@ -147,13 +147,13 @@ async def add_takeovers(deployment: Deployment, sources: Sources, plan: Plan) ->
 
 
 def _describe_takeover(
-    topology: Topology, instance: Instance, node: str, server: SingleServer, kept: tuple[str, ...]
+    topology: Topology, instance: Instance, node: str, server: SingleServer, unchanged: tuple[str, ...]
 ) -> Takeover:
     changed = (
-        f"{change.name}: {change.was or 'unset'} → {change.becomes or 'unset'} ({change.reason})"
+        f"{change.name}: {change.current or 'unset'} → {change.becomes or 'unset'} ({change.reason})"
         for change in list_changes(server, instance, outside_replicas.derive_settings(topology, instance, node))
     )
-    return Takeover(instance.name, node, f"{server.version}/{server.name}", kept, (*changed,))
+    return Takeover(instance.name, node, f"{server.version}/{server.name}", unchanged, (*changed,))
 
 
 def _describe_kept(instance: Instance, server: SingleServer, record: Inheritance) -> Iterator[str]:
@@ -184,8 +184,8 @@ async def compare_other_nodes(
     source = facts.pop(str(instance.data_from))
     empty = [node for node in facts if not (is_copy_begun(deployment, instance, node) or has_replica(instance, node))]
     obstacles = list[Obstacle]()
-    for node, own in facts.items():
-        obstacles += conflicts.compare_nodes(server, source, node, own)
+    for node, node_facts in facts.items():
+        obstacles += conflicts.compare_nodes(server, source, node, node_facts)
     if empty and not is_installed:
         sizes = await _measure_sizes(deployment.machine(str(instance.data_from)), server)
         obstacles += (obstacle for node in empty for obstacle in conflicts.check_room(node, facts[node], sizes))

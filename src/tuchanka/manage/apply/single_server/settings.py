@@ -50,7 +50,7 @@ class SettingChange:
     """A parameter that has another value after the hand-over."""
 
     name: str
-    was: str
+    current: str
     becomes: str
     reason: str
 
@@ -60,10 +60,10 @@ def derive_inheritance(server: SingleServer, instance: Instance, *, needs_hints:
     settings = {name: server.running[name] for name in UNSIZED}  # nothing is sized anew
     settings |= {name: value for name, value in server.configured.items() if _is_kept(server, name)}
     for name, least in MINIMUMS.items():
-        own = amount(settings.get(name, "0"), "MB" if name == "wal_keep_size" else "", whole=True)
-        if name == "max_replication_slots" and own + 2 * len(instance.nodes) > least:
-            settings[name] = str(int(own) + 2 * len(instance.nodes))
-        elif own <= least:
+        inherited = amount(settings.get(name, "0"), "MB" if name == "wal_keep_size" else "", whole=True)
+        if name == "max_replication_slots" and inherited + 2 * len(instance.nodes) > least:
+            settings[name] = str(int(inherited) + 2 * len(instance.nodes))
+        elif inherited <= least:
             settings.pop(name, None)
     # A higher value would stop every replica, also one that is away or reads an archive.
     for name in ("max_wal_senders", "max_worker_processes"):
@@ -112,7 +112,7 @@ def list_overruled(server: SingleServer, instance: Instance) -> list[str]:
 
 def list_changes(server: SingleServer, instance: Instance, rendered: Mapping[str, str]) -> Iterator[SettingChange]:
     """Yield every parameter that gets another value than the server runs with, except its files' locations."""
-    own = list_own_settings(instance)
+    topology_settings = list_own_settings(instance)
     for name in sorted({*server.configured, *rendered} - OF_LAYOUT - {"unix_socket_directories"}):
         configured, becomes = server.configured.get(name), rendered.get(name)
         setting = Setting(name, *server.rows.get(name, [""]))
@@ -121,13 +121,13 @@ def list_changes(server: SingleServer, instance: Instance, rendered: Mapping[str
         if setting.runs_with(becomes) if is_visible else is_kept:
             continue
         reason = REASONS.get(name, "the cluster needs this value" if name in MINIMUMS else "the cluster sets it")
-        if name in own:
+        if name in topology_settings:
             reason = "the topology sets it"
         elif is_kept:
             reason = "the server's own files have this value already"
-        was = server.running[name] if is_visible else configured or ""
+        current = server.running[name] if is_visible else configured or ""
         yield SettingChange(
-            name, _mask(name, was), "the default" if becomes is None else _mask(name, becomes), reason
+            name, _mask(name, current), "the default" if becomes is None else _mask(name, becomes), reason
         )
 
 
