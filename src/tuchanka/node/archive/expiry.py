@@ -27,7 +27,7 @@ class Expiry:
 
 def plan_expiry(found: Info, keep_s: int, now: float) -> Expiry | None:
     """Return what pgBackRest's ``expire`` deletes at ``now``; ``None`` if no full backup is older than ``keep_s``."""
-    backups = (*found.earlier, *found.backups)
+    backups = (*found.pre_upgrade_backups, *found.backups)
     old = [backup for backup in backups if backup.kind == "full" and backup.ended < int(now) - keep_s]
     if not old:
         return None

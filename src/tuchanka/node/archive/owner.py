@@ -85,7 +85,11 @@ async def _list_below(machine: Runner, instance: str, base: str) -> dict[str, St
             archives[name] = StoredArchive(path, await info(open_path(path), instance))
         except Unavailable as error:
             archives[name] = StoredArchive(path, problem=str(error))
-    return {name: own for name, own in archives.items() if own.found.backups or own.found.earlier or own.problem}
+    return {
+        name: own
+        for name, own in archives.items()
+        if own.found.backups or own.found.pre_upgrade_backups or own.problem
+    }
 
 
 def explain_waiting(instance: str, identifier: str, others: Sequence[StoredArchive]) -> str:

@@ -82,8 +82,8 @@ class Info:
     damaged: frozenset[str] = frozenset()
 
     @property
-    def earlier(self) -> tuple[Backup, ...]:
-        """The backups of the former versions."""
+    def pre_upgrade_backups(self) -> tuple[Backup, ...]:
+        """The backups that were made before the last major upgrade."""
         return tuple(backup for version in self.former for backup in version.backups)
 
     def without_damaged(self) -> "Info":

@@ -111,7 +111,7 @@ async def archive_status(
         given_up=tuple(backup.label for backup in found.backups if not way.has(backup)),
         window=since_set_back(found, way),
         repository=get_repository(machine).name,
-        earlier=found.earlier,
+        earlier=found.pre_upgrade_backups,
     )
 
 

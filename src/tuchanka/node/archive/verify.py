@@ -70,7 +70,7 @@ async def verify_files(machine: Runner, instance: str, data: str) -> Damage:
 
 
 def _list_labels(found: Info) -> set[str]:
-    return {backup.label for backup in (*found.earlier, *found.backups)}
+    return {backup.label for backup in (*found.pre_upgrade_backups, *found.backups)}
 
 
 async def find_damage(machine: Runner, instance: str, label: str = "") -> Damage:
