@@ -20,7 +20,7 @@ from tuchanka.base.errors import DeadlineExceeded, DeploymentError
 from tuchanka.base.runner import Completed
 from tuchanka.base.sections import MARK_TIMEOUT, TIMED_OUT
 from tuchanka.cluster.alarms import judge_alarms, measure_clusters
-from tuchanka.cluster.archive import refill
+from tuchanka.cluster.archive import targets
 from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.promotability import find_promotion_obstacles
@@ -189,7 +189,7 @@ def test_planned_work_does_not_take_silent_nodes_for_a_stopped_cluster(
     assert "in time" in switchover.standby_refusal(silent, A, CLUSTER.instances)
     with pytest.raises(DeploymentError, match="unknown"):
         clock.run(find_primary_node(lab, CLUSTER, instance))
-    archiving = refill.archive_current_wal(lab, instance, lambda _: None)
+    archiving = targets.archive_current_wal(lab, instance, lambda _: None)
     for command in (switchover.plan(lab, CLUSTER, instance, None), archiving):
         with pytest.raises(DeadlineExceeded, match="answer"):
             clock.run(command)

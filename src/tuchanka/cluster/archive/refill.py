@@ -1,46 +1,29 @@
-"""Which copies are filled from an archive, and up to where: an earlier time, or the end where no copy is left.
+"""Plans a recovery from the archive: which copy gets the data, up to where, and in which order. Changes no data.
 
-``refiller`` carries the plan out, and what happens around that is the stack's: ``Stack.plan_swap``.
+``refiller`` carries the plan out, and ``Stack.plan_swap`` has the steps that stop and start the instance around it.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 
-from tuchanka.base.errors import DeploymentError, InputError, MachineError, RestoreRefused, TuchankaError
-from tuchanka.base.instance_paths import InstancePaths
+from tuchanka.base.errors import InputError, RestoreRefused
 from tuchanka.base.runner import Runner
-from tuchanka.base.waiting import together
-from tuchanka.cluster.archive.backup import list_skipped_wal, must_be_archived, push_all
+from tuchanka.cluster.archive.copies import leave_nodes_out, list_reachable, read_copies
 from tuchanka.cluster.archive.placement import check_node, choose_place
+from tuchanka.cluster.archive.targets import check_backups, find_point, resolve_archived_target
 from tuchanka.cluster.contract.restore import Refill
-from tuchanka.cluster.contract.stack import observe_for_decision, stack_of
+from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.cluster.state import ClusterState, InstanceState
-from tuchanka.machines.base import Node
+from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.state import InstanceState
 from tuchanka.node.archive.aside import Aside
 from tuchanka.node.archive.owner import StoredArchive
-from tuchanka.node.archive.repositories import try_each
-from tuchanka.node.archive.resolve import EVERYTHING, ArchiveGap, Scope, check_archive, resolve_target
-from tuchanka.node.archive.restore import (
-    abandon_recovery,
-    has_old_data,
-    locate_copy,
-)
+from tuchanka.node.archive.resolve import ArchiveGap
 from tuchanka.node.archive.target import LATEST, RecoveryPoint, Target
-from tuchanka.node.postgres import storage
-from tuchanka.node.postgres.controldata import ControlData, lsn, parse_controldata
-from tuchanka.node.postgres.data_files import handle
+from tuchanka.node.postgres.controldata import ControlData, lsn
 from tuchanka.node.postgres.psql import psql
 from tuchanka.topology.types import Cluster, Instance
 
-# Only a copy that is half changed, or lacks a whole control file, is none. Any other failure leaves that unknown.
-CONTROL = """
-[ ! -e "$1" ] && [ -s "$3/global/pg_control" ] || exit 0
-bytes=$(stat -c %s "$3/global/pg_control") || exit
-[ "$bytes" -lt 512 ] || LC_ALL=C "$2/pg_controldata" -D "$3"
-"""
 NO_RESPONSE = 2
 """The exit status of pg_isready."""
 
@@ -54,7 +37,7 @@ class RecoveryOptions:
     is_in_place: bool = False
 
 
-USUAL = RecoveryOptions()
+DEFAULT_OPTIONS = RecoveryOptions()
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,36 +68,48 @@ async def plan_total_loss(
     sources: Mapping[str, StoredArchive],
     away: Sequence[str],
 ) -> tuple[PlannedRefill, ...]:
-    """Return a copy to fill for each instance that has none left, on a node that is not ``away``.
+    """Plan the recovery of each instance to the end of its archive, on nodes that are not ``away``.
 
     Raises:
-        RestoreRefused: a copy is left or away, which may have more than the archive; ``force`` gives it up.
+        RestoreRefused: a remaining or unreachable copy may have more than the archive; ``force`` gives it up.
         DeploymentError: an instance has nothing in the archive either, or the store doesn't answer.
     """
     planned = []
-    for whole in cluster.instances:
-        instance, absent = leave_nodes_out(whole, away), [node for node in whole.nodes if node in away]
-        left = await read_copies(deployment, instance, instance.nodes)
-        if left and not force:
-            node = max(left, key=lambda name: lsn(left[name].position))
-            raise RestoreRefused(
-                f"{instance.name}: {node} has data up to {left[node].position} at least, "
-                "which may be more than the archive has",
-                where=cluster.name,
-                hint=f"run 'tuchanka restore {cluster.name}' to start from that data, or pass --force to discard it",
-                code="newer-than-archive",
-            )
+    for full_instance in cluster.instances:
+        instance = leave_nodes_out(full_instance, away)
+        absent = [node for node in full_instance.nodes if node in away]
+        copies = await read_copies(deployment, instance, instance.nodes)
+        if not force:
+            _refuse_remaining_copies(cluster, instance, copies)
         source = sources.get(instance.name)
         for node in absent:
-            await _permit_absence(deployment, instance, node, force=force, is_foreign=bool(source))
+            await _check_absent_node(deployment, instance, node, force=force, is_foreign=bool(source))
         point = await _resolve_end(deployment, instance, source, progress, force=force)
-        losses = [f"the data on {', '.join([*left, *absent])}"] if left or absent else []
-        if point.target.position:
-            losses.append(f"everything after WAL position {point.target.position}, where the archive has a gap")
-        discards = " and ".join(losses)
-        copy = PlannedRefill(Refill(instance.name, instance.home, has_old_data=bool(left)), point, discards, source)
-        planned.append(await _place_copy(deployment, instance, copy, LATEST, point.backup.size, USUAL))
+        discards = _describe_total_loss([*copies, *absent], point)
+        copy = PlannedRefill(Refill(instance.name, instance.home, has_old_data=bool(copies)), point, discards, source)
+        planned.append(await _place_copy(deployment, instance, copy, LATEST, point.backup.size, DEFAULT_OPTIONS))
     return tuple(planned)
+
+
+def _refuse_remaining_copies(cluster: Cluster, instance: Instance, copies: Mapping[str, ControlData]) -> None:
+    """Raise ``RestoreRefused`` if any node still has a copy, because that copy may be further than the archive."""
+    if copies:
+        node = max(copies, key=lambda name: lsn(copies[name].position))
+        raise RestoreRefused(
+            f"{instance.name}: {node} has data up to {copies[node].position} at least, "
+            "which may be more than the archive has",
+            where=cluster.name,
+            hint=f"run 'tuchanka restore {cluster.name}' to start from that data, or pass --force to discard it",
+            code="newer-than-archive",
+        )
+
+
+def _describe_total_loss(nodes: Sequence[str], point: RecoveryPoint) -> str:
+    """Say what a recovery to the end of the archive gives up: these nodes' data, and the WAL after a gap."""
+    losses = [f"the data on {', '.join(nodes)}"] if nodes else []
+    if point.target.position:
+        losses.append(f"everything after WAL position {point.target.position}, where the archive has a gap")
+    return " and ".join(losses)
 
 
 async def _resolve_end(
@@ -122,23 +117,16 @@ async def _resolve_end(
 ) -> RecoveryPoint:
     """Resolve the end of the archive. With ``force``, a gap in the archived WAL counts as that end."""
     try:
-        return await resolve_in(deployment, instance, source, LATEST, progress)
+        return await resolve_archived_target(deployment, instance, source, LATEST, progress)
     except ArchiveGap as gap:
         end = gap.reachable
         if not force:
             gap.hint = f"pass --force to recover up to the gap at {end.position}, and to give up the later commits"
             raise
-    return await resolve_in(deployment, instance, source, end, progress)
+    return await resolve_archived_target(deployment, instance, source, end, progress)
 
 
-def leave_nodes_out(instance: Instance, away: Collection[str]) -> Instance:
-    """Return the instance as it is without these nodes, or raise ``MachineError`` if it has no other node. Pure."""
-    if not (nodes := tuple(node for node in instance.nodes if node not in away)):
-        raise MachineError(f"no node of {instance.name} can be reached", hint=f"bring {instance.home} back")
-    return replace(instance, nodes=nodes, home=instance.home if instance.home in nodes else nodes[0])
-
-
-async def _permit_absence(
+async def _check_absent_node(
     deployment: Deployment, instance: Instance, node: str, *, force: bool, is_foreign: bool
 ) -> None:
     """Raise ``RestoreRefused`` unless the instance may be recovered while this node cannot be reached."""
@@ -157,17 +145,6 @@ async def _permit_absence(
     raise RestoreRefused(what, where=node, hint=hint, code="newer-than-archive")
 
 
-async def resolve_in(
-    deployment: Deployment, instance: Instance, source: StoredArchive | None, target: Target, progress: Progress
-) -> RecoveryPoint:
-    """Resolve the target in the instance's archive or in the ``source``, without archiving any WAL first."""
-    must_be_archived(deployment, instance)
-    machine, scope = deployment.machine(instance.home), Scope(source.repositories if source else ())
-    await check_archive(machine, instance.paths, target, scope)
-    with progress.step("target", instance.name) as note:
-        return await resolve_target(machine, instance.paths, target, note, scope=scope)
-
-
 async def plan_point_in_time(
     deployment: Deployment,
     instance: Instance,
@@ -178,7 +155,7 @@ async def plan_point_in_time(
     dry_run: bool,
     source: StoredArchive | None = None,
 ) -> PlannedRefill:
-    """Return the copy to fill; no data is changed.
+    """Plan the recovery of an instance to a target in its own archive, or in the archive ``source``.
 
     Raises:
         InputError: the archive can't have the target.
@@ -186,7 +163,7 @@ async def plan_point_in_time(
     """
     point: RecoveryPoint | None
     if source:
-        point = await resolve_in(deployment, instance, source, target, progress)
+        point = await resolve_archived_target(deployment, instance, source, target, progress)
         discards, backup_bytes = "the instance's present data", 0
     else:
         backup_bytes = await check_backups(deployment, instance, instance.home, target)
@@ -204,83 +181,8 @@ async def plan_point_in_time(
     )
 
 
-async def check_backups(
-    deployment: Deployment, instance: Instance, node: str, target: Target, scope: Scope = EVERYTHING
-) -> int:
-    """Refuse at once a target that no backup can lead to; return the size of the last backup before it, in bytes."""
-    must_be_archived(deployment, instance)
-    return (await check_archive(deployment.machine(node), instance.paths, target, scope)).size
-
-
-async def find_point(
-    deployment: Deployment,
-    instance: Instance,
-    node: str,
-    target: Target,
-    progress: Progress,
-    *,
-    dry_run: bool,
-    scope: Scope = EVERYTHING,
-) -> RecoveryPoint | None:
-    """Resolve the target on a node. The primary archives its current WAL only if the target needs that WAL.
-
-    A ``dry_run`` archives nothing, and returns ``None`` for such a target.
-    """
-    machine = deployment.machine(node)
-    with progress.step("target", instance.name) as note:
-        if dry_run or target.kind != "latest":
-            try:
-                return await resolve_target(machine, instance.paths, target, note, scope=scope)
-            except (InputError, DeploymentError) as error:
-                if not await _can_primary_supply(deployment, instance, error):
-                    raise
-            if dry_run:
-                return None
-        failure = await archive_current_wal(deployment, instance, note)
-        try:
-            return await resolve_target(machine, instance.paths, target, note, scope=scope)
-        except (InputError, DeploymentError) as error:
-            error.what += f", and {failure}" if failure else ""
-            raise
-
-
-async def _can_primary_supply(deployment: Deployment, instance: Instance, refusal: TuchankaError) -> bool:
-    """Say whether a primary has unarchived WAL that may make a refused target reachable."""
-    if refusal.code not in {"target-after-archive", "archive-gap"}:
-        return False
-    primary = await _find_primary(deployment, instance)
-    if primary is None:
-        return False
-    if refusal.code == "archive-gap":
-        list_skipped = partial(list_skipped_wal, instance=instance.name, port=instance.port)
-        return ".history" in refusal.what or any(
-            (await try_each(deployment.machine(primary), list_skipped))[0].values()
-        )
-    return True
-
-
-async def archive_current_wal(deployment: Deployment, instance: Instance, note: Note) -> str:
-    """Have the primary archive all its WAL, if there is a primary. Return why that has failed, or an empty text."""
-    primary = await _find_primary(deployment, instance)
-    if primary is None:
-        return ""
-    note(f"archiving the current WAL of {primary}")
-    try:
-        await push_all(deployment.machine(primary), primary, instance.name, instance.port)
-    except TuchankaError as error:
-        failure = f"the latest WAL of {primary} could not be archived ({error.what})"
-        note(failure)
-        return failure
-    return ""
-
-
-async def _find_primary(deployment: Deployment, instance: Instance) -> str | None:
-    cluster = deployment.topology.cluster_with_instance(instance.name)
-    return (await observe_for_decision(deployment, cluster)).instance(instance.name).primary
-
-
 def is_only_current_copy(home: str, state: InstanceState, copies: Mapping[str, ControlData]) -> bool:
-    """Say whether the home node has data that no other node has; ``copies`` are those that could be started. Pure."""
+    """Say whether the node ``home`` has data that no other node has; ``copies`` could be started. Pure."""
     if home not in copies:
         return False
     if state.primary:
@@ -291,16 +193,16 @@ def is_only_current_copy(home: str, state: InstanceState, copies: Mapping[str, C
 
 
 # Temporary slots are those of initial copies.
-OUTSIDE = """
+SUBSCRIPTIONS_AND_SLOTS = """
 select (select coalesce(string_agg(subname, ', ' order by subname), '') from pg_subscription)
     || '|' || (select coalesce(string_agg(slot_name, ', ' order by slot_name), '')
         from pg_replication_slots where slot_type = 'logical' and not temporary)
 """
 
 
-async def stays_behind(machine: Runner, port: int) -> tuple[str, ...]:
-    """Return a line for each thing outside of the instance that doesn't go back with it, as its primary knows it."""
-    answer = (await psql(machine, port, OUTSIDE)).stdout.strip()
+async def list_external_effects(machine: Runner, port: int) -> tuple[str, ...]:
+    """Ask a primary for the subscriptions and logical slots that a recovery breaks; return the warnings."""
+    answer = (await psql(machine, port, SUBSCRIPTIONS_AND_SLOTS)).stdout.strip()
     subscriptions, _, slots = answer.partition("|")
     return (
         *([f"the subscriptions {subscriptions} will not receive the discarded rows again"] if subscriptions else ()),
@@ -319,11 +221,11 @@ async def _place_copy(
     """Choose the node and the order of the steps, so that the old data and the service outlast a failure."""
     cluster, place = deployment.topology.cluster_with_instance(instance.name), None
     state = await stack_of(cluster).observe(deployment, cluster)
-    reachable = replace(instance, nodes=(*_list_reachable(state, instance, instance.home),))
+    reachable = replace(instance, nodes=(*list_reachable(state, instance, instance.home),))
     copies = await read_copies(deployment, instance, reachable.nodes)
     if copies and not options.is_in_place:
-        fixed = copy.point if copy.source or target.kind != "latest" else None
-        place = await choose_place(deployment, reachable, fixed, backup_bytes)
+        fixed_point = copy.point if copy.source or target.kind != "latest" else None
+        place = await choose_place(deployment, reachable, fixed_point, backup_bytes)
     node = place.node if place else instance.home
     await check_node(deployment.machine(node), instance, 0 if place else backup_bytes)
     copy = replace(copy, refill=replace(copy.refill, node=node), place=place)
@@ -337,75 +239,35 @@ def order_steps(
     state: InstanceState,
     copies: Mapping[str, ControlData],
 ) -> PlannedRefill:
-    """Decide what precedes the stop, and say what that costs. Pure.
+    """Decide whether the new copy is built or verified before the stop, and add the costs to ``discards``. Pure.
 
-    The end of the own archive moves until the primary has stopped, so that copy can't be built first. The other
-    copies are put aside afterwards if they may be further than the archive, or of another system.
+    The end of the instance's own archive moves until the primary has stopped, so such a copy can't be built first.
+    The other copies are put aside afterwards if they may be further than the archive, or of another system.
     """
-    name, node, keeps_serving = copy.refill.instance, copy.refill.node, state.primary and not options.stops_clients
-    is_built_first = bool(copy.place) and not options.stops_clients and bool(copy.source or target.kind != "latest")
-    is_verified = not is_built_first and bool(keeps_serving or (copy.place is None and node in copies))
-    is_alone, discards = bool(copy.source) or replace(target, backup="") == LATEST, copy.discards
+    has_fixed_target = bool(copy.source) or target.kind != "latest"
+    is_built_first = bool(copy.place) and has_fixed_target and not options.stops_clients
+    keeps_serving = bool(state.primary) and not options.stops_clients
+    overwrites_data = copy.place is None and copy.refill.node in copies
+    is_alone = bool(copy.source) or replace(target, backup="") == LATEST
+    copy = replace(
+        copy,
+        refill=replace(copy.refill, alone=is_alone),
+        primary=state.primary,
+        is_built_first=is_built_first,
+        is_verified=not is_built_first and (keeps_serving or overwrites_data),
+    )
     if keeps_serving and target.kind != "latest":
-        discards += ", including the commits during the recovery (--stop-clients stops the clients at once)"
-    if state.primary and not is_built_first:
-        discards += f"; {name} does not serve while its backup is restored"
+        lost = ", including the commits during the recovery (--stop-clients stops the clients at once)"
+        copy = replace(copy, discards=copy.discards + lost)
+    return replace(copy, discards="; ".join((copy.discards, *_describe_risks(copy, state, copies))))
+
+
+def _describe_risks(copy: PlannedRefill, state: InstanceState, copies: Mapping[str, ControlData]) -> Iterator[str]:
+    """Yield a clause for the downtime of a planned recovery, and for what its failure would cost. Pure."""
+    name, node = copy.refill.instance, copy.refill.node
+    if state.primary and not copy.is_built_first:
+        yield f"{name} does not serve while its backup is restored"
     if copy.place is None and is_only_current_copy(node, state, copies):
-        discards += f"; if the recovery fails, the only current copy is lost, because {node} has no space to keep it"
+        yield f"if the recovery fails, the only current copy is lost, because {node} has no space to keep it"
     elif copy.place is None and node in copies:
-        discards += f"; the data on {node} is overwritten, so after a failure {name} stays down until it is restored"
-    copy = replace(copy, is_built_first=is_built_first, is_verified=is_verified, primary=state.primary)
-    return replace(copy, refill=replace(copy.refill, alone=is_alone), discards=discards)
-
-
-def _list_reachable(state: ClusterState, instance: Instance, node: str) -> list[str]:
-    """Return ``node``, and the instance's other nodes that answer."""
-    away = {other.name for other in state.nodes if other.power == "off" or other.silent} - {node}
-    return [other for other in instance.nodes if other not in away]
-
-
-async def abandon_recoveries(deployment: Deployment, cluster: Cluster, node: str, note: Note) -> None:
-    """Remove what failed or interrupted recoveries have left on a node, so that the old data can go on.
-
-    Raises:
-        DeploymentError: no node that answers has the old data.
-    """
-    machine = deployment.machine(node)
-    for instance in cluster.instances:
-        paths = instance.paths
-        if node not in instance.nodes:
-            continue
-        is_marked = (await machine.run(["test", "-e", paths.rewinding], check=False)).status == 0
-        if not (is_marked or await has_old_data(machine, paths)):
-            continue
-        reachable = _list_reachable(await stack_of(cluster).observe(deployment, cluster), instance, node)
-        if not await read_copies(deployment, instance, reachable):
-            what = f"the recovery of {instance.name} has not finished, and no other node that answers has a copy"
-            raise DeploymentError(what, where=node, hint="repeat the recovery", code="no-usable-data")
-        note(f"removing the unfinished recovery of {instance.name} from {node}")
-        await abandon_recovery(machine, paths)
-
-
-async def read_copies(deployment: Deployment, instance: Instance, nodes: Sequence[str]) -> dict[str, ControlData]:
-    """Return node → control data, for the copies that could be started, or that a recovery has set aside."""
-
-    async def show(machine: Node) -> str:
-        paths = await locate_copy(machine, instance.paths)
-        command = ["sh", "-c", CONTROL, "control", paths.rewinding, paths.programs, paths.data]
-        return (await machine.run(command, user="postgres")).stdout.strip()
-
-    shown = zip(nodes, await together(*(show(deployment.machine(node)) for node in nodes)), strict=True)
-    return {node: parse_controldata(text, where=node) for node, text in shown if text}
-
-
-async def put_others_aside(deployment: Deployment, instance: Instance, filled: str, paths: InstancePaths) -> None:
-    """Put what other nodes have aside: on the same timeline it could be further than what the archive had."""
-
-    async def one(node: Node) -> None:
-        # A run that was killed after this has left no data, and its data as the old.
-        if (await node.run(["test", "-e", paths.data], check=False)).status == 0:
-            await handle(node, paths, "drop-old")
-        await handle(node, paths, "put-aside")
-        await storage.remove(node, paths.rewinding)
-
-    await together(*(one(deployment.machine(name)) for name in instance.nodes if name != filled))
+        yield f"the data on {node} is overwritten, so after a failure {name} stays down until it is restored"

@@ -5,8 +5,9 @@ from functools import partial
 
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError
 from tuchanka.cluster.archive import ownership
+from tuchanka.cluster.archive.copies import put_others_aside
 from tuchanka.cluster.archive.placement import add_known_timelines, describe_place
-from tuchanka.cluster.archive.refill import PlannedRefill, put_others_aside
+from tuchanka.cluster.archive.refill import PlannedRefill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note
 from tuchanka.machines.base import Node
@@ -82,7 +83,7 @@ class Refiller:
         else:
             await publish_recovery(machine, instance.paths, recovered, note)
         if self.planned.refill.alone:
-            await put_others_aside(self.deployment, instance, machine.name, instance.paths)
+            await put_others_aside(self.deployment, instance, machine.name)
         return recovered
 
     async def _overwrite(self, note: Note) -> Recovered:

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
-from tuchanka.cluster.archive import ownership, refill
+from tuchanka.cluster.archive import ownership, targets
 from tuchanka.cluster.archive.backup import find_repository, make_backup, must_be_archived
 from tuchanka.cluster.archive.placement import describe_place
 from tuchanka.cluster.contract.stack import find_primary_node
@@ -111,7 +111,7 @@ async def archive_last_wal(deployment: Deployment, name: str, progress: Progress
     instance = deployment.topology.cluster_with_instance(name).instance(name)
     if deployment.topology.archive and instance.archive:
         with progress.step("push", name) as note:
-            await refill.archive_current_wal(deployment, instance, note)
+            await targets.archive_current_wal(deployment, instance, note)
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,12 +166,12 @@ async def plan_aside(
     """Resolve the target of a temporary server, or refuse what the archive or the node can't provide."""
     instance = replace(instance, home=aside.node)  # the home node may be lost
     if path and (sources := await ownership.find_foreign_sources(deployment, [instance], [path])):
-        point = await refill.resolve_in(deployment, instance, sources[instance.name], target, progress)
+        point = await targets.resolve_archived_target(deployment, instance, sources[instance.name], target, progress)
         await temporary.check_aside(deployment.machine(aside.node), aside, point.backup.size)
         return point
-    backup_bytes = await refill.check_backups(deployment, instance, aside.node, target)
+    backup_bytes = await targets.check_backups(deployment, instance, aside.node, target)
     await temporary.check_aside(deployment.machine(aside.node), aside, backup_bytes)
-    return await refill.find_point(deployment, instance, aside.node, target, progress, dry_run=dry_run)
+    return await targets.find_point(deployment, instance, aside.node, target, progress, dry_run=dry_run)
 
 
 async def restore_aside(

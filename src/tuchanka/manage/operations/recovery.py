@@ -7,9 +7,11 @@ from functools import partial
 from tuchanka.base.advice import Words
 from tuchanka.base.waiting import apart, together
 from tuchanka.cluster.archive import ownership, refill
+from tuchanka.cluster.archive.copies import leave_nodes_out
 from tuchanka.cluster.archive.placement import describe_place
-from tuchanka.cluster.archive.refill import PlannedRefill, RecoveryOptions, stays_behind
+from tuchanka.cluster.archive.refill import PlannedRefill, RecoveryOptions, list_external_effects
 from tuchanka.cluster.archive.refiller import Refiller
+from tuchanka.cluster.archive.targets import archive_current_wal
 from tuchanka.cluster.contract.restore import PlannedStep
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.data_choice import record_data_choice
@@ -48,7 +50,7 @@ class RecoveryPlan:
     cluster: Cluster
     copies: tuple[PlannedRefill, ...]
     target: Target | None = None
-    options: RecoveryOptions = refill.USUAL
+    options: RecoveryOptions = refill.DEFAULT_OPTIONS
     outside: tuple[str, ...] = ()
     away: tuple[str, ...] = ()
     is_forced: bool = False
@@ -119,7 +121,7 @@ async def plan_total_loss(
         away = await switch_on(deployment, cluster)
     else:
         await together(*map(make_ready, deployment.machines_of((cluster,))))
-    reachable = [refill.leave_nodes_out(instance, away) for instance in cluster.instances]
+    reachable = [leave_nodes_out(instance, away) for instance in cluster.instances]
     sources = await ownership.find_foreign_sources(deployment, reachable, paths)
     planned = await refill.plan_total_loss(deployment, cluster, progress, force=force, sources=sources, away=away)
     return RecoveryPlan(cluster, planned, away=away, is_forced=force)
@@ -142,7 +144,9 @@ async def plan_point_in_time(
     planned = await refill.plan_point_in_time(
         deployment, instance, target, options, progress, dry_run=dry_run, source=source
     )
-    outside = await stays_behind(deployment.machine(planned.primary), instance.port) if planned.primary else ()
+    outside = (
+        await list_external_effects(deployment.machine(planned.primary), instance.port) if planned.primary else ()
+    )
     return RecoveryPlan(cluster, (planned,), target, options, outside)
 
 
@@ -163,7 +167,7 @@ class _Recovering:
         self.deployment, self.plan, self.progress = deployment, plan, progress
         self.swap = stack_of(cluster).plan_swap(deployment, cluster, refills, plan.away)
         self.refillers = [
-            Refiller(deployment, refill.leave_nodes_out(cluster.instance(copy.refill.instance), plan.away), copy)
+            Refiller(deployment, leave_nodes_out(cluster.instance(copy.refill.instance), plan.away), copy)
             for copy in plan.copies
         ]
         self.results: dict[str, Recovered] = {}
@@ -186,7 +190,7 @@ class _Recovering:
     async def stop(self) -> None:
         for refiller in self.refillers if self.plan.target else ():  # the discarded commits stay in the archive
             with self.progress.step("push", refiller.instance.name) as note:
-                if failure := await refill.archive_current_wal(self.deployment, refiller.instance, note):
+                if failure := await archive_current_wal(self.deployment, refiller.instance, note):
                     refiller.warnings.append(f"{failure}, so its commits can't be recovered any more")
         self.has_stopped = True
         await self.swap.stop(self.progress)

@@ -7,7 +7,7 @@ from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.base.files import File
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import apart as gather_apart
-from tuchanka.cluster.archive.refill import check_backups, find_point
+from tuchanka.cluster.archive.targets import check_backups, find_point
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress

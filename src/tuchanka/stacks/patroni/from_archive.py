@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from tuchanka.base.errors import RestoreRefused
 from tuchanka.base.waiting import together
-from tuchanka.cluster.archive.refill import read_copies
+from tuchanka.cluster.archive.copies import read_copies
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress

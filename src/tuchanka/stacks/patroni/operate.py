@@ -13,7 +13,7 @@ from typing import Literal
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, DeploymentError, MachineError
 from tuchanka.base.runner import Completed
 from tuchanka.base.waiting import together, wait_until
-from tuchanka.cluster.archive.refill import abandon_recoveries
+from tuchanka.cluster.archive.copies import abandon_recoveries
 from tuchanka.cluster.deployment.asking import collect_reports, run_probes, why_silent
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress

@@ -13,7 +13,7 @@ from tuchanka.base.directories import parent_of
 from tuchanka.base.errors import DeploymentError, RestoreRefused
 from tuchanka.base.findings import Finding
 from tuchanka.base.waiting import together
-from tuchanka.cluster.archive.refill import leave_nodes_out
+from tuchanka.cluster.archive.copies import leave_nodes_out
 from tuchanka.cluster.contract.restore import Refill
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
