@@ -40,7 +40,7 @@ def test_a_running_cluster_only_bans_the_instance(
     state = SimpleNamespace(nodes=[node], node=lambda _: node, quorum=SimpleNamespace(quorate=is_running))
     replaced = {
         **dict.fromkeys(("observe", "observe_until_known"), AsyncMock(return_value=state)),
-        "problems": lambda *_: (),
+        "list_problems": lambda *_: (),
         "control": AsyncMock(stop_nodes=does("stop"), wait_healthy=does("healthy")),
         "bring_up": AsyncMock(start_from_nothing=does("start"), restore_all=does("restore")),
         "cold_start": AsyncMock(plan=does("plan")),
