@@ -71,18 +71,18 @@ def compare_files(wanted: Wanted, observed: Observed) -> Iterator[Difference]:
 
 
 def _compare_file(wanted: Wanted, observed: Observed, path: str) -> Difference | None:
-    file, found = wanted.secrets.get(path) or wanted.files.get(path), observed.files.get(path)
-    if _agree(file, found):
+    file, actual = wanted.secrets.get(path) or wanted.files.get(path), observed.files.get(path)
+    if _is_same_file(file, actual):
         return None
-    usage, secret, origin = wanted.usages[path], path in wanted.secrets, _origin(wanted, observed, path)
+    impact, secret, origin = wanted.usages[path], path in wanted.secrets, _find_origin(wanted, observed, path)
     return Difference(
         wanted.machine,
         "secret" if secret else "file",
         path,
         origin,
-        usage.consequence,
-        tuple(map(mask_secrets, _lines(file, found))),
-        usage.instance,
+        impact.consequence,
+        tuple(map(mask_secrets, _describe_file_difference(file, actual))),
+        impact.instance,
         asked=wanted.is_asked(path),
         dormant=path.endswith("/postgresql.conf") or _find_unloaded_file(wanted, observed, path) is not None,
         outdated=origin == "version"
@@ -101,60 +101,62 @@ def _is_outdated(wanted: Wanted, observed: Observed, path: str) -> bool:
 
 def _find_unloaded_file(wanted: Wanted, observed: Observed, path: str) -> Difference | None:
     """Report a file that is newer than the server's last reload; no view shows the rules that are in force."""
-    usage, found = wanted.usages[path], observed.files.get(path)
-    server = observed.servers.get(usage.instance)
-    if usage.consequence != "reload" or not found or not server or found.changed <= server.loaded:
+    impact, actual = wanted.usages[path], observed.files.get(path)
+    server = observed.servers.get(impact.instance)
+    if impact.consequence != "reload" or not actual or not server or actual.changed <= server.loaded:
         return None
     lines = ("was modified after the server last read it",)
-    return Difference(wanted.machine, "file", path, "pending", "reload", lines, usage.instance)
+    return Difference(wanted.machine, "file", path, "pending", "reload", lines, impact.instance)
 
 
-def _rights(file: File) -> str:
+def _format_rights(file: File) -> str:
     return f"{file.mode:o} {file.owner}:{file.group}"
 
 
-def _agree(file: File | None, found: ObservedFile | None) -> bool:
-    if file is None or found is None:
-        return file is None and found is None
-    return (found.digest, found.rights) == (digest(file.content), _rights(file))
+def _is_same_file(file: File | None, actual: ObservedFile | None) -> bool:
+    """Say whether a machine's file has the rendered content and permissions, or is as absent as that."""
+    if file is None or actual is None:
+        return file is None and actual is None
+    return (actual.digest, actual.rights) == (digest(file.content), _format_rights(file))
 
 
-def _origin_of_secret(wanted: Wanted, observed: Observed, path: str) -> Origin:
+def _find_secret_origin(wanted: Wanted, observed: Observed, path: str) -> Origin:
     if path not in observed.files and observed.stamp.revision < REVISION:
         return "version"
-    if path in wanted.former_secrets and _agree(wanted.former_secrets[path], observed.files.get(path)):
+    if path in wanted.former_secrets and _is_same_file(wanted.former_secrets[path], observed.files.get(path)):
         return "version"
     return "given" if path in wanted.given else "hand" if observed.record else "unknown"
 
 
-def _origin(wanted: Wanted, observed: Observed, path: str) -> Origin:
+def _find_origin(wanted: Wanted, observed: Observed, path: str) -> Origin:
+    """Return who has made a file differ from what is wanted: the topology, another version, or an administrator."""
     if path in wanted.secrets:
-        return _origin_of_secret(wanted, observed, path)
-    file, found = wanted.files.get(path), observed.files.get(path)
-    if any(_agree(files.get(path), found) for files in wanted.earlier):
+        return _find_secret_origin(wanted, observed, path)
+    file, actual = wanted.files.get(path), observed.files.get(path)
+    if any(_is_same_file(files.get(path), actual) for files in wanted.earlier):
         return "topology"
     is_first = any(path not in files for files in wanted.earlier) and not wanted.usages[path].instance
     if file and is_first and observed.record and path not in observed.record:
         return "topology"  # what a package has brought
-    if not observed.record or (found and path not in observed.record):
+    if not observed.record or (actual and path not in observed.record):
         return "unknown"
-    if file and found and found.rights not in {_rights(file), FORMER_RIGHTS.get(path.rpartition("/")[2])}:
+    if file and actual and actual.rights not in {_format_rights(file), FORMER_RIGHTS.get(path.rpartition("/")[2])}:
         return "hand"
-    return "version" if observed.record.get(path) == (found.digest if found else None) else "hand"
+    return "version" if observed.record.get(path) == (actual.digest if actual else None) else "hand"
 
 
-def _lines(file: File | None, found: ObservedFile | None) -> Iterator[str]:
-    if file is None or found is None:
+def _describe_file_difference(file: File | None, actual: ObservedFile | None) -> Iterator[str]:
+    if file is None or actual is None:
         yield "is missing" if file else UNWANTED
         return
-    if found.rights != _rights(file):
-        yield f"has the permissions {found.rights}, wanted {_rights(file)}"
-    if found.digest != digest(file.content):
-        if found.text is None or found.text.splitlines() == file.content.splitlines():
-            yield "differs" if found.text is None else "differs only in line endings"
+    if actual.rights != _format_rights(file):
+        yield f"has the permissions {actual.rights}, wanted {_format_rights(file)}"
+    if actual.digest != digest(file.content):
+        if actual.text is None or actual.text.splitlines() == file.content.splitlines():
+            yield "differs" if actual.text is None else "differs only in line endings"
         else:
-            there, rendered = found.text.splitlines(), file.content.splitlines()
-            yield from unified_diff(there, rendered, found.path, "wanted", n=1, lineterm="")
+            actual_lines, rendered = actual.text.splitlines(), file.content.splitlines()
+            yield from unified_diff(actual_lines, rendered, actual.path, "wanted", n=1, lineterm="")
 
 
 # --- What a server runs with
@@ -246,7 +248,7 @@ def compare_shared_keys(
     wanted: Mapping[str, str],
     earlier: Sequence[Mapping[str, str]],
     live: Mapping[str, str],
-    usage_of: Callable[[str], ChangeImpact],
+    find_impact: Callable[[str], ChangeImpact],
     otherwise: Origin,
     record: Mapping[str, str] | None = None,
 ) -> Iterator[Difference]:
@@ -259,17 +261,17 @@ def compare_shared_keys(
             elif record is not None and record.get(key) == live.get(key):
                 origin = "version"
             sides = (("-", live.get(key)), ("+", wanted.get(key)))
-            usage = usage_of(key)
+            impact = find_impact(key)
             yield Difference(
                 cluster,
                 "shared",
                 key,
                 origin,
-                usage.consequence,
+                impact.consequence,
                 tuple(
                     mask_secrets(f"{sign}{key}{text and f' = {text}'}") for sign, text in sides if text is not None
                 ),
-                usage.instance,
+                impact.instance,
                 asked=any(values.get(key) != wanted.get(key) for values in earlier),
                 dormant=True,
                 outdated=origin in {"version", "unknown"},

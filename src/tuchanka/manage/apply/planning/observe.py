@@ -63,16 +63,18 @@ async def observe_machine(machine: Node, wanted: Wanted, instances: Sequence[Ins
     Raises:
         MachineError, DeadlineExceeded: the machine doesn't answer.
     """
-    shown = await _read_machine(machine, lambda: _file_sections(wanted) | _server_sections(instances, wanted.hidden))
-    files = _read_files(wanted, shown)
+    shown = await _read_machine(
+        machine, lambda: _list_file_probes(wanted) | _list_server_probes(instances, wanted.hidden)
+    )
+    files = _parse_files(wanted, shown)
     going = {path: File("") for path, usage in wanted.usages.items() if usage.own_lines}
     for path, file in {**going, **wanted.files}.items():
-        found = files.get(path)
+        actual = files.get(path)
         is_shown = not path.startswith(PROGRAMS) and path not in wanted.secrets
-        if found and is_shown and found.digest not in {"", digest(file.content)} and found.size <= LARGEST_BYTES:
-            lines = (await machine.get(found.path)).decode(errors="replace").splitlines(keepends=True)
+        if actual and is_shown and actual.digest not in {"", digest(file.content)} and actual.size <= LARGEST_BYTES:
+            lines = (await machine.get(actual.path)).decode(errors="replace").splitlines(keepends=True)
             text = "".join(line for line in lines if not line.startswith(wanted.usages[path].own_lines))
-            files[path] = replace(found, text=text, digest=digest(text))
+            files[path] = replace(actual, text=text, digest=digest(text))
     names = [instance.name for instance in instances]
     servers = {name: read_server(shown[f"server {name}"], shown[f"raised {name}"]) for name in names}
     record, present = read_digests(shown["record"]), read_digests(shown["recorded programs"])
@@ -80,7 +82,7 @@ async def observe_machine(machine: Node, wanted: Wanted, instances: Sequence[Ins
     # A machine without instances may be the witness of other deployments, too.
     own_leftovers = tuple(path for path in leftovers if not path.startswith(OLD_BUNDLES)) if instances else ()
     empty = tuple(name for name in names if shown[f"empty {name}"])
-    return Observed(files, record, {name: told for name, told in servers.items() if told}, own_leftovers, empty)
+    return Observed(files, record, {name: server for name, server in servers.items() if server}, own_leftovers, empty)
 
 
 async def _read_machine(machine: Node, list_sections: Callable[[], dict[str, str]]) -> dict[str, str]:
@@ -116,7 +118,7 @@ def _render_check(secrets: Mapping[str, File]) -> str:
     return f"sha256sum --check <<'END'\n{lines}END"
 
 
-def _file_sections(wanted: Wanted) -> dict[str, str]:
+def _list_file_probes(wanted: Wanted) -> dict[str, str]:
     paths = [*wanted.usages, *(usage.new_path for usage in wanted.usages.values() if usage.new_path)]
     public = [path for path in paths if path not in wanted.secrets]
     return {
@@ -129,7 +131,7 @@ def _file_sections(wanted: Wanted) -> dict[str, str]:
     }
 
 
-def _server_sections(instances: Iterable[Instance], hidden: str) -> dict[str, str]:
+def _list_server_probes(instances: Iterable[Instance], hidden: str) -> dict[str, str]:
     sections, query = {}, QUERY.format(hidden=hidden)
     for instance in instances:
         psql = shlex.join(command(instance.port, programs=instance.paths.programs, sockets=instance.paths.sockets))
@@ -144,14 +146,14 @@ def _server_sections(instances: Iterable[Instance], hidden: str) -> dict[str, st
     return sections
 
 
-def _read_files(wanted: Wanted, shown: Mapping[str, str]) -> dict[str, ObservedFile]:
+def _parse_files(wanted: Wanted, shown: Mapping[str, str]) -> dict[str, ObservedFile]:
     digests = read_digests(shown["digests"])
     for section, secrets in (("secrets", wanted.secrets), ("former secrets", wanted.former_secrets)):
         verdicts = shown[section].splitlines()
         digests |= {path: digest(file.content) for path, file in secrets.items() if f"{path}: OK" in verdicts}
-    there = {
+    existing = {
         path: ObservedFile(path, rights, digests.get(path, ""), float(changed), int(size))
         for rights, changed, size, path in (line.split("|", 3) for line in shown["rights"].splitlines())
     }
-    files = {path: there.get(usage.new_path) or there.get(path) for path, usage in wanted.usages.items()}
-    return {path: found for path, found in files.items() if found}
+    files = {path: existing.get(usage.new_path) or existing.get(path) for path, usage in wanted.usages.items()}
+    return {path: actual for path, actual in files.items() if actual}
