@@ -9,8 +9,8 @@ from tests.manage.apply.test_timeouts import plan_between
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.manage.apply.ordering.order import decide_steps
-from tuchanka.manage.apply.planning.host_moves import BACKUPS_LOST
-from tuchanka.manage.apply.planning.model import Difference, Obstacle, Plan
+from tuchanka.manage.apply.planning.host_moves import BackupsLost
+from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.steps.base import Step
 from tuchanka.manage.apply.steps.configuration import ChangeFiles, ChangeServices
 from tuchanka.node.archive.paths import CONF, SETTINGS
@@ -88,7 +88,7 @@ def test_an_unfinished_move_is_undone():
 
 
 def test_backups_are_abandoned_only_after_a_warning_and_with_prune():
-    plan = replace(plan_move(PAIR, move_both(PAIR)), warnings=(Obstacle("qw", BACKUPS_LOST, ""),))
+    plan = replace(plan_move(PAIR, move_both(PAIR)), warnings=(BackupsLost("qw", "does not answer", ""),))
     assert "abandon archive qw2" in summarize(decide(PAIR, move_both(PAIR), plan))
     with raises_code(DeploymentError, "needs-prune", "qw would lose its vote.*without its backups"):
         decide(PAIR, move_both(PAIR), plan, prune=False)

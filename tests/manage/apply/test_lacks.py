@@ -9,7 +9,7 @@ from tuchanka.base.errors import TopologyError
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.lacks import list_lost_data
-from tuchanka.manage.apply.planning.model import Difference, Plan
+from tuchanka.manage.apply.planning.model import Difference, Plan, Unseen
 from tuchanka.manage.apply.planning.observe import Observed
 from tuchanka.manage.apply.planning.wanted import parse_settings
 from tuchanka.manage.apply.steps.machines import RejoinMachine
@@ -75,7 +75,7 @@ def test_the_witness_gets_new_certificates_only_while_no_cluster_needs_its_vote(
     for degraded in (
         replace(plan, alone=("prod",)),
         replace(plan, silent={"pg2": "is off"}),
-        replace(plan, unseen=(("prod", "no server answers on pg2"),)),
+        replace(plan, unseen=(Unseen("prod", "no server answers on pg2"),)),
     ):
         work = decide_steps(degraded, TOPOLOGY, TOPOLOGY)
         assert (work.steps, work.left) == ((), plan.differences)

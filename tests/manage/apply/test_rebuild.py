@@ -12,7 +12,7 @@ from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.configuration import PARTS, Part, configuration_of
 from tuchanka.manage.apply.ordering.order import decide_steps
-from tuchanka.manage.apply.planning.model import Difference, Plan
+from tuchanka.manage.apply.planning.model import Difference, Plan, Unseen
 from tuchanka.manage.apply.planning.rebuild import Rebuild
 from tuchanka.manage.apply.planning.wanted import find_impact
 from tuchanka.stacks.pacemaker.observe.readiness import COROSYNC
@@ -148,7 +148,12 @@ def test_no_node_is_rebuilt_beside_an_unknown_state():
     with raises_code(DeploymentError, "node-unavailable", "n3"):
         decide_steps(replace(plan, silent={"n3": "no answer"}), was, begun, [begun])
     with pytest.raises(DeploymentError, match="can't determine the CIB"):
-        decide_steps(replace(plan, unseen=(("c", "the CIB of c: cannot be read on n1"),)), was, begun, [begun])
+        decide_steps(
+            replace(plan, unseen=(Unseen("c", "the CIB of c: cannot be read on n1", is_shared=True),)),
+            was,
+            begun,
+            [begun],
+        )
     with raises_code(DeploymentError, "installation-lost", "several unfinished changes"):
         decide_steps(plan, was, begun, [begun, replace(was, timezone="Europe/Paris")])
     with raises_code(DeploymentError, "installation-lost", "last applied topology"):

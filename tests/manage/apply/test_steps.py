@@ -15,7 +15,7 @@ from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.ordering.refusals import refuse_low_standbys
 from tuchanka.manage.apply.planning.compare import WantedSettings, compare_settings
 from tuchanka.manage.apply.planning.membership import narrow_to_stable_part
-from tuchanka.manage.apply.planning.model import Difference, Plan
+from tuchanka.manage.apply.planning.model import Difference, Plan, Unseen
 from tuchanka.manage.apply.planning.server import Line, Server, Setting
 from tuchanka.manage.apply.planning.wanted import render_wanted
 from tuchanka.manage.apply.steps.servers import ConfigureServer, RestartStandby, SwitchOver
@@ -140,7 +140,11 @@ def test_nothing_is_done_without_knowing_all():
     with raises_code(DeploymentError, "node-unavailable"):
         decide_steps(Plan(asked={A: ("/etc/hosts",)}, silent={A: "is off"}), DEFAULT, DEFAULT)
     with pytest.raises(DeploymentError, match="can't determine the CIB"):
-        decide_steps(replace(plan_of(differences(B, 100, 150)), unseen=(("tuchanka4", "the CIB"),)), DEFAULT, DEFAULT)
+        decide_steps(
+            replace(plan_of(differences(B, 100, 150)), unseen=(Unseen("tuchanka4", "the CIB", is_shared=True),)),
+            DEFAULT,
+            DEFAULT,
+        )
 
 
 def test_a_vip_that_comes_need_not_be_there_before():

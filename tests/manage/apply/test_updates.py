@@ -17,7 +17,7 @@ from tuchanka.cluster.deployment.revision import REVISION, Stamp, parse_stamp
 from tuchanka.manage.apply import words
 from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.compare import compare_files, compare_shared_keys
-from tuchanka.manage.apply.planning.model import Difference, Plan
+from tuchanka.manage.apply.planning.model import Difference, Plan, Unseen
 from tuchanka.manage.apply.planning.observe import Observed, ObservedFile
 from tuchanka.manage.apply.planning.wanted import render_wanted
 from tuchanka.manage.apply.steps.base import Work
@@ -154,7 +154,7 @@ def test_the_record_tells_an_older_value_in_the_cib_from_an_administrators(live:
 
 
 def test_a_pair_that_is_running_alone_gets_its_programs_and_restarts_nothing():
-    plan = plan_for(AGENT, SBD, COROSYNC, alone=("prod",), unseen=(("prod", "the settings on pg2"),))
+    plan = plan_for(AGENT, SBD, COROSYNC, alone=("prod",), unseen=(Unseen("prod", "the settings on pg2"),))
     work = decide_steps(plan, PROD, PROD)
     assert (steps(work), work.clusters, work.serving) == (
         ["update programs pg2", "update programs pg1", "reload reachable nodes prod"],
@@ -175,7 +175,7 @@ def test_a_lone_node_gets_the_fencing_timeout_before_corosync_or_gets_neither():
         (),
     )
     restarting = replace(plan, differences=(*own, replace(key, consequence="restart")))
-    unread = replace(plan, unseen=(("prod", "the CIB of prod: cannot be read on pg1"),))
+    unread = replace(plan, unseen=(Unseen("prod", "the CIB of prod: cannot be read on pg1", is_shared=True),))
     assert decide_steps(restarting, PROD, PROD).steps == decide_steps(unread, PROD, PROD).steps == ()
 
 
@@ -203,7 +203,7 @@ def test_the_first_pairs_are_stopped_while_both_nodes_are_updated_and_the_plan_s
 
 
 def test_a_pause_that_was_killed_between_the_nodes_goes_on_without_a_primary():
-    plan = plan_pair(FIRST_PAIRS | {"pg2": Stamp(REVISION)}, primaries={}, unseen=(("prod", "the settings"),))
+    plan = plan_pair(FIRST_PAIRS | {"pg2": Stamp(REVISION)}, primaries={}, unseen=(Unseen("prod", "the settings"),))
     work = decide_steps(plan, PAIR, PAIR, [PAIR])
     assert (steps(work), work.serving) == (
         ["stop for update prod", "update programs pg1", "start after update prod"],

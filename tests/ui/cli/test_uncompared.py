@@ -8,7 +8,7 @@ from tuchanka.api.applying import ApplyResult
 from tuchanka.api.planning import Proposal
 from tuchanka.machines.servers import login_error
 from tuchanka.manage.apply.apply import Outcome
-from tuchanka.manage.apply.planning.model import Plan
+from tuchanka.manage.apply.planning.model import Plan, Unseen
 from tuchanka.topology.load import load
 
 FILE = ROOT / "tests/servers.toml"
@@ -27,7 +27,7 @@ Host key verification failed."""
     [
         (Plan(), None, 0),
         (SILENT, None, 3),
-        (Plan(unseen=(("prod", "the CIB of prod: no answer"),)), None, 3),
+        (Plan(unseen=(Unseen("prod", "the CIB of prod: no answer", is_shared=True),)), None, 3),
         (REPLICA, None, 3),
         (REPLICA, Plan(), 3),
         (Plan(), SILENT, 3),

@@ -77,10 +77,10 @@ def refuse_obstacles(plan: Plan, *, take_over: bool) -> None:
 
 def refuse_unobserved(plan: Plan, clusters: Collection[str]) -> None:
     """Refuse to change these clusters if the plan could not compare a part of one."""
-    for cluster, what in plan.unseen:
-        if cluster in clusters:
+    for part in plan.unseen:
+        if part.cluster in clusters:
             hint = "run 'tuchanka status' for details"
-            raise DeploymentError(f"apply can't determine {what}", where=cluster, hint=hint)
+            raise DeploymentError(f"apply can't determine {part.what}", where=part.cluster, hint=hint)
 
 
 def refuse_unready_machines(change: TopologyChange, replacement: Replacement) -> None:

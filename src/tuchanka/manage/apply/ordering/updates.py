@@ -8,7 +8,6 @@ or a node's absence, join the steps of a change of the topology, so that the pri
 from collections.abc import Iterator, Sequence
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.manage.apply.ordering.change import TopologyChange
 from tuchanka.manage.apply.ordering.files import find_outdated_files, is_written_alone
 from tuchanka.manage.apply.planning.proxies import select_proxy_rules
@@ -117,8 +116,8 @@ def plan_lone_timeouts(change: TopologyChange, cluster: Cluster) -> Iterator[Ste
 
     The reload of the stack relies on the new keys of the CIB or DCS, so there are no steps if any key has to wait.
     """
-    plan, shared_name = change.plan, configuration_of(cluster).shared_name
-    if any(name == cluster.name and shared_name in what for name, what in plan.unseen):
+    plan = change.plan
+    if any(part.is_shared and part.cluster == cluster.name for part in plan.unseen):
         return
     keys = [key for key in change.taken if (key.kind, key.where) == ("shared", cluster.name)]
     if any(key.consequence != "nothing" or key.instance for key in keys):

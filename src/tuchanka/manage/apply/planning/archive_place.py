@@ -14,7 +14,7 @@ from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.apply import changes
-from tuchanka.manage.apply.planning.host_moves import BACKUPS_LOST, is_archive_moved, locate_repository
+from tuchanka.manage.apply.planning.host_moves import BackupsLost, is_archive_moved, locate_repository
 from tuchanka.manage.apply.planning.model import Obstacle
 from tuchanka.node.archive.contents import probe_command
 from tuchanka.node.archive.paths import MARKER
@@ -113,7 +113,8 @@ async def _inspect_holder(
         hint = "restore your access to this machine, so that apply can copy the backups"
         return [Obstacle(old.host, f"still serves the nodes, but {problem.what}", hint)], []
     hint = f"to keep the backups, start {old.host} first, or put a copy of {old.path} in {new}"
-    return [], [Obstacle(old.host, BACKUPS_LOST, hint)]
+    what = "its archive can't be read, so apply copies no backups to the new repository host"
+    return [], [BackupsLost(old.host, what, hint)]
 
 
 async def _find_problem(

@@ -10,7 +10,7 @@ from tuchanka.base.errors import DeploymentError
 from tuchanka.base.findings import Finding
 from tuchanka.cluster.state import ClusterState
 from tuchanka.manage.apply.planning.archive_removal import is_first_exchanged
-from tuchanka.manage.apply.planning.model import Plan
+from tuchanka.manage.apply.planning.model import Obstacle, Plan
 from tuchanka.manage.apply.planning.wanted import find_impact
 from tuchanka.topology.differ import find_key_changes
 from tuchanka.topology.endpoint import find_local_address
@@ -18,7 +18,10 @@ from tuchanka.topology.types import Topology
 
 MOVE_KEYS = re.compile(r"(witness|services|sites|ssh|archive)\..+|accept_systems|clusters\..+\.proxy\.machines")
 """The keys that may change together with a move."""
-BACKUPS_LOST = "its archive can't be read, so apply copies no backups to the new repository host"
+
+
+class BackupsLost(Obstacle):
+    """The warning that the old repository host can't be read, so the archive moves without its backups."""
 
 
 def locate_repository(topology: Topology) -> str:
@@ -96,7 +99,7 @@ def refuse_unsafe_move(plan: Plan, earlier: Sequence[Topology], desired: Topolog
 
 def are_backups_lost(plan: Plan) -> bool:
     """Say whether the plan warns that the old repository host can't be read."""
-    return any(warning.what == BACKUPS_LOST for warning in plan.warnings)
+    return any(isinstance(warning, BackupsLost) for warning in plan.warnings)
 
 
 def find_vote_obstacles(state: ClusterState) -> Iterator[Finding]:

@@ -6,7 +6,7 @@ from tuchanka.base.errors import DeadlineExceeded, MachineError
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.deployment.model import Deployment, needed_by
-from tuchanka.manage.apply.planning.model import Difference
+from tuchanka.manage.apply.planning.model import Difference, Unseen
 from tuchanka.manage.apply.planning.observe import Observed
 from tuchanka.manage.install.supplies import find_unmet
 from tuchanka.topology.types import Cluster, Topology
@@ -14,8 +14,8 @@ from tuchanka.topology.types import Cluster, Topology
 
 async def find_lacks(
     deployment: Deployment, stable: Topology, observed: Mapping[str, Observed], uncreated: Collection[str]
-) -> tuple[list[Difference], list[tuple[str, str]]]:
-    """Return what the observed machines lack, and an entry of ``Plan.unseen`` for each cluster that fails to answer.
+) -> tuple[list[Difference], list[Unseen]]:
+    """Return what the observed machines lack, and what could not be checked.
 
     Data and certificates are checked only in the ``stable`` part of the clusters that are not ``uncreated``.
     """
@@ -32,7 +32,7 @@ async def find_lacks(
         try:
             lacks += (difference for differences in await together(*comparisons) for difference in differences)
         except (MachineError, DeadlineExceeded) as error:
-            unseen.append((cluster.name, f"the requirements and certificates of {cluster.name}: {error}"))
+            unseen.append(Unseen(cluster.name, f"the requirements and certificates of {cluster.name}: {error}"))
     return lacks, unseen
 
 

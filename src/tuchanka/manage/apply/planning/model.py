@@ -94,13 +94,22 @@ class FormerOwner:
 
 
 @dataclass(frozen=True, slots=True)
+class Unseen:
+    """``what`` part of a ``cluster`` could not be compared, and why. ``is_shared``: that part is its CIB or DCS."""
+
+    cluster: str
+    what: str
+    is_shared: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class Plan:
     """All differences between a topology and a deployment. ``keys`` are the lines of ``topology.differ``.
 
     ``asked`` maps a machine to the files that the topology changes there, whether or not they are written already.
     ``primaries`` maps an instance to its primary's node. ``silent`` maps a machine that couldn't be asked to why not;
-    ``unseen`` has a cluster, and what else of it wasn't compared. The machines that are ``bare`` have nothing yet, or
-    nothing any more. The clusters that are ``new`` are to be made; the ``idle`` ones of a lab wait for ``up``.
+    ``unseen`` has what else could not be compared. The machines that are ``bare`` are not installed yet, or were
+    reinstalled. The clusters that are ``new`` are to be created; the ``idle`` clusters of a lab wait for ``up``.
     ``stamps`` has the version on each machine, ``migrations`` what a cluster has yet to complete, ``unfinished`` the
     outdated files of each machine that an interrupted ``apply`` may not have put in force. ``warnings`` are risks
     that ``apply`` neither removes nor refuses. ``sizings`` are the settings that follow from memory and disks.
@@ -115,7 +124,7 @@ class Plan:
     asked: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     primaries: Mapping[str, str] = field(default_factory=dict)
     silent: Mapping[str, str] = field(default_factory=dict)
-    unseen: tuple[tuple[str, str], ...] = ()
+    unseen: tuple[Unseen, ...] = ()
     bare: tuple[str, ...] = ()
     new: tuple[str, ...] = ()
     idle: tuple[str, ...] = ()
@@ -147,7 +156,7 @@ class Plan:
     def list_uncompared(self) -> list[str]:
         """Return the machines and subjects that could not be compared, each with the reason."""
         silent = (f"{machine}: {why}" for machine, why in {**self.silent, **self.silent_replicas}.items())
-        return [*silent, *(what for _, what in self.unseen)]
+        return [*silent, *(part.what for part in self.unseen)]
 
 
 def is_taken(difference: Difference, *, take_over: bool) -> bool:

@@ -28,7 +28,7 @@ from tuchanka.manage.apply.planning.compare import (
 from tuchanka.manage.apply.planning.lacks import find_lacks
 from tuchanka.manage.apply.planning.membership import list_cluster_versions, narrow_to_stable_part
 from tuchanka.manage.apply.planning.migrating import find_migrations, warn_of_older_nodes
-from tuchanka.manage.apply.planning.model import Difference, FormerOwner, Obstacle, Origin, Plan
+from tuchanka.manage.apply.planning.model import Difference, FormerOwner, Obstacle, Origin, Plan, Unseen
 from tuchanka.manage.apply.planning.observe import Observed, observe_machine
 from tuchanka.manage.apply.planning.outdated import find_reverts
 from tuchanka.manage.apply.planning.replacement import find_replacement
@@ -155,7 +155,7 @@ async def _add_migrations(deployment: Deployment, observed: Mapping[str, Observe
                 open_migrations = await find_migrations(deployment, cluster, plan)
                 migrations += ((cluster.name, migration) for migration in open_migrations)
             except (MachineError, DeadlineExceeded) as error:
-                unseen.append((cluster.name, f"the migrations of {cluster.name}: {error}"))
+                unseen.append(Unseen(cluster.name, f"the migrations of {cluster.name}: {error}"))
     warnings = (*plan.warnings, *warn_of_older_nodes(plan, deployment.topology))
     return replace(plan, migrations=tuple(migrations), unseen=tuple(unseen), warnings=warnings)
 
@@ -296,18 +296,16 @@ def find_primaries(observed: Mapping[str, Observed]) -> dict[str, str]:
     }
 
 
-def list_unseen_servers(topology: Topology, observed: Mapping[str, Observed]) -> Iterable[tuple[str, str]]:
-    """Yield an entry of ``Plan.unseen`` for each instance whose server did not answer on an observed node. Pure."""
+def list_unseen_servers(topology: Topology, observed: Mapping[str, Observed]) -> Iterable[Unseen]:
+    """Yield the settings of each instance whose server did not answer on an observed node. Pure."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
             nodes = [
                 node for node in instance.nodes if node in observed and instance.name not in observed[node].servers
             ]
             if nodes:
-                yield (
-                    cluster.name,
-                    f"the running settings of {instance.name}: no server answers on {', '.join(nodes)}",
-                )
+                what = f"the running settings of {instance.name}: no server answers on {', '.join(nodes)}"
+                yield Unseen(cluster.name, what)
 
 
 def compare_machine(topology: Topology, wanted: Wanted, observed: Observed) -> list[Difference]:
@@ -356,8 +354,8 @@ def _derive_wanted_settings(
 
 async def _compare_shared(
     deployment: Deployment, earlier: Sequence[Topology], cluster: Cluster, observed: Mapping[str, Observed]
-) -> tuple[list[Difference], list[tuple[str, str]]]:
-    """Return the differences in a cluster's shared configuration, or an entry of ``Plan.unseen``."""
+) -> tuple[list[Difference], list[Unseen]]:
+    """Return the differences in a cluster's shared configuration, or why it could not be read."""
     configuration = configuration_of(cluster)
     nodes = [node.name for node in reversed(cluster.nodes) if node.name in observed]
     # A node without a server may have left the cluster, and know only what was shared then.
@@ -366,14 +364,14 @@ async def _compare_shared(
     try:
         live = await configuration.read_shared(deployment, cluster, member)
         if live is None:
-            return [], [(cluster.name, f"{what}: cannot be read on {member}")]
+            return [], [Unseen(cluster.name, f"{what}: cannot be read on {member}", is_shared=True)]
         wanted, *rendered_earlier = [
             await configuration.render_shared(deployment, other, other.cluster(cluster.name), nodes[0])
             for other in (deployment.topology, *earlier)
             if list_cluster_versions(cluster.name, [other])
         ]
     except (MachineError, DeadlineExceeded) as error:
-        return [], [(cluster.name, f"{what}: {error}")]
+        return [], [Unseen(cluster.name, f"{what}: {error}", is_shared=True)]
     default_origin: Origin = "hand" if observed[member].record else "unknown"
     find_impact = partial(configuration.find_key_impact, cluster)
     record: Mapping[str, str] | None = read_shared_record(deployment.path, cluster.name)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.cluster.contract.configuration import Part, configuration_of
+from tuchanka.cluster.contract.configuration import Part
 from tuchanka.cluster.deployment.watchdogs import factors_of
 from tuchanka.manage.apply.planning import host_moves
 from tuchanka.manage.apply.planning.membership import find_member_changes, narrow_to_stable_part
@@ -117,7 +117,7 @@ def _refuse_unknown_state(plan: Plan, cluster: Cluster) -> None:
     """Refuse to rebuild a machine unless all other nodes and the cluster's CIB or DCS were observed."""
     for node in (node.name for node in cluster.nodes if node.name in plan.silent):
         raise DeploymentError(plan.silent[node], where=node, hint="then run apply again", code="node-unavailable")
-    for name, what in plan.unseen:
-        if name == cluster.name and configuration_of(cluster).shared_name in what:
+    for part in plan.unseen:
+        if part.is_shared and part.cluster == cluster.name:
             hint = "run 'tuchanka status' for details"
-            raise DeploymentError(f"apply can't determine {what}", where=name, hint=hint)
+            raise DeploymentError(f"apply can't determine {part.what}", where=cluster.name, hint=hint)
