@@ -15,7 +15,6 @@ from tuchanka.manage.apply.planning.membership import Copy
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.single_server.credentials import copy_from_primaries
 from tuchanka.manage.apply.steps.base import Context, MachineStep, Step, select_steps
-from tuchanka.manage.apply.steps.members import CreateCluster
 from tuchanka.manage.install.needs import instances_on
 from tuchanka.manage.operations import standby
 from tuchanka.manage.procedure.tasks import Task
@@ -57,10 +56,9 @@ class InstallMachines(Step):
             await machines.install_machines(deployment, others, context.progress)
         for name in rebuilt_nodes:
             await install_node(deployment, name, work.rebuilds[rejoining[name]], context.progress)
-        new_clusters = {step.cluster for step in select_steps(work.steps, CreateCluster)}
         for name in self.machines:
             await copy_from_primaries(deployment, name, context.plan.primaries)
-            if topology.is_node(name) and topology.cluster_of(name).name not in new_clusters:
+            if topology.is_node(name) and topology.cluster_of(name).name not in context.plan.new:
                 deployment.keep_stages(name, STAGES)  # otherwise ``up`` would create the node's cluster again
             if name not in rejoining:
                 changes.record_note(deployment.path, "machine", name, changes.MADE)
