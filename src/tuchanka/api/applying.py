@@ -18,11 +18,11 @@ from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.shared_state import reach_like
 from tuchanka.cluster.deployment.watchdogs import factors_of, record_applied, record_begun
 from tuchanka.cluster.logical_slots import describe_slot_losses
+from tuchanka.cluster.state_store.journal import ApplyEntry, read_entry
 from tuchanka.manage.adopt import apply as adopted
 from tuchanka.manage.apply.acting.replicas import update_replicas
 from tuchanka.manage.apply.apply import Outcome, apply_topology, settle_earlier_change, wait_healthy
 from tuchanka.manage.apply.changes import (
-    SUBJECT,
     inherit_timing,
     list_unstarted_clusters,
     parse_topology,
@@ -42,7 +42,6 @@ from tuchanka.manage.apply.watchdogs import Survey, measure_server, plan_with_wa
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.manage.operations.outage import Gap
 from tuchanka.manage.operations.update import rank_gap
-from tuchanka.manage.procedure.record import read_open_changes
 from tuchanka.topology.types import Topology
 
 
@@ -244,7 +243,7 @@ class _Change:
             options = replace(options, confirmed=confirmed, measure_watchdogs=False)
             found, work = _review_plan(self.call, self.reviewer, options, self._propose)
         topology, plan = found.topology, found.plan
-        is_open = read_unfinished_changes(deployment.path) or SUBJECT in read_open_changes(deployment.path)
+        is_open = read_unfinished_changes(deployment.path) or read_entry(deployment.path, ApplyEntry()).report
         if not (work.steps or plan.keys or list_replica_steps(plan) or is_open):
             if isinstance(deployment, Servers) and not (plan.silent or plan.unseen):  # they have these timeouts
                 record_applied(deployment.path, factors_of(topology))

@@ -18,6 +18,7 @@ from tuchanka.api.opening import (
 from tuchanka.api.running import run
 from tuchanka.base.errors import DeploymentError, TuchankaError
 from tuchanka.cluster.deployment.folder import StateFolder
+from tuchanka.cluster.state_store.journal import read_journal
 from tuchanka.manage.adopt.apply import plan_adopted
 from tuchanka.manage.apply.changes import (
     UNFINISHED,
@@ -32,7 +33,6 @@ from tuchanka.manage.apply.steps.base import Step
 from tuchanka.manage.apply.steps.machines import list_replica_steps
 from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import plan_with_watchdogs
-from tuchanka.manage.procedure.record import read_open_changes
 from tuchanka.topology.differ import differences
 from tuchanka.topology.types import Topology
 
@@ -61,7 +61,7 @@ def plan_changes(call: Call) -> Proposal:
         return Proposal(topology, adopted.plan, adopted.steps, next(refusals, ""))
     prepare_change(call, topology)
     deployment = open_servers(call) if topology.on_servers else open_lab(call)
-    changes = read_open_changes(deployment.path).values()
+    changes = read_journal(deployment.path).reports
     for change in changes:
         unless = f"; if that command has ended: {change.abandon().advise()}" * (change.state == "running")
         call.frontend.warn(f"{change}{unless}")

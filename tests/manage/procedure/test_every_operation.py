@@ -23,6 +23,8 @@ from tuchanka.cluster.deployment.folder import STAGES, StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.open_changes import LEASE_S, OpenChange, join_changes
+from tuchanka.cluster.state_store import record as store
+from tuchanka.cluster.state_store.journal import JOURNAL, UpdateEntry
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.apply import describe_apply
 from tuchanka.manage.apply.planning.rebuild import Rebuild
@@ -71,7 +73,7 @@ class Cluster:
         self, procedure: Procedure, last: str = "", end: Callable[[], BaseException] | None = Killed, lost: str = ""
     ) -> None:
         """In the task ``last``, the node ``lost`` goes away, and the command comes to its ``end`` or goes on."""
-        file, left = self.lab.path / record.RECORD, []
+        file, left = self.lab.path / JOURNAL.name, []
 
         async def take(task: Task) -> None:
             (change,) = self.show(0)
@@ -98,7 +100,7 @@ class Cluster:
 
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    monkeypatch.setattr(record, "write_atomically", Path.write_text)
+    monkeypatch.setattr(store, "write_atomically", lambda file, text, **_: file.write_text(text))
     return Cluster(tmp_path / "lab")
 
 
@@ -174,7 +176,7 @@ def test_the_rebuild_of_a_lost_node_leaves_the_change_of_the_topology_unfinished
 
 def make_procedure(**more: Callable) -> Procedure:
     tasks = Task("check", repr, is_preparation=True), Task("stop", repr, ("a hold",), has_control=True)
-    return Procedure("update of prod", ("prod",), ("update", "prod"), tasks, None, **more)
+    return Procedure(UpdateEntry("prod"), ("prod",), ("update", "prod"), tasks, None, **more)
 
 
 def test_a_second_attempt_that_fails_early_keeps_the_holds_of_the_first(cluster: Cluster):

@@ -18,6 +18,7 @@ from tuchanka.cluster.deployment.revision import REVISION, own_stamp, stamp_fold
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.open_changes import OpenChange
 from tuchanka.cluster.recording import record_shared
+from tuchanka.cluster.state_store.journal import ApplyEntry, RotationEntry
 from tuchanka.manage.apply import changes, pending, rotation
 from tuchanka.manage.apply.acting import machines
 from tuchanka.manage.apply.acting.rebuild import has_lost_voter
@@ -202,14 +203,12 @@ def describe_apply(
         if cluster.name in work.clusters or cluster.name not in plan.idle
     )
     resume = ("apply", "--resume", *options)
-    procedure = Procedure(changes.SUBJECT, clusters, resume, tasks, lambda: deployment, measure=measure)
+    procedure = Procedure(ApplyEntry(), clusters, resume, tasks, lambda: deployment, measure=measure)
     if work.is_partial:
-        rest = OpenChange(changes.SUBJECT, clusters, resume, undo, state="unfinished", step="compare")
+        rest = OpenChange(ApplyEntry.SUBJECT, clusters, resume, undo, state="unfinished", step="compare")
         return replace(procedure, find_rest=lambda: rest)
     if select_steps(work.steps, Rotation):
-        return replace(
-            procedure, subject=rotation.SUBJECT, find_rest=partial(rotation.find_rest, deployment, clusters)
-        )
+        return replace(procedure, entry=RotationEntry(), find_rest=partial(rotation.find_rest, deployment, clusters))
     return procedure
 
 

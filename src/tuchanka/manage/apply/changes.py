@@ -28,7 +28,6 @@ from tuchanka.topology.load import parse
 from tuchanka.topology.types import Cluster, Topology
 
 DONE, UNFINISHED = "done", "not finished"
-SUBJECT = "change of the topology"
 AWAY, NOTES, RETIRED = "changes/away", "changes/notes", "changes/retired"
 BEGUN, MADE = "begun", "made"
 Noted = Literal["replaced", "voter", "machine", "instance", "cluster", "archive", "directory", "copy"]

@@ -21,11 +21,11 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.secrets import authority, forget_role_certificates
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.open_changes import OpenChange
+from tuchanka.cluster.state_store.journal import RotationEntry, read_entry
 from tuchanka.manage.apply.acting.replicas import update_replicas
 from tuchanka.manage.install import renewal
 from tuchanka.manage.install.renewal import Renewable
 from tuchanka.manage.procedure.owed import note_owed
-from tuchanka.manage.procedure.record import read_open_changes
 from tuchanka.manage.procedure.tasks import Task
 from tuchanka.node.postgres.psql import psql
 from tuchanka.postgres.tls import offers_tls, wanted_settings
@@ -34,7 +34,7 @@ from tuchanka.stacks.common.own_objects import list_own_roles
 from tuchanka.topology.links import list_addresses
 from tuchanka.topology.types import Cluster, Instance
 
-SUBJECT, HOLDS = "rotation of the keys", ("the trust in the old CA",)
+HOLDS = ("the trust in the old CA",)
 RELOAD_S = 30.0
 HANDSHAKE = """trusted=$(mktemp); trap 'rm "$trusted"' EXIT; cat > "$trusted"
 timeout 10 openssl s_client -starttls postgres -connect "$1" -verify_return_error -CAfile "$trusted" < /dev/null
@@ -46,7 +46,11 @@ END_STRANGERS = """select pg_terminate_backend(pid) from pg_stat_activity
 
 def check_rotation(deployment: Deployment, kinds: Collection[Renewable]) -> None:
     """Refuse to replace the certificates before the clients could get the new CA."""
-    if Renewable.KEYS not in kinds or Renewable.AUTHORITY in kinds or SUBJECT in read_open_changes(deployment.path):
+    if (
+        Renewable.KEYS not in kinds
+        or Renewable.AUTHORITY in kinds
+        or read_entry(deployment.path, RotationEntry()).report
+    ):
         return
     if not authorities.has_two_authorities(deployment.folder, deployment.topology):
         what = "clients that verify the CA would refuse the new certificates"
@@ -57,7 +61,7 @@ def check_rotation(deployment: Deployment, kinds: Collection[Renewable]) -> None
 def find_rest(deployment: Deployment, clusters: tuple[str, ...]) -> OpenChange | None:
     """Return the change that stays open while the clients get the new CA."""
     if authorities.has_two_authorities(deployment.folder, deployment.topology):
-        return OpenChange(SUBJECT, clusters, ("apply", "--renew", "keys"), holds=HOLDS, state="waiting")
+        return OpenChange(RotationEntry.SUBJECT, clusters, ("apply", "--renew", "keys"), holds=HOLDS, state="waiting")
     return None
 
 

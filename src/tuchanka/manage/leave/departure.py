@@ -24,6 +24,7 @@ from tuchanka.cluster.deployment.record import RECORD
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.shared_state import STATE, WITNESSED
 from tuchanka.cluster.deployment.state_copy import read_version
+from tuchanka.cluster.state_store.journal import LeaveEntry
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting.copies import set_data_aside
 from tuchanka.manage.apply.single_server.hand_back import stop_around_servers
@@ -214,7 +215,7 @@ def describe_departure(servers: Servers, planned: Departure, progress: Progress)
 
     tasks = [Task(act.__name__, act, (STOPPED,), has_control=True) for act in (stop, restart, remove)]
     resume = ("leave",) if record.primaries else ("leave", "--no-server")
-    return Procedure("removal of tuchanka", tuple(cluster.name for cluster in topology.clusters), resume, tasks, None)
+    return Procedure(LeaveEntry(), tuple(cluster.name for cluster in topology.clusters), resume, tasks, None)
 
 
 async def _archive_last_wal(servers: Servers, instance: Instance, node: str, progress: Progress) -> None:

@@ -11,24 +11,19 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.logical_slots import refuse_leaving_slots
 from tuchanka.cluster.open_changes import OpenChange
 from tuchanka.cluster.recording import record_nodes
+from tuchanka.cluster.state_store.journal import MoveEntry, UpgradeEntry, read_entry
 from tuchanka.manage.moves import engine, record
 from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.plan import begin_move, find_request
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import in_other_version, side_of
 from tuchanka.manage.operations.archive import archive_last_wal
-from tuchanka.manage.procedure.record import read_open_changes
 from tuchanka.manage.procedure.tasks import MAINTENANCE, Act, Procedure, Task, carry_out
 from tuchanka.manage.upgrade import in_place, logical, vip_exchange
 from tuchanka.manage.upgrade.new_version import remove_servers
 
 REPLICATING = ("a block on DDL", "replication slots")
 """What a move holds on the side that serves."""
-
-
-def name_upgrade(instance: str) -> str:
-    """Return the subject of an instance's upgrade, by any method."""
-    return f"upgrade of {instance}"
 
 
 @dataclass(slots=True)
@@ -41,9 +36,9 @@ class Moving:
     handed: Handed | None = None
 
     @property
-    def subject(self) -> str:
-        """The name of the change."""
-        return name_upgrade(self.move.name) if self.move.upgrades else f"move of {self.move.name}"
+    def entry(self) -> MoveEntry | UpgradeEntry:
+        """The kind and name of the change in the journal."""
+        return UpgradeEntry(self.move.name) if self.move.upgrades else MoveEntry(self.move.name)
 
     @property
     def clusters(self) -> tuple[str, ...]:
@@ -54,9 +49,7 @@ class Moving:
     def describe(self, resume: Words, tasks: Sequence[Task], *, is_copying: bool = False) -> Procedure:
         """Return the procedure of these tasks."""
         release = partial(self._release, is_copying=is_copying)
-        return Procedure(
-            self.subject, self.clusters, resume, tasks, lambda: self.deployment, release, self._find_rest
-        )
+        return Procedure(self.entry, self.clusters, resume, tasks, lambda: self.deployment, release, self._find_rest)
 
     def make_task(self, name: str, act: Act) -> Task:
         """Return a task during which one side follows the other."""
@@ -129,9 +122,9 @@ class Moving:
         is_moved = move.serving == move.target
         if move.state == "copying":
             undo = () if is_moved else finish
-            return OpenChange(self.subject, self.clusters, start, undo, REPLICATING, "unfinished", step="copy")
+            return OpenChange(self.entry.subject, self.clusters, start, undo, REPLICATING, "unfinished", step="copy")
         ways = (finish, back) if is_moved else (cut, finish)
-        return OpenChange(self.subject, self.clusters, *ways, REPLICATING, "waiting")
+        return OpenChange(self.entry.subject, self.clusters, *ways, REPLICATING, "waiting")
 
 
 async def start_move(deployment: Deployment, what: str, to: str | None, progress: Progress) -> Move:
@@ -160,7 +153,7 @@ def describe_start(moving: Moving) -> Procedure:
 async def settle_move(deployment: Deployment, move: Move, progress: Progress) -> tuple[Deployment, Move]:
     """Finish an interrupted cutover before ``move finish``; after an upgrade the deployment has another topology."""
     moving = Moving(deployment, move, progress)
-    earlier = read_open_changes(deployment.path).get(moving.subject)
+    earlier = read_entry(deployment.path, moving.entry).report
     resume = earlier.resume if earlier else ("move", "finish", move.name)
     procedure = moving.describe(resume, [moving.make_task("settle", moving.settle)])
     await carry_out(deployment, replace(procedure, find_result=None), progress)
@@ -225,4 +218,4 @@ async def finish_move(deployment: Deployment, move: Move, progress: Progress) ->
 def describe_finish(moving: Moving) -> Procedure:
     """Return the procedure of ``move finish``."""
     resume, tasks = ("move", "finish", moving.move.name), [Task("finish", moving.finish, REPLICATING)]
-    return Procedure(moving.subject, moving.clusters, resume, tasks, lambda: moving.deployment)
+    return Procedure(moving.entry, moving.clusters, resume, tasks, lambda: moving.deployment)

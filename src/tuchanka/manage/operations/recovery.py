@@ -18,13 +18,13 @@ from tuchanka.cluster.data_choice import record_data_choice
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.power import switch_on
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.state_store.journal import RecoveryEntry, read_entry
 from tuchanka.machines.base import make_ready
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.engine import end_revived
 from tuchanka.manage.moves.guards import must_not_undo_hand_over
 from tuchanka.manage.operations.up import prepare_boot
 from tuchanka.manage.procedure.owed import note_owed
-from tuchanka.manage.procedure.record import read_open_changes
 from tuchanka.manage.procedure.tasks import Procedure, Task, carry_out
 from tuchanka.migrations.servers.older_nodes import prepare_start
 from tuchanka.node.archive.aside import Aside, discard_aside
@@ -171,7 +171,7 @@ class _Recovering:
             for copy in plan.copies
         ]
         self.results: dict[str, Recovered] = {}
-        earlier = read_open_changes(deployment.path).get(_name_recovery(cluster))
+        earlier = read_entry(deployment.path, RecoveryEntry(cluster.name)).report
         self.has_stopped = bool(earlier and earlier.has_control)
 
     async def check(self) -> None:
@@ -224,10 +224,6 @@ async def _is_begun(deployment: Deployment, place: Aside) -> bool:
     return not (await deployment.machine(place.node).run(["test", "-e", place.making], check=False)).status
 
 
-def _name_recovery(cluster: Cluster) -> str:
-    return f"recovery of {cluster.name}"
-
-
 def _format_command(plan: RecoveryPlan) -> Words:
     paths = dict.fromkeys(f"--archive-path={source.path}" for source in plan.sources.values())
     if plan.target is None:
@@ -261,13 +257,13 @@ def describe_recovery(
         Task("rebuild", partial(run.rebuild, report), ("stopped standbys",), has_control=True, resume=finish),
     )
     return Procedure(
-        _name_recovery(cluster), (cluster.name,), _format_command(plan), tasks, lambda: deployment, run.release
+        RecoveryEntry(cluster.name), (cluster.name,), _format_command(plan), tasks, lambda: deployment, run.release
     )
 
 
 async def discard_successors(deployment: Deployment, cluster: Cluster) -> None:
     """Delete the copies that an abandoned recovery has built or replaced."""
-    change = read_open_changes(deployment.path).get(_name_recovery(cluster))
+    change = read_entry(deployment.path, RecoveryEntry(cluster.name)).report
 
     async def discard(place: Aside) -> None:
         machine = deployment.machine(place.node)

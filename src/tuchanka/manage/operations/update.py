@@ -21,6 +21,7 @@ from tuchanka.cluster.health import list_problems
 from tuchanka.cluster.logical_slots import check_slots_before_absence
 from tuchanka.cluster.replicas.keepers import find_silence, restart_keeper
 from tuchanka.cluster.state import ClusterState
+from tuchanka.cluster.state_store.journal import UpdateEntry, read_entry
 from tuchanka.machines.base import Node, Power
 from tuchanka.machines.systems import find_upgrades, system_of
 from tuchanka.machines.systems.system import Change, Upgrades
@@ -32,7 +33,6 @@ from tuchanka.manage.operations.reboot import (
     wait_for_clusters,
 )
 from tuchanka.manage.procedure.owed import note_owed
-from tuchanka.manage.procedure.record import read_open_changes
 from tuchanka.manage.procedure.tasks import Act, Procedure, Task, carry_out
 from tuchanka.node.replica.server import stop_server
 from tuchanka.services.archive import repository
@@ -150,12 +150,7 @@ def describe_update(
         tasks.append(Task(f"update {name}", partial(update, deployment, name, progress, reboot=reboot)))
     has_witness = not all(map(deployment.topology.is_replica, request.others))
     resume = ("update", cluster.name, *["--reboot"] * reboot, *["--witness"] * has_witness)
-    return Procedure(name_change(cluster), (cluster.name,), resume, tasks, lambda: deployment, measure=measure)
-
-
-def name_change(cluster: Cluster) -> str:
-    """Return the subject of a cluster's update."""
-    return f"update of {cluster.name}"
+    return Procedure(UpdateEntry(cluster.name), (cluster.name,), resume, tasks, lambda: deployment, measure=measure)
 
 
 def rank_gap(gap: Gap) -> tuple[int, float, bool]:
@@ -253,7 +248,7 @@ async def plan_others(
             names.append(name)
     found = {name: await plan_witness(deployment, name, progress) for name in (*names, *witnesses)}
     due = await find_reboots_due(deployment, [*found]) if reboot else []
-    begun = read_open_changes(deployment.path).get(name_change(cluster))
+    begun = read_entry(deployment.path, UpdateEntry(cluster.name)).report
     due += (name for name in found if begun and begun.step == f"update {name}")
     return {name: changes for name, changes in found.items() if changes or name in due}
 

@@ -16,14 +16,15 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.recorded import as_applied
 from tuchanka.cluster.logical_slots import refuse_leaving_slots
 from tuchanka.cluster.recording import record_nodes
+from tuchanka.cluster.state_store.journal import UpgradeEntry, read_entry
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.record import Move
 from tuchanka.manage.moves.side import in_other_version, side_of
 from tuchanka.manage.operations.archive import archive_last_wal, back_up
-from tuchanka.manage.operations.move import Moving, name_upgrade
+from tuchanka.manage.operations.move import Moving
 from tuchanka.manage.operations.outage import Gap, Watched, watch_outage
-from tuchanka.manage.procedure.record import end_change, read_open_changes
+from tuchanka.manage.procedure.record import end_change
 from tuchanka.manage.procedure.tasks import MAINTENANCE, Procedure, Task, carry_out
 from tuchanka.manage.upgrade import link, logical
 from tuchanka.manage.upgrade.by_hand import ByHand, set_by_hand
@@ -98,14 +99,14 @@ async def _check_new(deployment: Deployment, request: UpgradeRequest) -> None:
 
 async def _remove_trial_servers(deployment: Deployment, request: UpgradeRequest) -> None:
     """Remove the empty data directories that a lost command has left before its upgrade began."""
-    instance, subject = request.instance, name_upgrade(request.instance.name)
-    change = read_open_changes(deployment.path).get(subject)
+    instance, entry = request.instance, UpgradeEntry(request.instance.name)
+    change = read_entry(deployment.path, entry).report
     is_left = change and _name_trial_servers(request) in change.holds and MAINTENANCE not in change.holds
     if not is_left or request.to <= instance.postgresql or link.is_begun(deployment, instance):
         return
     if await pg_ctl.port((await side_of(deployment, instance.name)).machine, instance.paths) == instance.port:
         await remove_servers(deployment, in_other_version(instance, request.to))
-        await end_change(deployment, subject)
+        await end_change(deployment, entry)
 
 
 def _name_trial_servers(request: UpgradeRequest) -> str:
@@ -247,5 +248,5 @@ def describe_link(
         tasks.insert(
             0, Task("backup", partial(back_up, deployment, instance, upgrade.node, "diff", progress), (directory,))
         )
-    subject, command = name_upgrade(instance.name), _format_command(plan.request)
-    return Procedure(subject, (cluster.name,), command, tasks, lambda: upgraded, release)
+    entry, command = UpgradeEntry(instance.name), _format_command(plan.request)
+    return Procedure(entry, (cluster.name,), command, tasks, lambda: upgraded, release)

@@ -1,7 +1,6 @@
-"""Keeps the open changes in the state folder, and copies them to the nodes for ``status`` and the monitor."""
+"""Ends the journal's changes, and copies their reports to the nodes for ``status`` and the monitor."""
 
 import asyncio
-import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
@@ -9,15 +8,14 @@ from dataclasses import replace
 from pathlib import Path
 
 from tuchanka.base.errors import DeadlineExceeded, MachineError
-from tuchanka.base.files import write_atomically
 from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.cluster.open_changes import FILE, LEASE_S, OpenChange, format_changes, parse_changes
+from tuchanka.cluster.open_changes import FILE, LEASE_S, OpenChange, format_changes
+from tuchanka.cluster.state_store.journal import AnyEntry, edit_entries, edit_journal, end_entry, read_journal
 from tuchanka.machines.servers import without_login_retries
 from tuchanka.machines.slowness import await_answer, sum_timeouts
 
-RECORD = "changes/open.json"
 ANSWER_S, RENEW_S = 5.0, LEASE_S / 5
 WRITE = f"""umask 022; mkdir -p {Path(FILE).parent}
 [ -z "$2" ] || logger --tag=tuchanka "$2 [event: change]" || true
@@ -27,58 +25,38 @@ else printf '%s\\n' "$1" > {FILE}.$$; sync {FILE}.$$; mv {FILE}.$$ {FILE}
 fi
 sync {Path(FILE).parent}
 """
-ENDED_BY_START = ("recovery", "detach", "removal", "hand-back")
-"""These changes stop a cluster, so they are over when that cluster runs again."""
-
-
-def _read_text(folder: Path) -> str:
-    return (folder / RECORD).read_text(encoding="utf-8", errors="replace") if (folder / RECORD).exists() else ""
-
-
-def read_open_changes(folder: Path) -> dict[str, OpenChange]:
-    """Return the open changes by their subjects."""
-    return {change.subject: change for change in parse_changes(_read_text(folder))[1]}
-
-
-def write_open_changes(folder: Path, changes: Iterable[OpenChange]) -> None:
-    """Replace the record. The caller holds the lock, which stores the folder on the servers before any command."""
-    serial = max(parse_changes(_read_text(folder))[0] + 1, int(time.time()))
-    (folder / RECORD).parent.mkdir(exist_ok=True)
-    write_atomically(folder / RECORD, format_changes(serial, changes))
-
-
-def record_change(folder: Path, subject: str, change: OpenChange | None) -> None:
-    """Record a change, or with ``None`` its end."""
-    write_open_changes(folder, filter(None, {**read_open_changes(folder), subject: change}.values()))
 
 
 def abandon_changes(folder: Path) -> list[OpenChange]:
     """Record that no command works on a change, as the caller's lock proves; return the unfinished changes."""
-    before = [*read_open_changes(folder).values()]
-    changes = [change.abandon() for change in before]
-    if changes != before:
-        write_open_changes(folder, changes)
-    return [change for change in changes if change.state == "unfinished"]
+    edit_entries(folder, lambda entry: replace(entry, report=entry.report and entry.report.abandon()))
+    return [report for report in read_journal(folder).reports if report.state == "unfinished"]
 
 
-async def end_change(deployment: Deployment, subject: str) -> None:
+async def end_change(deployment: Deployment, entry: AnyEntry) -> None:
     """End a change that was taken back outside its procedure, and tell the nodes."""
-    record_change(deployment.path, subject, None)
+    end_entry(deployment.path, entry)
     await NodeCopies(deployment).send_last()
 
 
 async def end_stopping_changes(deployment: Deployment, clusters: Iterable[str]) -> None:
-    """End the changes that have stopped these clusters, and tell the nodes that have missed a record."""
+    """End the changes that are over because these clusters run, and tell the nodes that have missed a record."""
     names = {*clusters}
-    for change in read_open_changes(deployment.path).values():
-        if change.subject.startswith(ENDED_BY_START) and names & {*change.clusters}:
-            record_change(deployment.path, change.subject, None)
-    if _read_text(deployment.path):
+    for entry in read_journal(deployment.path).entries:
+        if entry.ENDS_WITH_START and entry.report and names & {*entry.report.clusters}:
+            end_entry(deployment.path, entry)
+    if read_journal(deployment.path).serial:
         await NodeCopies(deployment).send_last()
 
 
+def _format_copy(folder: Path) -> str:
+    """Return the text of the nodes' file: the journal's reports without any state, or nothing to remove the file."""
+    journal = read_journal(folder)
+    return format_changes(journal.serial, journal.reports) if journal.serial else ""
+
+
 class NodeCopies:
-    """The nodes' copies of the record. A node that does not answer delays a change only once."""
+    """The nodes' copies of the journal's reports. A node that does not answer delays a change only once."""
 
     def __init__(self, deployment: Deployment) -> None:
         self._deployment = deployment
@@ -99,8 +77,8 @@ class NodeCopies:
     async def send_last(self, event: str = "") -> None:
         """Send the record. An empty record stays for as long as it has to overrule some node's older record."""
         await self.send(event)
-        if not (self._silent or read_open_changes(self._deployment.path)):
-            (self._deployment.path / RECORD).unlink(missing_ok=True)
+        if not (self._silent or read_journal(self._deployment.path).reports):
+            edit_journal(self._deployment.path, lambda journal: replace(journal, serial=0))
             await self.send()
 
     @asynccontextmanager
@@ -114,7 +92,9 @@ class NodeCopies:
                     await self._send_to(name, "")
 
         clusters = self._deployment.topology.clusters
-        renewals = {node.name: asyncio.create_task(renew(node.name)) for own in clusters for node in own.nodes}
+        renewals = {
+            node.name: asyncio.create_task(renew(node.name)) for cluster in clusters for node in cluster.nodes
+        }
         try:
             yield
         finally:
@@ -127,7 +107,7 @@ class NodeCopies:
     async def _send_to(self, name: str, event: str) -> None:
         machine = self._unguarded.machine(name)
         async with self._turns[name]:
-            argv = ["sh", "-ec", WRITE, "record", _read_text(self._deployment.path), event]
+            argv = ["sh", "-ec", WRITE, "record", _format_copy(self._deployment.path), event]
             try:
                 with without_login_retries():
                     work = machine.run(argv, timeout=sum_timeouts(2 * ANSWER_S))

@@ -17,8 +17,9 @@ from tuchanka.base.errors import TuchankaError
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.open_changes import OpenChange
+from tuchanka.cluster.state_store.journal import AnyEntry, end_entry, read_entry, write_entry
 from tuchanka.manage.procedure.members import verify_members
-from tuchanka.manage.procedure.record import NodeCopies, read_open_changes, record_change
+from tuchanka.manage.procedure.record import NodeCopies
 
 Act = Callable[[], Awaitable[object]]
 MAINTENANCE = "maintenance mode (no failover)"
@@ -52,12 +53,13 @@ async def _release_nothing() -> bool:
 class Procedure:
     """A change of ``clusters``, which the command ``resume`` continues from any computer.
 
+    ``entry`` has the kind and name under which the journal knows the change.
     ``find_result`` returns the deployment whose members are verified at the end; a dissolved cluster has none.
     After a failure, ``release`` releases the holds, and says whether that was safe. ``find_rest`` returns what stays
     open after the end or after that release. ``measure`` runs adjacent measured tasks beside the heartbeat.
     """
 
-    subject: str
+    entry: AnyEntry
     clusters: tuple[str, ...]
     resume: Words
     tasks: Sequence[Task]
@@ -75,12 +77,16 @@ async def carry_out(deployment: Deployment, procedure: Procedure, progress: Prog
 
 
 class _Run:
+    """One command's run of a procedure. ``change`` is its report, and ``earlier`` that of a lost command."""
+
     def __init__(self, deployment: Deployment, procedure: Procedure) -> None:
         self.folder, self.procedure, self.copies = deployment.path, procedure, NodeCopies(deployment)
-        self.earlier = read_open_changes(self.folder).get(procedure.subject)
+        self.earlier = read_entry(self.folder, procedure.entry).report
         user = f"{os.environ.get('SUDO_USER') or getpass.getuser()} on {platform.node()}"
         began = f"{datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC"
-        self.change = OpenChange(procedure.subject, procedure.clusters, procedure.resume, user=user, began=began)
+        self.change = OpenChange(
+            procedure.entry.subject, procedure.clusters, procedure.resume, user=user, began=began
+        )
         self.has_changed = False
 
     async def take_all(self) -> None:
@@ -89,8 +95,8 @@ class _Run:
             async with self.copies.keep_fresh():
                 await self._take_or_release()
         finally:
-            left = read_open_changes(self.folder).get(procedure.subject)
-            await self.copies.send_last(str(left or f"the {procedure.subject} has ended"))
+            left = read_entry(self.folder, procedure.entry).report
+            await self.copies.send_last(str(left or f"the {procedure.entry.subject} has ended"))
 
     async def _take_or_release(self) -> None:
         procedure = self.procedure
@@ -130,19 +136,27 @@ class _Run:
                 has_control, undo = self.earlier.has_control or task.has_control, task.undo or self.earlier.undo
                 self.change = replace(self.change, holds=holds, has_control=has_control, undo=undo)
             self.has_changed |= not task.is_preparation
-            record_change(self.folder, self.procedure.subject, self.change)
+            self._write_report(self.change)
             await self.copies.send("" if before.step else str(self.change))
             await task.act()
 
     def _record_failure(self, why: str) -> OpenChange | None:
+        """Record the change as unfinished, unless this run has changed nothing; return the report that stays."""
         # A quoted command in the error would pass for the remedy.
         self.change = replace(self.change, error=" ".join(why.replace("'", '"').split())[:LONGEST_ERROR])
         left = self.change.abandon() if self.has_changed else self.earlier
-        record_change(self.folder, self.procedure.subject, left)
+        self._write_report(left)
         return left
 
     def _record_rest(self) -> OpenChange | None:
+        """End the change, or record and return the part of it that is left for a later command."""
         change, rest = self.change, self.procedure.find_rest()
         rest = rest and replace(rest, user=change.user, began=change.began, error=change.error)
-        record_change(self.folder, self.procedure.subject, rest)
+        if rest:
+            self._write_report(rest)
+        else:
+            end_entry(self.folder, self.procedure.entry)
         return rest
+
+    def _write_report(self, report: OpenChange | None) -> None:
+        write_entry(self.folder, replace(read_entry(self.folder, self.procedure.entry), report=report))

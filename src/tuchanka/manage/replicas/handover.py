@@ -11,6 +11,7 @@ from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.replicas.keepers import read_mark, write_mark
+from tuchanka.cluster.state_store.journal import DetachEntry
 from tuchanka.machines.base import Node
 from tuchanka.manage.operations.up import stop_cluster
 from tuchanka.manage.procedure.tasks import STOPPED, Procedure, Task
@@ -83,7 +84,7 @@ def describe_detach(servers: Servers, replica: Servers, name: str, progress: Pro
         Task("stop", partial(_stop, servers, name, progress), (STOPPED,), ("up", cluster), has_control=True),
         Task("promote", promote, (STOPPED,), has_control=True),
     )
-    return Procedure(f"detach of {name}", (cluster,), ("detach", name), tasks, None)
+    return Procedure(DetachEntry(name), (cluster,), ("detach", name), tasks, None)
 
 
 async def _catch_up(servers: Servers, name: str, progress: Progress) -> None:

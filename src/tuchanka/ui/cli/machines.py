@@ -19,13 +19,13 @@ from tuchanka.cluster.contract.blueprint import watchdog_s, with_topology
 from tuchanka.cluster.deployment.folder import STAGES, recall_topology, topology_at
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.state_store.journal import edit_entries
 from tuchanka.machines.base import Machine
 from tuchanka.machines.providers import images, registry
 from tuchanka.manage.apply import changes
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.moves import record
 from tuchanka.manage.operations import power
-from tuchanka.manage.procedure.record import write_open_changes
 from tuchanka.trials.faults.injection import heal_all
 from tuchanka.trials.faults.marks import forget
 from tuchanka.ui.cli.context import Clusters, Targets, call_of
@@ -187,7 +187,7 @@ async def _go_on(lab: Lab, targets: dict[str, str], progress: Progress) -> None:
     await heal_all(lab, power=False)
     forget(lab)
     record.forget_all(lab.path)
-    write_open_changes(lab.path, ())
+    edit_entries(lab.path, lambda entry: entry.end())
     await pipeline.go_on_running(lab, targets, progress)
 
 

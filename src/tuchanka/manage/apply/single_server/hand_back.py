@@ -16,13 +16,13 @@ from tuchanka.cluster.contract.stack import observe_for_decision, stack_of
 from tuchanka.cluster.deployment.inherited import read_inheritance, record_inheritance
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.cluster.state_store.journal import ApplyEntry, HandBackEntry, end_entry
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting import copies, machines
 from tuchanka.manage.apply.single_server import access, standbys
 from tuchanka.manage.apply.single_server.exchange import is_handed_over, locate_own_config, restart_as
 from tuchanka.manage.apply.single_server.hand_over import is_primary
-from tuchanka.manage.procedure.record import record_change
 from tuchanka.manage.procedure.tasks import STOPPED, Procedure, Task, carry_out
 from tuchanka.node.postgres import data_files, pg_ctl, storage
 from tuchanka.node.postgres.long_work import psql_long
@@ -171,7 +171,7 @@ async def hand_back(servers: Servers, planned: HandBack, progress: Progress) -> 
     """
     text = servers.folder.read_topology()
     change = changes.begin_change(servers.path, [f"{planned.instance.name}: handed back to {planned.node}"], text)
-    record_change(servers.path, changes.SUBJECT, None)  # a takeover that has not ended
+    end_entry(servers.path, ApplyEntry())  # a takeover that has not ended
     await carry_out(servers, describe_hand_back(servers, planned, change.number, progress), progress)
     changes.drop_notes(servers.path)
     for name in filter(servers.made, (machine.name for machine in servers.topology.machines)):
@@ -209,7 +209,7 @@ def describe_hand_back(servers: Servers, planned: HandBack, number: int, progres
             await _drop_objects(servers, planned)
 
     tasks = [Task(act.__name__, act, (STOPPED,), has_control=True) for act in (stop, restart, remove)]
-    return Procedure(f"hand-back of {instance.name}", (cluster.name,), ("hand-back",), tasks, None)
+    return Procedure(HandBackEntry(instance.name), (cluster.name,), ("hand-back",), tasks, None)
 
 
 async def stop_around_servers(

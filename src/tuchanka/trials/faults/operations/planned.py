@@ -11,6 +11,7 @@ from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.operate import Unfinished
 from tuchanka.cluster.contract.stack import primary_of, stack_of
 from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.cluster.state_store.journal import UpdateEntry
 from tuchanka.machines.base import Power
 from tuchanka.manage.operations import restart as restarts
 from tuchanka.manage.operations import restore, standby, switchover, up
@@ -54,7 +55,7 @@ async def take_back(target: Target) -> None:
         if has_mark(deployment, "update", cluster.name):
             node = updates.read_unfinished_node(deployment, cluster)
             if node is None or await standby.end_planned_work(deployment, cluster, "standby", node):
-                await end_change(deployment, updates.name_change(cluster))
+                await end_change(deployment, UpdateEntry(cluster.name))
                 unmark(deployment, "update", cluster.name)
         possible: list[tuple[Unfinished, str]] = [("standby", node) for node in nodes(target, cluster)]
         possible += [("maintenance", cluster.name), ("restart", cluster.name)]

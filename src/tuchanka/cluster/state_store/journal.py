@@ -1,0 +1,191 @@
+"""The journal: the only record of the changes that have begun and not ended.
+
+An entry holds only what the next command can't observe on the machines. No entry says which tasks may be skipped.
+"""
+
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Annotated, ClassVar, Literal, Self, TypeVar
+
+from pydantic import Field
+
+from tuchanka.cluster.open_changes import OpenChange
+from tuchanka.cluster.state_store.record import Record
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A change of the cluster, instance or replica ``name``. Each kind of change is a subclass with its own state.
+
+    A later command with the same kind and name takes the change over. Only the ``report`` is copied to the nodes.
+    """
+
+    name: str = ""
+    report: OpenChange | None = None
+
+    SUBJECT: ClassVar[str]
+    ENDS_WITH_START: ClassVar[bool] = False
+    """Whether the change is over when a command has made its cluster run again."""
+
+    @property
+    def subject(self) -> str:
+        """The name of the change in messages."""
+        return self.SUBJECT.format(self.name)
+
+    def end(self) -> Self:
+        """Return what the journal keeps when the change has ended."""
+        return type(self)(self.name)
+
+
+@dataclass(frozen=True, slots=True)
+class ApplyEntry(Entry):
+    """A change of the topology."""
+
+    kind: Literal["apply"] = "apply"
+    SUBJECT = "change of the topology"
+
+
+@dataclass(frozen=True, slots=True)
+class RotationEntry(Entry):
+    """A rotation of the CA and of all keys."""
+
+    kind: Literal["rotation"] = "rotation"
+    SUBJECT = "rotation of the keys"
+
+
+@dataclass(frozen=True, slots=True)
+class UpdateEntry(Entry):
+    """A rolling update of a cluster's packages."""
+
+    kind: Literal["update"] = "update"
+    SUBJECT = "update of {}"
+
+
+@dataclass(frozen=True, slots=True)
+class UpgradeEntry(Entry):
+    """A major upgrade of an instance, by any method."""
+
+    kind: Literal["upgrade"] = "upgrade"
+    SUBJECT = "upgrade of {}"
+
+
+@dataclass(frozen=True, slots=True)
+class MoveEntry(Entry):
+    """A move of databases. Its state is a record of its own, since a move lasts over several commands."""
+
+    kind: Literal["move"] = "move"
+    SUBJECT = "move of {}"
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryEntry(Entry):
+    """A recovery of a cluster's instances from the archive."""
+
+    kind: Literal["recovery"] = "recovery"
+    SUBJECT, ENDS_WITH_START = "recovery of {}", True
+
+
+@dataclass(frozen=True, slots=True)
+class DetachEntry(Entry):
+    """The takeover of a cluster's service by a replica."""
+
+    kind: Literal["detach"] = "detach"
+    SUBJECT, ENDS_WITH_START = "detach of {}", True
+
+
+@dataclass(frozen=True, slots=True)
+class HandBackEntry(Entry):
+    """The return of an instance to the single server that it was taken from."""
+
+    kind: Literal["hand-back"] = "hand-back"
+    SUBJECT, ENDS_WITH_START = "hand-back of {}", True
+
+
+@dataclass(frozen=True, slots=True)
+class LeaveEntry(Entry):
+    """The removal of tuchanka from all servers."""
+
+    kind: Literal["leave"] = "leave"
+    SUBJECT, ENDS_WITH_START = "removal of tuchanka", True
+
+
+AnyEntry = (
+    ApplyEntry
+    | RotationEntry
+    | UpdateEntry
+    | UpgradeEntry
+    | MoveEntry
+    | RecoveryEntry
+    | DetachEntry
+    | HandBackEntry
+    | LeaveEntry
+)
+E = TypeVar("E", bound=AnyEntry)
+
+
+@dataclass(frozen=True, slots=True)
+class Journal:
+    """The entries, and the ``serial`` of the nodes' newest copy of their reports; 0 if no node has a copy."""
+
+    serial: int = 0
+    entries: tuple[Annotated[AnyEntry, Field(discriminator="kind")], ...] = ()
+
+    @property
+    def reports(self) -> list[OpenChange]:
+        """The open changes as ``status`` shows them."""
+        return [entry.report for entry in self.entries if entry.report]
+
+    def with_entries(self, entries: Iterable[AnyEntry]) -> "Journal":
+        """Return the journal with only these entries, and with a higher serial if the reports differ."""
+        journal = Journal(self.serial, tuple(entry for entry in entries if entry != type(entry)(entry.name)))
+        if journal.reports == self.reports:
+            return journal
+        return replace(journal, serial=max(self.serial + 1, int(time.time())))
+
+
+JOURNAL = Record("changes/journal.json", Journal)
+
+
+def read_journal(folder: Path) -> Journal:
+    """Return the journal of a state folder; without unfinished work it is empty."""
+    return JOURNAL.read(folder) or Journal()
+
+
+def edit_journal(folder: Path, edit: Callable[[Journal], Journal]) -> None:
+    """Replace the journal by its edited version. The caller holds the lock."""
+    before = JOURNAL.read(folder) or Journal()
+    after = edit(before)
+    if after == before:
+        return
+    if after == Journal():
+        JOURNAL.delete(folder)
+    else:
+        JOURNAL.write(folder, after)
+
+
+def edit_entries(folder: Path, edit: Callable[[AnyEntry], AnyEntry]) -> None:
+    """Replace each entry by its edited version. The caller holds the lock."""
+    edit_journal(folder, lambda journal: journal.with_entries(map(edit, journal.entries)))
+
+
+def read_entry(folder: Path, blank: E) -> E:
+    """Return the journal's entry with the kind and name of ``blank``, or else ``blank``."""
+    entries = (entry for entry in read_journal(folder).entries if isinstance(entry, type(blank)))
+    return next((entry for entry in entries if entry.name == blank.name), blank)
+
+
+def write_entry(folder: Path, entry: AnyEntry) -> None:
+    """Add an entry, or replace the entry of the same change. The caller holds the lock."""
+
+    def put(journal: Journal) -> Journal:
+        by_change = {(known.kind, known.name): known for known in (*journal.entries, entry)}
+        return journal.with_entries(by_change.values())
+
+    edit_journal(folder, put)
+
+
+def end_entry(folder: Path, blank: AnyEntry) -> None:
+    """Record the end of the change with the kind and name of ``blank``."""
+    write_entry(folder, read_entry(folder, blank).end())
