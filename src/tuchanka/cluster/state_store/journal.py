@@ -57,8 +57,13 @@ class RotationEntry(Entry):
 
 @dataclass(frozen=True, slots=True)
 class UpdateEntry(Entry):
-    """A rolling update of a cluster's packages."""
+    """A rolling update of a cluster's packages.
 
+    ``node`` has left the cluster for its update. ``other`` is the replica or witness whose update has begun.
+    """
+
+    node: str | None = None
+    other: str | None = None
     kind: Literal["update"] = "update"
     SUBJECT = "update of {}"
 

@@ -1,17 +1,14 @@
 """A rolling update of packages: node by node, the one with the most primaries last, each primary by a switchover.
 
-A node is in standby and without the cluster stack while its packages change. A file in the lab's folder names it, so
-that a run that was killed can be gone on with: that node comes first then.
+A node is in standby and without the cluster stack while its packages change. The journal names that node, so that it
+comes first after an interruption.
 """
 
-import json
 import math
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
-from pathlib import Path
 
-from tuchanka.base.files import write_atomically
 from tuchanka.base.waiting import apart, together
 from tuchanka.cluster.contract.operate import Absence
 from tuchanka.cluster.contract.stack import observe_for_decision, stack_of
@@ -21,7 +18,7 @@ from tuchanka.cluster.health import list_problems
 from tuchanka.cluster.logical_slots import check_slots_before_absence
 from tuchanka.cluster.replicas.keepers import find_silence, restart_keeper
 from tuchanka.cluster.state import ClusterState
-from tuchanka.cluster.state_store.journal import UpdateEntry, read_entry
+from tuchanka.cluster.state_store.journal import UpdateEntry, read_entry, write_entry
 from tuchanka.machines.base import Node, Power
 from tuchanka.machines.systems import find_upgrades, system_of
 from tuchanka.machines.systems.system import Change, Upgrades
@@ -41,7 +38,7 @@ from tuchanka.topology.types import Cluster
 
 
 def order_nodes(state: ClusterState, begun: str | None = None) -> tuple[str, ...]:
-    """Return the nodes in the order in which they are updated. Pure."""
+    """Return the nodes in the order of their updates: the ``begun`` node, then by their number of primaries."""
     primaries = [instance.primary for instance in state.instances]
     return tuple(sorted((node.name for node in state.nodes), key=lambda name: (name != begun, primaries.count(name))))
 
@@ -63,9 +60,9 @@ async def plan_update(
             return await _upgrades(deployment, name).find_changes(deployment.machine(name))
 
     names = order_nodes(await observe_for_decision(deployment, cluster), begun)
-    found = dict(zip(names, await together(*map(ask_mirror, names)), strict=True))
+    packages = dict(zip(names, await together(*map(ask_mirror, names)), strict=True))
     due = await find_reboots_due(deployment, names) if reboot else []
-    return {name: changes for name, changes in found.items() if changes or name in {begun, *due}}
+    return {name: changes for name, changes in packages.items() if changes or name in {begun, *due}}
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,8 +104,8 @@ async def update_cluster(
         await check_slots_before_absence(deployment, cluster, names, progress)
     gaps: dict[str, Gap] = {}
 
-    def keep_worst(found: dict[str, Gap]) -> None:
-        gaps.update({name: max(gap, gaps.get(name, gap), key=rank_gap) for name, gap in found.items()})
+    def keep_worst(measured: dict[str, Gap]) -> None:
+        gaps.update({name: max(gap, gaps.get(name, gap), key=rank_gap) for name, gap in measured.items()})
 
     request = UpdateRequest(cluster, [*names], [*others], planned is not None, measure, reboot)
     await carry_out(deployment, describe_update(deployment, request, progress, keep_worst), progress)
@@ -137,6 +134,11 @@ def describe_update(
         with progress.step("fetch", name):
             await _upgrades(deployment, name).fetch(deployment.machine(name))
 
+    async def update_other(name: str) -> None:
+        write_entry(deployment.path, replace(read_entry(deployment.path, UpdateEntry(cluster.name)), other=name))
+        update = _update_replica if deployment.topology.is_replica(name) else update_witness
+        await update(deployment, name, progress, reboot=reboot)
+
     tasks = []
     for name in request.nodes:
         if request.fetches:
@@ -145,9 +147,7 @@ def describe_update(
         act = partial(_update_node, deployment, cluster, name, leave, progress, fetch=request.fetches, reboot=reboot)
         tasks.append(Task(f"check {name}", check, is_preparation=True, is_measured=is_measured))
         tasks.append(Task(f"update {name}", act, (f"{name} in standby mode",), is_measured=is_measured))
-    for name in request.others:
-        update = _update_replica if deployment.topology.is_replica(name) else update_witness
-        tasks.append(Task(f"update {name}", partial(update, deployment, name, progress, reboot=reboot)))
+    tasks += (Task(f"update {name}", partial(update_other, name)) for name in request.others)
     has_witness = not all(map(deployment.topology.is_replica, request.others))
     resume = ("update", cluster.name, *["--reboot"] * reboot, *["--witness"] * has_witness)
     return Procedure(UpdateEntry(cluster.name), (cluster.name,), resume, tasks, lambda: deployment, measure=measure)
@@ -196,12 +196,12 @@ async def _update_node(
     """Install a node's packages while others serve, and wait until the cluster is healthy with it again."""
     machine = deployment.machine(name)
     absence = await stack_of(cluster).plan_absence(deployment, cluster, name)
-    write_atomically(_memory(deployment, cluster), json.dumps(name))
+    _record_node(deployment, cluster, name)
     await leave(absence)
     await _install(deployment, machine, progress, reboot=reboot)
     with progress.step("healthy", cluster.name) as note:
         await absence.rejoin(note)
-    _memory(deployment, cluster).unlink(missing_ok=True)
+    _record_node(deployment, cluster, None)
     if fetch:
         _upgrades(deployment, name).clean_up()
 
@@ -246,11 +246,10 @@ async def plan_others(
             )
         else:
             names.append(name)
-    found = {name: await plan_witness(deployment, name, progress) for name in (*names, *witnesses)}
-    due = await find_reboots_due(deployment, [*found]) if reboot else []
-    begun = read_entry(deployment.path, UpdateEntry(cluster.name)).report
-    due += (name for name in found if begun and begun.step == f"update {name}")
-    return {name: changes for name, changes in found.items() if changes or name in due}
+    packages = {name: await plan_witness(deployment, name, progress) for name in (*names, *witnesses)}
+    due = await find_reboots_due(deployment, [*packages]) if reboot else []
+    begun = read_entry(deployment.path, UpdateEntry(cluster.name)).other
+    return {name: changes for name, changes in packages.items() if changes or name in {begun, *due}}
 
 
 async def _update_replica(deployment: Deployment, name: str, progress: Progress, *, reboot: bool) -> None:
@@ -303,9 +302,8 @@ def _upgrades(deployment: Deployment, node: str) -> Upgrades:
 
 def read_unfinished_node(deployment: Deployment, cluster: Cluster) -> str | None:
     """Return the node whose update was begun and not finished."""
-    file = _memory(deployment, cluster)
-    return str(json.loads(file.read_text())) if file.exists() else None
+    return read_entry(deployment.path, UpdateEntry(cluster.name)).node
 
 
-def _memory(deployment: Deployment, cluster: Cluster) -> Path:
-    return deployment.path / f"update-{cluster.name}.json"
+def _record_node(deployment: Deployment, cluster: Cluster, node: str | None) -> None:
+    write_entry(deployment.path, replace(read_entry(deployment.path, UpdateEntry(cluster.name)), node=node))
