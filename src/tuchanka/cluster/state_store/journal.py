@@ -86,8 +86,9 @@ class MoveEntry(Entry):
 
 @dataclass(frozen=True, slots=True)
 class RecoveryEntry(Entry):
-    """A recovery of a cluster's instances from the archive."""
+    """A recovery of a cluster's instances from the archive; ``is_promoted``: the recovered copies serve."""
 
+    is_promoted: bool = False
     kind: Literal["recovery"] = "recovery"
     SUBJECT, ENDS_WITH_START = "recovery of {}", True
 

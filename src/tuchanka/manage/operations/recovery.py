@@ -18,7 +18,7 @@ from tuchanka.cluster.data_choice import record_data_choice
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.power import switch_on
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.state_store.journal import RecoveryEntry, read_entry
+from tuchanka.cluster.state_store.journal import RecoveryEntry, read_entry, write_entry
 from tuchanka.machines.base import make_ready
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.engine import end_revived
@@ -174,11 +174,16 @@ class _Recovering:
         earlier = read_entry(deployment.path, RecoveryEntry(cluster.name)).report
         self.has_stopped = bool(earlier and earlier.has_control)
 
+    def record_promotion(self, *, is_promoted: bool) -> None:
+        entry = read_entry(self.deployment.path, RecoveryEntry(self.plan.cluster.name))
+        write_entry(self.deployment.path, replace(entry, is_promoted=is_promoted))
+
     async def check(self) -> None:
         await self.swap.check()
         await prepare_start(self.deployment, self.plan.cluster, self.plan.away)
 
     async def prepare(self) -> None:
+        self.record_promotion(is_promoted=False)
         for refiller in self.refillers:
             if refiller.planned.is_verified:
                 with self.progress.step("check files", refiller.instance.name) as note:
@@ -206,6 +211,7 @@ class _Recovering:
             await psql(self.deployment.machine(refiller.planned.refill.node), refiller.instance.port, FIRST_COMMIT)
 
     async def rebuild(self, report: Callable[[dict[str, Recovered]], object]) -> None:
+        self.record_promotion(is_promoted=True)
         with self.progress.step("delete old data", self.plan.cluster.name):
             await together(*(refiller.delete_old_data() for refiller in self.refillers))
         await self.swap.rebuild(self.progress)
@@ -221,6 +227,7 @@ class _Recovering:
 
 
 async def _is_begun(deployment: Deployment, place: Aside) -> bool:
+    """Say whether the node has the mark of a recovered copy that was begun in this place."""
     return not (await deployment.machine(place.node).run(["test", "-e", place.making], check=False)).status
 
 
@@ -263,15 +270,15 @@ def describe_recovery(
 
 async def discard_successors(deployment: Deployment, cluster: Cluster) -> None:
     """Delete the copies that an abandoned recovery has built or replaced."""
-    change = read_entry(deployment.path, RecoveryEntry(cluster.name)).report
+    entry = read_entry(deployment.path, RecoveryEntry(cluster.name))
 
     async def discard(place: Aside) -> None:
         machine = deployment.machine(place.node)
-        if change and change.step == "rebuild" and await _is_begun(deployment, place):
+        if entry.is_promoted and await _is_begun(deployment, place):
             await handle(machine, place.original, "drop-old")
         await discard_aside(machine, place)
 
-    if change:
+    if entry.report:
         places = (describe_place(instance, node) for instance in cluster.instances for node in instance.nodes)
         _, failures = await apart(*map(discard, places))
         note_owed(
