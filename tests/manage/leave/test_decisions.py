@@ -9,7 +9,8 @@ from tests.conftest import ROOT
 from tests.refusals import raises_code
 from tuchanka.base.errors import DeploymentError
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.cluster.deployment.leaving import Leaving, record_leaving, refuse_while_leaving
+from tuchanka.cluster.deployment.leaving import refuse_while_leaving
+from tuchanka.cluster.state_store.journal import LeaveEntry, Leaving, end_entry, write_entry
 from tuchanka.manage.leave.departure import OWNERSHIP, is_used_by_others
 from tuchanka.manage.leave.plain_server import list_cluster_roles
 from tuchanka.manage.leave.removal import describe_installation
@@ -95,6 +96,7 @@ def test_a_machine_of_another_deployment_is_recognized(facts: dict[str, str], is
 
 def test_an_interrupted_leave_must_be_completed(tmp_path: Path):
     refuse_while_leaving(tmp_path, "prod")
-    record_leaving(tmp_path, Leaving({}, 1))
+    write_entry(tmp_path, LeaveEntry(leaving=Leaving({}, 1)))
+    end_entry(tmp_path, LeaveEntry())
     with raises_code(DeploymentError, "leave-unfinished", "leave --no-server"):
         refuse_while_leaving(tmp_path, "prod")

@@ -4,7 +4,7 @@ An entry holds only what the next command can't observe on the machines. No entr
 """
 
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, ClassVar, Literal, Self, TypeVar
@@ -110,11 +110,24 @@ class HandBackEntry(Entry):
 
 
 @dataclass(frozen=True, slots=True)
-class LeaveEntry(Entry):
-    """The removal of tuchanka from all servers."""
+class Leaving:
+    """``primaries`` maps each instance that stays in service to its node; ``number`` ends the other copies' names."""
 
+    primaries: Mapping[str, str]
+    number: int
+
+
+@dataclass(frozen=True, slots=True)
+class LeaveEntry(Entry):
+    """The removal of tuchanka from all servers; ``leaving`` is set when the clusters have stopped for good."""
+
+    leaving: Leaving | None = None
     kind: Literal["leave"] = "leave"
     SUBJECT, ENDS_WITH_START = "removal of tuchanka", True
+
+    def end(self) -> Self:
+        """Keep ``leaving`` until the state folder is deleted."""
+        return replace(self, report=None)
 
 
 AnyEntry = (

@@ -6,7 +6,7 @@ The stacks stop in maintenance mode, so each primary restarts only once. The sta
 import os
 import shutil
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 from tuchanka.base.certificates import share_certificate
@@ -17,14 +17,14 @@ from tuchanka.cluster.archive.backup import push_all
 from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.authorities import read_all_authorities
-from tuchanka.cluster.deployment.leaving import Leaving, read_leaving, record_leaving, refuse_while_leaving
+from tuchanka.cluster.deployment.leaving import refuse_while_leaving
 from tuchanka.cluster.deployment.majority import version_in
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.record import RECORD
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.shared_state import STATE, WITNESSED
 from tuchanka.cluster.deployment.state_copy import read_version
-from tuchanka.cluster.state_store.journal import LeaveEntry
+from tuchanka.cluster.state_store.journal import LeaveEntry, Leaving, read_entry, write_entry
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.acting.copies import set_data_aside
 from tuchanka.manage.apply.single_server.hand_back import stop_around_servers
@@ -94,7 +94,7 @@ async def plan_departure(servers: Servers, *, keeps_servers: bool) -> Departure:
         DeploymentError: it can't.
         MachineError, DeadlineExceeded: a node or the witness doesn't answer.
     """
-    topology, record = servers.topology, read_leaving(servers.path)
+    topology, record = servers.topology, read_entry(servers.path, LeaveEntry()).leaving
     if not servers.is_deployed:
         what = "tuchanka has no deployment on these servers"
         raise DeploymentError(what, where=topology.source, hint="check the option --topology", code="not-deployed")
@@ -199,11 +199,12 @@ def describe_departure(servers: Servers, planned: Departure, progress: Progress)
     topology, record = servers.topology, planned.record
 
     async def stop() -> None:
-        if read_leaving(servers.path) is None:
+        entry = read_entry(servers.path, LeaveEntry())
+        if entry.leaving is None:
             for instance, node in planned.list_primaries():
                 await _archive_last_wal(servers, instance, node, progress)
             await together(*(_stop_stack(servers, cluster, record, progress) for cluster in topology.clusters))
-            record_leaving(servers.path, record)
+            write_entry(servers.path, replace(entry, leaving=record))
 
     async def restart() -> None:
         for instance, node in planned.list_primaries():
