@@ -69,9 +69,24 @@ class UpdateEntry(Entry):
 
 
 @dataclass(frozen=True, slots=True)
-class UpgradeEntry(Entry):
-    """A major upgrade of an instance, by any method."""
+class Link:
+    """A run of ``pg_upgrade --link`` on ``node``, from the major version ``old`` to ``new``."""
 
+    node: str
+    old: int
+    new: int
+
+
+@dataclass(frozen=True, slots=True)
+class UpgradeEntry(Entry):
+    """A major upgrade of an instance, by any method.
+
+    ``trial_version`` is the version of the empty data directories that a check has made, until the upgrade uses them.
+    ``link`` is set while the data may be partly converted.
+    """
+
+    trial_version: int | None = None
+    link: Link | None = None
     kind: Literal["upgrade"] = "upgrade"
     SUBJECT = "upgrade of {}"
 

@@ -16,7 +16,7 @@ from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.recorded import as_applied
 from tuchanka.cluster.logical_slots import refuse_leaving_slots
 from tuchanka.cluster.recording import record_nodes
-from tuchanka.cluster.state_store.journal import UpgradeEntry, read_entry
+from tuchanka.cluster.state_store.journal import UpgradeEntry, read_entry, write_entry
 from tuchanka.manage.moves import record
 from tuchanka.manage.moves.engine import Handed
 from tuchanka.manage.moves.record import Move
@@ -25,7 +25,7 @@ from tuchanka.manage.operations.archive import archive_last_wal, back_up
 from tuchanka.manage.operations.move import Moving
 from tuchanka.manage.operations.outage import Gap, Watched, watch_outage
 from tuchanka.manage.procedure.record import end_change
-from tuchanka.manage.procedure.tasks import MAINTENANCE, Procedure, Task, carry_out
+from tuchanka.manage.procedure.tasks import MAINTENANCE, Act, Procedure, Task, carry_out
 from tuchanka.manage.upgrade import link, logical
 from tuchanka.manage.upgrade.by_hand import ByHand, set_by_hand
 from tuchanka.manage.upgrade.link import Upgrade
@@ -71,7 +71,7 @@ def _find_begun_move(deployment: Deployment, request: UpgradeRequest) -> Move | 
     """Return the move of this upgrade, if it was begun.
 
     Raises:
-        InputError: the instance is in another one.
+        InputError: the instance is in another move.
     """
     name = request.instance.name
     move = record.known(deployment.path, name)
@@ -90,6 +90,9 @@ def _render_new_topology(deployment: Deployment, request: UpgradeRequest) -> str
 async def _check_new(deployment: Deployment, request: UpgradeRequest) -> None:
     """Refuse a new upgrade before it changes anything."""
     instance = request.instance
+    if link.is_begun(deployment, instance):
+        what, hint = "an upgrade by pg_upgrade --link is in progress", "repeat that upgrade with --method link"
+        raise InputError(what, where=instance.name, hint=hint, code="move-in-progress")
     await _remove_trial_servers(deployment, request)
     if request.method == "physical":
         await logical.check_data_files(deployment, instance, request.to)
@@ -99,14 +102,18 @@ async def _check_new(deployment: Deployment, request: UpgradeRequest) -> None:
 
 async def _remove_trial_servers(deployment: Deployment, request: UpgradeRequest) -> None:
     """Remove the empty data directories that a lost command has left before its upgrade began."""
-    instance, entry = request.instance, UpgradeEntry(request.instance.name)
-    change = read_entry(deployment.path, entry).report
-    is_left = change and _name_trial_servers(request) in change.holds and MAINTENANCE not in change.holds
-    if not is_left or request.to <= instance.postgresql or link.is_begun(deployment, instance):
+    instance = request.instance
+    entry = read_entry(deployment.path, UpgradeEntry(instance.name))
+    if entry.trial_version != request.to or request.to <= instance.postgresql:
         return
     if await pg_ctl.port((await side_of(deployment, instance.name)).machine, instance.paths) == instance.port:
         await remove_servers(deployment, in_other_version(instance, request.to))
         await end_change(deployment, entry)
+
+
+def _record_trial_servers(deployment: Deployment, instance: Instance, version: int | None) -> None:
+    entry = read_entry(deployment.path, UpgradeEntry(instance.name))
+    write_entry(deployment.path, replace(entry, trial_version=version))
 
 
 def _name_trial_servers(request: UpgradeRequest) -> str:
@@ -153,7 +160,9 @@ def describe_online(
     name, command = request.instance.name, _format_command(request)
 
     async def rehearse() -> None:
+        _record_trial_servers(moving.deployment, request.instance, request.to)
         moving.move = await logical.begin_upgrade(moving.deployment, request.instance, request.to, moving.progress)
+        _record_trial_servers(moving.deployment, request.instance, None)
 
     async def copy() -> None:
         if moving.move.serving != moving.move.target:
@@ -225,16 +234,18 @@ def describe_link(
     topology = parse(text, deployment.topology.source, deployment.folder.topology_folder, existing=True)
     upgraded = deployment.at(replace(as_applied(deployment.folder, topology), ssh=deployment.topology.ssh))
 
-    async def convert() -> None:
-        if not upgrade.begun:
-            await archive_last_wal(deployment, instance.name, progress)
-        act = partial(link.carry_out, deployment, cluster, instance, upgrade, progress)
-        report((await watch_outage(deployment, cluster, instance, act, progress, measure=not upgrade.begun)).gap)
-        keep_topology(deployment.folder, text, deployment.snapshots())
+    async def save_old_version() -> None:
+        _record_trial_servers(deployment, instance, upgrade.new)
+        if deployment.topology.archive is not None and instance.archive:
+            await back_up(deployment, instance, upgrade.node, "diff", progress)
+        await archive_last_wal(deployment, instance.name, progress)
 
-    async def clean() -> None:
+    async def measure(act: Act) -> None:
+        report((await watch_outage(deployment, cluster, instance, act, progress, measure=not upgrade.begun)).gap)
+
+    async def record_version() -> None:
+        keep_topology(deployment.folder, text, deployment.snapshots())
         await record_nodes(upgraded, cluster)
-        await link.clean(deployment, instance, upgrade, progress)
 
     async def release() -> bool:
         if link.is_begun(deployment, instance):
@@ -243,10 +254,17 @@ def describe_link(
         return not (await stack_of(cluster).observe(deployment, cluster)).maintenance
 
     directory = _name_trial_servers(plan.request)
-    tasks = [Task("convert", convert, (MAINTENANCE, directory), has_control=True), Task("clean", clean)]
-    if not upgrade.begun and deployment.topology.archive is not None and instance.archive:
-        tasks.insert(
-            0, Task("backup", partial(back_up, deployment, instance, upgrade.node, "diff", progress), (directory,))
-        )
+    acts = {
+        "maintenance": partial(link.begin, deployment, cluster, instance, upgrade, progress),
+        "convert": partial(link.convert_data, deployment, cluster, instance, upgrade, progress),
+        "start": partial(link.start_primary, deployment, instance, upgrade, progress),
+        "copy": partial(link.copy_standbys, deployment, instance, upgrade, progress),
+        "adopt": partial(link.adopt_servers, deployment, cluster, instance, upgrade, progress),
+    }
+    tasks = [] if upgrade.begun else [Task("backup", save_old_version, (directory,))]
+    holds = (MAINTENANCE, directory)
+    tasks += (Task(name, act, holds, has_control=True, is_measured=True) for name, act in acts.items())
+    tasks.append(Task("record", record_version, has_control=True))
+    tasks.append(Task("clean", partial(link.clean, deployment, instance, upgrade, progress)))
     entry, command = UpgradeEntry(instance.name), _format_command(plan.request)
-    return Procedure(entry, (cluster.name,), command, tasks, lambda: upgraded, release)
+    return Procedure(entry, (cluster.name,), command, tasks, lambda: upgraded, release, measure=measure)

@@ -3,21 +3,19 @@
 In order: the new version is checked against the running server; the cluster goes into maintenance and the servers are
 stopped, the primary first, so that each standby has all of it; the primary's data is linked and served again; the
 standbys are copied anew from it, while their old data stays beside; the stack learns the new paths (``new_version``).
-A file in the lab's folder says that it has begun and where, so that a run that was killed can be gone on with.
+The journal names the node and both versions. Each step finds out on the nodes whether it is still needed.
 """
 
-import json
-from dataclasses import asdict, dataclass, replace
-from pathlib import Path
+from dataclasses import dataclass, replace
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, InputError
-from tuchanka.base.files import write_atomically
 from tuchanka.base.sizes import size
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.health import list_problems
+from tuchanka.cluster.state_store.journal import Link, UpgradeEntry, read_entry, write_entry
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.upgrade.by_hand import take_system_settings
@@ -50,9 +48,9 @@ du --summarize --block-size=1 "$0" | cut -f 1
 
 @dataclass(frozen=True, slots=True)
 class Upgrade:
-    """An instance that goes from one major version to another, and the node whose data does.
+    """The upgrade of an instance from the major version ``old`` to ``new``, which converts the data on ``node``.
 
-    ``begun``: it was begun, and is to be gone on with.
+    ``begun``: an earlier command has begun the upgrade.
     """
 
     instance: str
@@ -63,17 +61,17 @@ class Upgrade:
 
 
 async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to: int) -> Upgrade:
-    """Look whether the upgrade can be done, or was begun; changes nothing.
+    """Return the upgrade that was begun, or else check that a new upgrade is possible. Nothing is changed.
 
     Raises:
         InputError: there is no way from this version to that one.
         DeploymentError: the cluster isn't healthy, a node hasn't the new version, or a standby no room for it.
     """
-    if begun := _recall(deployment, instance):
+    if begun := read_entry(deployment.path, UpgradeEntry(instance.name)).link:
         if begun.new != to:
             what = f"an upgrade to {begun.new} is in progress"
             raise InputError(what, where=instance.name, hint="complete that upgrade first", code="move-in-progress")
-        return begun
+        return Upgrade(instance.name, begun.node, begun.old, begun.new, begun=True)
     if instance.inherited and instance.inherited.settings.get("archive_mode", "off").lower() not in OFF:
         what = "the new version's WAL files would have the same names in the single server's own archive"
         raise DeploymentError(what, where=instance.name, hint="first replace that archiving with [archive]")
@@ -128,8 +126,8 @@ async def _check_space(standby: Node, primary: Node, instance: Instance, to: int
         raise DeploymentError(what, where=standby.name, hint="free disk space", code="no-space")
 
 
-def both(instance: Instance, upgrade: Upgrade) -> tuple[Instance, Instance]:
-    """Return the instance as it was, and as it will be."""
+def get_versions(instance: Instance, upgrade: Upgrade) -> tuple[Instance, Instance]:
+    """Return the instance with its old and with its new major version."""
     return replace(instance, postgresql=upgrade.old), replace(instance, postgresql=upgrade.new)
 
 
@@ -141,7 +139,7 @@ async def check(
     Raises:
         DeploymentError: pg_upgrade refuses; everything is as it was.
     """
-    old, new = both(instance, upgrade)
+    old, new = get_versions(instance, upgrade)
     machine = deployment.machine(upgrade.node)
     with progress.step("check", upgrade.node):
         await pg_upgrade.check_release(machine, old.paths, old.port, new.paths)
@@ -157,42 +155,34 @@ async def check(
 
 async def find_losses(deployment: Deployment, instance: Instance, upgrade: Upgrade) -> tuple[str, ...]:
     """Return the names of what the upgrade doesn't bring along."""
-    old, _ = both(instance, upgrade)
+    old, _ = get_versions(instance, upgrade)
     return await pg_upgrade.lost(deployment.machine(upgrade.node), old.paths, old.port)
 
 
-async def carry_out(
+async def begin(
     deployment: Deployment, cluster: Cluster, instance: Instance, upgrade: Upgrade, progress: Progress
 ) -> None:
-    """Do what was planned and checked, or go on with it.
+    """Record that the data is about to be converted, and put the cluster into maintenance mode."""
+    _record_link(deployment, instance, Link(upgrade.node, upgrade.old, upgrade.new))
+    with progress.step("maintenance", cluster.name) as note:
+        await set_maintenance(deployment, cluster, "on", note)
+
+
+async def convert_data(
+    deployment: Deployment, cluster: Cluster, instance: Instance, upgrade: Upgrade, progress: Progress
+) -> None:
+    """Stop the old servers and run pg_upgrade, unless an earlier command has linked the data.
 
     Raises:
         DeploymentError: pg_upgrade failed; the old version serves again.
     """
-    old, new = both(instance, upgrade)
+    old, new = get_versions(instance, upgrade)
     machine = deployment.machine(upgrade.node)
-    _remember(deployment, upgrade)
-    with progress.step("maintenance", cluster.name) as note:
-        await set_maintenance(deployment, cluster, "on", note)
     if await find_work(machine, new.paths):
         with progress.step("pg_upgrade", upgrade.node) as note:
             await wait_for_work(machine, new.paths, note)
-    if not await pg_upgrade.linked(machine, new.paths):
-        await _link(deployment, cluster, old, new, upgrade, progress)
-    with progress.step("start", upgrade.node):
-        await _start(machine, new)
-    standbys = [deployment.machine(name) for name in instance.nodes if name != upgrade.node]
-    await together(
-        _analyze(machine, new, progress), *(_copy(deployment, node, new, upgrade.node, progress) for node in standbys)
-    )
-    with progress.step("adopt", cluster.name) as note:
-        await adopt(deployment, cluster, old, new, note)
-
-
-async def _link(
-    deployment: Deployment, cluster: Cluster, old: Instance, new: Instance, upgrade: Upgrade, progress: Progress
-) -> None:
-    machine = deployment.machine(upgrade.node)
+    if await pg_upgrade.linked(machine, new.paths):
+        return
     with progress.step("stop", old.name):
         await _stop(machine, old)
         await together(*(_stop(deployment.machine(name), old) for name in old.nodes if name != upgrade.node))
@@ -210,6 +200,29 @@ async def _link(
             raise
 
 
+async def start_primary(deployment: Deployment, instance: Instance, upgrade: Upgrade, progress: Progress) -> None:
+    """Start the new version on the converted data."""
+    with progress.step("start", upgrade.node):
+        await _start(deployment.machine(upgrade.node), get_versions(instance, upgrade)[1])
+
+
+async def copy_standbys(deployment: Deployment, instance: Instance, upgrade: Upgrade, progress: Progress) -> None:
+    """Copy the new version's standbys, while the primary updates its extensions and gathers statistics."""
+    _, new = get_versions(instance, upgrade)
+    standbys = [deployment.machine(name) for name in instance.nodes if name != upgrade.node]
+    copies = (_copy(deployment, standby, new, upgrade.node, progress) for standby in standbys)
+    await together(_analyze(deployment.machine(upgrade.node), new, progress), *copies)
+
+
+async def adopt_servers(
+    deployment: Deployment, cluster: Cluster, instance: Instance, upgrade: Upgrade, progress: Progress
+) -> None:
+    """Make the stack manage the new version's servers, and end the maintenance mode."""
+    old, new = get_versions(instance, upgrade)
+    with progress.step("adopt", cluster.name) as note:
+        await adopt(deployment, cluster, old, new, note)
+
+
 async def _make_empty(deployment: Deployment, machine: Node, old: Instance, new: Instance) -> None:
     """Make the data directory that pg_upgrade fills, whatever an earlier try has left there."""
     await pg_upgrade.take_back(machine, old.paths, new.paths)
@@ -223,18 +236,18 @@ async def put_configuration(deployment: Deployment, cluster: Cluster, new: Insta
 
 
 async def forget(deployment: Deployment, instance: Instance, upgrade: Upgrade) -> None:
-    """Take back all of a check that found nothing."""
+    """Remove all that a successful ``check`` has left, with pg_upgrade's reports."""
     await take_back(deployment, instance, upgrade)
-    _, new = both(instance, upgrade)
+    _, new = get_versions(instance, upgrade)
     await storage.remove(deployment.machine(upgrade.node), pg_upgrade.work_folder(new.paths))
 
 
 async def take_back(deployment: Deployment, instance: Instance, upgrade: Upgrade) -> None:
-    """Take back what was prepared, but for pg_upgrade's reports; the old version is as it was."""
-    old, new = both(instance, upgrade)
+    """Remove the new version's data and configuration, but keep pg_upgrade's reports; the old data stays usable."""
+    old, new = get_versions(instance, upgrade)
     await pg_upgrade.take_back(deployment.machine(upgrade.node), old.paths, new.paths)
     await together(*(storage.remove_config(deployment.machine(name), new.paths) for name in instance.nodes))
-    _memory(deployment, instance).unlink(missing_ok=True)
+    _record_link(deployment, instance, None)
 
 
 async def _stop(machine: Node, instance: Instance) -> None:
@@ -250,7 +263,7 @@ async def _start(machine: Node, instance: Instance) -> None:
 
 
 async def _copy(deployment: Deployment, machine: Node, new: Instance, source: str, progress: Progress) -> None:
-    """Make a standby of the new version; the old version's data stays, as long as nothing else has all of it."""
+    """Copy and start a standby of the new version; the node's old data stays until ``clean``."""
     with progress.step("base backup", machine.name) as note:
         await wait_for_work(machine, new.paths, note)
         if (await machine.run(["test", "-e", new.paths.data], check=False)).status != 0:
@@ -271,30 +284,19 @@ async def _analyze(machine: Node, new: Instance, progress: Progress) -> None:
 
 
 async def clean(deployment: Deployment, instance: Instance, upgrade: Upgrade, progress: Progress) -> None:
-    """Remove the old version's data and configuration, and what pg_upgrade has left; the lab knows the new one."""
-    old, new = both(instance, upgrade)
+    """Remove the old version's data and configuration, and what pg_upgrade has left."""
+    old, new = get_versions(instance, upgrade)
     with progress.step("clean", instance.name):
         gone = (*old.paths.storage, pg_upgrade.work_folder(new.paths))
         await together(*(storage.remove(deployment.machine(name), *gone) for name in instance.nodes))
         await together(*(storage.remove_config(deployment.machine(name), old.paths) for name in instance.nodes))
-    _memory(deployment, instance).unlink(missing_ok=True)
 
 
 def is_begun(deployment: Deployment, instance: Instance) -> bool:
     """Say whether the instance's data may be partly converted."""
-    return _memory(deployment, instance).exists()
+    return read_entry(deployment.path, UpgradeEntry(instance.name)).link is not None
 
 
-def _remember(deployment: Deployment, upgrade: Upgrade) -> None:
-    write_atomically(
-        deployment.path / f"upgrade-{upgrade.instance}.json", json.dumps(asdict(replace(upgrade, begun=True)))
-    )
-
-
-def _recall(deployment: Deployment, instance: Instance) -> Upgrade | None:
-    file = _memory(deployment, instance)
-    return Upgrade(**json.loads(file.read_text())) if file.exists() else None
-
-
-def _memory(deployment: Deployment, instance: Instance) -> Path:
-    return deployment.path / f"upgrade-{instance.name}.json"
+def _record_link(deployment: Deployment, instance: Instance, link: Link | None) -> None:
+    entry = read_entry(deployment.path, UpgradeEntry(instance.name))
+    write_entry(deployment.path, replace(entry, link=link, trial_version=None))
