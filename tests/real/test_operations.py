@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests.real.lab import RealLab, new_lab, wait_for
+from tuchanka.cluster.state_store.journal import SwitchoverEntry, read_entry
 from tuchanka.topology.load import default_text
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
@@ -91,7 +92,7 @@ def test_it_may_be_repeated(compact: Compact) -> None:
 def test_killed_in_the_middle_it_is_gone_on_with(compact: Compact) -> None:
     was = compact.primary("krogan1b")
     running = compact.lab.start("switchover", "krogan1b")
-    running.wait_for(lambda: list(compact.lab.folder.glob("switchover-*")), "the move")
+    running.wait_for(lambda: read_entry(compact.lab.folder, SwitchoverEntry("krogan1b")).target, "the move")
     time.sleep(0.5)
     running.kill()
     done = compact.json("switchover", "krogan1b")

@@ -64,7 +64,7 @@ def switch_primary(
     with lock_deployment(call) as deployment:
         cluster = deployment.topology.cluster_with_instance(instance)
         switch = partial(switch_over, deployment, cluster, cluster.instance(instance))
-        done = run_planned_work(call, partial(switch, to=to, prewarm_s=prewarm_s, is_repeatable=True))
+        done = run_planned_work(call, partial(switch, to=to, prewarm_s=prewarm_s, is_own_change=True))
         report(done)
         with call.frontend.show_progress() as progress:
             run(wait_healthy(deployment, cluster, progress))

@@ -1,12 +1,8 @@
 """Which standby takes over, and every reason why none may."""
 
-import asyncio
-import json
 from collections.abc import Callable
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -208,14 +204,3 @@ def test_a_node_is_away_when_all_it_had_is_served_elsewhere():
     assert left_on(moved, B) == ""
     assert "no primary that accepts writes" in left_on(copy(moved, A, in_recovery=True), B)
     assert "is on 0 nodes" in left_on(replace(moved, vips=(replace(moved.vips[0], nodes=()), moved.vips[1])), B)
-
-
-@pytest.mark.parametrize(("is_repeatable", "target"), [(True, A), (False, B)])
-def test_a_killed_switchover_that_has_ended_counts_only_for_the_same_command(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_repeatable: bool, target: str
-):
-    (tmp_path / "switchover-krogan2.json").write_text(json.dumps({"to": A}))
-    monkeypatch.setattr(switchover, "observe", AsyncMock(return_value=STATE))
-    planned = switchover.plan(Mock(path=tmp_path), CLUSTER, KROGAN2, None, is_repeatable=is_repeatable)
-    assert asyncio.run(planned).target == target
-    assert not [*tmp_path.iterdir()]

@@ -98,18 +98,9 @@ class Operator(Protocol):
         """Stop the cluster software on these nodes, which must be powered on."""
 
     async def plan_switchover(
-        self,
-        deployment: Deployment,
-        cluster: Cluster,
-        instance: Instance,
-        to: str | None,
-        *,
-        is_repeatable: bool = False,
+        self, deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None
     ) -> Switch:
         """Choose the new primary: the node ``to``, or else the best standby. Nothing is changed.
-
-        With ``is_repeatable``, the switchover of a command that was just killed may count as done. That suits the
-        command ``switchover``, but no work that needs the primary off its node.
 
         Raises:
             UnknownName, SwitchoverRefused: ``to`` has no copy, or no standby is fit to take over.

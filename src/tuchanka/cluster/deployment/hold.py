@@ -200,6 +200,14 @@ class Hold:
     def _held(self) -> set[str]:
         return {name for name, (machine, login) in self._logins.items() if machine.has_login(login)}
 
+    @property
+    def has_majority_of_nodes(self) -> bool:
+        """Whether the locked nodes alone are a majority, so that any later command finds what this command writes.
+
+        Otherwise a write can make a later repair need ``--without-majority``, or overrule an absent node's state.
+        """
+        return not self.overridden and may_start(_voters_of(self.topology), self._held() & self._nodes)
+
     def _lose(self, why: str) -> NoReturn:
         hint = "another command may have run in the meantime; check 'tuchanka status', then repeat this command"
         self._lost = LockLost(

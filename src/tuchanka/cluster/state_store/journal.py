@@ -145,6 +145,16 @@ class LeaveEntry(Entry):
         return replace(self, report=None)
 
 
+@dataclass(frozen=True, slots=True)
+class SwitchoverEntry(Entry):
+    """The command ``switchover``, which began to promote ``target`` at the Unix time ``began``."""
+
+    target: str | None = None
+    began: float = 0.0
+    kind: Literal["switchover"] = "switchover"
+    SUBJECT, ENDS_WITH_START = "switchover of {}", True
+
+
 AnyEntry = (
     ApplyEntry
     | RotationEntry
@@ -155,6 +165,7 @@ AnyEntry = (
     | DetachEntry
     | HandBackEntry
     | LeaveEntry
+    | SwitchoverEntry
 )
 E = TypeVar("E", bound=AnyEntry)
 

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Collection, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -56,10 +56,17 @@ def _format_copy(folder: Path) -> str:
 
 
 class NodeCopies:
-    """The nodes' copies of the journal's reports. A node that does not answer delays a change only once."""
+    """The nodes' copies of the journal's reports. A node that does not answer delays a change only once.
 
-    def __init__(self, deployment: Deployment) -> None:
+    A change that is urgent for some clusters waits only for the first answer from one of their nodes.
+    """
+
+    def __init__(self, deployment: Deployment, urgent_clusters: Collection[str] = ()) -> None:
         self._deployment = deployment
+        clusters = map(deployment.topology.cluster, urgent_clusters)
+        self._urgent_nodes = {node.name for cluster in clusters for node in cluster.nodes}
+        self._answered = set[str]()
+        self._background: dict[asyncio.Task[bool], str] = {}
         # A call that is given up must not be in the middle of storing the deployment's state.
         self._unguarded = replace(deployment, hold=None) if isinstance(deployment, Servers) else deployment
         self._turns, self._silent = defaultdict[str, asyncio.Lock](asyncio.Lock), set[str]()
@@ -73,6 +80,24 @@ class NodeCopies:
     async def send(self, event: str = "") -> None:
         """Give the record, and a line for the event log, to the nodes that have answered so far."""
         await together(*(self._send_to(name, event) for name in self._list_nodes() if name not in self._silent))
+
+    async def send_urgently(self) -> None:
+        """Return when one node of the urgent clusters has the record; the other nodes get it in the background."""
+        names = (name for name in self._list_nodes() if name not in self._silent)
+        writes = {asyncio.create_task(self._send_to(name, "")): name for name in names}
+        self._background |= writes
+        for write in asyncio.as_completed([write for write, name in writes.items() if name in self._urgent_nodes]):
+            if await write:
+                return
+
+    async def _end_background_writes(self) -> None:
+        """Give up the nodes that have not answered any write, and wait for the writes to the other nodes."""
+        for write, name in self._background.items():
+            if name in self._silent or name not in self._answered:
+                self._silent.add(name)
+                write.cancel()
+        if self._background:
+            await asyncio.wait(self._background)
 
     async def send_last(self, event: str = "") -> None:
         """Send the record. An empty record stays for as long as it has to overrule some node's older record."""
@@ -98,13 +123,15 @@ class NodeCopies:
         try:
             yield
         finally:
+            await self._end_background_writes()
             for name, renewal in renewals.items():
                 if name in self._silent:
                     renewal.cancel()
                 async with self._turns[name]:  # a write that is under way must not overtake the next
                     renewal.cancel()
 
-    async def _send_to(self, name: str, event: str) -> None:
+    async def _send_to(self, name: str, event: str) -> bool:
+        """Write the present record on a node, and say whether the node has answered."""
         machine = self._unguarded.machine(name)
         async with self._turns[name]:
             argv = ["sh", "-ec", WRITE, "record", _format_copy(self._deployment.path), event]
@@ -114,4 +141,9 @@ class NodeCopies:
                     done = await await_answer(machine, work, subject="a command", timeout_s=ANSWER_S)
             except MachineError, DeadlineExceeded:
                 done = None
-            (self._silent.discard if done else self._silent.add)(name)
+            if done:
+                self._answered.add(name)
+                self._silent.discard(name)
+            else:
+                self._silent.add(name)
+            return bool(done)

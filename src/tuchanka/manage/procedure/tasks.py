@@ -16,6 +16,7 @@ from tuchanka.base.advice import Words
 from tuchanka.base.errors import TuchankaError
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
+from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.open_changes import OpenChange
 from tuchanka.cluster.state_store.journal import AnyEntry, end_entry, read_entry, write_entry
 from tuchanka.manage.procedure.members import verify_members
@@ -49,6 +50,11 @@ async def _release_nothing() -> bool:
     return False
 
 
+async def hold_nothing() -> bool:
+    """Serve as the ``release`` of a procedure without holds, which a failure therefore does not leave open."""
+    return True
+
+
 @dataclass(frozen=True, slots=True)
 class Procedure:
     """A change of ``clusters``, which the command ``resume`` continues from any computer.
@@ -57,6 +63,9 @@ class Procedure:
     ``find_result`` returns the deployment whose members are verified at the end; a dissolved cluster has none.
     After a failure, ``release`` releases the holds, and says whether that was safe. ``find_rest`` returns what stays
     open after the end or after that release. ``measure`` runs adjacent measured tasks beside the heartbeat.
+
+    A procedure that ``is_urgent`` waits for no silent node, and is recorded only where that can't hinder a repair.
+    It adds no line to the nodes' event log, where a recorded change casts doubt on the commits of a promotion.
     """
 
     entry: AnyEntry
@@ -67,20 +76,46 @@ class Procedure:
     release: Callable[[], Awaitable[bool]] = _release_nothing
     find_rest: Callable[[], OpenChange | None] = lambda: None
     measure: Callable[[Act], Awaitable[object]] = lambda act: act()
+    is_urgent: bool = False
 
 
 async def carry_out(deployment: Deployment, procedure: Procedure, progress: Progress) -> None:
     """Take the tasks, and verify the members. An error's hint says what remains, and how to go on."""
-    await _Run(deployment, procedure).take_all()
+    if procedure.is_urgent and not _can_record_urgently(deployment):
+        await take_tasks(procedure)
+    else:
+        await _Run(deployment, procedure).take_all()
     if procedure.find_result:
         await verify_members(procedure.find_result(), procedure.clusters, progress)
+
+
+async def take_tasks(procedure: Procedure, announce: Callable[[Task], Awaitable[None]] | None = None) -> None:
+    """Take the tasks without a record, such as within a task of another change; ``announce`` precedes each task."""
+
+    async def take(tasks: Iterable[Task]) -> None:
+        for task in tasks:
+            if announce:
+                await announce(task)
+            await task.act()
+
+    for is_measured, tasks in groupby(procedure.tasks, lambda task: task.is_measured):
+        act = partial(take, [*tasks])
+        await (procedure.measure(act) if is_measured else act())
+
+
+def _can_record_urgently(deployment: Deployment) -> bool:
+    """Say whether the deployment has a journal that the next command finds, whichever machines answer then."""
+    if not isinstance(deployment, Servers):
+        return True
+    return not deployment.topology.adopted and deployment.hold is not None and deployment.hold.has_majority_of_nodes
 
 
 class _Run:
     """One command's run of a procedure. ``change`` is its report, and ``earlier`` that of a lost command."""
 
     def __init__(self, deployment: Deployment, procedure: Procedure) -> None:
-        self.folder, self.procedure, self.copies = deployment.path, procedure, NodeCopies(deployment)
+        self.folder, self.procedure = deployment.path, procedure
+        self.copies = NodeCopies(deployment, procedure.clusters if procedure.is_urgent else ())
         self.earlier = read_entry(self.folder, procedure.entry).report
         user = f"{os.environ.get('SUDO_USER') or getpass.getuser()} on {platform.node()}"
         began = f"{datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC"
@@ -96,14 +131,13 @@ class _Run:
                 await self._take_or_release()
         finally:
             left = read_entry(self.folder, procedure.entry).report
-            await self.copies.send_last(str(left or f"the {procedure.entry.subject} has ended"))
+            event = str(left or f"the {procedure.entry.subject} has ended")
+            await self.copies.send_last("" if procedure.is_urgent else event)
 
     async def _take_or_release(self) -> None:
         procedure = self.procedure
         try:
-            for is_measured, tasks in groupby(procedure.tasks, lambda task: task.is_measured):
-                act = partial(self._take, [*tasks])
-                await (procedure.measure(act) if is_measured else act())
+            await take_tasks(procedure, self._record_task)
         except TuchankaError as error:
             why = f"{error.where and f'{error.where}: '}{error.what}"
             left = self._record_failure(why)
@@ -120,25 +154,27 @@ class _Run:
             raise
         self._record_rest()
 
-    async def _take(self, tasks: Iterable[Task]) -> None:
-        for task in tasks:
-            before = self.change
-            self.change = replace(
-                before,
-                step=task.name,
-                resume=task.resume or before.resume,
-                holds=task.holds,
-                undo=task.undo,
-                has_control=task.has_control,
-            )
-            if self.earlier and not self.has_changed:  # the holds of a lost command last until a task has ended them
-                holds = tuple(dict.fromkeys((*self.earlier.holds, *task.holds)))
-                has_control, undo = self.earlier.has_control or task.has_control, task.undo or self.earlier.undo
-                self.change = replace(self.change, holds=holds, has_control=has_control, undo=undo)
-            self.has_changed |= not task.is_preparation
-            self._write_report(self.change)
+    async def _record_task(self, task: Task) -> None:
+        """Record in the journal and on the nodes that a task begins."""
+        before = self.change
+        self.change = replace(
+            before,
+            step=task.name,
+            resume=task.resume or before.resume,
+            holds=task.holds,
+            undo=task.undo,
+            has_control=task.has_control,
+        )
+        if self.earlier and not self.has_changed:  # the holds of a lost command last until a task has ended them
+            holds = tuple(dict.fromkeys((*self.earlier.holds, *task.holds)))
+            has_control, undo = self.earlier.has_control or task.has_control, task.undo or self.earlier.undo
+            self.change = replace(self.change, holds=holds, has_control=has_control, undo=undo)
+        self.has_changed |= not task.is_preparation
+        self._write_report(self.change)
+        if self.procedure.is_urgent:
+            await self.copies.send_urgently()
+        else:
             await self.copies.send("" if before.step else str(self.change))
-            await task.act()
 
     def _record_failure(self, why: str) -> OpenChange | None:
         """Record the change as unfinished, unless this run has changed nothing; return the report that stays."""

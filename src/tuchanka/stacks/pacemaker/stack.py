@@ -101,16 +101,10 @@ class Pacemaker:
         return await control.wait_healthy(deployment, cluster, note=note)
 
     async def plan_switchover(
-        self,
-        deployment: Deployment,
-        cluster: Cluster,
-        instance: Instance,
-        to: str | None,
-        *,
-        is_repeatable: bool = False,
+        self, deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None
     ) -> Switch:
         """Choose the new primary from the cluster's current state."""
-        return await switchover.plan(deployment, cluster, instance, to, is_repeatable=is_repeatable)
+        return await switchover.plan(deployment, cluster, instance, to)
 
     async def catch_up(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
         """Wait for the standby, and write out what the primary's stop would have to write."""

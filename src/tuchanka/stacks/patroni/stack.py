@@ -101,13 +101,7 @@ class Patroni:
         return await operate.wait_healthy(deployment, cluster, note=note)
 
     async def plan_switchover(
-        self,
-        deployment: Deployment,
-        cluster: Cluster,
-        instance: Instance,
-        to: str | None,
-        *,
-        is_repeatable: bool = False,
+        self, deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None
     ) -> Switch:
         """Choose the new primary from the cluster's current state."""
         state = await operate.observe(deployment, cluster, thorough=True)

@@ -5,17 +5,14 @@ that, however the command ends: the next monitor of the new (or old) primary set
 constraint, which `pcs resource move` makes, would stay where the command is killed.
 """
 
-import json
 import math
 import time
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, SwitchoverRefused, UnknownName
-from tuchanka.base.files import write_atomically
 from tuchanka.base.waiting import paced, wait_until
 from tuchanka.cluster.contract.operate import Switch, make_switchover_refusal
 from tuchanka.cluster.deployment.model import Deployment
@@ -66,7 +63,7 @@ def choose_standby(state: PacemakerState, instance: Instance, to: str | None = N
         raise make_switchover_refusal(
             instance, ", ".join(f"{node} {reason}" for node, reason in unfit.items()) or "it has no standby"
         )
-    best = to or min(fit, key=lambda one: _rank(one, instance)).node
+    best = to or min(fit, key=lambda copy: _rank(copy, instance)).node
     if to is None and instance.failback == "automatic" and best != instance.home:
         what = f"the primary is at its home {source.node}, and with failback = automatic it would move back at once"
         hint = f"run 'tuchanka standby {source.node}' to keep the primary off that node"
@@ -179,8 +176,6 @@ QUICK_CHECKPOINT_S, SHORTER = 0.5, 0.7
 ANSWER_S = 2.0
 # Attributes travel in a moment; agents and notifications take theirs, on a busy machine.
 SLACK_S = 30.0
-# How long an interrupted switchover is gone on with by the next call.
-REMEMBER_S = 600.0
 
 # Runs on the primary, whose monitor, where it is under way, could set the score back.
 SET_SCORE = """
@@ -200,15 +195,11 @@ select application_name from stuck where pg_terminate_backend(pid);
 """
 
 
-async def plan(
-    deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None, *, is_repeatable: bool = False
-) -> Switch:
-    """Look at the cluster and choose; goes on with a switchover that was killed a short time ago.
-
-    If that switchover has ended meanwhile, it is the result only with ``is_repeatable``.
+async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None) -> Switch:
+    """Choose the new primary, after waiting for a primary that an interrupted switchover is still promoting.
 
     Raises:
-        UnknownName, SwitchoverRefused: see ``switchover_plan``.
+        UnknownName, SwitchoverRefused: see ``choose_standby``.
     """
     state: PacemakerState | None = None
 
@@ -232,12 +223,7 @@ async def plan(
     if state is None:
         hint = "run 'tuchanka status' for details"
         raise DeploymentError("no node reported its state", where=cluster.name, hint=hint, code="state-unknown")
-    switch = choose_standby(state, instance, to or _recall(deployment, instance))
-    if switch.done:
-        _memory(deployment, instance.name).unlink(missing_ok=True)
-        if not is_repeatable:
-            return choose_standby(state, instance, to)
-    return switch
+    return choose_standby(state, instance, to)
 
 
 async def make_ready(
@@ -283,7 +269,7 @@ async def _shorten_shutdown(deployment: Deployment, cluster: Cluster, switch: Sw
 
 
 async def _catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
-    """Wait as long as the target's lag falls.
+    """Wait until the target has caught up, for as long as its lag falls.
 
     Raises:
         SwitchoverRefused: it has not fallen for ``CATCH_UP_S``.
@@ -338,20 +324,14 @@ async def move(deployment: Deployment, cluster: Cluster, switch: Switch, note: N
         DeadlineExceeded: the old primary's shutdown, or the target's replay, stopped making progress.
     """
     await _shorten_shutdown(deployment, cluster, switch, note)
-    memory = _memory(deployment, switch.instance)
-    write_atomically(memory, json.dumps({"to": switch.target}))
-    try:
-        async with pause_clients(deployment, cluster.instance(switch.instance), switch.source):
-            for _ in range(TRIES):
-                await _set_score(deployment, switch, SCORE)
-                if await _taken_over(deployment, cluster, switch, note):
-                    return
-        what = f"{switch.target} was not promoted in {TRIES} attempts, and {switch.source} is the primary again"
-        hint = f"run 'tuchanka logs {switch.target}' for the reason"
-        raise SwitchoverRefused(what, where=switch.instance, hint=hint, code="not-promoted")
-    finally:
-        # Killed with SIGKILL, the file stays: the next call goes on. In every other way this is over.
-        memory.unlink(missing_ok=True)
+    async with pause_clients(deployment, cluster.instance(switch.instance), switch.source):
+        for _ in range(TRIES):
+            await _set_score(deployment, switch, SCORE)
+            if await _taken_over(deployment, cluster, switch, note):
+                return
+    what = f"{switch.target} was not promoted in {TRIES} attempts, and {switch.source} is the primary again"
+    hint = f"run 'tuchanka logs {switch.target}' for the reason"
+    raise SwitchoverRefused(what, where=switch.instance, hint=hint, code="not-promoted")
 
 
 async def _set_score(deployment: Deployment, switch: Switch, score: int) -> None:
@@ -396,7 +376,7 @@ async def _taken_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
 
 
 async def _accepts_writes(deployment: Deployment, cluster: Cluster, switch: Switch) -> bool:
-    """Ask the target's server; one that doesn't answer accepts none."""
+    """Say whether the target's server has left recovery; false if it does not answer."""
     instance = cluster.instance(switch.instance)
     machine, programs = deployment.machine(switch.target), instance.paths.programs
     question = "select pg_is_in_recovery();\n"
@@ -419,20 +399,3 @@ async def _is_reachable(deployment: Deployment, cluster: Cluster, switch: Switch
     except MachineError, DeadlineExceeded:
         return False
     return bool(answer.stdout.strip())
-
-
-def _memory(deployment: Deployment, instance: str) -> Path:
-    """Return the file that says where a switchover goes to: a killed one is gone on with, not turned back."""
-    return deployment.path / f"switchover-{instance}.json"
-
-
-def _recall(deployment: Deployment, instance: Instance) -> str | None:
-    memory = _memory(deployment, instance.name)
-    try:
-        fresh = time.time() - memory.stat().st_mtime < REMEMBER_S
-        to: str = json.loads(memory.read_text())["to"]
-    except OSError, ValueError, KeyError:
-        return None
-    if not fresh:
-        memory.unlink(missing_ok=True)
-    return to if fresh and to in instance.nodes else None
