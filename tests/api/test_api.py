@@ -133,13 +133,13 @@ def test_a_restore_that_may_lose_commits_needs_confirmation(lab: api.Deployment,
         return ()
 
     monkeypatch.setattr(operating.restore, "plan_restore", plan)
-    monkeypatch.setattr(operating.restore, "restore_copies", restore)
+    monkeypatch.setattr(operating.restore, "restore_standbys", restore)
     for arguments in ({}, {"confirm": asked.append}):
         with pytest.raises(api.NotConfirmed, match=NODE):
             lab.restore("tuchanka2", **arguments)
     assert (len(asked), restored) == (1, [])
     lab.restore("tuchanka2", confirm=True)
-    assert restored == [True]
+    assert restored == [True, True]
 
 
 def test_a_blocking_call_works_in_a_running_loop(lab: api.Deployment):

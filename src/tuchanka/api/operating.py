@@ -21,12 +21,12 @@ from tuchanka.cluster.logical_slots import MAY_BE_LOST, SlotLossNotConfirmed
 from tuchanka.cluster.replicas import marks
 from tuchanka.cluster.replicas.keepers import restore_replica
 from tuchanka.machines.servers import without_login_retries
-from tuchanka.manage.operations import recovery, restore
+from tuchanka.manage.operations import forced_start, recovery, restore, up
 from tuchanka.manage.operations.outage import Watched
 from tuchanka.manage.operations.restore import RestoreRequest
 from tuchanka.manage.operations.switchover import switch_over
-from tuchanka.manage.operations.up import wait_healthy
 from tuchanka.manage.procedure.record import end_stopping_changes
+from tuchanka.manage.procedure.tasks import carry_out
 from tuchanka.migrations.servers.older_nodes import prepare_start
 from tuchanka.postgres.prewarm import PREWARM_S
 from tuchanka.topology.links import find_client_address
@@ -67,7 +67,7 @@ def switch_primary(
         done = run_planned_work(call, partial(switch, to=to, prewarm_s=prewarm_s, is_own_change=True))
         report(done)
         with call.frontend.show_progress() as progress:
-            run(wait_healthy(deployment, cluster, progress))
+            run(up.wait_healthy(deployment, cluster, progress))
     return done
 
 
@@ -130,16 +130,49 @@ def restore_target(
             if dry_run:
                 return RestoreResult(run(restore.preview_restore(deployment, request, progress)))
             plan = run(restore.plan_restore(deployment, request, progress))
-        confirm_cold_start(call, deployment, cluster, plan.cold)
+        _confirm_cold_start(call, deployment, cluster, plan.cold)
         if plan.of_node and plan.of_node.steps:
             announce(plan.of_node.steps)
         with call.frontend.show_progress() as progress:
-            steps = run(restore.restore_copies(deployment, plan, progress))
+            steps = run(_take_restore(deployment, plan, progress))
         run(recovery.discard_successors(deployment, cluster))
         run(end_stopping_changes(deployment, [cluster.name]))
         if is_cluster:
-            report_absent_nodes(call, cluster, plan.cold.away if plan.cold else ())
+            _report_absent_nodes(call, cluster, plan.cold.away if plan.cold else ())
         return RestoreResult(steps, stack_of(cluster).plans_restores and plan.cold is None)
+
+
+async def _take_restore(
+    deployment: Deployment, plan: restore.RestorePlan, progress: Progress
+) -> tuple[PlannedStep, ...]:
+    """Carry out a confirmed restore, and return the steps that the nodes needed. A cold start is recorded."""
+    if plan.cold is None:
+        return await restore.restore_copies(deployment, plan, progress)
+    steps: list[PlannedStep] = []
+    procedure = forced_start.describe_restore(deployment, plan.request, plan.cold, progress, steps.extend)
+    await carry_out(deployment, procedure, progress)
+    return tuple(steps)
+
+
+def start_cluster(call: Call, name: str) -> None:
+    """Start a cluster on every node, and wait until it is healthy. The frontend has to confirm a possible loss."""
+    with lock_deployment(call) as deployment:
+        cluster = deployment.topology.cluster(name)
+        require_start_permit(call, deployment, cluster)
+        with call.frontend.show_progress() as progress:
+            cold = run(up.plan_start(deployment, cluster, progress))
+        _confirm_cold_start(call, deployment, cluster, cold)
+        with call.frontend.show_progress() as progress:
+            if cold is None:
+                run(up.start_cluster(deployment, cluster, None, progress))
+            else:
+                run(
+                    carry_out(
+                        deployment, forced_start.describe_cluster_start(deployment, cluster, cold, progress), progress
+                    )
+                )
+        run(end_stopping_changes(deployment, [name]))
+        _report_absent_nodes(call, cluster, cold.away if cold else ())
 
 
 def _restore_replica(
@@ -168,9 +201,9 @@ def _run_standalone(
         steps = "; ".join(step.text for step in plan.steps)
         call.frontend.confirm(f"{steps}. The other nodes must be off, or there are two primaries")
         run(prepare_start(deployment, cluster, away={other.name for other in cluster.nodes} - {node}))
-        run(marks.mark_forced_start(deployment, cluster, {other.name for other in cluster.nodes} - {node}))
         with call.frontend.show_progress() as progress:
-            run(plan.carry_out(progress))
+            procedure = forced_start.describe_standalone(deployment, cluster, node, plan, progress)
+            run(carry_out(deployment, procedure, progress))
         call.frontend.inform(
             f"{node} accepts writes at {find_client_address(cluster.node(node))}, "
             "without a VIP and without failover: "
@@ -198,21 +231,20 @@ def _restore_from_archive(
         for name in plan.sources:
             own = locate_own_archive(deployment, name)
             call.frontend.inform(f"{name}: the new archive is {own}; 'tuchanka archive status' shows its backups")
-        report_absent_nodes(call, request.cluster, plan.away)
+        _report_absent_nodes(call, request.cluster, plan.away)
     return RestoreResult(tuple(plan.steps))
 
 
-def confirm_cold_start(call: Call, deployment: Deployment, cluster: Cluster, cold: ColdStart | None) -> None:
+def _confirm_cold_start(call: Call, deployment: Deployment, cluster: Cluster, cold: ColdStart | None) -> None:
     """Have the frontend confirm which copies become the primaries of a cluster that has none."""
     if cold is not None:
         for line in run(marks.describe_replicas(deployment, cluster)):
             call.frontend.warn(line)
         loss = "commits that only other nodes have are lost"
         call.frontend.confirm(f"start {cluster.name}, which has no primary, with {cold.choice}: {loss}")
-        run(marks.mark_forced_start(deployment, cluster, cold.away))
 
 
-def report_absent_nodes(call: Call, cluster: Cluster, away: Sequence[str]) -> None:
+def _report_absent_nodes(call: Call, cluster: Cluster, away: Sequence[str]) -> None:
     """Report the nodes that were unreachable when the cluster was started."""
     if absent := ", ".join(away):
         call.frontend.inform(

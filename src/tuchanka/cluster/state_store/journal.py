@@ -155,6 +155,14 @@ class SwitchoverEntry(Entry):
     SUBJECT, ENDS_WITH_START = "switchover of {}", True
 
 
+@dataclass(frozen=True, slots=True)
+class StartEntry(Entry):
+    """The start of a cluster, or of its last node, with copies that may lack commits."""
+
+    kind: Literal["start"] = "start"
+    SUBJECT, ENDS_WITH_START = "forced start of {}", True
+
+
 AnyEntry = (
     ApplyEntry
     | RotationEntry
@@ -166,6 +174,7 @@ AnyEntry = (
     | HandBackEntry
     | LeaveEntry
     | SwitchoverEntry
+    | StartEntry
 )
 E = TypeVar("E", bound=AnyEntry)
 

@@ -54,10 +54,10 @@ async def plan_restore(deployment: Deployment, request: RestoreRequest, progress
 async def _plan(deployment: Deployment, request: RestoreRequest, progress: Progress) -> RestorePlan:
     cluster, stack = request.cluster, stack_of(request.cluster)
     if request.force or request.instance:
-        _must_plan_restores(deployment, request)
-    kept = [instance.name for instance in cluster.instances if request.node in instance.nodes]
-    if request.instance is not None and request.instance not in kept:
-        raise UnknownName("instance", request.instance, kept)
+        _require_planned_restores(deployment, request)
+    held = [instance.name for instance in cluster.instances if request.node in instance.nodes]
+    if request.instance is not None and request.instance not in held:
+        raise UnknownName("instance", request.instance, held)
     await prepare_boot(deployment, cluster, progress)
     cold = await stack.plan_cold_start(deployment, cluster, "restore", progress)
     if cold is not None and cold.refuse is not None and not request.force:
@@ -75,7 +75,7 @@ async def preview_restore(
     deployment: Deployment, request: RestoreRequest, progress: Progress
 ) -> tuple[PlannedStep, ...]:
     """Return the steps of a restore, as far as they are known; refuse in the same cases as ``plan_restore``."""
-    _must_plan_restores(deployment, request)
+    _require_planned_restores(deployment, request)
     plan = await _plan(deployment, request, progress)
     if first := plan.cold or plan.of_node:
         return first.steps
@@ -91,12 +91,23 @@ async def plan_standalone(deployment: Deployment, cluster: Cluster, node: str, p
 
 async def restore_copies(deployment: Deployment, plan: RestorePlan, progress: Progress) -> tuple[PlannedStep, ...]:
     """Carry out a planned restore, and return the steps that the nodes needed."""
-    request, stack = plan.request, stack_of(plan.request.cluster)
-    if plan.cold or request.node is None:
-        await prepare_start(deployment, request.cluster, plan.cold.away if plan.cold else ())
     if plan.cold is not None:
-        await plan.cold.carry_out(progress)
-        await renewal.catch_up(deployment, request.cluster, progress)
+        await promote_copies(deployment, plan.request.cluster, plan.cold, progress)
+    elif plan.request.node is None:
+        await prepare_start(deployment, plan.request.cluster, ())
+    return await restore_standbys(deployment, plan, progress)
+
+
+async def promote_copies(deployment: Deployment, cluster: Cluster, cold: ColdStart, progress: Progress) -> None:
+    """Promote the copies that a cold start has chosen, and give the cluster its pending passwords."""
+    await prepare_start(deployment, cluster, cold.away)
+    await cold.carry_out(progress)
+    await renewal.catch_up(deployment, cluster, progress)
+
+
+async def restore_standbys(deployment: Deployment, plan: RestorePlan, progress: Progress) -> tuple[PlannedStep, ...]:
+    """Restore the requested copies from the running primaries, and return the steps that the nodes needed."""
+    request, stack = plan.request, stack_of(plan.request.cluster)
     saved = () if stack.plans_restores else await _save_discarded_wal(deployment, request, progress)
     if request.node is None:
         away = plan.cold.away if plan.cold else ()
@@ -155,7 +166,8 @@ async def reinitialise_standby(
         await require_part(stack_of(cluster).reinitialise, cluster)(deployment, cluster, instance, node)
 
 
-def _must_plan_restores(deployment: Deployment, request: RestoreRequest) -> None:
+def _require_planned_restores(deployment: Deployment, request: RestoreRequest) -> None:
+    """Refuse an option of ``restore`` if the stack itself chooses the method."""
     if not stack_of(request.cluster).plans_restores:
         name = request.node or request.cluster.name
         what = (

@@ -8,7 +8,7 @@ import typer
 
 from tuchanka.api.deployment import Output, open_for_command
 from tuchanka.api.opening import lock_deployment
-from tuchanka.api.operating import RestoreResult, confirm_cold_start, report_absent_nodes, require_start_permit
+from tuchanka.api.operating import RestoreResult, start_cluster
 from tuchanka.api.running import run
 from tuchanka.cluster.contract.restore import PlannedStep
 from tuchanka.manage.operations import up
@@ -108,15 +108,7 @@ def cluster_start(
     ] = False,
 ) -> None:
     """Start a cluster on every node, and wait until it is healthy; a lab's machines are powered on."""
-    with lock_deployment(call_of(context)) as deployment:
-        chosen = deployment.topology.cluster(cluster)
-        require_start_permit(call_of(context), deployment, chosen)
-        with TerminalProgress() as progress:
-            cold = run(up.plan_start(deployment, chosen, progress))
-        confirm_cold_start(call_of(context, yes=yes), deployment, chosen, cold)
-        with TerminalProgress() as progress:
-            run(up.start_cluster(deployment, chosen, cold, progress))
-        report_absent_nodes(call_of(context), chosen, cold.away if cold else ())
+    start_cluster(call_of(context, yes=yes), cluster)
     if settings(context).json:
         show_json({"cluster": cluster, "running": True})
 
