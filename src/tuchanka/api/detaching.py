@@ -8,15 +8,13 @@ from tuchanka.api.opening import load_topology, lock_deployment, lock_servers, r
 from tuchanka.api.running import run
 from tuchanka.base.errors import InputError, TuchankaError
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.cluster.replicas.keepers import read_mark, write_mark
+from tuchanka.cluster.replicas.keepers import read_mark
 from tuchanka.cluster.replicas.marks import OLD_AUTHORITY
 from tuchanka.machines.servers import without_login_retries
-from tuchanka.manage.operations.up import stop_cluster
 from tuchanka.manage.procedure.record import end_stopping_changes
 from tuchanka.manage.procedure.tasks import carry_out
 from tuchanka.manage.replicas import disaster, handover, promotion, rescue
 from tuchanka.node.archive.target import make_target
-from tuchanka.node.replica.files import SUPERSEDED
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,19 +44,23 @@ def detach_replica(call: Call, name: str, review: Review, *, is_disaster: bool, 
         return Detachment(cluster.name, detached=True)
     plan = Detachment(cluster.name, [f"{name}: promote the replica, and leave it as a plain PostgreSQL service"])
     if run(read_mark(servers.machine(name), OLD_AUTHORITY)):
-        plan = replace(plan, detached=review(plan))
-    elif is_disaster:
-        with call.frontend.show_progress() as progress, progress.step("inspect", name) as note:
-            plan = replace(plan, losses=run(disaster.check_disaster(servers, name, note, force=force)))
-        plan = _abandon(call, servers, name, plan, review)
-    else:
-        return _hand_over(call, servers, name, plan, review)
-    if plan.detached:
-        with call.frontend.show_progress() as progress:
-            run(promotion.finish_detach(servers, name, progress))
-        if not is_disaster:
-            _end_record(call, cluster.name)
-    return plan
+        return _finish_interrupted(call, servers, name, plan, review, is_disaster=is_disaster)
+    if is_disaster:
+        return _abandon(call, servers, name, plan, review, force=force)
+    return _hand_over(call, servers, name, plan, review)
+
+
+def _finish_interrupted(
+    call: Call, servers: Servers, name: str, plan: Detachment, review: Review, *, is_disaster: bool
+) -> Detachment:
+    """Finish a detach that has passed its point of no return; that needs only the replica."""
+    if not review(plan):
+        return plan
+    with call.frontend.show_progress() as progress:
+        run(promotion.finish_detach(servers, name, progress))
+    if not is_disaster:
+        _end_record(call, plan.cluster)
+    return replace(plan, detached=True)
 
 
 def _end_record(call: Call, cluster: str) -> None:
@@ -71,6 +73,7 @@ def _end_record(call: Call, cluster: str) -> None:
 
 
 def _hand_over(call: Call, replica: Servers, name: str, plan: Detachment, review: Review) -> Detachment:
+    """Stop the running cluster, and promote the replica when it has all WAL."""
     with lock_servers(call) as servers:
         require_recent_nodes(call, servers)
         first = f"{plan.cluster}: stop the cluster for good", f"{name}: replay all WAL, so that no commit is lost"
@@ -82,17 +85,14 @@ def _hand_over(call: Call, replica: Servers, name: str, plan: Detachment, review
     return replace(plan, detached=True)
 
 
-def _abandon(call: Call, servers: Servers, name: str, plan: Detachment, review: Review) -> Detachment:
-    """The lock is on the nodes, so a disaster has none. The nodes may have returned while the question was open."""
+def _abandon(call: Call, servers: Servers, name: str, plan: Detachment, review: Review, *, force: bool) -> Detachment:
+    """Promote the replica without the old nodes, and so without the lock, which is on those nodes."""
+    with call.frontend.show_progress() as progress, progress.step("inspect", name) as note:
+        plan = replace(plan, losses=run(disaster.check_disaster(servers, name, note, force=force)))
     if not review(plan):
         return plan
     with call.frontend.show_progress() as progress:
-        with progress.step("inspect", plan.cluster):
-            nodes, _ = run(disaster.refuse_primaries(servers, name))
-        run(promotion.commit_detach(servers, name, calls_nodes=True))
-        for node in nodes:
-            run(write_mark(node, SUPERSEDED, name))
-            run(stop_cluster(servers, servers.topology.cluster(plan.cluster), progress, [node]))
+        run(carry_out(servers, disaster.describe_disaster(servers, name, progress, force=force), progress))
     return replace(plan, detached=True)
 
 

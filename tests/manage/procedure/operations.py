@@ -1,4 +1,4 @@
-"""Finds every function that returns a ``Procedure``, and calls it with arguments that follow from their types."""
+"""Finds each public function that returns a ``Procedure``, and calls it with arguments derived from their types."""
 
 import dataclasses
 import importlib
@@ -23,7 +23,7 @@ from tuchanka.node.archive.pgbackrest import NOTHING, Info
 from tuchanka.node.archive.target import Target, make_target
 from tuchanka.topology.types import Cluster, Instance, Topology
 
-BUILDER = re.compile(r"^def (\w+)\((?:(?!\n\n).)*?\) -> Procedure:", re.MULTILINE | re.DOTALL)
+BUILDER = re.compile(r"^def ([a-z]\w*)\((?:(?!\n\n).)*?\) -> Procedure:", re.MULTILINE | re.DOTALL)
 WORDS = {"name": "reports", "nodes": "pg1", "others": "reports", "node": "pg1", "options": "--prune"}
 """Any other text is the instance's name."""
 

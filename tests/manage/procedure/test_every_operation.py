@@ -107,6 +107,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
 def test_every_operation_is_found(cluster: Cluster):
     found = {procedure.resume[0] for builder in BUILDERS for procedure in build_procedures(builder, cluster.lab)}
     assert found >= {"apply", "update", "upgrade", "move", "archive", "restore", "detach", "hand-back", "leave"}
+    assert {"describe_switchover", "describe_standalone", "describe_disaster"} <= {each.__name__ for each in BUILDERS}
 
 
 @pytest.mark.parametrize("builder", BUILDERS)

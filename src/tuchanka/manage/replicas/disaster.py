@@ -1,18 +1,23 @@
-"""Before a detach after a disaster: looks for any sign of a primary, and finds out what the promotion loses."""
+"""A detach after a disaster: looks for any sign of a primary, finds out what is lost, and promotes the replica."""
 
 import asyncio
 import time
 from datetime import UTC, datetime
+from functools import partial
 
 from tuchanka.base.errors import DeadlineExceeded, DeploymentError, InputError
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together, wait_until
-from tuchanka.cluster.deployment.progress import Note
+from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Servers
-from tuchanka.cluster.replicas.keepers import read_mark
+from tuchanka.cluster.replicas.keepers import read_mark, write_mark
 from tuchanka.cluster.replicas.marks import OLD_AUTHORITY, list_answering, list_successors
+from tuchanka.cluster.state_store.journal import DetachEntry
 from tuchanka.machines.base import Node
+from tuchanka.manage.operations.up import stop_cluster
+from tuchanka.manage.procedure.tasks import Procedure, Task
 from tuchanka.manage.replicas.handover import REPLAY_S, wait_for_replay
+from tuchanka.manage.replicas.promotion import commit_detach, finish_detach
 from tuchanka.node.archive import contents
 from tuchanka.node.archive.pgbackrest import Unavailable
 from tuchanka.node.archive.resolve import resolve_target
@@ -21,6 +26,7 @@ from tuchanka.node.postgres.controldata import lsn, parse_controldata
 from tuchanka.node.postgres.long_work import psql_long
 from tuchanka.node.postgres.psql import psql
 from tuchanka.node.replica.delayed import read_archive
+from tuchanka.node.replica.files import SUPERSEDED
 from tuchanka.node.replica.rules import has_left
 from tuchanka.node.replica.server import ReplicaSeen, observe_server, read_control_file
 from tuchanka.node.restore.node_state import KeptInstance, ask
@@ -103,6 +109,30 @@ async def check_disaster(servers: Servers, name: str, note: Note, *, force: bool
             losses += [f"{kept.name}: {doubt}"] if doubt else []
         losses.append(describe_loss(kept.name, await _replay_received_wal(replica, kept, note)))
     return losses
+
+
+def describe_disaster(servers: Servers, name: str, progress: Progress, *, force: bool) -> Procedure:
+    """Return the procedure of ``detach --disaster``. Without a lock it is not recorded; the replica has its marks."""
+    cluster = servers.topology.find_replica(name)[0]
+    answering: list[Node] = []
+
+    async def inspect() -> None:  # the nodes may have returned while the question was open
+        with progress.step("inspect", cluster.name):
+            answering[:], _ = await refuse_primaries(servers, name)
+
+    async def stop_old_nodes() -> None:
+        for node in answering:
+            await write_mark(node, SUPERSEDED, name)
+            await stop_cluster(servers, cluster, progress, [node])
+
+    tasks = (
+        Task("inspect", inspect, is_preparation=True),
+        Task("commit", partial(commit_detach, servers, name, calls_nodes=True)),
+        Task("stop", stop_old_nodes),
+        Task("promote", partial(finish_detach, servers, name, progress)),
+    )
+    resume = ("detach", name, "--disaster", *["--force"] * force)
+    return Procedure(DetachEntry(name), (cluster.name,), resume, tasks, None, is_urgent=True)
 
 
 async def drain_archive(replica: Runner, kept: KeptInstance, timeout_s: float, note: Note, *, force: bool) -> str:
