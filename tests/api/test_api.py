@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -22,6 +23,7 @@ from tuchanka.api import injecting, operating
 from tuchanka.api.call import Call
 from tuchanka.api.labs import build_lab
 from tuchanka.cluster.contract.restore import ColdStart
+from tuchanka.cluster.state_store.journal import JOURNAL
 from tuchanka.manage.install import pipeline
 from tuchanka.manage.operations.restore import RestorePlan, RestoreRequest
 
@@ -140,6 +142,23 @@ def test_a_restore_that_may_lose_commits_needs_confirmation(lab: api.Deployment,
     assert (len(asked), restored) == (1, [])
     lab.restore("tuchanka2", confirm=True)
     assert restored == [True, True]
+
+
+def test_a_damaged_journal_stops_only_what_is_no_repair(
+    lab: api.Deployment, tmp_path: Path, events: list[api.Event], monkeypatch: pytest.MonkeyPatch
+):
+    async def plan(_: object, request: RestoreRequest, __: object) -> RestorePlan:
+        return RestorePlan(request, ColdStart((), f"the copy on {NODE}", (), promote))
+
+    promote, file = AsyncMock(), tmp_path / "lab" / JOURNAL.name
+    monkeypatch.setattr(operating.restore, "plan_restore", plan)
+    monkeypatch.setattr(operating.restore, "restore_standbys", AsyncMock(return_value=()))
+    file.parent.mkdir(exist_ok=True)
+    file.write_text("{")
+    lab.restore("tuchanka2", confirm=True)
+    assert (promote.call_count, str(events).count("is damaged")) == (1, 1)
+    with raises_code(api.TuchankaError, "state-unreadable"):
+        lab.apply()
 
 
 def test_a_blocking_call_works_in_a_running_loop(lab: api.Deployment):

@@ -189,6 +189,47 @@ def test_a_node_may_restart_and_be_wiped_but_a_state_that_has_changed_is_kept(
         assert "these servers belong to different deployments" in bob.do(status=3)
 
 
+FORCED_START = """
+import sys
+from pathlib import Path
+from tuchanka.api.call import Call
+from tuchanka.api.opening import lock_servers
+from tuchanka.api.running import run
+from tuchanka.cluster.contract.restore import Restore
+from tuchanka.cluster.deployment.progress import Silent
+from tuchanka.manage.operations.forced_start import describe_standalone
+from tuchanka.manage.procedure.tasks import carry_out
+
+with lock_servers(Call(None, Path(sys.argv[1]), "restore", "restore", bool(sys.argv[2:]))) as servers:
+    plan = Restore((), lambda _: servers.machine("pg1").run(["sh", "-c", "echo started >> /run/acted"]))
+    procedure = describe_standalone(servers, servers.topology.clusters[0], "pg1", plan, Silent())
+    run(carry_out(servers, procedure, Silent()))
+"""
+
+
+def test_a_forced_start_depends_on_no_write_of_the_state(ann: Administrator) -> None:
+    def start(*options: str) -> bytes:
+        """Return the version of the state on pg1 afterwards."""
+        argv = [sys.executable, "-c", FORCED_START, ann.file, *options]
+        subprocess.run(argv, env=ann.environment, timeout=HANGS_S, check=True)
+        return state_on(pg1)["version"]
+
+    pg1, pg2 = ann.servers["pg1"], ann.servers["pg2"]
+    deployed = state_on(pg1)["version"]
+    recorded = start()
+    assert recorded != deployed
+    ann.reach("pg1", "qw")  # a witness that knows of a newer state would stop a later repair on pg2
+    assert start() == recorded
+    ann.reach("pg1")  # the absent machines may have a newer state, which has to stay the newest
+    assert start(OVERRIDE) == recorded
+    ann.reach(*ALL)
+    for node in (pg1, pg2):
+        node.console("mkdir /var/lib/tuchanka/state.tar.new")
+    assert [start(), start()] == [recorded, recorded]
+    assert pg1.console("cat /run/acted").split() == ["started"] * 5
+    assert "state.tar.new" in ann.do("change second", "run pg1 true", status=3)
+
+
 def test_a_pair_without_a_witness_needs_the_override(tmp_path: Path, servers: dict[str, Sshd]) -> None:
     ann, bob = (Administrator(tmp_path / name, servers, PAIR) for name in ("ann", "bob"))
     ann.do("deploy", "change first")

@@ -34,6 +34,7 @@ from tuchanka.cluster.deployment.servers import Servers, folder_of
 from tuchanka.cluster.deployment.shared_state import fetch_state, node_names, reach_like, server_of
 from tuchanka.cluster.flushing import flush_changes
 from tuchanka.cluster.rejoin import pause_rejoin, resume_rejoin
+from tuchanka.cluster.state_store.journal import tolerate_failures
 from tuchanka.cluster.state_store.record import use_migrator
 from tuchanka.machines import logbook
 from tuchanka.machines.providers import registry
@@ -67,6 +68,11 @@ DEPLOYED = MANAGED | {
 """The commands that accept servers that ``apply`` has deployed. Other commands fail when they load the topology."""
 BESIDE_REJOIN = frozenset({"test", "fault", "patience", "power-on", "power-off", "reset", "fence", "move"})
 """The commands that hold the lock while nodes may rejoin by themselves."""
+REPAIRS = frozenset(
+    {"restore", "up", "cluster", "switchover", "standby", "unstandby", "maintenance", "fence", "reboot"}
+    | {"power-on", "power-off", "reset"}
+)
+"""The commands that work even if the journal is damaged, or can't be written."""
 TRIALS = frozenset({"test", "fault", "acceptance"})
 PLANNED_WORK = TRIALS | {
     *("inject", "patience", "demo", "switchover", "standby", "update", "reboot", "upgrade", "move", "staging"),
@@ -361,6 +367,9 @@ def lock_servers(call: Call, wanted: Topology | None = None) -> Iterator[Servers
         servers = open_servers(call, hold)
         hold.topology = servers.topology
         refuse_newer(read_stamp(servers.path), wanted.name)
+        if call.command in REPAIRS:
+            cleanup.enter_context(tolerate_failures(call.frontend.warn))
+            hold.begin_repair()
         if call.command != "leave":
             refuse_while_leaving(servers.path, wanted.name)
         if call.command in PLANNED_WORK:
@@ -392,7 +401,8 @@ def lock_lab(call: Call, *, create: bool = False) -> Iterator[Lab]:
         folder.must_be_a_lab()
     else:
         folder.read_marker()
-    with folder.locked(call.lock_name):
+    tolerance = tolerate_failures(call.frontend.warn) if call.command in REPAIRS else nullcontext()
+    with folder.locked(call.lock_name), tolerance:
         refuse_newer(read_stamp(folder.path), str(folder.path))
         folder_migration.store_migration(folder.path)  # a lab's daemons read its topology from the file
         lab = open_lab(call, create=create)

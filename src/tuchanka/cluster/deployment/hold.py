@@ -49,6 +49,7 @@ from tuchanka.cluster.deployment.shared_state import (
     show_version,
     update_copy,
 )
+from tuchanka.cluster.state_store.journal import JOURNAL
 from tuchanka.machines.providers.machine import Executor
 from tuchanka.machines.servers import Server
 from tuchanka.topology.types import Topology
@@ -96,6 +97,8 @@ class Hold:
         self._refused: dict[str, Version] = {}  # what a machine has failed to store
         self._reservation: IO[str] | None = None
         self._lost: LockLost | None = None
+        self._files_before_repair: dict[str, tuple[bytes, int]] | None = None
+        self._is_journal_unsaved = False
         self._turns: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = WeakKeyDictionary()
 
     async def take(self, names: Iterable[str]) -> None:
@@ -346,6 +349,29 @@ class Hold:
                     ),
                 )
 
+    def begin_repair(self) -> None:
+        """Let commands run from now on even if the machines can't store the journal, as with full disks."""
+        self._files_before_repair = self._read_beside_journal()
+
+    async def publish_before_command(self) -> None:
+        """Publish the state. A repair that has changed only the journal goes on if that fails."""
+        if self._is_journal_unsaved and self._has_changed_only_journal():
+            return
+        try:
+            await self.publish()
+        except (MachineError, DeadlineExceeded):
+            if not self._has_changed_only_journal():
+                raise
+            self._is_journal_unsaved = True
+
+    def _has_changed_only_journal(self) -> bool:
+        """Say whether the command is a repair, and every other file of the state is as it was at its beginning."""
+        return self._read_beside_journal() == self._files_before_repair
+
+    def _read_beside_journal(self) -> dict[str, tuple[bytes, int]]:
+        _, files = state_copy.read_state(self.folder)
+        return {name: file for name, file in files.items() if name != JOURNAL.name}
+
     def _lacking(self, names: set[str], version: Version) -> list[str]:
         return [
             name for name in names & self._held() if version not in {self._versions[name], self._refused.get(name)}
@@ -412,13 +438,13 @@ class GuardedServer(Executor):
     ) -> tuple[int, bytes, bytes]:
         """Run a command to its end."""
         await self.log_in()
-        await self._hold.publish()
+        await self._hold.publish_before_command()
         return await self._server.execute(argv, stdin, user, timeout)
 
     async def command(self, argv: Sequence[str]) -> list[str]:
         """Return the command of this host that runs ``argv`` on the server."""
         await self.log_in()
-        await self._hold.publish()
+        await self._hold.publish_before_command()
         return await self._server.command(argv)
 
     async def is_alive(self) -> bool:

@@ -4,13 +4,16 @@ An entry holds only what the next command can't observe on the machines. No entr
 """
 
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, ClassVar, Literal, Self, TypeVar
 
 from pydantic import Field
 
+from tuchanka.base.errors import DeploymentError, HostError
 from tuchanka.cluster.open_changes import OpenChange
 from tuchanka.cluster.state_store.record import Record
 
@@ -200,23 +203,67 @@ class Journal:
 
 
 JOURNAL = Record("changes/journal.json", Journal)
+_REPORT_FAILURE: ContextVar[Callable[[str], None] | None] = ContextVar("report of a journal's failure", default=None)
+
+
+@contextmanager
+def tolerate_failures(warn: Callable[[str], None]) -> Iterator[None]:
+    """Let a repair go on inside the block without a usable journal; ``warn`` gets the first failure.
+
+    A damaged journal then counts as empty, but is not overwritten.
+    """
+    has_warned = False
+
+    def warn_once(failure: str) -> None:
+        nonlocal has_warned
+        if not has_warned:
+            has_warned = True
+            warn(f"continuing without the record of unfinished changes: {failure}")
+
+    outer = _REPORT_FAILURE.set(warn_once)
+    try:
+        yield
+    finally:
+        _REPORT_FAILURE.reset(outer)
+
+
+def _raise_unless_tolerated(error: Exception) -> None:
+    if (report := _REPORT_FAILURE.get()) is None:
+        raise error
+    report(str(error))
+
+
+def _read_if_intact(folder: Path) -> Journal | None:
+    """Return the journal; ``None`` if it is damaged, and that is tolerated."""
+    try:
+        return JOURNAL.read(folder) or Journal()
+    except DeploymentError as error:
+        _raise_unless_tolerated(error)
+        return None
+
+
+def is_readable(folder: Path) -> bool:
+    """Say whether the journal is intact or absent; outside ``tolerate_failures``, a damaged journal is an error."""
+    return _read_if_intact(folder) is not None
 
 
 def read_journal(folder: Path) -> Journal:
     """Return the journal of a state folder; without unfinished work it is empty."""
-    return JOURNAL.read(folder) or Journal()
+    return _read_if_intact(folder) or Journal()
 
 
 def edit_journal(folder: Path, edit: Callable[[Journal], Journal]) -> None:
-    """Replace the journal by its edited version. The caller holds the lock."""
-    before = JOURNAL.read(folder) or Journal()
-    after = edit(before)
-    if after == before:
+    """Replace the journal by its edited version; an empty journal has no file. The caller holds the lock."""
+    before = _read_if_intact(folder)
+    if before is None or (after := edit(before)) == before:
         return
-    if after == Journal():
-        JOURNAL.delete(folder)
-    else:
-        JOURNAL.write(folder, after)
+    try:
+        if after == Journal():
+            JOURNAL.delete(folder)
+        else:
+            JOURNAL.write(folder, after)
+    except (HostError, OSError) as error:
+        _raise_unless_tolerated(error)
 
 
 def edit_entries(folder: Path, edit: Callable[[AnyEntry], AnyEntry]) -> None:

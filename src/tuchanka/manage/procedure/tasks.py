@@ -18,7 +18,7 @@ from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.open_changes import OpenChange
-from tuchanka.cluster.state_store.journal import AnyEntry, end_entry, read_entry, write_entry
+from tuchanka.cluster.state_store.journal import AnyEntry, end_entry, is_readable, read_entry, write_entry
 from tuchanka.manage.procedure.members import verify_members
 from tuchanka.manage.procedure.record import NodeCopies
 
@@ -81,7 +81,7 @@ class Procedure:
 
 async def carry_out(deployment: Deployment, procedure: Procedure, progress: Progress) -> None:
     """Take the tasks, and verify the members. An error's hint says what remains, and how to go on."""
-    if procedure.is_urgent and not _can_record_urgently(deployment):
+    if (procedure.is_urgent and not _can_record_urgently(deployment)) or not is_readable(deployment.path):
         await take_tasks(procedure)
     else:
         await _Run(deployment, procedure).take_all()
