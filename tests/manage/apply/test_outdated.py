@@ -3,7 +3,8 @@
 from functools import partial
 
 from tests.conftest import ROOT
-from tuchanka.manage.apply.changes import DONE, Change
+from tuchanka.cluster.state_store.journal import ApplyRun
+from tuchanka.manage.apply.changes import DONE
 from tuchanka.manage.apply.planning.outdated import find_reverts
 from tuchanka.topology.load import parse
 
@@ -16,8 +17,8 @@ KEY = "clusters.prod.instances.shop.settings"
 
 def warnings(wanted: str, applied: str = FOURTH) -> list[str]:
     texts = {"ann": BASE, "bob": SECOND, "eve": THIRD, "joe": FOURTH}
-    changes = [Change(n, "2027-01-05T10:00", user, [], texts[user], DONE) for n, user in enumerate(texts, 1)]
-    changes.append(Change(5, "2027-01-06T10:00", "max", [], BASE, "failed"))
+    changes = [ApplyRun(n, "2027-01-05T10:00", user, [], texts[user], DONE) for n, user in enumerate(texts, 1)]
+    changes.append(ApplyRun(5, "2027-01-06T10:00", "max", [], BASE, "failed"))
     read = partial(parse, source="my.toml")
     return [warning.what for warning in find_reverts(changes, read, read(applied), read(wanted))]
 

@@ -23,6 +23,7 @@ from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.state import Copy, InstanceState
+from tuchanka.cluster.state_store.journal import ApplyRun
 from tuchanka.manage.apply import apply, changes, transition
 from tuchanka.manage.apply.acting import standby_limits
 from tuchanka.manage.apply.ordering.order import decide_steps
@@ -143,7 +144,7 @@ class Servers:
         roles = {name: "primary" if name == self.primary else "standby" for name in self.nodes}
         copies = tuple(Copy(name, role, role == "standby", 1, None, None, None, 0) for name, role in roles.items())
         state = SimpleNamespace(nodes=(), instance=lambda name: InstanceState(name, copies))
-        unfinished = [changes.Change(1, "", "", [], "", outcome)] if outcome != changes.DONE else []
+        unfinished = [ApplyRun(1, "", "", [], "", outcome)] if outcome != changes.DONE else []
         with (
             patch.object(changes, "read_unfinished_changes", return_value=unfinished),
             patch.object(changes, "read_unfinished_texts", return_value={}),

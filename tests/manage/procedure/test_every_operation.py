@@ -4,6 +4,7 @@ The tasks' bodies are stand-ins. ``apply/test_standby_limits.py`` has what a fai
 """
 
 import asyncio
+import json
 import shlex
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -24,7 +25,7 @@ from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.open_changes import LEASE_S, OpenChange, join_changes
 from tuchanka.cluster.state_store import record as store
-from tuchanka.cluster.state_store.journal import JOURNAL, UpdateEntry
+from tuchanka.cluster.state_store.journal import JOURNAL, ApplyEntry, ApplyRun, UpdateEntry
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.apply import describe_apply
 from tuchanka.manage.apply.planning.rebuild import Rebuild
@@ -167,12 +168,12 @@ def test_the_rebuild_of_a_lost_node_leaves_the_change_of_the_topology_unfinished
     topology = cluster.lab.topology
     rebuilds = {"prod": Rebuild(topology, topology.cluster("prod"), topology)}
     samples.known[Work] = Work((), (), (), ("prod",), rebuilds=rebuilds)
-    samples.known[changes.Change] = changes.begin_change(cluster.lab.path, [], TEXT)
+    samples.known[ApplyRun] = changes.begin_change(cluster.lab.path, [], TEXT)
     procedure = samples.call(describe_apply)
     cluster.run(procedure)
     assert "record" not in [task.name for task in procedure.tasks]
     assert [(change.state, change.resume) for change in cluster.show()] == [("unfinished", procedure.resume)]
-    assert changes.read_unfinished_changes(cluster.lab.path) == [samples.known[changes.Change]]
+    assert changes.read_unfinished_changes(cluster.lab.path) == [samples.known[ApplyRun]]
 
 
 def make_procedure(**more: Callable) -> Procedure:
@@ -205,3 +206,21 @@ def test_a_node_that_has_missed_the_end_is_overruled_and_told_at_the_next_start(
     cluster.away = set()
     asyncio.run(record.end_stopping_changes(cluster.lab, ["prod"]))
     assert cluster.copies == {"pg1": "", "pg2": ""}
+
+
+def test_the_nodes_get_only_the_reports_and_the_state_of_apply_outlasts_its_report(cluster: Cluster):
+    folder, procedure = cluster.lab.path, replace(make_procedure(), entry=ApplyEntry())
+    failed = changes.begin_change(folder, [], "# the first topology")
+    changes.record_outcome(folder, failed, "failed")
+    last = changes.begin_change(folder, [], "# the second topology")
+    changes.record_note(folder, "replaced", "pg3", "# the topology with pg3")
+    with pytest.raises(Killed):
+        cluster.run(procedure, "stop")
+    copy = json.loads(cluster.copies["pg1"])
+    assert (copy.keys(), "# the" in cluster.copies["pg1"]) == ({"serial", "changes"}, False)
+    cluster.run(procedure)
+    assert [run.number for run in changes.read_unfinished_changes(folder)] == [2, 1]
+    changes.record_outcome(folder, last, changes.DONE)
+    changes.record_note(folder, "replaced", "pg3", "")
+    assert [run.outcome for run in changes.read_changes(folder)] == ["failed", changes.DONE]
+    assert JOURNAL.read(folder) is None

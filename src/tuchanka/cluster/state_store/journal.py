@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Annotated, ClassVar, Literal, Self, TypeVar
 
@@ -42,12 +42,43 @@ class Entry:
         return type(self)(self.name)
 
 
+Noted = Literal["replaced", "voter", "machine", "instance", "cluster", "archive", "directory", "copy"]
+"""The last two have the data directory that was begun for an instance, or for a node's copy of a single server.
+
+``replaced`` has the last topology with a node that is being replaced, and ``voter`` the cluster's new voter.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class ApplyRun:
+    """One run of ``apply``: ``what`` it changes, the text of its ``topology``, and its ``outcome`` or error."""
+
+    number: int
+    began: str
+    user: str
+    what: list[str]
+    topology: str
+    outcome: str
+
+
 @dataclass(frozen=True, slots=True)
 class ApplyEntry(Entry):
-    """A change of the topology."""
+    """A change of the topology, with the ``runs`` since the last completed change, the oldest first.
 
+    ``notes`` say what those runs have created. ``absent_node`` was taken out of its cluster. ``pending_files`` maps a
+    machine to the files that may be written, but not in force.
+    """
+
+    runs: tuple[ApplyRun, ...] = ()
+    notes: Mapping[Noted, Mapping[str, str]] = field(default_factory=dict)
+    absent_node: str = ""
+    pending_files: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     kind: Literal["apply"] = "apply"
     SUBJECT = "change of the topology"
+
+    def end(self) -> Self:
+        """Keep the state, which a rotation, a hand-back and a measurement of a watchdog also use."""
+        return replace(self, report=None)
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ from tuchanka.cluster.deployment.revision import REVISION, own_stamp, stamp_fold
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.open_changes import OpenChange
 from tuchanka.cluster.recording import record_shared
-from tuchanka.cluster.state_store.journal import ApplyEntry, RotationEntry
+from tuchanka.cluster.state_store.journal import ApplyEntry, ApplyRun, RotationEntry
 from tuchanka.manage.apply import changes, pending, rotation
 from tuchanka.manage.apply.acting import machines
 from tuchanka.manage.apply.acting.rebuild import has_lost_voter
@@ -160,7 +160,7 @@ def describe_apply(
     transition: Transition,
     plan: Plan,
     work: Work,
-    change: changes.Change,
+    change: ApplyRun,
     options: Words,
     progress: Progress,
     report: Callable[[dict[str, Gap]], object],
@@ -229,7 +229,7 @@ async def _open_firewalls(
     return any(await together(*(open_on(name) for name in names if name not in plan.silent)))
 
 
-def _begin_change(deployment: Deployment, topology: Topology, text: str, plan: Plan, work: Work) -> changes.Change:
+def _begin_change(deployment: Deployment, topology: Topology, text: str, plan: Plan, work: Work) -> ApplyRun:
     """Record what is about to change, before any machine is touched."""
     others = (f"{difference.where}: {difference.subject}" for difference in work.taken if not difference.asked)
     installed = (f"{name}: installed" for name in plan.bare)
@@ -244,7 +244,7 @@ def _begin_change(deployment: Deployment, topology: Topology, text: str, plan: P
     return change
 
 
-async def _end_change(deployment: Deployment, work: Work, change: changes.Change) -> None:
+async def _end_change(deployment: Deployment, work: Work, change: ApplyRun) -> None:
     for name in {step.target for step in work.steps if step.changes_shared}:
         await record_shared(deployment, deployment.topology.cluster(name))
     changes.record_outcome(deployment.path, change, changes.DONE)

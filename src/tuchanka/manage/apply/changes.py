@@ -1,20 +1,15 @@
-"""The record of each ``apply`` that has begun a change: a file in the state folder, which ``plan --log`` lists.
+"""The records of ``apply``: the journal has the unfinished runs, and a log those up to the last completed change.
 
 An unfinished change has left files of its topology on some machines. They count as ours for the next ``apply``.
 """
 
 import getpass
-import json
 import os
 from collections.abc import Iterable
-from dataclasses import asdict, dataclass, replace
+from dataclasses import replace
 from datetime import UTC, datetime
-from itertools import takewhile
-from pathlib import Path
-from typing import Literal
+from pathlib import Path, PurePosixPath
 
-from tuchanka.base.errors import DeploymentError
-from tuchanka.base.files import write_atomically
 from tuchanka.cluster.contract.blueprint import profile_timeouts
 from tuchanka.cluster.deployment import watchdogs
 from tuchanka.cluster.deployment.disk_sizes import with_recorded_sizes
@@ -23,71 +18,50 @@ from tuchanka.cluster.deployment.inherited import with_recorded_inheritance
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.node_ids import with_recorded_ids
 from tuchanka.cluster.deployment.servers import Servers
+from tuchanka.cluster.state_store.journal import ApplyEntry, ApplyRun, Noted, read_entry, write_entry
+from tuchanka.cluster.state_store.record import Record, TextRecord, list_records
 from tuchanka.manage.apply.planning.scope import find_refused_keys
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Cluster, Topology
 
 DONE, UNFINISHED = "done", "not finished"
-AWAY, NOTES, RETIRED = "changes/away", "changes/notes", "changes/retired"
+RETIRED = "changes/retired"
 BEGUN, MADE = "begun", "made"
-Noted = Literal["replaced", "voter", "machine", "instance", "cluster", "archive", "directory", "copy"]
-"""The last two have the data directory that was begun for an instance, or for a node's copy of a single server.
-
-``replaced`` has the last topology with a node that is being replaced, and ``voter`` the cluster's new voter.
-"""
 
 
-@dataclass(frozen=True, slots=True)
-class Change:
-    """One run of ``apply``: ``what`` it changes, the text of its ``topology``, and its ``outcome`` or error."""
-
-    number: int
-    began: str
-    user: str
-    what: list[str]
-    topology: str
-    outcome: str = UNFINISHED
+def read_changes(folder: Path) -> list[ApplyRun]:
+    """Return all runs of ``apply`` that have begun a change, the oldest first, as ``plan --log`` lists them."""
+    logged = (Record(name, ApplyRun).read(folder) for name in list_records(folder, "changes/[0-9]*.json"))
+    runs = {run.number: run for run in (*filter(None, logged), *read_entry(folder, ApplyEntry()).runs)}
+    return [runs[number] for number in sorted(runs)]
 
 
-def read_changes(folder: Path) -> list[Change]:
-    """Return the changes that a state folder records, the oldest first.
-
-    Raises:
-        DeploymentError: one can't be read.
-    """
-    found = []
-    for file in sorted((folder / "changes").glob("[0-9]*.json")):
-        try:
-            found.append(Change(**json.loads(file.read_text(encoding="utf-8"))))
-        except (OSError, ValueError, TypeError) as error:
-            what = "the record of a change can't be read"
-            raise DeploymentError(what, where=str(file), hint="remove the file", code="state-unreadable") from error
-    return found
-
-
-def begin_change(folder: Path, what: Iterable[str], topology: str) -> Change:
+def begin_change(folder: Path, what: Iterable[str], topology: str) -> ApplyRun:
     """Record that a change begins; the caller holds the lock."""
-    number = max((change.number for change in read_changes(folder)), default=0) + 1
+    number = max((run.number for run in read_changes(folder)), default=0) + 1
     user = os.environ.get("SUDO_USER") or getpass.getuser()
-    change = Change(number, datetime.now(UTC).isoformat(timespec="seconds"), user, list(what), topology)
-    (folder / "changes").mkdir(exist_ok=True)
-    record_outcome(folder, change, UNFINISHED)
-    return change
+    run = ApplyRun(number, datetime.now(UTC).isoformat(timespec="seconds"), user, list(what), topology, UNFINISHED)
+    record_outcome(folder, run, UNFINISHED)
+    return run
 
 
-def record_outcome(folder: Path, change: Change, outcome: str) -> None:
-    """Record the outcome of a change."""
-    text = json.dumps(asdict(replace(change, outcome=outcome)))
-    if outcome == DONE:
-        watchdogs.record_applied(folder, watchdogs.read_record(folder).factors_for(change.topology))
-    write_atomically(folder / "changes" / f"{change.number:06d}.json", text)
-    if outcome == DONE:
-        watchdogs.forget_begun(folder)
+def record_outcome(folder: Path, change: ApplyRun, outcome: str) -> None:
+    """Record the outcome of the latest run. A run that is done moves to the log, with the runs that it completes."""
+    entry = read_entry(folder, ApplyEntry())
+    runs = (*(run for run in entry.runs if run.number != change.number), replace(change, outcome=outcome))
+    if outcome != DONE:
+        write_entry(folder, replace(entry, runs=runs))
+        return
+    watchdogs.record_applied(folder, watchdogs.read_record(folder).factors_for(change.topology))
+    for run in runs:
+        Record(f"changes/{run.number:06d}.json", ApplyRun).write(folder, run)
+    write_entry(folder, replace(entry, runs=()))
+    watchdogs.forget_begun(folder)
 
 
-def read_unfinished_changes(folder: Path) -> list[Change]:
-    """Return the changes that were begun after the last completed change."""
-    return list(takewhile(lambda change: change.outcome != DONE, reversed(read_changes(folder))))
+def read_unfinished_changes(folder: Path) -> list[ApplyRun]:
+    """Return the runs that were begun after the last completed change, the latest first."""
+    return [*reversed(read_entry(folder, ApplyEntry()).runs)]
 
 
 def read_unfinished_texts(deployment: Deployment) -> dict[str, Topology]:
@@ -96,10 +70,11 @@ def read_unfinished_texts(deployment: Deployment) -> dict[str, Topology]:
         return {}
     texts = [change.topology for change in read_unfinished_changes(deployment.path)]
     if texts:
-        texts += (file.read_text(encoding="utf-8") for file in sorted((deployment.path / NOTES).glob("replaced.*")))
-    found = {text: parse_topology(deployment, text) for text in texts}
+        replaced = read_entry(deployment.path, ApplyEntry()).notes.get("replaced", {})
+        texts += (replaced[node] for node in sorted(replaced))
+    begun = {text: parse_topology(deployment, text) for text in texts}
     return {
-        text: topology for text, topology in found.items() if not find_refused_keys(deployment.topology, topology)
+        text: topology for text, topology in begun.items() if not find_refused_keys(deployment.topology, topology)
     }
 
 
@@ -144,20 +119,17 @@ def record_profile(deployment: Deployment, topology: Topology) -> None:
 
 def read_absent_node(folder: Path) -> str:
     """Return the node that an unfinished change has taken out of its cluster."""
-    file = folder / AWAY
-    return file.read_text(encoding="utf-8") if file.exists() else ""
+    return read_entry(folder, ApplyEntry()).absent_node
 
 
 def record_absent_node(folder: Path, node: str) -> None:
     """Record the node that is out of its cluster; an empty name clears the record."""
-    (folder / AWAY).parent.mkdir(exist_ok=True)
-    write_atomically(folder / AWAY, node)
+    write_entry(folder, replace(read_entry(folder, ApplyEntry()), absent_node=node))
 
 
 def read_note(folder: Path, kind: Noted, name: str) -> str:
     """Return how far an unfinished change has created a machine, cluster or instance: ``BEGUN`` or ``MADE``."""
-    file = folder / NOTES / f"{kind}.{name}"
-    return file.read_text(encoding="utf-8") if file.exists() else ""
+    return read_entry(folder, ApplyEntry()).notes.get(kind, {}).get(name, "")
 
 
 def list_unstarted_clusters(deployment: Deployment) -> list[Cluster]:
@@ -168,8 +140,10 @@ def list_unstarted_clusters(deployment: Deployment) -> list[Cluster]:
 
 def record_note(folder: Path, kind: Noted, name: str, how_far: str) -> None:
     """Record how far a machine, cluster or instance has been created; an empty value clears the record."""
-    (folder / NOTES).mkdir(parents=True, exist_ok=True)
-    write_atomically(folder / NOTES / f"{kind}.{name}", how_far)
+    entry = read_entry(folder, ApplyEntry())
+    of_kind = {noted: text for noted, text in {**entry.notes.get(kind, {}), name: how_far}.items() if text}
+    notes = {**entry.notes, kind: of_kind}
+    write_entry(folder, replace(entry, notes={noted: texts for noted, texts in notes.items() if texts}))
 
 
 def is_set_up(deployment: Deployment, cluster: Cluster) -> bool:
@@ -196,19 +170,21 @@ def list_existing_instances(deployment: Deployment) -> set[str]:
 
 def drop_notes(folder: Path) -> None:
     """Delete the notes of a change that has ended."""
-    for file in (folder / NOTES).glob("*"):
-        file.unlink()
+    write_entry(folder, replace(read_entry(folder, ApplyEntry()), notes={}))
 
 
 def read_retired_machines(deployment: Deployment) -> dict[str, Topology]:
     """Return each removed machine that may still have data → the last topology that had the machine."""
-    files = sorted((deployment.path / RETIRED).glob("*.toml"))
-    gone = (file for file in files if not deployment.topology.has_machine(file.stem))
-    return {file.stem: parse_topology(deployment, file.read_text(encoding="utf-8")) for file in gone}
+    files = list_records(deployment.path, f"{RETIRED}/*.toml")
+    texts = {PurePosixPath(file).stem: TextRecord(file).read(deployment.path) for file in files}
+    gone = {name: text for name, text in texts.items() if text and not deployment.topology.has_machine(name)}
+    return {name: parse_topology(deployment, text) for name, text in gone.items()}
 
 
 def record_retired_machine(folder: Path, name: str, text: str) -> None:
     """Record the last topology that had a removed machine; an empty text clears the record."""
-    file = folder / RETIRED / f"{name}.toml"
-    file.parent.mkdir(parents=True, exist_ok=True)
-    write_atomically(file, text) if text else file.unlink(missing_ok=True)
+    record = TextRecord(f"{RETIRED}/{name}.toml")
+    if text:
+        record.write(folder, text)
+    else:
+        record.delete(folder)

@@ -5,7 +5,8 @@ from dataclasses import replace
 from itertools import pairwise
 
 from tuchanka.base.errors import TopologyError
-from tuchanka.manage.apply.changes import DONE, Change
+from tuchanka.cluster.state_store.journal import ApplyRun
+from tuchanka.manage.apply.changes import DONE
 from tuchanka.manage.apply.planning.model import Obstacle
 from tuchanka.topology.differ import differences, in_short
 from tuchanka.topology.types import Topology
@@ -17,7 +18,7 @@ def _keys(was: Topology, now: Topology) -> set[str]:
 
 
 def _history(
-    changes: Sequence[Change], parse: Callable[[str], Topology], applied: Topology
+    changes: Sequence[ApplyRun], parse: Callable[[str], Topology], applied: Topology
 ) -> Iterator[tuple[str, Topology]]:
     """Yield a description of each completed change, and the topology after it."""
     for change in changes:
@@ -30,7 +31,7 @@ def _history(
 
 
 def find_reverts(
-    changes: Sequence[Change], parse: Callable[[str], Topology], applied: Topology, wanted: Topology
+    changes: Sequence[ApplyRun], parse: Callable[[str], Topology], applied: Topology, wanted: Topology
 ) -> tuple[Obstacle, ...]:
     """Return a warning for each change whose keys ``wanted`` sets back to an earlier value.
 
