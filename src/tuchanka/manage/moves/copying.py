@@ -147,8 +147,8 @@ select format('%s (pid %s): %s', usename, pid, left(regexp_replace(query, '\s+',
  where datname = current_database() and state = 'active' and pid <> pg_backend_pid() and query ~* '\mconcurrently\M';
 """
 
-# What is to be done to a table, or was done, and what takes it back. Moves that an older version began had another
-# table, and only whole rows as identities.
+# Creates the list of the changes to each table, with the statements that take them back. The tables in a list
+# "keyless", which have whole rows as their identities, are added to it.
 STEPS = f"""
 begin;
 {STEP};

@@ -224,12 +224,12 @@ async def settle(deployment: Deployment, move: Move) -> Move:
 
 
 async def with_marks(deployment: Deployment, move: Move) -> Move:
-    """Return the move as today's version keeps it; what an older one has begun gets what it lacks."""
+    """Mark the databases that follow, unless the move has done so, and return the move with that recorded."""
     if move.known is not None:
         return move
     following = await side_of(deployment, move.following)
     there = (await psql(following.machine, following.port, "select datname from pg_database;\n")).stdout.splitlines()
-    marks = let_follow([one for one in move.databases if one in there])
+    marks = let_follow([name for name in move.databases if name in there])
     await psql(following.machine, following.port, marks)
     move = replace(move, known=Known())
     record.write(deployment.path, move)
@@ -318,7 +318,7 @@ async def hand(deployment: Deployment, move: Move, budget_s: float, progress: Pr
                 await settle(deployment, replace(move, state="handing over"))
                 raise
         with progress.step("turn round", f"→ {old.name}"):
-            move = await turn_round(deployment, replace(move, turned=done.turned, kept=done.kept), old, new)
+            move = await turn_round(deployment, replace(move, turned=done.turned, kept=tuple(done.kept)), old, new)
         with progress.step("compare", move.name) as note:
             rows, differences = await compare_all(there, here, note)
     return move, Handed(gap, rows, differences)

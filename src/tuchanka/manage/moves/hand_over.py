@@ -371,7 +371,7 @@ async def opened(side: Side, move: Move) -> bool:
         TuchankaError: the server can't be asked.
     """
     if move.known is None:
-        # An older version of tuchanka marked none, and only a limit that its owner had set differently tells.
+        # Without marks, only a database's connection limit shows that the database was opened.
         names = ", ".join(literal(name) for name, limit in move.limits.items() if limit) or "null"
         question = f"select datname from pg_database where datconnlimit <> 0 and datname in ({names});\n"
         return bool((await psql(side.machine, side.port, question)).stdout)

@@ -1,15 +1,13 @@
-"""What is kept of a move between two commands: a file in the lab's folder."""
+"""The state of each move, which lasts over several commands: a record in the state folder."""
 
-import json
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from dataclasses import asdict, dataclass, field
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal
 from urllib.parse import quote
 
 from tuchanka.base.errors import DeploymentError
-from tuchanka.base.files import write_atomically
+from tuchanka.cluster.state_store.record import Record, list_records
 from tuchanka.manage.moves.global_objects import Known
 
 type Job = dict[str, Any]
@@ -28,8 +26,8 @@ class Move:
     that it was made between. ``limits`` maps a database to the limit of connections that its owner has set. ``vips``
     maps VIPs that were the source's to those of the target: they change places with every hand-over. ``jobs``
     are those of pg_cron that ran before the last one. ``known`` is what both sides have beside the databases, and
-    ``turned`` what it is once a hand-over has come to its end; moves of an older version of tuchanka have neither,
-    nor mark the databases that follow. ``kept`` says in words what the serving side has otherwise than the other one.
+    ``turned`` what it is once a hand-over has come to its end; without ``known``, the databases that follow
+    are not marked as such. ``kept`` says in words where the serving side differs from the other side.
     ``handed_at`` is when the last hand-over had come to its end, in seconds since 1970.
     """
 
@@ -42,10 +40,10 @@ class Move:
     timelines: Mapping[str, int] = field(default_factory=dict)
     limits: Mapping[str, int] = field(default_factory=dict)
     vips: Mapping[str, str] = field(default_factory=dict)
-    jobs: Sequence[Job] = ()
+    jobs: tuple[Job, ...] = ()
     known: Known | None = None
     turned: Known | None = None
-    kept: Sequence[str] = ()
+    kept: tuple[str, ...] = ()
     handed_at: float | None = None
 
     @property
@@ -64,59 +62,44 @@ class Move:
         return "@" in self.target
 
 
-def _folder(lab: Path) -> Path:
-    return lab / "moves"
+def _locate(move: Move) -> Record[Move]:
+    return Record(f"moves/{quote(move.name, safe='')}.json", Move)
 
 
-def _file(lab: Path, move: Move) -> Path:
-    return _folder(lab) / f"{quote(move.name, safe='')}.json"
+def write(folder: Path, move: Move) -> None:
+    """Record the move in a state folder."""
+    _locate(move).write(folder, move)
 
 
-def write(lab: Path, move: Move) -> None:
-    """Keep the move in the lab's folder."""
-    _folder(lab).mkdir(exist_ok=True)
-    write_atomically(_file(lab, move), json.dumps(asdict(move)))
+def forget(folder: Path, move: Move) -> None:
+    """Delete the record of a move that has ended."""
+    _locate(move).delete(folder)
 
 
-def forget(lab: Path, move: Move) -> None:
-    """Remove what is kept of the move."""
-    _file(lab, move).unlink(missing_ok=True)
+def forget_all(folder: Path) -> None:
+    """Delete the records of all moves, after the machines were rolled back."""
+    for name in list_records(folder, "moves/*.json"):
+        Record(name, Move).delete(folder)
 
 
-def forget_all(lab: Path) -> None:
-    """Remove what is kept of every move: the machines have gone back to before it."""
-    for file in _folder(lab).glob("*.json"):
-        file.unlink()
+def read_all(folder: Path) -> tuple[Move, ...]:
+    """Return every move that is under way, sorted by name."""
+    moves = (Record(name, Move).read(folder) for name in list_records(folder, "moves/*.json"))
+    return tuple(filter(None, moves))  # another command may just have ended a move
 
 
-def read_all(lab: Path) -> tuple[Move, ...]:
-    """Return every move that is under way, by name."""
-    moves = []
-    for file in sorted(_folder(lab).glob("*.json")):
-        with suppress(FileNotFoundError):  # another command has just ended the move
-            moves.append(_read(file))
-    return tuple(moves)
-
-
-def _read(file: Path) -> Move:
-    kept = json.loads(file.read_text())
-    known = {name: Known(**kept[name]) for name in ("known", "turned") if kept.get(name)}
-    lists = {name: tuple(kept.get(name, ())) for name in ("databases", "jobs", "kept")}
-    return Move(**{**kept, **known, **lists})
-
-
-def known(lab: Path, name: str) -> Move | None:
+def known(folder: Path, name: str) -> Move | None:
     """Return the move of this name, if there is one."""
-    return next((move for move in read_all(lab) if move.name == name), None)
+    return next((move for move in read_all(folder) if move.name == name), None)
 
 
-def find(lab: Path, name: str) -> Move:
+def find(folder: Path, name: str) -> Move:
     """Return the move of this name.
 
     Raises:
         DeploymentError: there is none.
     """
-    if move := known(lab, name):
+    if move := known(folder, name):
         return move
     hint = "see 'tuchanka move plan --help' to begin a move"
     raise DeploymentError("is not being moved", where=name, hint=hint, code="no-move")

@@ -85,7 +85,7 @@ async def hand(
             with progress.step("hand over", f"→ {new.name}"):
                 done = await take(there, here, move, budget_s)
         # From here on there is one way: the old side is closed, and the new one has everything.
-        move = replace(move, turned=done.turned, kept=done.kept)
+        move = replace(move, turned=done.turned, kept=tuple(done.kept))
         record.write(deployment.path, replace(move, state="swapping"))
     except BaseException:
         await settle(deployment, replace(move, state="handing over"), endpoint, progress)
