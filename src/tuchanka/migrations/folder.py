@@ -9,7 +9,7 @@ from tuchanka.base.files import find_paths
 from tuchanka.cluster.deployment.revision import REVISION, STAMP, own_stamp
 from tuchanka.cluster.state_store.marker import FORMAT, MARKER, RAW_MARKER
 from tuchanka.cluster.state_store.record import Record, TextRecord, make_damage_error
-from tuchanka.migrations import records, topology
+from tuchanka.migrations import open_changes, records, topology
 from tuchanka.migrations.state import State
 
 FIRST_FORMAT = 2
@@ -19,6 +19,7 @@ STEPS: tuple[tuple[int, Callable[[State], None]], ...] = (
     (3, records.complete_marker),
     (3, records.infer_stages),
     (3, records.convert_disk_sizes),
+    (3, open_changes.convert_open_changes),
 )
 """Each step with the format that it leads to, in their order. A step only edits the ``State``."""
 PATTERNS = ("*.json", "*.toml", STAMP.name, "topologies/*", "moves/*", "changes/*", "changes/*/*")

@@ -18,6 +18,7 @@ from tuchanka.manage.apply.steps.base import Work
 from tuchanka.manage.apply.steps.configuration import RestartStack
 from tuchanka.manage.apply.steps.credentials import ReplaceKeys
 from tuchanka.manage.apply.transition import Transition, make_transition
+from tuchanka.manage.moves.record import Move
 from tuchanka.manage.procedure.tasks import Procedure
 from tuchanka.node.archive.pgbackrest import NOTHING, Info
 from tuchanka.node.archive.target import Target, make_target
@@ -57,6 +58,7 @@ class Samples:
             Transition: make_transition(lab, lab.topology),
             Work: Work(steps, (), (), ("prod",), ("prod",)),
             Target: make_target(at=then, position=None, latest=False, timezone=""),
+            Move: Move("shop", "shop", "shop@18" if is_on else "shop", ("shop",), "shop"),
             Info: NOTHING,
             bool: is_on,
             int: 18,
