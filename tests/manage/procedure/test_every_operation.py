@@ -19,17 +19,27 @@ from tests.conftest import ROOT
 from tests.docs.commands import parse
 from tests.fake_machines import FakeProvider
 from tests.manage.procedure.operations import Samples, build_procedures, find_builders
-from tuchanka.base.errors import DeadlineExceeded, MachineError, TuchankaError
+from tests.refusals import raises_code
+from tuchanka.base.errors import DeadlineExceeded, InputError, MachineError, TuchankaError
 from tuchanka.cluster.deployment.folder import STAGES, StateFolder
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.open_changes import LEASE_S, OpenChange, join_changes
 from tuchanka.cluster.state_store import record as store
-from tuchanka.cluster.state_store.journal import JOURNAL, ApplyEntry, ApplyRun, UpdateEntry
+from tuchanka.cluster.state_store.journal import (
+    JOURNAL,
+    ApplyEntry,
+    ApplyRun,
+    Link,
+    UpdateEntry,
+    UpgradeEntry,
+    write_entry,
+)
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.apply import describe_apply
 from tuchanka.manage.apply.planning.rebuild import Rebuild
 from tuchanka.manage.apply.steps.base import Work
+from tuchanka.manage.operations.upgrade import UpgradeRequest, check_online
 from tuchanka.manage.procedure import record
 from tuchanka.manage.procedure.tasks import Procedure, Task, carry_out
 from tuchanka.topology.load import load
@@ -224,3 +234,10 @@ def test_the_nodes_get_only_the_reports_and_the_state_of_apply_outlasts_its_repo
     changes.record_note(folder, "replaced", "pg3", "")
     assert [run.outcome for run in changes.read_changes(folder)] == ["failed", changes.DONE]
     assert JOURNAL.read(folder) is None
+
+
+def test_an_online_upgrade_is_refused_while_the_data_is_partly_converted(cluster: Cluster):
+    write_entry(cluster.lab.path, UpgradeEntry("shop", link=Link("pg1", 17, 18)))
+    prod = cluster.lab.topology.cluster("prod")
+    with raises_code(InputError, "move-in-progress", "--method link"):
+        asyncio.run(check_online(cluster.lab, UpgradeRequest(prod, prod.instance("shop"), 18), Silent()))
