@@ -20,6 +20,7 @@ from tuchanka.base.errors import DeploymentError, MachineError
 from tuchanka.base.files import File
 from tuchanka.base.instance_paths import FETCH
 from tuchanka.cluster.deployment.revision import REVISION, Stamp
+from tuchanka.cluster.state_store.journal import Link, UpgradeEntry, write_entry
 from tuchanka.manage.apply.planning import migrating
 from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.migrations.servers import older_nodes, order
@@ -67,6 +68,14 @@ def test_only_a_command_that_can_end_a_move_accepts_older_nodes(tmp_path: Path, 
     opening.require_recent_nodes(Call(command="move"), deployment)
     with raises_code(DeploymentError, "older-version"):
         opening.require_recent_nodes(Call(command="switchover"), deployment)
+
+
+def test_an_upgrade_that_an_old_version_has_begun_can_be_finished_on_its_nodes(tmp_path: Path):
+    deployment = deploy(record_of(59), record_of(59), tmp_path)
+    write_entry(tmp_path, UpgradeEntry("krogan2", link=Link(FIRST, 15, 17)))
+    opening.require_recent_nodes(Call(command="upgrade"), deployment)
+    with raises_code(DeploymentError, "older-version"):
+        opening.require_recent_nodes(Call(command="update"), deployment)
 
 
 def test_a_start_replaces_only_an_old_restore_command_and_gives_it_a_library(monkeypatch: pytest.MonkeyPatch):

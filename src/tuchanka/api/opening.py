@@ -34,7 +34,7 @@ from tuchanka.cluster.deployment.servers import Servers, folder_of
 from tuchanka.cluster.deployment.shared_state import fetch_state, node_names, reach_like, server_of
 from tuchanka.cluster.flushing import flush_changes
 from tuchanka.cluster.rejoin import pause_rejoin, resume_rejoin
-from tuchanka.cluster.state_store.journal import tolerate_failures
+from tuchanka.cluster.state_store.journal import read_journal, tolerate_failures
 from tuchanka.cluster.state_store.record import use_migrator
 from tuchanka.machines import logbook
 from tuchanka.machines.providers import registry
@@ -417,7 +417,9 @@ def require_recent_nodes(call: Call, deployment: Lab | Servers) -> None:
     """Refuse nodes from before the previous release, unless the command ends a change, which ``apply`` cannot."""
     if deployment.topology.adopted or (call.command in {"move", "upgrade"} and moves.read_all(deployment.path)):
         return
-    if all(call.command not in {change.resume[0], *change.undo[:1]} for change in abandon_changes(deployment.path)):
+    journal = read_journal(deployment.path)
+    ways = (words for report in journal.reports for words in (report.resume, report.undo) if words)
+    if call.command not in {*(entry.kind for entry in journal.entries), *(words[0] for words in ways)}:
         run(refuse_older_nodes(deployment))
 
 
