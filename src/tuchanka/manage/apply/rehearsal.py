@@ -13,7 +13,7 @@ from tuchanka.manage.apply.ordering.refusals import refuse_low_standbys
 from tuchanka.manage.apply.planning import bare
 from tuchanka.manage.apply.planning.archive_place import refuse_other_versions
 from tuchanka.manage.apply.planning.link_trial import try_links
-from tuchanka.manage.apply.planning.membership import Copy
+from tuchanka.manage.apply.planning.membership import Copy, map_instances
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.repositories import refuse_losing_backups, refuse_other_passphrase
 from tuchanka.manage.apply.planning.vip_trial import list_new_vips, try_vips
@@ -47,9 +47,8 @@ async def rehearse_work(transition: Transition, plan: Plan, work: Work, progress
     for step in work.steps:
         await step.check_directories(context)
         await _refuse_foreign_data(context, step.list_new_copies(topology))
-    for cluster in topology.clusters:
-        for instance in cluster.instances:
-            await _check_dependencies(context, instance)
+    for instance in map_instances(topology).values():
+        await _check_dependencies(context, instance)
     await _check_certificates(context)
     await _refuse_other_passphrase(context)
     await refuse_losing_backups(transition.deployment, transition.applied.topology)

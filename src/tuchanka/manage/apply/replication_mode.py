@@ -18,10 +18,9 @@ def find_shortfall(instance: Instance, states: Mapping[str, str]) -> str:
     node_states = [state for node, state in states.items() if node in instance.nodes]
     wanted = instance.synchronous.count if instance.synchronous else 0
     synchronous = sum(state in {"sync", "quorum"} for state in node_states)
-    is_short = synchronous < min(wanted, len(node_states))
-    return (
-        f"PostgreSQL has {synchronous} synchronous standbys, but the topology requires {wanted}" if is_short else ""
-    )
+    if synchronous >= min(wanted, len(node_states)):
+        return ""
+    return f"PostgreSQL has {synchronous} synchronous standbys, but the topology requires {wanted}"
 
 
 async def verify_replication(deployment: Deployment, plan: Plan) -> None:

@@ -66,9 +66,7 @@ async def install_machines(deployment: Deployment, names: Sequence[str], progres
     if isinstance(deployment, Lab):  # a lab owns its S3 store, KDC and Zabbix server, so it waits for them
         # A new proxy finds the primary only when the nodes have their role checks.
         services = [
-            machine.name
-            for machine in deployment.topology.services
-            if machine.name in names and PROXY not in machine.runs
+            host.name for host in deployment.topology.services if host.name in names and PROXY not in host.runs
         ]
         await together(*(up.start_service_machine(deployment, name, (), progress) for name in services))
 
@@ -210,26 +208,22 @@ async def change_services(
     topology, machine = deployment.topology, deployment.machine(name)
     await add_packages(topology, machine)
     await carry_hosting_packages(deployment, machine)
-    before = [old_deployment for old_deployment in earlier if old_deployment.topology.has_machine(name)]
+    before = [old for old in earlier if old.topology.has_machine(name)]
     if PROBE in paths:  # the node begins to use an archive
         await open_shared_directory(deployment, [name])
-    elif directories := list_new_directories([old_deployment.topology for old_deployment in before], topology, name):
+    elif directories := list_new_directories([old.topology for old in before], topology, name):
         await open_shared_directory(deployment, [name], directories)
     needs_certificate = name in registry.certified(topology) and any(
-        old_deployment.topology.accounts != topology.accounts for old_deployment in before
+        old.topology.accounts != topology.accounts for old in before
     )
     if needs_certificate:  # a certificate that was made for backups may lack VIPs that were added since
         forget_certificates(deployment.folder, [name])
     units, secrets = registry.units(topology, name), machines.all_secrets(deployment, name)
-    if removed_units := sorted(
-        {unit for old_deployment in before for unit in registry.units(old_deployment.topology, name)} - {*units}
-    ):
+    if removed_units := sorted({unit for old in before for unit in registry.units(old.topology, name)} - {*units}):
         await machine.run(["systemctl", "disable", "--quiet", "--now", *removed_units], check=False)
     consumed = {path for service in registry.used(topology) for path in service.consumes} & secrets.keys()
     changed_secrets = {
-        path
-        for old_deployment in before
-        for path, _ in machines.all_secrets(old_deployment, name).items() ^ secrets.items()
+        path for old in before for path, _ in machines.all_secrets(old, name).items() ^ secrets.items()
     }
     if needs_certificate:
         changed_secrets |= certificate_files(deployment.folder, topology, topology.machine(name)).keys()

@@ -9,6 +9,7 @@ from tuchanka.cluster.deployment.model import needed_by
 from tuchanka.cluster.deployment.revision import refuse_newer
 from tuchanka.manage.apply.ordering.change import TopologyChange
 from tuchanka.manage.apply.planning import archive_removal, host_moves, proxies
+from tuchanka.manage.apply.planning.membership import map_instances
 from tuchanka.manage.apply.planning.model import TAKE_OVER, Difference, Plan
 from tuchanka.manage.apply.planning.replacement import Replacement
 from tuchanka.manage.apply.planning.scope import collect_standby_vips, find_refused_keys
@@ -37,8 +38,8 @@ def refuse_unsupported_change(change: TopologyChange, *, prune: bool) -> None:
 
 def _refuse_removals(change: TopologyChange) -> None:
     """Refuse to remove the settings that an instance has inherited, or an address that clients may use."""
-    source, desired_instances = change.desired.source, _map_instances(change.desired.clusters)
-    old_instances = _map_instances(change.applied.clusters)
+    source, desired_instances = change.desired.source, map_instances(change.desired)
+    old_instances = map_instances(change.applied)
     for name, instance in desired_instances.items():
         old = old_instances.get(name)
         if old and old.data_from and old.inherited and not instance.data_from:
@@ -49,15 +50,11 @@ def _refuse_removals(change: TopologyChange) -> None:
         raise DeploymentError(what, where=source, hint="pass --prune to confirm the removal", code="needs-prune")
 
 
-def _map_instances(clusters: Sequence[Cluster]) -> dict[str, Instance]:
-    return {instance.name: instance for cluster in clusters for instance in cluster.instances}
-
-
 def _list_removed_endpoints(applied: Topology, desired: Topology, new_clusters: Collection[str]) -> Iterator[str]:
     """Yield the names of the VIPs, proxies and replicas that clients lose."""
     yield from sorted(vip.name for _, vip in collect_standby_vips(applied) - collect_standby_vips(desired))
-    staying = _map_instances([cluster for cluster in desired.clusters if cluster.name not in new_clusters])
-    for name, old in _map_instances(applied.clusters).items():
+    staying = map_instances(desired, but=new_clusters)
+    for name, old in map_instances(applied).items():
         if name in staying and old.has_vip and not staying[name].has_vip:
             yield old.primary_vip.name
     yield from proxies.list_removed_endpoints(applied, desired, new_clusters)

@@ -35,7 +35,7 @@ def archiving_nodes(cluster: Cluster) -> list[str]:
     return [node.name for node in cluster.nodes if archived_here(cluster, node.name)]
 
 
-def _list_all_archiving_nodes(topology: Topology) -> list[str]:
+def _list_archivers(topology: Topology) -> list[str]:
     return [name for cluster in topology.clusters for name in archiving_nodes(cluster)] if topology.archive else []
 
 
@@ -48,9 +48,7 @@ def list_new_directories(earlier: Sequence[Topology], desired: Topology, node: s
     """Return the shared directories that the node begins to use. Pure."""
 
     def list_used(topology: Topology) -> set[str]:
-        return {
-            place.path for place in _list_shared_directories(topology) if node in _list_all_archiving_nodes(topology)
-        }
+        return {place.path for place in _list_shared_directories(topology) if node in _list_archivers(topology)}
 
     paths = {path for version in earlier for path in list_used(desired) - list_used(version)}
     return [place for place in _list_shared_directories(desired) if place.path in paths]
@@ -66,12 +64,8 @@ async def inspect_place(
     topology = deployment.topology
     if not (topology.archive and any(place.directory for place in topology.archive.repositories.values())):
         return [], []
-    nodes = [name for name in _list_all_archiving_nodes(topology) if name in {*bare, *seen}]
-    using = [
-        name
-        for name in nodes
-        if name in seen and all(name in _list_all_archiving_nodes(version) for version in earlier)
-    ]
+    nodes = [name for name in _list_archivers(topology) if name in {*bare, *seen}]
+    using = [name for name in nodes if name in seen and all(name in _list_archivers(old) for old in earlier)]
     mount_checks = [
         _run_script(deployment.machine(name), place, "mounted")
         for name in nodes
@@ -198,7 +192,7 @@ def find_version_conflicts(versions: Mapping[str, str], host: str) -> Iterator[O
 async def refuse_other_versions(deployment: Deployment, machines: Collection[str]) -> None:
     """Raise ``DeploymentError`` if these servers' pgBackRest would differ between a node and the repository host."""
     topology = deployment.topology
-    host, nodes = topology.archive and topology.archive.host, _list_all_archiving_nodes(topology)
+    host, nodes = topology.archive and topology.archive.host, _list_archivers(topology)
     names = nodes if host in machines else [name for name in nodes if name in machines]
     if host and names:
         asked = [host, *names]

@@ -23,12 +23,8 @@ def match_repositories(applied: Topology, desired: Topology) -> dict[Repository,
     if not (old and new):
         return {}
     ranks = {repository.place: rank for rank, repository in new.repositories.items()}
-    matches = {
-        rank: ranks[repository.place] for rank, repository in old.repositories.items() if repository.place in ranks
-    }
-    is_rotated = (
-        SECOND in matches and len({Path(repository.passphrase_file or "").name for repository in (old, new)}) > 1
-    )
+    matches = {rank: ranks[archive.place] for rank, archive in old.repositories.items() if archive.place in ranks}
+    is_rotated = SECOND in matches and Path(old.passphrase_file or "").name != Path(new.passphrase_file or "").name
     return matches | {FIRST: FIRST} if old.host and new.host and not is_rotated else matches
 
 
@@ -41,11 +37,8 @@ def is_first_exchanged(applied: Topology, desired: Topology) -> bool:
 def list_retired(applied: Topology, desired: Topology) -> list[str]:
     """Return the places of the repositories that a remaining archive gives up."""
     repositories = applied.archive.repositories if applied.archive and desired.archive else {}
-    return [
-        repository.place
-        for rank, repository in repositories.items()
-        if rank not in match_repositories(applied, desired)
-    ]
+    staying = match_repositories(applied, desired)
+    return [repository.place for rank, repository in repositories.items() if rank not in staying]
 
 
 def _list_removed_keys(applied: Topology, desired: Topology) -> list[str]:

@@ -25,6 +25,7 @@ from tuchanka.machines.base import Node
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.apply.planning.former_owner import judge_former_owner, omit_owned, render_script
 from tuchanka.manage.apply.planning.link_trial import SHOW_INTERFACES, check_client_interface
+from tuchanka.manage.apply.planning.membership import map_instances
 from tuchanka.manage.apply.planning.model import FormerOwner, Obstacle
 from tuchanka.manage.install.inventory import SETTINGS, list_installed_files, list_ports
 from tuchanka.manage.install.needs import instances_on, needs_of
@@ -182,9 +183,7 @@ def list_new_files(topology: Topology, earlier: Sequence[Topology], machine: str
 
     A removed service may have left its secrets in tuchanka's own directory.
     """
-    old_paths = {
-        path for version in earlier if version.has_machine(machine) for path in list_installed_files(version, machine)
-    }
+    old_paths = {path for old in earlier if old.has_machine(machine) for path in list_installed_files(old, machine)}
     rendered = machine_files(topology, machine)
     new = {*list_installed_files(topology, machine)} - old_paths if old_paths else set()
     return {path for path in new if path in rendered or not path.startswith(f"{SETTINGS}/")}
@@ -192,12 +191,10 @@ def list_new_files(topology: Topology, earlier: Sequence[Topology], machine: str
 
 async def find_foreign_files(topology: Topology, server: Node, paths: Collection[str]) -> list[Obstacle]:
     """Return an obstacle for each of these paths that exists on a deployed server and is not tuchanka's."""
-    shown = (
-        await server.run(["sh", "-c", system_of(topology).commands.find_modified, "files", *paths], timeout=LOOK_S)
-        if paths
-        else None
-    )
-    return [*_report_foreign_files(server.name, shown.stdout.splitlines() if shown else ())]
+    if not paths:
+        return []
+    done = await server.run(["sh", "-c", system_of(topology).commands.find_modified, "files", *paths], timeout=LOOK_S)
+    return [*_report_foreign_files(server.name, done.stdout.splitlines())]
 
 
 async def inspect_deployed_server(
@@ -206,16 +203,8 @@ async def inspect_deployed_server(
     """Return obstacles to a deployed server's new ports and VIPs, and warnings about its existing ports."""
     topology = deployment.topology
     ports = [port.number for port in list_ports(topology, machine)]
-    old_ports = {
-        port.number for version in earlier if version.has_machine(machine) for port in list_ports(version, machine)
-    }
-    addresses = {
-        vip.address
-        for version in earlier
-        for cluster in version.clusters
-        for old_instance in cluster.instances
-        for vip in old_instance.vips
-    }
+    old_ports = {port.number for old in earlier if old.has_machine(machine) for port in list_ports(old, machine)}
+    addresses = {vip.address for old in earlier for instance in map_instances(old).values() for vip in instance.vips}
     homed = (instance for instance in instances_on(topology, machine) if instance.home == machine)
     vips = [vip for instance in homed for vip in instance.vips if vip.address not in addresses]
     checks = {"listening": LISTENING, "claims": claims_command(ports)} | _list_vip_checks(topology, machine, vips)

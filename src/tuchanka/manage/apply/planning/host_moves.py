@@ -67,11 +67,8 @@ def is_witness_moved(earlier: Sequence[Topology], desired: Topology) -> bool:
 
 def has_moves(earlier: Sequence[Topology], desired: Topology) -> bool:
     """Say whether the witness, the archive or the address of a machine for services changes."""
-    return (
-        is_witness_moved(earlier, desired)
-        or is_archive_moved(earlier, desired)
-        or bool(list_readdressed(earlier, desired))
-    )
+    has_new_address = bool(list_readdressed(earlier, desired))
+    return has_new_address or is_witness_moved(earlier, desired) or is_archive_moved(earlier, desired)
 
 
 def refuse_unsafe_move(plan: Plan, earlier: Sequence[Topology], desired: Topology, *, prune: bool) -> None:

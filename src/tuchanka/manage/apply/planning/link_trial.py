@@ -56,7 +56,6 @@ async def try_links(deployment: Deployment, cluster: Cluster, machines: Collecti
     pairs = [
         (node.name, other) for node in cluster.nodes if node.name in linked for other in linked if other != node.name
     ]
-    for failure in filter(
-        None, await together(*(ping(*pair, network) for pair in pairs for network in links[pair[0]]))
-    ):
+    results = await together(*(ping(node, other, network) for node, other in pairs for network in links[node]))
+    for failure in filter(None, results):
         raise failure

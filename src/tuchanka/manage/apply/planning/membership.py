@@ -66,6 +66,17 @@ def list_cluster_versions(cluster: str, topologies: Sequence[Topology]) -> list[
     return [version for topology in topologies for version in topology.clusters if version.name == cluster]
 
 
+def map_instances(topology: Topology, but: Collection[str] = ()) -> dict[str, Instance]:
+    """Return name → instance for all clusters except those in ``but``."""
+    clusters = (cluster for cluster in topology.clusters if cluster.name not in but)
+    return {instance.name: instance for cluster in clusters for instance in cluster.instances}
+
+
+def changes_timeouts(old: Topology, new: Topology) -> bool:
+    """Say whether two topologies differ in their timeouts or helpers."""
+    return (old.profile, old.overrides, old.helpers) != (new.profile, new.overrides, new.helpers)
+
+
 def _map_copies(cluster: Cluster) -> dict[tuple[str, str], Copy]:
     return {(instance.name, node): (instance, node) for instance in cluster.instances for node in instance.nodes}
 
@@ -79,13 +90,11 @@ def find_member_changes(desired: Cluster, earlier: Sequence[Topology]) -> Reshap
     old_instances = [{instance.name: instance for instance in version.instances} for version in versions]
     old_copies = [_map_copies(version) for version in versions]
     new_instances = _list_added(instances, old_instances)
-    if any(device not in version.fencing.devices for version in versions for device in desired.fencing.devices):
+    fencing = desired.fencing
+    if any(device not in old.fencing.devices for old in versions for device in fencing.devices):
         devices = 1
     else:
-        devices = -any(
-            replace(version.fencing, commit_fence=desired.fencing.commit_fence) != desired.fencing
-            for version in versions
-        )
+        devices = -any(replace(old.fencing, commit_fence=fencing.commit_fence) != fencing for old in versions)
     return Reshape(
         coming=tuple(name for name in nodes if any(name not in names for names in old_nodes)),
         going=tuple(dict.fromkeys(name for names in old_nodes for name in names if name not in nodes)),
@@ -93,9 +102,7 @@ def find_member_changes(desired: Cluster, earlier: Sequence[Topology]) -> Reshap
         old_instances=_list_removed(instances, old_instances),
         new_copies=tuple(copy for copy in _list_added(copies, old_copies) if copy[0] not in new_instances),
         old_copies=_list_removed(copies, old_copies),
-        witness=next(
-            (desired.witness - version.witness for version in versions if version.witness != desired.witness), 0
-        ),
+        witness=next((desired.witness - old.witness for old in versions if old.witness != desired.witness), 0),
         devices=devices,
     )
 
@@ -128,10 +135,7 @@ def _list_refusals(
             "the change both adds and removes members",
             "replace one node per apply, and add or remove other members with a separate apply",
         )
-    if any(
-        (old.profile, old.overrides, old.helpers) != (desired.profile, desired.overrides, desired.helpers)
-        for old in earlier
-    ):
+    if any(changes_timeouts(old, desired) for old in earlier):
         yield (
             "timeouts or helpers would change together with the cluster's members",
             "change the timeouts or helpers with a separate apply",
@@ -175,10 +179,8 @@ def _narrow_proxy(desired: Proxy | None, earlier: Sequence[Proxy | None], cluste
     versions = [proxy for proxy in (desired, *earlier) if proxy]
     if not desired or not all(earlier):
         return None
-    stable = replace(
-        desired,
-        machines=tuple(name for name in desired.machines if all(name in version.machines for version in versions)),
-    )
+    machines = tuple(name for name in desired.machines if all(name in version.machines for version in versions))
+    stable = replace(desired, machines=machines)
     nodes = {node.name for node in cluster.nodes}
     modes = {(proxy.pooling, proxy.port or nodes.isdisjoint(proxy.machines)) for proxy in (stable, *versions)}
     return stable if stable.machines and len(modes) == 1 else None
@@ -189,25 +191,20 @@ def _narrow_cluster(cluster: Cluster, others: Sequence[Cluster], but: Collection
 
     def narrow(instance: Instance) -> Instance:
         versions = [other.instance(instance.name) for other in others]
+        keeps_mode = all(old.synchronous == instance.synchronous for old in versions)
         return replace(
             instance,
-            nodes=tuple(
-                node for node in instance.nodes if node in but or all(node in version.nodes for version in versions)
-            ),
+            nodes=tuple(node for node in instance.nodes if node in but or all(node in old.nodes for old in versions)),
             primary_vip=instance.primary_vip if all(version.has_vip for version in versions) else NO_VIP,
             proxy=_narrow_proxy(instance.proxy, [version.proxy for version in versions], cluster),
             standby_vips=tuple(
-                vip for vip in instance.standby_vips if all(vip in version.standby_vips for version in versions)
+                vip for vip in instance.standby_vips if all(vip in old.standby_vips for old in versions)
             ),
-            synchronous=instance.synchronous
-            if all(version.synchronous == instance.synchronous for version in versions)
-            else None,
+            synchronous=instance.synchronous if keeps_mode else None,
         )
 
-    node_names, instance_names = (
-        {node.name for node in cluster.nodes},
-        {instance.name for instance in cluster.instances},
-    )
+    node_names = {node.name for node in cluster.nodes}
+    instance_names = {instance.name for instance in cluster.instances}
     devices = cluster.fencing.devices
     for other in others:
         node_names &= {node.name for node in other.nodes}

@@ -3,23 +3,19 @@
 from collections.abc import Collection, Iterator, Sequence
 
 from tuchanka.base.errors import DeploymentError
+from tuchanka.manage.apply.planning.membership import map_instances
 from tuchanka.manage.apply.planning.model import Difference
 from tuchanka.postgres.proxy_access import BREACH_HINT, find_proxy_rules
 from tuchanka.topology.endpoint import list_proxy_ports
 from tuchanka.topology.types import Instance, Topology
 
 
-def _map_instances(topology: Topology, uncreated: Collection[str] = ()) -> dict[str, Instance]:
-    clusters = (cluster for cluster in topology.clusters if cluster.name not in uncreated)
-    return {instance.name: instance for cluster in clusters for instance in cluster.instances}
-
-
 def refuse_new_breaches(applied: Topology, desired: Topology, uncreated: Collection[str]) -> None:
     """Refuse rules that a proxy cannot enforce, unless the proxies are deployed with the same rules."""
     deployed = {
-        name: find_proxy_rules(applied, instance) for name, instance in _map_instances(applied, uncreated).items()
+        name: find_proxy_rules(applied, instance) for name, instance in map_instances(applied, uncreated).items()
     }
-    for name, instance in _map_instances(desired).items():
+    for name, instance in map_instances(desired).items():
         rules = find_proxy_rules(desired, instance)
         if rules.breaches and rules != deployed.get(name):
             raise DeploymentError(rules.breaches[0], where=name, hint=BREACH_HINT, code="proxy-rule-unenforced")
@@ -27,8 +23,8 @@ def refuse_new_breaches(applied: Topology, desired: Topology, uncreated: Collect
 
 def list_removed_endpoints(applied: Topology, desired: Topology, uncreated: Collection[str]) -> Iterator[str]:
     """Yield the proxies, their ports and their machines that clients lose."""
-    staying = _map_instances(desired)
-    for name, old in _map_instances(applied, uncreated).items():
+    staying = map_instances(desired)
+    for name, old in map_instances(applied, uncreated).items():
         if not old.proxy or name not in staying:
             continue
         if not staying[name].proxy:
@@ -41,14 +37,14 @@ def list_removed_endpoints(applied: Topology, desired: Topology, uncreated: Coll
 
 def select_proxy_rules(topology: Topology, taken: Sequence[Difference]) -> list[Difference]:
     """Return the differences in pg_hba.conf of instances with proxies, whose ports rely on that file."""
-    proxied = {name for name, instance in _map_instances(topology).items() if instance.proxy}
+    proxied = {name for name, instance in map_instances(topology).items() if instance.proxy}
     return [file for file in taken if file.instance in proxied and file.subject.endswith("/pg_hba.conf")]
 
 
 def list_new_proxied(applied: Topology, desired: Topology, uncreated: Collection[str]) -> Iterator[Instance]:
     """Yield the running instances that gain proxies or pooling, while their nodes and rules stay the same."""
-    before = _map_instances(applied, uncreated)
-    for name, new in _map_instances(desired).items():
+    before = map_instances(applied, uncreated)
+    for name, new in map_instances(desired).items():
         old = before.get(name)
         if not (old and new.proxy) or (old.nodes, old.hba, old.ssl) != (new.nodes, new.hba, new.ssl):
             continue

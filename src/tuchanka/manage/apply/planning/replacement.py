@@ -60,7 +60,7 @@ def _list_refusals(
     replacement: Replacement, desired: Topology, earlier: Sequence[Topology]
 ) -> Iterator[tuple[str, str]]:
     """Yield what is wrong with a replacement, and what to do instead."""
-    cluster = desired.cluster(replacement.cluster)
+    cluster, new = desired.cluster(replacement.cluster), replacement.new
     for other in earlier:
         hint = "replace the node first, then change that key" if other is earlier[0] else END_FIRST
         for key in (changed.key for changed in find_key_changes(other, desired)):
@@ -69,14 +69,9 @@ def _list_refusals(
     for version in list_cluster_versions(cluster.name, earlier):
         for old in (node for node in version.nodes if node.name in replacement.old):
             if old.address == cluster.node(replacement.new).address:
-                yield (
-                    f"{replacement.new} has the address of {old.name}",
-                    f"use another address, or the name {old.name}",
-                )
+                yield f"{new} has the address of {old.name}", f"use another address, or the name {old.name}"
         for instance in cluster.instances:
-            copies = {
-                replacement.new if node in replacement.old else node for node in version.instance(instance.name).nodes
-            }
+            copies = {new if node in replacement.old else node for node in version.instance(instance.name).nodes}
             if copies != {*instance.nodes}:
                 hint = f"first give {replacement.new} exactly the copies of the node that it replaces"
                 yield f"other copies of {instance.name} would change while a node is replaced", hint
@@ -87,17 +82,12 @@ def _list_refusals(
 
 def list_pauses(cluster: Cluster, new_node: str) -> Iterator[str]:
     """Yield the interruptions that a replacement causes beside a switchover."""
-    instances = (
-        () if cluster.traits.has_etcd else [instance for instance in cluster.instances if not instance.is_pair]
-    )
+    instances = [instance for instance in cluster.instances if not (instance.is_pair or cluster.traits.has_etcd)]
     if instances and cluster.witness and len(cluster.nodes) == 2:
         yield "write downtime while the remaining node restarts its stack"
     for instance in instances:
-        if (
-            new_node in instance.nodes
-            and instance.synchronous
-            and instance.synchronous.count == len(instance.nodes) - 1
-        ):
+        needs_all_standbys = instance.synchronous and instance.synchronous.count == len(instance.nodes) - 1
+        if needs_all_standbys and new_node in instance.nodes:
             yield f"commits of {instance.name} wait until {new_node} has joined"
 
 

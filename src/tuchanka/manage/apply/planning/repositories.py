@@ -6,6 +6,7 @@ from tuchanka.cluster.contract.stack import find_primary_node
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply.planning.archive_removal import list_retired, match_repositories
+from tuchanka.manage.apply.planning.membership import map_instances
 from tuchanka.manage.install.machines import archive_secrets
 from tuchanka.node.archive.paths import CONF, SECRETS, Repository
 from tuchanka.node.archive.repositories import use_repository
@@ -49,11 +50,10 @@ async def refuse_other_passphrase(deployment: Deployment, applied: Topology, nod
 async def refuse_losing_backups(deployment: Deployment, applied: Topology) -> None:
     """Refuse to retire a repository while the remaining repository could not recover every instance."""
     staying = match_repositories(applied, deployment.topology) if list_retired(applied, deployment.topology) else {}
-    instances = [
-        (cluster, archived) for cluster in applied.clusters for archived in cluster.instances if archived.archive
-    ]
+    archived = [instance for instance in map_instances(applied).values() if instance.archive]
     for old, new in staying.items():
-        for cluster, instance in (pair for pair in instances if deployment.made(pair[1].home)):
+        for instance in (instance for instance in archived if deployment.made(instance.home)):
+            cluster = applied.cluster_with_instance(instance.name)
             node = deployment.machine(await find_primary_node(deployment, cluster, instance))
             client = use_repository(node, new if await _has_new_rank(node, applied, old, new) else old)
             for finding in (await archive_status(client, node.name, instance.name, instance.port)).findings:

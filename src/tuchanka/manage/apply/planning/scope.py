@@ -4,13 +4,14 @@ from collections.abc import Collection, Iterator
 
 from tuchanka.machines.systems.debian_image import added_packages
 from tuchanka.manage.apply.planning.archive_removal import is_first_exchanged
+from tuchanka.manage.apply.planning.membership import changes_timeouts, map_instances
 from tuchanka.services import registry
 from tuchanka.topology.differ import KeyChange, find_key_changes
 from tuchanka.topology.endpoint import list_proxied
 from tuchanka.topology.fixed_keys import IN_A_LAB, find_reason
 from tuchanka.topology.links import collect_second_addresses, list_client_subnets, list_rewired
 from tuchanka.topology.services import NEW_ARCHIVE
-from tuchanka.topology.types import OWN_VERSION, Instance, Topology, Vip
+from tuchanka.topology.types import OWN_VERSION, Topology, Vip
 
 ANEW = "create a new cluster with this setting, and copy the data with 'tuchanka move' or pg_dump"
 KNOW_THE_NODES = frozenset({"kdc", "zabbix"})
@@ -22,14 +23,12 @@ def find_refused_keys(applied: Topology, desired: Topology, uncreated: Collectio
 
     On servers, every key of the ``uncreated`` clusters may change.
     """
-    free_prefixes = tuple(f"clusters.{name}." for name in uncreated if not desired.environment.owns_machines)
-    changes = (
-        change for change in find_key_changes(applied, desired) if not f"{change.key}.".startswith(free_prefixes)
-    )
+    exempt = tuple(f"clusters.{name}." for name in uncreated if not desired.environment.owns_machines)
+    changes = (change for change in find_key_changes(applied, desired) if not f"{change.key}.".startswith(exempt))
     return [(change.key, hint) for change in changes if (hint := _find_alternative(change, applied, desired))]
 
 
-def _find_alternative(change: KeyChange, applied: Topology, desired: Topology) -> str:
+def _find_alternative(change: KeyChange, applied: Topology, desired: Topology) -> str:  # noqa: C901, PLR0912
     """Return what to do instead of a change that ``apply`` refuses; empty if ``apply`` makes the change."""
     if change.key.startswith("archive.") and is_first_exchanged(applied, desired):
         return ""
@@ -40,44 +39,31 @@ def _find_alternative(change: KeyChange, applied: Topology, desired: Topology) -
             is_moved = change.key.endswith(".address") and ".settings." not in change.key
             alternative = "give the replica on the new machine a new name" if is_moved else ""
         case "on servers":
-            alternative = (
-                f"{IN_A_LAB}, so {ANEW}"
-                if desired.environment.owns_machines
-                else _check_server_key(change.key, applied, desired)
-            )
+            alternative = _check_server_key(change.key, applied, desired)
         case "VIP":
             alternative = _check_primary_vip(change.key.split(".")[3], applied, desired)
-        case "standby VIPs" | "network":
-            alternative = (
-                _check_client_network(applied, desired)
-                if change.kind == "network"
-                else _check_standby_vips(applied, desired)
-            )
+        case "standby VIPs":
+            alternative = _check_standby_vips(applied, desired)
+        case "network":
+            alternative = _check_client_network(applied, desired)
         case "fence agent":
             has_devices = any(cluster.fencing.device for cluster in desired.clusters)
-            alternative = (
-                f"the fencing devices' agent is one of the helpers; keep the key, or {ANEW}" if has_devices else ""
-            )
+            hint = f"the fencing devices' agent is one of the helpers; keep the key, or {ANEW}"
+            alternative = hint if has_devices else ""
         case "directory":
-            instance = change.key.split(".")[3]  # clusters.CLUSTER.instances.INSTANCE.KEY
-            is_same = (
-                _map_instances(applied)[instance].paths.storage == _map_instances(desired)[instance].paths.storage
-            )
-            alternative = (
-                "" if is_same else "add an instance with that directory, and copy the data with 'tuchanka move'"
-            )
+            name = change.key.split(".")[3]  # clusters.CLUSTER.instances.INSTANCE.KEY
+            is_same = map_instances(applied)[name].paths.storage == map_instances(desired)[name].paths.storage
+            hint = "add an instance with that directory, and copy the data with 'tuchanka move'"
+            alternative = "" if is_same else hint
         case "members" | "services":
-            list_reasons = _list_member_objections if change.kind == "members" else _list_service_objections
-            why = next(list_reasons(change.key, applied, desired), "") or next(
-                _list_image_objections(applied, desired), ""
-            )
+            list_objections = _list_member_objections if change.kind == "members" else _list_service_objections
+            why = next(list_objections(change.key, applied, desired), "")
+            why = why or next(_list_image_objections(applied, desired), "")
             alternative = why and f"{why}, so {ANEW}"
-        case "machine" | "repository":
-            alternative = (
-                _check_addresses(applied, desired)
-                if change.kind == "machine"
-                else _check_repository_move(applied, desired)
-            )
+        case "machine":
+            alternative = _check_addresses(applied, desired)
+        case "repository":
+            alternative = _check_repository_move(applied, desired)
         case "never":
             alternative = "; ".join(filter(None, (find_reason(change.key), change.hint or ANEW)))
     return alternative
@@ -85,7 +71,9 @@ def _find_alternative(change: KeyChange, applied: Topology, desired: Topology) -
 
 def _check_server_key(key: str, applied: Topology, desired: Topology) -> str:
     """Return what to do instead of changing a key that only servers can change; empty if ``apply`` can do it."""
-    vips = (vip for instance in _map_instances(applied).values() for vip in instance.vips)
+    if desired.environment.owns_machines:
+        return f"{IN_A_LAB}, so {ANEW}"
+    vips = (vip for instance in map_instances(applied).values() for vip in instance.vips)
     if key == "network.subnet" and any(vip.address in applied.network.subnet for vip in vips):
         return "a running VIP has this subnet's mask, so remove the VIPs with a separate apply first"
     if key == "domain" and desired.accounts.realm:
@@ -107,11 +95,7 @@ def _check_client_network(applied: Topology, desired: Topology) -> str:
     if any(list_proxied(applied, name) for name in rewired):
         return "a running proxy can't change its address, so remove the proxies with a separate apply first"
     has_other_members = any(change.kind in {"members", "machine"} for change in find_key_changes(applied, desired))
-    if has_other_members or (applied.profile, applied.overrides, applied.helpers) != (
-        desired.profile,
-        desired.overrides,
-        desired.helpers,
-    ):
+    if has_other_members or changes_timeouts(applied, desired):
         return "change the client network with a separate apply"
     return ""
 
@@ -142,10 +126,8 @@ def _check_standby_vips(applied: Topology, desired: Topology) -> str:
     """Return what to do instead of this change of the standby VIPs; empty if ``apply`` can make it."""
     if _list_services(desired) & {*KNOW_THE_NODES, "accounts"}:
         return f"certificates and services refer to the VIPs, so {ANEW}"
-    removed, added = (
-        collect_standby_vips(applied) - collect_standby_vips(desired),
-        collect_standby_vips(desired) - collect_standby_vips(applied),
-    )
+    old_vips, new_vips = collect_standby_vips(applied), collect_standby_vips(desired)
+    removed, added = old_vips - new_vips, new_vips - old_vips
     if any(old.name == vip.name or old.address == vip.address for _, old in removed for _, vip in added):
         return "remove the VIP with one apply, then add it with a second"
     return ""
@@ -153,17 +135,12 @@ def _check_standby_vips(applied: Topology, desired: Topology) -> str:
 
 def _check_primary_vip(name: str, applied: Topology, desired: Topology) -> str:
     """Return what to do instead of changing the primary VIP of the instance ``name``; empty if ``apply`` can."""
-    old, new = _map_instances(applied)[name], _map_instances(desired)[name]
+    old, new = map_instances(applied)[name], map_instances(desired)[name]
     if _list_services(desired) & {*KNOW_THE_NODES, "accounts"}:
         return f"certificates and services refer to the VIPs, so {ANEW}"
     if old.has_vip and new.has_vip:
         return "remove the VIP with one apply, then add it with a second"
-    if (applied.profile, applied.overrides, applied.helpers, old.nodes) != (
-        desired.profile,
-        desired.overrides,
-        desired.helpers,
-        new.nodes,
-    ):
+    if changes_timeouts(applied, desired) or old.nodes != new.nodes:
         return "change the VIP with a separate apply"
     return ""
 
@@ -176,7 +153,7 @@ def _list_member_objections(key: str, applied: Topology, desired: Topology) -> I
     """Yield why ``apply`` can't change a key that adds or removes clusters, nodes, instances or fencing."""
     if (_list_services(applied) | _list_services(desired)) & KNOW_THE_NODES:
         yield "the KDC or Zabbix was configured with the nodes and VIPs when it was created"
-    if "accounts" in _list_services(applied) and not _map_instances(desired).keys() <= _map_instances(applied).keys():
+    if "accounts" in _list_services(applied) and not map_instances(desired).keys() <= map_instances(applied).keys():
         yield "PostgreSQL's certificates contain the VIPs"
     if applied.bmcs != desired.bmcs:
         yield "a lab's BMCs are fixed when the lab is created"
@@ -194,21 +171,17 @@ def _list_service_objections(key: str, applied: Topology, desired: Topology) -> 
         if not (service.removable or service.used(desired)):
             yield f"apply can't remove the service {service.name}"
     removable = {service.name for service in registry.SERVICES if service.removable}
-    services_by_machine = {machine.name: machine.runs for machine in desired.services}
-    if any(
-        not removable >= {*machine.runs} ^ {*services_by_machine.get(machine.name, ())}
-        for machine in applied.services
-    ):
+    services = {machine.name: machine.runs for machine in desired.services}
+    if any(not removable >= {*machine.runs} ^ {*services.get(machine.name, ())} for machine in applied.services):
         yield "apply can remove only the machines of proxies and of the repository"
     if key.startswith("accounts.") and "accounts" in _list_services(applied) and applied.environment.owns_machines:
         yield "a lab's accounts are fixed when the lab is created"
-    desired_instances = _map_instances(desired)
-    for name, instance in _map_instances(applied).items():
-        if not {*instance.extensions} <= {*desired_instances.get(name, instance).extensions}:
+    desired_instances = map_instances(desired)
+    for name, instance in map_instances(applied).items():
+        new = desired_instances.get(name, instance)
+        if not {*instance.extensions} <= {*new.extensions}:
             yield "databases may use the extension"
-        if not {job.name for job in instance.jobs} <= {
-            job.name for job in desired_instances.get(name, instance).jobs
-        }:
+        if not {job.name for job in instance.jobs} <= {job.name for job in new.jobs}:
             yield "apply can't remove a job (use cron.unschedule())"
 
 
@@ -220,16 +193,11 @@ def _list_image_objections(applied: Topology, desired: Topology) -> Iterator[str
         yield "the lab's image lacks that PostgreSQL version"
     if added_packages(applied) != added_packages(desired):
         yield "the nodes would need another image"
-    if {*applied.services} & {*desired.services} and registry.machine_packages(applied) != registry.machine_packages(
-        desired
-    ):
+    keeps_machines = {*applied.services} & {*desired.services}
+    if keeps_machines and registry.machine_packages(applied) != registry.machine_packages(desired):
         yield "the machines for services would need another image"
-
-
-def _map_instances(topology: Topology) -> dict[str, Instance]:
-    return {instance.name: instance for cluster in topology.clusters for instance in cluster.instances}
 
 
 def collect_standby_vips(topology: Topology) -> set[tuple[str, Vip]]:
     """Return each standby VIP, with the name of its instance."""
-    return {(name, vip) for name, instance in _map_instances(topology).items() for vip in instance.standby_vips}
+    return {(name, vip) for name, instance in map_instances(topology).items() for vip in instance.standby_vips}

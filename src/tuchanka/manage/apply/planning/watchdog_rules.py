@@ -132,9 +132,9 @@ def find_refusal(plan: Plan, earlier: Sequence[Topology], desired: Topology, *, 
 def predict_failover_s(topology: Topology, cluster: str, factor: float) -> float:
     """Return the predicted time of a failover that no fencing device shortens, with timeouts for this factor."""
     adapted = with_factors(topology, {cluster: factor})
-    adapted_cluster = adapted.cluster(cluster)
-    (sheet,) = blueprint_of(adapted_cluster.stack).make_timing_sheets(
-        adapted, [adapted_cluster], {"unlink": "failover without device"}
+    blueprint = blueprint_of(adapted.cluster(cluster).stack)
+    (sheet,) = blueprint.make_timing_sheets(
+        adapted, [adapted.cluster(cluster)], {"unlink": "failover without device"}
     )
     return sheet.predicted["unlink"].seconds
 
