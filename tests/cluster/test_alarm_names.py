@@ -13,7 +13,7 @@ from tuchanka.cluster.alarms import COUNTED_ALARMS, HELP, LOCAL_ALARMS
 ROOT = Path(tuchanka.__file__).parent
 SOURCES = {
     path: text
-    for package in ("cluster", "postgres", "stacks")
+    for package in ("cluster", "postgres", "stacks", "ui/serve")
     for path in (ROOT / package).rglob("*.py")
     if re.search(r"alarm|Finding|gauges", text := path.read_text(encoding="utf-8"))
 }
@@ -21,11 +21,13 @@ RULES, METRICS = ROOT / "cluster/alarm_rules.py", ROOT / "cluster/alarms.py"
 
 
 def list_alarm_references(source: str) -> Iterator[str]:
-    """Yield the capitalized words in the arguments ``alarms`` and ``unless``, and in variables named after alarms."""
+    """Yield the capitalized words in ``alarms=``, ``unless=``, variables named so, and tests of an alarm's name."""
     for node in ast.walk(ast.parse(source)):
         match node:
             case ast.keyword(arg="alarms" | "unless", value=value):
                 pass
+            case ast.Compare(left) if ast.unparse(left).endswith("alarm.name"):
+                value = node
             case ast.Assign([target], value) | ast.AnnAssign(target, _, value) | ast.AugAssign(target, _, value):
                 if value is None or "alarms" not in ast.unparse(target).lower():
                     continue

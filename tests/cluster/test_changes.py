@@ -2,8 +2,7 @@
 
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, look, primary, view
 from tuchanka.cluster.changes import compare_findings, compare_primaries
-from tuchanka.cluster.findings import list_service_findings
-from tuchanka.cluster.health import list_findings
+from tuchanka.cluster.health import list_findings, list_service_findings
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports
 
 HEALTHY = join_reports(CLUSTER, healthy())

@@ -14,6 +14,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from tests.cluster.monitoring.test_alarms import alarms, copies
+from tests.findings import list_reported_problems, problems
 from tests.measure.heartbeat.server import Server, binaries, created
 from tests.measure.session.replicated import pair
 from tests.patience import until
@@ -25,7 +26,6 @@ from tuchanka.base.errors import NotConfirmed
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.cluster import logical_slots
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.cluster.health import list_reported_problems, problems
 from tuchanka.manage.moves.statements import keep_from_now
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.written import ORIGINS, Tail, written_after

@@ -69,11 +69,6 @@ class Finding:
         return f"{self.says}: {self.hint}" if self.hint else self.says
 
     @property
-    def todo(self) -> str:
-        """The former name of ``hint``."""
-        return self.hint
-
-    @property
     def kind(self) -> str:
         """The former name of ``code``."""
         return self.code

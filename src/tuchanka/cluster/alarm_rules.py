@@ -40,11 +40,6 @@ class Alarm:
         """The general advice."""
         return self.advice.hint
 
-    @property
-    def todo(self) -> str:
-        """The former name of ``hint``."""
-        return self.hint
-
     def fill_names(self, cluster: str, about: str) -> "Alarm":
         """Return the alarm with these names in place of CLUSTER and ABOUT in its advice."""
         hint, *remedy = (
@@ -361,7 +356,3 @@ ALARM_OF = {alarm.metric: alarm.name for alarm in ALARMS}
 """The name of a metric → the name of its alarm."""
 ADVISORY = {alarm.counts: alarm.name for alarm in ALARMS if alarm.counts}
 """The code of a copy's finding that is reported, but stops no operation → its alarm."""
-
-
-# The former names, until their last users have moved.
-OF_LINKS, OF_OUTLOOK = LINK_ALARMS, OUTLOOK_ALARMS

@@ -310,9 +310,3 @@ def judge_alarms(metrics: Iterable[Metric], alarms: Sequence[Alarm] = ALARMS) ->
             named = alarm.fill_names(cluster, metric.about)
             verdicts.append(Judged(named, cluster, metric.about, is_on, metric.findings))
     return tuple(verdicts)
-
-
-# The former names, until their last users have moved.
-Figure = Metric
-COUNTED = COUNTED_ALARMS
-figures_of, figures, judged = measure_clusters, measure_cluster, judge_alarms

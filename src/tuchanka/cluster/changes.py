@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from tuchanka.cluster.findings import Finding
+from tuchanka.base.findings import Finding
 from tuchanka.cluster.state import ClusterState
 from tuchanka.node.events.log import NodeEvent
 

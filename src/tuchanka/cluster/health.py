@@ -7,9 +7,9 @@ from functools import partial
 
 from tuchanka.base.advice import Advice, advise, quote_command
 from tuchanka.base.findings import Code, Finding, name_copy
-from tuchanka.cluster.alarm_rules import ADVISORY as ADVISORY  # noqa: PLC0414 - its former place
+from tuchanka.cluster.alarm_rules import ADVISORY
 from tuchanka.cluster.links import find_link_problems
-from tuchanka.cluster.promotability import advise_on_divergence, find_promotion_obstacles
+from tuchanka.cluster.promotability import advise_on_divergence
 from tuchanka.cluster.state import ClusterState, Copy, InstanceState, NodeState, PairState, VipState
 from tuchanka.cluster.writes import CHANGE_CODES, find_stopped_writes
 from tuchanka.node.links.settings import is_cut_off
@@ -422,16 +422,6 @@ def _carry_over_instance(thorough: InstanceState | None, quick: InstanceState) -
     return replace(quick, copies=tuple(copies), doubts=thorough.doubts, slots=thorough.slots)
 
 
-# The former names, until their last users have moved.
-against = find_promotion_obstacles
-restarts, with_findings_of = describe_pending_restarts, carry_over_checks
-
-
 def problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
     """Return the texts of ``list_problems``."""
     return tuple(finding.text for finding in list_problems(state, cluster))
-
-
-def list_reported_problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
-    """Return the text of every finding."""
-    return tuple(finding.text for finding in list_findings(state, cluster))

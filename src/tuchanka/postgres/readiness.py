@@ -413,7 +413,3 @@ def named(names: str) -> set[str]:
     """Return the standbys that ``synchronous_standby_names`` lists, in lower case as PostgreSQL compares them."""
     listed = re.sub(r"^\s*(?:(?:FIRST|ANY)\s+)?\d+\s*\((.*)\)\s*$", r"\1", names, flags=re.IGNORECASE | re.DOTALL)
     return {one.strip().strip('"').lower() for one in listed.split(",")} - {""}
-
-
-# The former names, until their last users have moved.
-Reason = Finding

@@ -29,7 +29,7 @@ from tests.refusals import raises_code
 from tests.stacks.pacemaker.views import A, B
 from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.cluster.alarm_rules import ALARMS
-from tuchanka.cluster.alarms import figures_of, judged
+from tuchanka.cluster.alarms import judge_alarms, measure_clusters
 from tuchanka.cluster.deployment import secrets
 from tuchanka.cluster.incidents import desk
 from tuchanka.cluster.incidents.desk import Clock
@@ -172,7 +172,7 @@ def test_an_alarm_waits_for_its_delay_and_is_closed_only_when_it_has_ended(tmp_p
     for now, view in ((0, MISSING), (200, see(HEALTHY)), (300, MISSING), (599, MISSING)):
         monitor.note_view(view, now)
     assert list_waiting(monitor) == []
-    for view in (MISSING, MISSING, see(NO_QUORUM), View(figures_of((), {}, {}, unread=["tuchanka2"]))):
+    for view in (MISSING, MISSING, see(NO_QUORUM), View(measure_clusters((), {}, {}, unread=["tuchanka2"]))):
         monitor.note_view(view, 600)
     assert list_waiting(monitor) == ["opened StandbyMissing"]
     boot(tmp_path).note_view(see(HEALTHY), 0)
@@ -283,7 +283,7 @@ def test_notify_needs_one_receiver_and_no_secret(keys: str):
 
 
 def test_check_warns_about_silent_servers():
-    assert [remark.key for remark in check_monitoring(make_servers())] == ["notify"]
+    assert [remark.where for remark in check_monitoring(make_servers())] == ["notify"]
     assert [*check_monitoring(make_servers(NOTIFY)), *check_monitoring(load(None))] == []
 
 
@@ -338,7 +338,7 @@ def test_only_a_client_with_a_certificate_gets_the_report(tmp_path: Path, monkey
 
 
 def test_a_late_probe_is_not_critical_while_the_primary_answers(tmp_path: Path):
-    monitor, unread = boot(tmp_path), View(figures_of((), {}, {}, unread=["tuchanka2"]))
+    monitor, unread = boot(tmp_path), View(measure_clusters((), {}, {}, unread=["tuchanka2"]))
     for has_writes, moments in ((True, (0, 60, 899, 900, 960)), (False, (1000, 1060))):
         monitor.desk.situation = replace(monitor.desk.situation, service=Service("", has_writes))
         for now in moments:
@@ -351,10 +351,10 @@ def test_a_silent_peer_hides_only_its_own_facts():
     cluster = replace(SETTINGS.cluster, rejoin="automatic")
     report = "@@stack\ninactive\ninactive\n@@rejoin\n" + format_report(RejoinReport("its disk is full", True))
     view = make_view(replace(SETTINGS, cluster=cluster), join_texts, {A: report}, {B: "no route"})
-    alarms = {alarm.key: alarm.causes for alarm in judged(view.figures) if alarm.on}
+    alarms = {alarm.key: alarm.causes for alarm in judge_alarms(view.metrics) if alarm.on}
     assert f"{B}: no route" in alarms.pop("Unread tuchanka2")
     assert alarms == {f"NeedsAdministrator {A}": (f"{A} waits for an administrator: its disk is full",)}
 
 
 def test_no_remedy_has_a_placeholder():
-    assert [alarm.name for alarm in ALARMS if re.search("[A-Z]{4}", alarm.fill_names("prod", "pg1").todo)] == []
+    assert [alarm.name for alarm in ALARMS if re.search("[A-Z]{4}", alarm.fill_names("prod", "pg1").hint)] == []

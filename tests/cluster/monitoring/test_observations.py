@@ -84,7 +84,7 @@ def test_another_machines_problem_or_silence_is_an_alarm():
     settings = replace(make_settings(load(None), A), observers={"qw": "", "reports": "", "proxy": ""})
     reports = {A: "", B: "", "qw": "@@services\nits disk is full", "proxy": "@@services\n"}
     view = make_view(settings, lambda *_: HEALTHY, reports, {"reports": "no answer"})
-    assert [own.causes for own in judge_alarms(view.figures) if own.on] == [
+    assert [own.causes for own in judge_alarms(view.metrics) if own.on] == [
         ("qw: its disk is full",),
         ("reports: no answer",),
     ]

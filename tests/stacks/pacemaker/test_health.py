@@ -6,8 +6,9 @@ from typing import Any
 
 import pytest
 
+from tests.findings import problems
 from tests.stacks.pacemaker.views import CLUSTER, A, B, healthy, look, primary, seen, standby, view
-from tuchanka.cluster.health import CAUGHT_UP_BYTES, problems
+from tuchanka.cluster.health import CAUGHT_UP_BYTES
 from tuchanka.cluster.state import DeviceState
 from tuchanka.node.crm import INFINITY, CrmView
 from tuchanka.node.rejoin.report import RejoinReport, format_report

@@ -38,17 +38,9 @@ BUSY_S = 60.0
 """A primary that answers no query counts as busy for so long, if its standby still streams."""
 STOPS, RETURNS = frozenset({"stopped", "cluster-stopped", "cluster-started"}), frozenset({"rejoined", "serving"})
 EXPIRY_S, SKEW_S = 7 * DAY_S, 5
-INDEPENDENT = frozenset(
-    {
-        *ADVISORY.values(),
-        *OUTLOOK_ALARMS,
-        "CommitsLost",
-        "StandbyAhead",
-        "SlotFailing",
-        "EtcdFull",
-        "QuorumDeviceSilent",
-    }
-    | {"FencingOff", "WatchdogOff", "OtherServer", "ChangeUnfinished", *LINK_ALARMS}
+INDEPENDENT_ALARMS = (
+    *(*ADVISORY.values(), *OUTLOOK_ALARMS, *LINK_ALARMS, "CommitsLost", "StandbyAhead", "SlotFailing", "EtcdFull"),
+    *("QuorumDeviceSilent", "FencingOff", "WatchdogOff", "OtherServer", "ChangeUnfinished"),
 )
 """The alarms that neither a failover nor planned work explains."""
 
@@ -266,7 +258,7 @@ class Desk:
             if not self._is_sender(judged.key, clock):
                 continue
             report = report_alarm(service, judged)
-            counts_from = since if judged.alarm.name in INDEPENDENT else max(since, self._disturbed_at)
+            counts_from = since if judged.alarm.name in INDEPENDENT_ALARMS else max(since, self._disturbed_at)
             if self._is_open(judged.key):
                 incidents += self._update_or_remind(judged.key, report, clock)
             elif looked_at - counts_from >= judged.alarm.seconds:

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from tuchanka.cluster.alarms import COUNTED_ALARMS, Judged
 
-OF_NO_SERVICE = frozenset({"Unread", "NoQuorum", "NoPrimary", "PairWaiting"})
+OUTAGE_ALARMS = frozenset({"Unread", "NoQuorum", "NoPrimary", "PairWaiting"})
 """A probe that is late on a busy node raises these alarms, which a primary that answers disproves."""
 UNREAD_S = 900
 AlarmOnsets = Mapping[tuple[str, str], float]
@@ -15,8 +15,8 @@ AlarmOnsets = Mapping[tuple[str, str], float]
 def temper_alarm(judged: Judged, *, has_writes: bool, is_planned: bool) -> Judged:
     """Return the alarm as it is sent: neither a slow probe nor planned work is critical."""
     alarm = judged.alarm
-    is_disproved = has_writes and alarm.name in OF_NO_SERVICE
-    if is_disproved or (is_planned and alarm.name in {*OF_NO_SERVICE, "VipAway", "CommitsBlocked", "FencingOff"}):
+    is_disproved = has_writes and alarm.name in OUTAGE_ALARMS
+    if is_disproved or (is_planned and alarm.name in {*OUTAGE_ALARMS, "VipAway", "CommitsBlocked", "FencingOff"}):
         return replace(judged, alarm=replace(alarm, severity="warning", seconds=UNREAD_S))
     return judged
 
@@ -34,9 +34,8 @@ def list_ended(keys: Iterable[str], alarms: Sequence[Judged], *, complete: bool)
             return complete and "Unread" not in active
         if known[key].alarm.name in {"NotReady", "SlotFailing"} and "ChecksLate" in active:
             return False
-        if known[key].alarm.name in COUNTED_ALARMS and (
-            not complete or "ChecksLate" in active
-        ):  # the finding may be unseen
+        may_be_unseen = not complete or "ChecksLate" in active
+        if known[key].alarm.name in COUNTED_ALARMS and may_be_unseen:
             return False
         return not known[key].on and active.isdisjoint(known[key].alarm.unless)
 

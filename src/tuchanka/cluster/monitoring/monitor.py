@@ -154,7 +154,7 @@ class Monitor:
 
     def note_view(self, view: View, now: float) -> None:
         """Publish the metrics of a look, and queue the incidents of alarms unless the cluster is being created."""
-        self._metrics, self._looked_at = format_metrics(with_alarms(view.figures), self.settings.node), now
+        self._metrics, self._looked_at = format_metrics(with_alarms(view.metrics), self.settings.node), now
         with self._lock:
             situation = self.desk.situation
             if view.is_running and now > self.started_at + UNREAD_S and not situation.has_command:
@@ -168,7 +168,7 @@ class Monitor:
         situation = self.desk.situation
         alarms = [
             temper_alarm(alarm, has_writes=situation.service.has_writes, is_planned=situation.is_planned)
-            for alarm in judge_alarms(view.figures)
+            for alarm in judge_alarms(view.metrics)
         ]
         onsets = date_alarms(self._alarm_onsets, alarms, now)
         if onsets.keys() != self._alarm_onsets.keys():

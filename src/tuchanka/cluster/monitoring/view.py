@@ -23,7 +23,7 @@ class View:
     ``problems`` are the findings that come with a command.
     """
 
-    figures: tuple[Metric, ...]
+    metrics: tuple[Metric, ...]
     problems: tuple[str, ...] = ()
     complete: bool = False
     is_running: bool = False
