@@ -16,7 +16,7 @@ from tuchanka.cluster.health import describe_pairs, list_findings
 from tuchanka.cluster.open_changes import OpenChange
 from tuchanka.cluster.state import ClusterState, PairState
 from tuchanka.node.rejoin.report import RejoinReport, format_report
-from tuchanka.postgres.readiness import refuses_writes
+from tuchanka.postgres.readiness import report_read_only
 from tuchanka.stacks.pacemaker.observe.pairs import KeeperReport
 from tuchanka.stacks.pacemaker.observe.reports import NodeReport, join_reports, read_report
 from tuchanka.ui.tui.cluster_state import state_view
@@ -98,8 +98,8 @@ def test_writes_are_unknown_while_a_node_that_may_have_the_primary_is_silent():
     ("reason", "is_down"),
     [
         (Finding("commits", "blocks all commits", ""), True),
-        (refuses_writes(Mock(read_only_by="global")), True),
-        (refuses_writes(Mock(read_only_by="database")), False),
+        (report_read_only(Mock(read_only_by="global")), True),
+        (report_read_only(Mock(read_only_by="database")), False),
     ],
 )
 def test_a_primary_may_refuse_commits(reason: Finding, is_down: bool):

@@ -15,7 +15,7 @@ from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.this_machine import ThisMachine
 from tuchanka.node.postgres.trial_start import glance, read_glance
-from tuchanka.postgres.readiness import FACTS, FILES, of_primary, read_facts
+from tuchanka.postgres.readiness import FACTS, FILES, check_primary, read_facts
 
 PROGRAMS = binaries()
 pytestmark = [
@@ -65,7 +65,7 @@ def test_nobody_is_stopped_whom_an_old_file_names(server: Server):
 
 def reasons(server: Server) -> dict[str, str]:
     facts, files = (server.sql(question, database="postgres")[0][0] for question in (FACTS, FILES))
-    return {one.kind: one.says for one in of_primary(read_facts(facts, files))}
+    return {one.code: one.says for one in check_primary(read_facts(facts, files))}
 
 
 def test_wal_that_was_deleted_by_hand_is_missed_until_the_next_checkpoint(server: Server):

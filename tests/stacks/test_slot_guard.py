@@ -9,7 +9,7 @@ from tests.stacks.patroni.clusters import changed
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.node import slot_guard
 from tuchanka.postgres.readiness import Facts
-from tuchanka.stacks.common.readiness import Inspected, of_machine, read_inspected
+from tuchanka.stacks.common.readiness import Inspected, check_machine, read_inspected
 from tuchanka.topology.load import load
 
 PROGRAMS = binaries()
@@ -58,5 +58,5 @@ def test_a_crowded_disk_raises_the_alarm_before_half_of_the_limit(free: int, ala
     disks = f"{50 * GB} {100 * GB} 0 0 /data\n{free * GB} {100 * GB} 0 0 /wal"
     room = read_inspected({"disk shop": disks})["shop"].wal_room
     slot = {"name": "pg2", "status": "extended", "kept": 3 * GB, "safe": 22 * GB}
-    reasons = list(of_machine(Inspected(Facts(17, in_recovery=False, slots=[slot]), wal_room=room), "a"))
+    reasons = list(check_machine(Inspected(Facts(17, in_recovery=False, slots=[slot]), wal_room=room), "a"))
     assert [reason.code for reason in reasons] == alarms * ["slot"]

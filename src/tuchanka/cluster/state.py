@@ -51,22 +51,22 @@ class NodeState:
 
     @property
     def silence(self) -> str:
-        """What is said of it while it is silent; of a server SSH or sudo tells why."""
+        """The sentence for a silent node, with the error of SSH or sudo if there is one."""
         return f"{self.name}: {self.why_silent}" if self.why_silent else f"{self.name} does not answer"
 
     @property
     def failures(self) -> Mapping[str, str]:
-        """What has failed there and isn't forgotten: by its name, how often."""
+        """Resource → how often it has failed on the node, for the failures that the stack still counts."""
         return {}
 
     @property
     def reasons(self) -> Mapping[str, str]:
-        """Why, by its name, where that was told."""
+        """Resource → the reason for its failure, if the stack reports one."""
         return {}
 
     @property
     def lasting(self) -> Mapping[str, str]:
-        """Those of the failures that matter: it isn't there again, or the next one has consequences."""
+        """The ``failures`` that matter: the resource has not recovered, or its next failure would move it."""
         return self.failures
 
 
@@ -118,7 +118,7 @@ class Copy:
 
     @property
     def stopped(self) -> str:
-        """What is to be said of it while its role is ``stopped``."""
+        """The predicate that describes the copy while its role is ``stopped``."""
         return "is stopped"
 
     @property
@@ -143,7 +143,7 @@ class Copy:
 
     @property
     def rank(self) -> str:
-        """What the stack's choice of the next primary goes by, in words."""
+        """What the stack's choice of the next primary depends on, in words; empty if nothing."""
         return ""
 
 
@@ -310,11 +310,13 @@ class ClusterState:
 
     @property
     def reached(self) -> Hashable:
-        """How far a start has come: what is there, without what changes all the time."""
+        """A summary of the nodes, quorum, roles and VIPs that changes only when a start makes progress."""
         return (
-            tuple((one.power, one.stack_running, one.online, one.unclean) for one in self.nodes),
+            tuple((node.power, node.stack_running, node.online, node.unclean) for node in self.nodes),
             (self.quorum.quorate, self.quorum.votes, self.quorum.device, self.coordinator),
-            tuple((one.role, one.in_recovery, one.state) for instance in self.instances for one in instance.copies),
+            tuple(
+                (copy.role, copy.in_recovery, copy.state) for instance in self.instances for copy in instance.copies
+            ),
             tuple(vip.nodes for vip in self.vips),
         )
 
@@ -324,15 +326,15 @@ class ClusterState:
 
         WAL on the copy's own disk is finite, so replaying it is progress. A stream is not: there the lag has to fall.
         """
-        left = {}
-        for instance, copy in ((seen.name, copy) for seen in self.instances for copy in seen.copies):
+        remaining = {}
+        for instance, copy in ((observed.name, copy) for observed in self.instances for copy in observed.copies):
             if copy.replaying:
-                left[f"recovery of {instance} on {copy.node}"] = -int(copy.replaying[8:], 16)
+                remaining[f"recovery of {instance} on {copy.node}"] = -int(copy.replaying[8:], 16)
             elif copy.lag_bytes is not None:
-                left[f"lag of {instance} on {copy.node}"] = copy.lag_bytes >> 20
+                remaining[f"lag of {instance} on {copy.node}"] = copy.lag_bytes >> 20
             elif copy.in_recovery and copy.lsn and copy.state is None:
-                left[f"replay of {instance} on {copy.node}"] = -lsn(copy.lsn)
-        return left
+                remaining[f"replay of {instance} on {copy.node}"] = -lsn(copy.lsn)
+        return remaining
 
     @property
     def running(self) -> bool:
@@ -351,12 +353,12 @@ class ClusterState:
 
     @property
     def unreached(self) -> bool:
-        """Whether no server has let us in, which says nothing of the cluster."""
+        """Whether the login has failed on every node, which says nothing about the cluster itself."""
         return all(node.why_silent for node in self.nodes)
 
     @property
     def late(self) -> bool:
-        """Whether a server that runs said nothing in time though its machine did: a busy one looks dead."""
+        """Whether a running server or the network gave no answer in time, although the machine did, as under load."""
         silent = {node.name for node in self.nodes if node.silent or node.power == "off"}
         copies = [copy for instance in self.instances for copy in instance.copies if copy.node not in silent]
         asked = (copy for copy in copies if copy.role != "stopped" and not copy.refused)
@@ -369,7 +371,7 @@ class ClusterState:
         yield f"{self.SOFTWARE} does not answer on any node"
 
     def complaints(self) -> Iterator[Finding]:
-        """Yield what keeps the cluster from being healthy and only the stack knows of, with the remedy."""
+        """Yield the problems that only this stack knows of, each with its advice."""
         yield from ()
 
     @property

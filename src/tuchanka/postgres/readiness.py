@@ -227,27 +227,29 @@ def read_facts(facts: str, files: str = "") -> Facts:
     return Facts(**told, files=json.loads(files) if files else None)
 
 
-def of_standby(standby: Facts, primary: Facts | None) -> Iterator[Finding]:
-    """Yield why a standby would not take over, or late; ``primary`` is ``None`` where none answers."""
-    lower = [
+def check_standby(standby: Facts, primary: Facts | None) -> Iterator[Finding]:
+    """Yield why a standby would not take over, or only late; ``primary`` is ``None`` if no primary answers."""
+    too_low = [
         f"{name} = {standby.settings[name]}, the primary has {needed}"
         for name, needed in (primary.settings if primary else {}).items()
         if name in standby.settings and standby.settings[name] < needed
     ]
-    if lower:
+    if too_low:
         yield Finding(
             "settings",
-            f"can't replay WAL or be promoted: {'; '.join(lower)}",
+            f"can't replay WAL or be promoted: {'; '.join(too_low)}",
             "set at least the primary's value ('alter system set …' works on a standby), and restart the standby",
         )
     elif standby.paused:
-        seen = f"; the last replayed commit is from {standby.replayed_at} UTC" if standby.replayed_at else ""
-        yield Finding("paused", f"has WAL replay paused{seen}", "run 'select pg_wal_replay_resume()' on the standby")
+        last_commit = f"; the last replayed commit is from {standby.replayed_at} UTC" if standby.replayed_at else ""
+        yield Finding(
+            "paused", f"has WAL replay paused{last_commit}", "run 'select pg_wal_replay_resume()' on the standby"
+        )
     if standby.sorts:
         yield Finding(
             "sorting",
             (
-                f"may return wrong results from indexes: {_databases(standby.sorts)} was indexed with another "
+                f"may return wrong results from indexes: {_name_databases(standby.sorts)} was indexed with another "
                 "version of ICU or glibc"
             ),
             "install the primary's OS release on the standby; after a failover, run 'reindex database'",
@@ -258,22 +260,22 @@ def of_standby(standby: Facts, primary: Facts | None) -> Iterator[Finding]:
             f"delays WAL replay by {standby.delay_s} s (recovery_min_apply_delay)",
             "remove that setting, or don't rely on this standby for failover",
         )
-    holding = max(standby.holders, key=lambda one: one["since_s"] or 0, default=None)
-    if holding and (holding["since_s"] or 0) >= HOLDS_S:
+    blocker = max(standby.holders, key=lambda query: query["since_s"] or 0, default=None)
+    if blocker and (blocker["since_s"] or 0) >= HOLDS_S:
         yield Finding(
             "query",
-            f"has a query of {holding['user']} that blocks WAL replay, running for {holding['since_s']} s",
-            f"wait for the query, or run 'select pg_terminate_backend({holding['pid']})' on the standby",
+            f"has a query of {blocker['user']} that blocks WAL replay, running for {blocker['since_s']} s",
+            f"wait for the query, or run 'select pg_terminate_backend({blocker['pid']})' on the standby",
         )
 
 
-def of_any(server: Facts) -> Iterator[Finding]:
-    """Yield why a server would not start again, whatever its role is."""
+def check_startup(server: Facts) -> Iterator[Finding]:
+    """Yield the errors in a server's files that would keep it from starting again, whatever its role is."""
     files = server.files or {}
-    for wrong in files.get("wrong", ()):
+    for error in files.get("wrong", ()):
         yield Finding(
             "configuration",
-            f"would not start again: {wrong['file']}, line {wrong['line']}: {wrong['error']}",
+            f"would not start again: {error['file']}, line {error['line']}: {error['error']}",
             "correct that line, then run 'select pg_reload_conf()' on that server",
         )
     if target := files.get("target"):
@@ -290,47 +292,48 @@ def of_any(server: Facts) -> Iterator[Finding]:
         )
 
 
-def of_primary(server: Facts) -> Iterator[Finding]:
-    """Yield what its clients suffer from already, or will after a crash: writes refused, WAL that is lost."""
+def check_primary(server: Facts) -> Iterator[Finding]:
+    """Yield what is wrong with a primary: collations, WAL, refused writes, old transaction IDs and slots."""
     if server.sorts:
         yield Finding(
             "sorting",
             (
-                f"may miss rows and accept duplicates: {_databases(server.sorts)} was indexed with another version "
-                "of ICU or glibc"
+                f"may miss rows and accept duplicates: {_name_databases(server.sorts)} was indexed with another "
+                "version of ICU or glibc"
             ),
             "run 'reindex database', then 'alter database … refresh collation version'",
         )
-    if lacks := (server.files or {}).get("no_wal"):
+    if segment := (server.files or {}).get("no_wal"):
         yield Finding(
             "wal",
-            f"would not start again after a crash: a WAL segment was deleted (…{lacks})",
+            f"would not start again after a crash: a WAL segment was deleted (…{segment})",
             "run 'select pg_switch_wal()' and 'checkpoint' on the primary, and never delete files in pg_wal; if the "
             "checkpoint fails, keep the primary running until a standby has every commit, and then fail over",
         )
     if server.read_only:
-        yield refuses_writes(server)
-    if server.sync_standbys < (wanted := awaited(server.sync_names)):
+        yield report_read_only(server)
+    if server.sync_standbys < (required := count_sync_standbys(server.sync_names)):
         yield Finding(
             "commits",
             (
-                f"blocks all commits: synchronous_standby_names = '{server.sync_names}' requires {wanted} of these "
+                f"blocks all commits: synchronous_standby_names = '{server.sync_names}' requires {required} of these "
                 f"standbys, and has {server.sync_standbys}"
             ),
             "bring a standby back; if that setting was changed by hand, revert the change and reload the primary",
         )
     if oldest := server.oldest:
         left, holder = (LAST_TRANSACTION - oldest["age"]) // 1_000_000, oldest["holder"]
-        held = holder is not None and holder["age"] > oldest["age"] // 2
+        is_held = holder is not None and holder["age"] > oldest["age"] // 2
         yield Finding(
             "wraparound",
             f"will refuse writes after {left:,} million more transactions: no VACUUM has frozen the database "
-            f"{oldest['database']} in time" + (f", because {holder['what']} needs its old rows" if held else ""),
-            f"{'end that, then ' if held else ''}run 'vacuum (freeze)' in that database, and check autovacuum",
+            f"{oldest['database']} in time"
+            + (f", because {holder['what']} needs its old rows" if is_held else ""),
+            f"{'end that, then ' if is_held else ''}run 'vacuum (freeze)' in that database, and check autovacuum",
         )
     for slot in server.slots:
         if slot["status"] == "lost" or slot.get("why"):
-            yield _lost(slot)
+            yield _report_lost_slot(slot)
         elif slot["status"] == "unreserved":
             yield Finding(
                 "slot",
@@ -354,25 +357,25 @@ def of_primary(server: Facts) -> Iterator[Finding]:
             )
 
 
-def refuses_writes(server: Facts) -> Finding:
-    """Return what is wrong with a server whose sessions begin read-only, and who has set that."""
-    whose, reset = {
+def report_read_only(server: Facts) -> Finding:
+    """Return the finding for a server whose sessions begin read-only, with the command that resets that."""
+    scope, reset = {
         "database": ("in this database", "alter database … reset"),
         "global": ("for every role", "alter role all reset"),
     }.get(server.read_only_by, ("in every new session", "alter system reset"))
     reload = " and 'select pg_reload_conf()'" if "system" in reset else ""
     return Finding(
         "read-only",
-        f"refuses writes {whose} ({READ_ONLY})",
+        f"refuses writes {scope} ({READ_ONLY})",
         f"unless this is intended, run '{reset} {READ_ONLY}'{reload}",
         is_limited_to_database=server.read_only_by == "database",
     )
 
 
-def _lost(slot: Mapping[str, Any]) -> Finding:
-    """Return what can be done about a slot that has lost WAL: its client can't go on with it."""
+def _report_lost_slot(slot: Mapping[str, Any]) -> Finding:
+    """Return the finding for an invalidated replication slot, whose client cannot go on with it."""
     why = LOST.get(slot.get("why") or "", "has lost WAL that its client needs")
-    anew = (
+    next_step = (
         "rebuild that standby"
         if slot["type"] == "physical"
         else "have the slot's client create a new slot and resynchronize"
@@ -380,31 +383,34 @@ def _lost(slot: Mapping[str, Any]) -> Finding:
     return Finding(
         "slot",
         f"has the slot {slot['name']}, which {why}",
-        f"the slot can't be recovered; run 'select pg_drop_replication_slot('{slot['name']}')', then {anew}",
+        f"the slot can't be recovered; run 'select pg_drop_replication_slot('{slot['name']}')', then {next_step}",
     )
 
 
-def of_closed(primary: Facts | None) -> Finding:
-    """Return why a standby that streams refuses connections; its ``primary`` knows what it waits for."""
+def report_closed_standby(primary: Facts | None) -> Finding:
+    """Return the finding for a streaming standby that refuses connections until a primary's transaction ends."""
     writes = primary.writes if primary else None
-    whose = f", probably that of {writes['user']}, pid {writes['pid']}, since {writes['since']} UTC" if writes else ""
+    culprit = (
+        f", probably that of {writes['user']}, pid {writes['pid']}, since {writes['since']} UTC" if writes else ""
+    )
     return Finding(
         "closed",
         (
             "does not accept connections yet: when it started, a transaction with many savepoints was open on the "
-            f"primary{whose}"
+            f"primary{culprit}"
         ),
         "wait for that transaction to end; a failover does not have to wait",
     )
 
 
-def _databases(names: Sequence[str]) -> str:
+def _name_databases(names: Sequence[str]) -> str:
+    """Return words that name the first of these databases, and count the others."""
     more = len(names) - 1
     return f"the database {names[0]}{f' (and {more} more)' if more else ''}"
 
 
-def awaited(names: str) -> int:
-    """Return how many standbys a commit waits for; source: PostgreSQL, ``synchronous_standby_names``."""
+def count_sync_standbys(names: str) -> int:
+    """Return for how many standbys a commit waits, given the value of ``synchronous_standby_names``."""
     number = re.match(r"\s*(?:(?:FIRST|ANY)\s+)?(\d+)\s*\(", names, re.IGNORECASE)
     return int(number[1]) if number else int(bool(names.strip()))
 
@@ -412,4 +418,4 @@ def awaited(names: str) -> int:
 def named(names: str) -> set[str]:
     """Return the standbys that ``synchronous_standby_names`` lists, in lower case as PostgreSQL compares them."""
     listed = re.sub(r"^\s*(?:(?:FIRST|ANY)\s+)?\d+\s*\((.*)\)\s*$", r"\1", names, flags=re.IGNORECASE | re.DOTALL)
-    return {one.strip().strip('"').lower() for one in listed.split(",")} - {""}
+    return {name.strip().strip('"').lower() for name in listed.split(",")} - {""}

@@ -124,7 +124,7 @@ def test_each_finding_is_a_problem_an_alarm_and_a_word_to_a_switchover(
     state = seen(node, found)
     copy = state.instances[0].copy(node)
     assert copy is not None
-    assert [one.kind for one in copy.found] == [kind]
+    assert [one.code for one in copy.found] == [kind]
     (problem,) = problems(state, CLUSTER)
     assert problem.startswith(f"krogan2 on {node} ")
     assert words in problem
@@ -238,7 +238,7 @@ def test_room_and_files_that_are_left_are_no_finding():
 def test_without_the_primary_s_node_there_would_be_no_quorum():
     state = seen()
     two_of_three = replace(state, quorum=replace(state.quorum, votes=2))
-    assert [one.kind for one in find_promotion_obstacles(two_of_three, "krogan2", state.instances[0].copies[1])] == [
+    assert [one.code for one in find_promotion_obstacles(two_of_three, "krogan2", state.instances[0].copies[1])] == [
         "quorum"
     ]
 

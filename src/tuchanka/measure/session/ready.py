@@ -19,7 +19,14 @@ from tuchanka.measure.session.facts import MONITOR, ONE_STORAGE, Seen
 from tuchanka.postgres.crash_recovery import CrashRecovery, predict_recoveries
 from tuchanka.postgres.dependencies import Dependency, Inventory, compare_inventories, report_lack
 from tuchanka.postgres.durability import find_unsafe_settings
-from tuchanka.postgres.readiness import awaited, named, of_any, of_primary, of_standby, refuses_writes
+from tuchanka.postgres.readiness import (
+    check_primary,
+    check_standby,
+    check_startup,
+    count_sync_standbys,
+    named,
+    report_read_only,
+)
 from tuchanka.topology.types import Instance
 
 # An archive that failed just now may work the next time.
@@ -75,14 +82,14 @@ class Readiness:
     @property
     def holds(self) -> bool:
         """Whether there is one primary, and a standby, and nothing is wrong or unknown with any of them."""
-        against = self.problems or self.primary_reasons or self.primary_unknown
-        return not against and not any(one.reasons or one.unknown for one in self.standbys)
+        findings = self.problems or self.primary_reasons or self.primary_unknown
+        return not findings and not any(standby.reasons or standby.unknown for standby in self.standbys)
 
     @property
     def waits(self) -> bool:
-        """Whether something may just be on its way to a standby."""
-        kinds = {reason.code for one in self.standbys for reason in one.reasons}
-        return not self.problems and not kinds.isdisjoint(ON_THE_WAY)
+        """Whether a standby may only need more time to receive or replay WAL."""
+        codes = {reason.code for standby in self.standbys for reason in standby.reasons}
+        return not self.problems and not codes.isdisjoint(ON_THE_WAY)
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,45 +106,53 @@ class Fed:
 
 
 def judge(seen: Sequence[Seen], instance: Instance | None = None) -> Readiness:
-    """Judge what the servers told; ``instance`` is their description in a topology, if there is one."""
-    known, also = _named(seen)
-    primaries = [one for one in known if one.identity and not one.identity.in_recovery and not one.several]
+    """Return the readiness of the queried servers; ``instance`` describes them, if there is a topology."""
+    unique, aliases = _merge_duplicates(seen)
+    primaries = [
+        server for server in unique if server.identity and not server.identity.in_recovery and not server.several
+    ]
     primary = primaries[0] if len(primaries) == 1 else None
-    others = [one for one in known if one not in primaries]
-    fed = _fed(known)
-    left = _without(fed, others)
-    is_pair = instance.is_pair if instance else any(server.facts.get("pair_keeper") for server in known)
+    others = [server for server in unique if server not in primaries]
+    fed = _list_fed_standbys(unique)
+    unqueried = _list_unqueried(fed, others)
+    is_pair = instance.is_pair if instance else any(server.facts.get("pair_keeper") for server in unique)
     standbys = []
-    for one in others:
+    for server in others:
         # One that runs and refuses questions may be known to its primary; without an address it is on the same host.
-        at = one.address if one.refused else None
-        row = next((row for row in left if at and at == (row.row["address"] or row.source.address)), None)
+        address = server.address if server.refused else None
+        row = next(
+            (row for row in unqueried if address and address == (row.row["address"] or row.source.address)), None
+        )
         if row:
-            left.remove(row)
-            standbys.append(replace(_told_of(row, primary), name=one.name))
+            unqueried.remove(row)
+            standbys.append(replace(_judge_by_sender(row, primary), name=server.name))
         else:
             standbys.append(
-                _standby(one, _primary_of(one, primaries), fed, alone=len(primaries) == 1, is_pair=is_pair)
+                _judge_standby(
+                    server, _find_primary(server, primaries), fed, alone=len(primaries) == 1, is_pair=is_pair
+                )
             )
-    standbys += [_told_of(one, primary) for one in left if one.source.monitor or not others]
-    risks = _find_risks(known, instance)
-    found = Readiness(
-        tuple(one.name for one in primaries),
+    standbys += [_judge_by_sender(server, primary) for server in unqueried if server.source.monitor or not others]
+    risks = _find_risks(unique, instance)
+    readiness = Readiness(
+        tuple(server.name for server in primaries),
         tuple(standbys),
-        tuple(_unseen(known, standbys)),
-        tuple(_problems(primaries, standbys)),
-        tuple(_against(primary)) if primary else (),
-        tuple(_unknown(primary, standbys)) if primary else (),
-        also,
+        tuple(_list_unchecked(unique, standbys)),
+        tuple(_check_roles(primaries, standbys)),
+        tuple(_judge_primary(primary)) if primary else (),
+        tuple(_list_primary_doubts(primary, standbys)) if primary else (),
+        aliases,
         crash_recovery=predict_recoveries(
-            {one.name: one.facts for one in known if one.facts.get("service") not in ONE_STORAGE}
+            {server.name: server.facts for server in unique if server.facts.get("service") not in ONE_STORAGE}
         ),
     )
     # Only a topology says which settings are intended.
-    return replace(found, problems=(*found.problems, *risks)) if instance else replace(found, warnings=risks)
+    return (
+        replace(readiness, problems=(*readiness.problems, *risks)) if instance else replace(readiness, warnings=risks)
+    )
 
 
-def add_dependencies(found: Readiness, primary: str | None, inventories: Mapping[str, Inventory]) -> Readiness:
+def add_dependencies(readiness: Readiness, primary: str | None, inventories: Mapping[str, Inventory]) -> Readiness:
     """Return the verdict with the comparison of the nodes' inventories in place of what SQL has shown of that."""
 
     def merge(node: str, reasons: tuple[Finding, ...]) -> tuple[Finding, ...]:
@@ -146,16 +161,16 @@ def add_dependencies(found: Readiness, primary: str | None, inventories: Mapping
         return reasons
 
     standbys = []
-    for standby in found.standbys:
+    for standby in readiness.standbys:
         why = inventories.get(standby.name, Inventory()).unknown
         doubts = (Finding("unknown", f"has unknown dependencies: {why}", "repeat the command"),) if why else ()
         reasons = merge(standby.name, standby.reasons)
         standbys.append(replace(standby, reasons=reasons, unknown=(*standby.unknown, *doubts)))
     return replace(
-        found,
+        readiness,
         standbys=tuple(standbys),
-        primary_reasons=merge(primary or "", found.primary_reasons),
-        unseen=tuple(line for line in found.unseen if line != UNSEEN_DEPENDENCIES),
+        primary_reasons=merge(primary or "", readiness.primary_reasons),
+        unseen=tuple(line for line in readiness.unseen if line != UNSEEN_DEPENDENCIES),
     )
 
 
@@ -171,83 +186,98 @@ def _find_risks(known: Sequence[Seen], instance: Instance | None) -> tuple[Findi
     )
 
 
-def _named(seen: Sequence[Seen]) -> tuple[list[Seen], dict[str, list[str]]]:
-    """Return each server once, as people call it, and the other names that lead there."""
-    answered = {str(number): one.identity for number, one in enumerate(seen) if one.identity}
+def _merge_duplicates(seen: Sequence[Seen]) -> tuple[list[Seen], dict[str, list[str]]]:
+    """Return each server once, in the given order, and name → the other names that lead to the same server."""
+    answered = {str(number): server.identity for number, server in enumerate(seen) if server.identity}
     groups = [[seen[int(number)] for number in group] for group in servers(answered)]
-    places = Counter(name for group in groups for name in {one.name for one in group})
+    servers_by_name = Counter(name for group in groups for name in {server.name for server in group})
 
-    def called(one: Seen) -> str:
-        return f"{one.name} ({one.address})" if one.apart and places[one.name] != 1 else one.name
+    def called(server: Seen) -> str:
+        """Return a server's name, with its address if the name leads to several servers."""
+        return (
+            f"{server.name} ({server.address})" if server.apart and servers_by_name[server.name] != 1 else server.name
+        )
 
-    known, also = [], {}
+    merged, aliases = [], {}
     for group in groups:
-        first, *more = dict.fromkeys(map(called, group))
-        known.append(replace(group[0], name=first))
-        if more:
-            also[first] = more
-    silent = [one for one in seen if one.identity is None and not (places[one.name] and _is_only_one(one, seen))]
-    known += [replace(one, name=f"{one.name} ({one.address})" if one.apart else one.name) for one in silent]
-    order = {one.name: number for number, one in reversed(list(enumerate(seen)))}
-    return sorted(known, key=lambda one: order.get(one.name.partition(" (")[0], 0)), also
+        first, *other_names = dict.fromkeys(map(called, group))
+        merged.append(replace(group[0], name=first))
+        if other_names:
+            aliases[first] = other_names
+    silent = [
+        server
+        for server in seen
+        if server.identity is None and not (servers_by_name[server.name] and _is_only_address_of_family(server, seen))
+    ]
+    merged += [
+        replace(server, name=f"{server.name} ({server.address})" if server.apart else server.name)
+        for server in silent
+    ]
+    order = {server.name: number for number, server in reversed(list(enumerate(seen)))}
+    return sorted(merged, key=lambda server: order.get(server.name.partition(" (")[0], 0)), aliases
 
 
-def _is_only_one(silent: Seen, seen: Sequence[Seen]) -> bool:
-    """Whether it is a name's only address of its family: a server needn't listen on both."""
-    family = [ip_address(one.address).version for one in seen if one.name == silent.name and one.apart]
-    return silent.apart and family.count(ip_address(silent.address).version) == 1
+def _is_only_address_of_family(silent: Seen, seen: Sequence[Seen]) -> bool:
+    """Say whether a silent address is its name's only IPv4 or IPv6 address; a server need not listen on both."""
+    families = [ip_address(server.address).version for server in seen if server.name == silent.name and server.apart]
+    return silent.apart and families.count(ip_address(silent.address).version) == 1
 
 
-def _fed(known: Sequence[Seen]) -> list[Fed]:
-    """Return the standbys that the servers feed: no subscribers, no backups, and nothing that only stores WAL."""
-    every = [Fed(one, row) for one in known for row in one.facts.get("fed", ())]
+def _list_fed_standbys(senders: Sequence[Seen]) -> list[Fed]:
+    """Return the standbys in the servers' pg_stat_replication: no subscribers, backups or mere receivers of WAL."""
+    entries = [Fed(entry, row) for entry in senders for row in entry.facts.get("fed", ())]
     return [
-        one
-        for one in every
-        if not one.row["logical"]
-        and (not one.source.monitor or (one.row["state"] != "backup" and one.row["replayed"] is not None))
+        entry
+        for entry in entries
+        if not entry.row["logical"]
+        and (not entry.source.monitor or (entry.row["state"] != "backup" and entry.row["replayed"] is not None))
     ]
 
 
-def _without(fed: Sequence[Fed], asked: Sequence[Seen]) -> list[Fed]:
-    """Return the standbys that weren't asked themselves."""
-    names = Counter(_called(one) for one in asked if one.identity)
-    left = []
-    for one in fed:
-        known = one.row["name"] if names[one.row["name"]] else ""  # one that doesn't tell its name may be any
-        if names[known]:
-            names[known] -= 1
+def _list_unqueried(fed: Sequence[Fed], asked: Sequence[Seen]) -> list[Fed]:
+    """Return those entries of pg_stat_replication that match none of the ``asked`` standbys by name."""
+    names = Counter(_get_application_name(standby) for standby in asked if standby.identity)
+    unqueried = []
+    for standby in fed:
+        name = standby.row["name"] if names[standby.row["name"]] else ""  # one that doesn't tell its name may be any
+        if names[name]:
+            names[name] -= 1
         else:
-            left.append(one)
-    return left
+            unqueried.append(standby)
+    return unqueried
 
 
-def _called(standby: Seen) -> str:
-    """Return the name that a standby has at its primary, if it tells."""
+def _get_application_name(standby: Seen) -> str:
+    """Return the name under which a standby streams; empty if its connection string is not visible."""
     receiver = standby.facts.get("receiver") or {}
     try:
-        options = {one.keyword: one.val for one in pq.Conninfo.parse((receiver.get("conninfo") or "").encode())}
+        options = {
+            option.keyword: option.val for option in pq.Conninfo.parse((receiver.get("conninfo") or "").encode())
+        }
     except OperationalError:
         return ""
     return (options[b"application_name"] or options[b"fallback_application_name"] or b"").decode()
 
 
-def _primary_of(standby: Seen, primaries: Sequence[Seen]) -> Seen | None:
-    """Return the primary of the same cluster."""
-    own = standby.identity
-    return next((one for one in primaries if own and one.identity and own.is_cluster(one.identity)), None)
+def _find_primary(standby: Seen, primaries: Sequence[Seen]) -> Seen | None:
+    """Return the primary that belongs to the same database cluster as the standby, if there is one."""
+    identity = standby.identity
+    return next(
+        (primary for primary in primaries if identity and primary.identity and identity.is_cluster(primary.identity)),
+        None,
+    )
 
 
-def _told_of(fed: Fed, primary: Seen | None) -> Standby:
-    """Judge a standby by what is seen of it at the server that feeds it."""
+def _judge_by_sender(fed: Fed, primary: Seen | None) -> Standby:
+    """Judge a standby that was not queried itself, by its row in its sender's pg_stat_replication."""
     state, replayed = fed.row["state"], fed.row["replayed"]
     if not fed.source.monitor:
-        what = Finding(
+        doubt = Finding(
             "not-streaming",
             "only the primary was queried, and it does not show this standby's state",
             fed.source.granted(),
         )
-        return Standby(fed.name, (), asked=False, unknown=(what,))
+        return Standby(fed.name, (), asked=False, unknown=(doubt,))
     marked = primary.marked if primary else None
     reasons = []
     if state != "streaming":
@@ -257,93 +287,112 @@ def _told_of(fed: Fed, primary: Seen | None) -> Standby:
             )
         )
     elif marked is not None and replayed <= marked:
-        reasons.append(_late(marked - replayed))
+        reasons.append(_report_replay_lag(marked - replayed))
     behind = None if marked is None else max(0, marked - replayed)
-    unknown = (_no_position(primary),) if primary and marked is None else ()
+    unknown = (_report_hidden_position(primary),) if primary and marked is None else ()
     return Standby(fed.name, tuple(reasons), behind, fed.row["sync"] or "", asked=False, unknown=unknown)
 
 
-def _late(lacks: int, more: str = "") -> Finding:
+def _report_replay_lag(lag_bytes: int, hint_suffix: str = "") -> Finding:
+    """Return the finding for a standby that has received WAL, but has not replayed it."""
     return Finding(
-        "behind", f"has {size(lacks)} of the primary's WAL left to replay", f"wait, or find the cause{more}"
+        "behind",
+        f"has {size(lag_bytes)} of the primary's WAL left to replay",
+        f"wait, or find the cause{hint_suffix}",
     )
 
 
 def _judge_unqueried(seen: Seen) -> Standby:
-    """Judge a server that told nothing; only a refused connection shows that it is stopped."""
-    told = f"can't be queried: {seen.error}"
+    """Judge a server that could not be queried; only a refused connection shows that it is stopped."""
+    says = f"can't be queried: {seen.error}"
     if seen.refused:  # it runs, and more isn't known
         hint = "allow this account to connect, or use another account; the primary may show more"
-        return Standby(seen.name, (), unknown=(Finding("refused", told, hint),))
+        return Standby(seen.name, (), unknown=(Finding("refused", says, hint),))
     if seen.silent:
         hint = "check the host, its load and the network, then try again"
-        return Standby(seen.name, (), unknown=(Finding("unknown", told, hint),))
-    return Standby(seen.name, (Finding("stopped", told, "start the server, or check why it refuses connections"),))
+        return Standby(seen.name, (), unknown=(Finding("unknown", says, hint),))
+    return Standby(seen.name, (Finding("stopped", says, "start the server, or check why it refuses connections"),))
 
 
-def _standby(one: Seen, primary: Seen | None, fed: Sequence[Fed], *, alone: bool, is_pair: bool) -> Standby:
-    """Judge a standby that was asked; ``alone``: there is a primary that it should follow."""
-    if one.identity is None:
-        return _judge_unqueried(one)
-    if one.several:
-        what = Finding("cluster", "connects to a different server each time", "list each server separately")
-        return Standby(one.name, (), unknown=(what,))
+def _judge_standby(standby: Seen, primary: Seen | None, fed: Sequence[Fed], *, alone: bool, is_pair: bool) -> Standby:
+    """Judge a standby by its own answers. ``alone``: exactly one primary answers, which the standby should follow."""
+    if standby.identity is None:
+        return _judge_unqueried(standby)
+    if standby.several:
+        doubt = Finding("cluster", "connects to a different server each time", "list each server separately")
+        return Standby(standby.name, (), unknown=(doubt,))
     if alone and primary is None:
         other = Finding(
             "cluster", "belongs to a different cluster than the primary", "list the hosts of a single cluster"
         )
-        return Standby(one.name, (other,))
-    if one.facts.get("service") in ONE_STORAGE:
-        what = Finding(
+        return Standby(standby.name, (other,))
+    if standby.facts.get("service") in ONE_STORAGE:
+        doubt = Finding(
             "service",
-            f"is promoted by {one.facts['service']} itself, which can't be checked with SQL",
+            f"is promoted by {standby.facts['service']} itself, which can't be checked with SQL",
             "test a failover",
         )
-        return Standby(one.name, (), unknown=(what,))
-    server = one.server
-    found = [*of_standby(server, primary.server if primary else None)]
-    reasons = [*_arrives(one, primary, held=bool(found)), *found, *of_any(server), *_as_primary(one, primary)]
-    reasons += _check_pair(primary) if is_pair else _check_standbys_left(one, fed)
-    got, own = _got(one), _called(one)
-    behind = max(0, primary.marked - got) if primary and primary.marked is not None and got is not None else None
-    sync = next((row.row["sync"] for row in fed if own and row.row["name"] == own), None)
-    return Standby(one.name, tuple(reasons), behind, sync or "", unknown=tuple(_unsure(one, primary)))
+        return Standby(standby.name, (), unknown=(doubt,))
+    server = standby.server
+    holds = [*check_standby(server, primary.server if primary else None)]
+    reasons = [
+        *_check_streaming(standby, primary, held=bool(holds)),
+        *holds,
+        *check_startup(server),
+        *_check_as_primary(standby, primary),
+    ]
+    reasons += _check_pair(primary) if is_pair else _check_standbys_left(standby, fed)
+    end_lsn, name = _get_end_of_wal(standby), _get_application_name(standby)
+    behind = (
+        max(0, primary.marked - end_lsn) if primary and primary.marked is not None and end_lsn is not None else None
+    )
+    sync = next((row.row["sync"] for row in fed if name and row.row["name"] == name), None)
+    return Standby(
+        standby.name, tuple(reasons), behind, sync or "", unknown=tuple(_list_standby_doubts(standby, primary))
+    )
 
 
-def _got(one: Seen) -> int | None:
-    """Return how far the WAL is that a standby has."""
-    return max((one.facts[key] for key in ("received", "replayed") if one.facts.get(key) is not None), default=None)
+def _get_end_of_wal(standby: Seen) -> int | None:
+    """Return the position up to which a standby has received or replayed WAL; ``None`` if that is not visible."""
+    return max(
+        (standby.facts[key] for key in ("received", "replayed") if standby.facts.get(key) is not None), default=None
+    )
 
 
-def _arrives(one: Seen, primary: Seen | None, *, held: bool) -> Iterator[Finding]:
-    """Yield why a standby doesn't get what its primary writes, or doesn't replay it; ``held``: it is known why."""
-    receiver, got = one.facts.get("receiver"), _got(one)
+def _check_streaming(standby: Seen, primary: Seen | None, *, held: bool) -> Iterator[Finding]:
+    """Yield why a standby does not receive or replay its primary's WAL.
+
+    ``held``: another finding already explains why the replay is held up.
+    """
+    receiver, end_lsn = standby.facts.get("receiver"), _get_end_of_wal(standby)
     marked = primary.marked if primary else None
     if primary is None:
         return  # it has nothing to follow, and may be the one to promote
-    if receiver is None and "receiver" in one.facts and (marked is None or got is None or got <= marked):
+    if receiver is None and "receiver" in standby.facts and (marked is None or end_lsn is None or end_lsn <= marked):
         hint = "check its log for a wrong primary address, a wrong password or removed WAL"
         yield Finding("not-streaming", "receives no WAL from any primary", hint)
-    elif primary.identity and got is not None and marked is not None:
-        at = f" {receiver['host']}:{receiver['port']}" if receiver and receiver["host"] else ""
+    elif primary.identity and end_lsn is not None and marked is not None:
+        sender = f" {receiver['host']}:{receiver['port']}" if receiver and receiver["host"] else ""
         follows, writes = (receiver or {}).get("timeline"), primary.identity.timeline
-        if (follows and writes and follows != writes) or got > (primary.written or got):
-            line = f", on timeline {follows}, not {writes}" if follows and follows != writes else ""
+        if (follows and writes and follows != writes) or end_lsn > (primary.written or end_lsn):
+            timelines = f", on timeline {follows}, not {writes}" if follows and follows != writes else ""
             yield Finding(
                 "not-streaming",
-                f"follows a server other than {primary.name}{at and ':'}{at}{line}",
+                f"follows a server other than {primary.name}{sender and ':'}{sender}{timelines}",
                 f"point primary_conninfo at {primary.name}, or rebuild the standby",
             )
-        elif got <= marked:
-            to = f"; it is connected to{at}" if at else ""
+        elif end_lsn <= marked:
+            connection = f"; it is connected to{sender}" if sender else ""
             yield Finding(
                 "not-streaming",
-                f"does not receive WAL from {primary.name}, and is {size(marked - got)} behind{to}",
+                f"does not receive WAL from {primary.name}, and is {size(marked - end_lsn)} behind{connection}",
                 "check the network between the two servers, and primary_conninfo",
             )
-        elif not held and (one.facts.get("replayed") or got) <= marked:
-            yield _late(got - one.facts["replayed"], "" if one.monitor else f": {one.granted()}")
-    elif not held and _has_commit(one, primary) is False:
+        elif not held and (standby.facts.get("replayed") or end_lsn) <= marked:
+            yield _report_replay_lag(
+                end_lsn - standby.facts["replayed"], "" if standby.monitor else f": {standby.granted()}"
+            )
+    elif not held and _has_commit(standby, primary) is False:
         yield Finding(
             "not-streaming",
             f"does not show the commits of {primary.name}",
@@ -352,7 +401,7 @@ def _arrives(one: Seen, primary: Seen | None, *, held: bool) -> Iterator[Finding
 
 
 def _has_commit(standby: Seen, primary: Seen) -> bool | None:
-    """Whether a standby has come as far as our transaction, if both tell: that needs no position in the WAL."""
+    """Say whether a standby has replayed our transaction on the primary; ``None`` if either does not show that."""
     xmax = standby.facts.get("xmax")
     return None if xmax is None or primary.xid is None else xmax > primary.xid
 
@@ -364,18 +413,18 @@ def _check_pair(primary: Seen | None) -> Iterator[Finding]:
         yield Finding("alone", says, "wait until the standby has caught up; 'tuchanka status' shows the cause")
 
 
-def _check_standbys_left(one: Seen, fed: Sequence[Fed]) -> Iterator[Finding]:
+def _check_standbys_left(standby: Seen, fed: Sequence[Fed]) -> Iterator[Finding]:
     """Yield a reason if a standby would have too few synchronous standbys after its promotion."""
-    names = one.facts.get("sync_names") or ""
-    listed, own = named(names), _called(one)
-    there = [row.name for row in fed if "*" in listed or row.name.lower() in listed]
-    left, wanted = max(0, len(there) - (not own or own in there)), awaited(names)
-    if wanted > left:
+    names = standby.facts.get("sync_names") or ""
+    listed, name = named(names), _get_application_name(standby)
+    synchronous = [row.name for row in fed if "*" in listed or row.name.lower() in listed]
+    remaining, required = max(0, len(synchronous) - (not name or name in synchronous)), count_sync_standbys(names)
+    if required > remaining:
         yield Finding(
             "commits",
             (
-                f"as a primary it would block all commits: synchronous_standby_names = '{names}' requires {wanted} "
-                f"of these standbys, and would have {left}"
+                f"as a primary it would block all commits: synchronous_standby_names = '{names}' requires {required} "
+                f"of these standbys, and would have {remaining}"
             ),
             "add a standby, or make sure that the failover itself changes that setting",
         )
@@ -389,52 +438,53 @@ def _list_lacks(server: Seen) -> Iterator[Finding]:
         yield report_lack(Dependency("extension", name, "this database"))
 
 
-def _as_primary(one: Seen, primary: Seen | None) -> Iterator[Finding]:
+def _check_as_primary(standby: Seen, primary: Seen | None) -> Iterator[Finding]:
     """Yield what would keep a standby from serving once it is the primary, or from starting again before."""
-    yield from _list_lacks(one)
-    if one.server.read_only:
-        wrong = refuses_writes(one.server)
-        yield replace(wrong, says=f"as a primary it {wrong.says}")
-    coming = one.facts.get("next") or {}
-    lower = [
-        f"{name} = {coming[name]}, the primary has {needed}"
+    yield from _list_lacks(standby)
+    if standby.server.read_only:
+        refusal = report_read_only(standby.server)
+        yield replace(refusal, says=f"as a primary it {refusal.says}")
+    next_settings = standby.facts.get("next") or {}
+    too_low = [
+        f"{name} = {next_settings[name]}, the primary has {needed}"
         for name, needed in (primary.server.settings if primary else {}).items()
-        if name in coming and int(coming[name]) < needed
+        if name in next_settings and int(next_settings[name]) < needed
     ]
-    if lower:
+    if too_low:
         yield Finding(
             "settings",
-            f"would not start again as a standby: {'; '.join(lower)}",
+            f"would not start again as a standby: {'; '.join(too_low)}",
             "set at least the primary's value ('alter system set …' works on a standby)",
         )
 
 
-def _unsure(one: Seen, primary: Seen | None) -> Iterator[Finding]:
-    """Yield what a standby doesn't tell this account, and what may keep it from taking over."""
+def _list_standby_doubts(standby: Seen, primary: Seen | None) -> Iterator[Finding]:
+    """Yield what may keep a standby from taking over, but is hidden from this account or needs a primary."""
     if primary is None:
-        last = f"of {one.facts['replayed_at']} UTC" if one.facts.get("replayed_at") else "not known"
+        last = f"of {standby.facts['replayed_at']} UTC" if standby.facts.get("replayed_at") else "not known"
         yield Finding(
             "alone",
             f"its lag is unknown without a primary: its last commit is {last}",
             "check the primary first: a primary that does not answer may still accept writes",
         )
     needed = set(primary.server.settings) if primary else set()
-    if waits := needed & set(one.facts.get("pending", ())) if "next" in one.hidden else set():
+    if pending := needed & set(standby.facts.get("pending", ())) if "next" in standby.hidden else set():
         yield Finding(
             "settings",
             (
-                f"would restart with a different {', '.join(sorted(waits))}: only superusers can see whether the "
+                f"would restart with a different {', '.join(sorted(pending))}: only superusers can see whether the "
                 "value is sufficient"
             ),
             "compare the value with the primary's, or connect as a superuser",
         )
-    if "receiver" in one.hidden and _got(one) is None:
-        yield Finding("not-streaming", "does not show whether it receives WAL", one.granted())
-    elif primary and None in {primary.marked, _got(one)} and _has_commit(one, primary) is None:
-        yield _no_position(primary)
+    if "receiver" in standby.hidden and _get_end_of_wal(standby) is None:
+        yield Finding("not-streaming", "does not show whether it receives WAL", standby.granted())
+    elif primary and None in {primary.marked, _get_end_of_wal(standby)} and _has_commit(standby, primary) is None:
+        yield _report_hidden_position(primary)
 
 
-def _no_position(primary: Seen) -> Finding:
+def _report_hidden_position(primary: Seen) -> Finding:
+    """Return the doubt about a standby whose WAL position, or that of its primary, this account cannot read."""
     return Finding(
         "behind",
         f"may not be receiving WAL from {primary.name}: the WAL positions are not visible",
@@ -442,11 +492,11 @@ def _no_position(primary: Seen) -> Finding:
     )
 
 
-def _against(primary: Seen) -> Iterator[Finding]:
-    """Yield what is wrong with a primary."""
-    yield from of_any(primary.server)
+def _judge_primary(primary: Seen) -> Iterator[Finding]:
+    """Yield what is wrong with a primary: its server, its dependencies and its archiving."""
+    yield from check_startup(primary.server)
     yield from _list_lacks(primary)
-    yield from of_primary(primary.server)
+    yield from check_primary(primary.server)
     archive = primary.facts.get("archive")
     if archive and archive["fails_s"] >= FAILS_S:
         last = f"since {archive['last']} UTC" if archive["last"] else "at all"
@@ -457,8 +507,8 @@ def _against(primary: Seen) -> Iterator[Finding]:
         )
 
 
-def _unknown(primary: Seen, standbys: Sequence[Standby]) -> Iterator[Finding]:
-    """Yield what a primary doesn't tell this account."""
+def _list_primary_doubts(primary: Seen, standbys: Sequence[Standby]) -> Iterator[Finding]:
+    """Yield what may be wrong with a primary, but is hidden from this account or by a managed service."""
     names = primary.facts.get("sync_names")
     if names and not primary.monitor:
         yield Finding(
@@ -474,10 +524,11 @@ def _unknown(primary: Seen, standbys: Sequence[Standby]) -> Iterator[Finding]:
         )
 
 
-def _problems(primaries: Sequence[Seen], standbys: Sequence[Standby]) -> Iterator[Finding]:
-    names = " and ".join(one.name for one in primaries)
+def _check_roles(primaries: Sequence[Seen], standbys: Sequence[Standby]) -> Iterator[Finding]:
+    """Yield a finding unless there is exactly one primary, with at least one standby."""
+    names = " and ".join(primary.name for primary in primaries)
     if len(primaries) > 1:
-        if rivals({one.name: one.identity for one in primaries if one.identity}):
+        if rivals({primary.name: primary.identity for primary in primaries if primary.identity}):
             hint = "stop the wrong primary before clients write to it"
             yield Finding("stopped", f"{names} are both primaries", hint)
         else:
@@ -490,11 +541,12 @@ def _problems(primaries: Sequence[Seen], standbys: Sequence[Standby]) -> Iterato
         yield Finding("stopped", f"{names} has no standby to fail over to{feeds}", "list the hosts of its standbys")
 
 
-def _unseen(seen: Sequence[Seen], standbys: Sequence[Standby]) -> list[str]:
-    blind = [one for one in seen if one.identity and not one.monitor]
-    names = " and ".join(one.name for one in blind)
-    told = [f"what {names} show only to members of {MONITOR}: {blind[0].granted()}"] if blind else []
-    only = [one.name for one in standbys if not one.asked]
-    told += [f"{', '.join(only)} itself: only the primary was queried; list every host"] if only else []
-    files = any("wrong" in one.hidden for one in seen)
-    return [*told, *([UNSEEN_FILES] if files else []), *UNSEEN]
+def _list_unchecked(seen: Sequence[Seen], standbys: Sequence[Standby]) -> list[str]:
+    """Return a line for each thing that the check could not see, with the grant that shows it where there is one."""
+    blind = [server for server in seen if server.identity and not server.monitor]
+    names = " and ".join(server.name for server in blind)
+    lines = [f"what {names} show only to members of {MONITOR}: {blind[0].granted()}"] if blind else []
+    unqueried = [server.name for server in standbys if not server.asked]
+    lines += [f"{', '.join(unqueried)} itself: only the primary was queried; list every host"] if unqueried else []
+    are_files_hidden = any("wrong" in server.hidden for server in seen)
+    return [*lines, *([UNSEEN_FILES] if are_files_hidden else []), *UNSEEN]

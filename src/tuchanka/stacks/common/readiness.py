@@ -28,11 +28,11 @@ from tuchanka.postgres.readiness import (
     FILES,
     LATE_S,
     Facts,
-    of_any,
-    of_closed,
-    of_primary,
-    of_standby,
+    check_primary,
+    check_standby,
+    check_startup,
     read_facts,
+    report_closed_standby,
 )
 from tuchanka.services.base import TLS_CERTIFICATE
 from tuchanka.stacks.common.copies import Answer, streams
@@ -100,52 +100,59 @@ class Inspected:
     reaches: Mapping[str, bool] = field(default_factory=dict)
 
 
-def sections(one: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
+def sections(instance: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
     """Return section → the shell command that shows it, for a thorough look at a copy.
 
     ``stack_ports`` are those that the stack needs on the node. An adopted cluster may share its ports with a proxy.
     """
-    data = shlex.quote(one.paths.data)
-    psql = shlex.join(command(one.port, programs=one.paths.programs, sockets=one.paths.sockets))
+    data = shlex.quote(instance.paths.data)
+    psql = shlex.join(command(instance.port, programs=instance.paths.programs, sockets=instance.paths.sockets))
     # The server logs the whole query three times if an included file is missing, as in a synchronous pair.
-    quiet = "" if one.found else "\nset log_min_messages = fatal;"
+    quiet = "" if instance.found else "\nset log_min_messages = fatal;"
     return {
-        f"facts {one.name}": limited(
-            3, f"{as_owner(one.paths)} {psql} <<'END'{quiet}{FACTS};{FILES}END\n{MARK_TIMEOUT}"
+        f"facts {instance.name}": limited(
+            3, f"{as_owner(instance.paths)} {psql} <<'END'{quiet}{FACTS};{FILES}END\n{MARK_TIMEOUT}"
         ),
-        **{f"reach {one.name} {vip.name}": REACH.format(vip.address, one.port, paced(REACH_S)) for vip in one.vips},
-        f"start {one.name}": limited(GLANCE_S, glance(one.paths)),
-        f"dependencies {one.name}": limited(GLANCE_S, render_probe(one)),
-        f"claims {one.name}": "true" if one.found else claims_command((one.port, *stack_ports), one.paths.config),
-        f"gone {one.name}": f"test -e {data}/PG_VERSION || echo {data}",
-        f"hazards {one.name}": render_hazards_probe(one),
-        f"disk {one.name}": limited(
+        **{
+            f"reach {instance.name} {vip.name}": REACH.format(vip.address, instance.port, paced(REACH_S))
+            for vip in instance.vips
+        },
+        f"start {instance.name}": limited(GLANCE_S, glance(instance.paths)),
+        f"dependencies {instance.name}": limited(GLANCE_S, render_probe(instance)),
+        f"claims {instance.name}": "true"
+        if instance.found
+        else claims_command((instance.port, *stack_ports), instance.paths.config),
+        f"gone {instance.name}": f"test -e {data}/PG_VERSION || echo {data}",
+        f"hazards {instance.name}": render_hazards_probe(instance),
+        f"disk {instance.name}": limited(
             2, f"df --block-size=1 --output=avail,size,itotal,iavail,target {data} {data}/pg_wal/ {data}/pg_tblspc/*/"
         )
         + " | tail -n +2",
-        f"foreign {one.name}": limited(
-            2, f"find {data} -maxdepth 2 ! -type l ! -user {one.paths.user} ! -name 'pgsql_tmp*' -print -quit"
+        f"foreign {instance.name}": limited(
+            2, f"find {data} -maxdepth 2 ! -type l ! -user {instance.paths.user} ! -name 'pgsql_tmp*' -print -quit"
         ),
-        f"open {one.name}": limited(2, f"find {data} -maxdepth 0 -perm /{OTHERS} -printf %m"),
+        f"open {instance.name}": limited(2, f"find {data} -maxdepth 0 -perm /{OTHERS} -printf %m"),
         # Of a server that is stopped, or a standby that streams nothing; without what clients were told meanwhile.
-        f"last {one.name}": f"test -e {data}/postmaster.pid && {{ test ! -e {data}/standby.signal || "
-        f"{streams(one)}; }} || "
-        + limited(3, f"journalctl --quiet --output=cat --identifier=postgres-{one.name} --lines={10 * LAST_WORDS}")
+        f"last {instance.name}": f"test -e {data}/postmaster.pid && {{ test ! -e {data}/standby.signal || "
+        f"{streams(instance)}; }} || "
+        + limited(
+            3, f"journalctl --quiet --output=cat --identifier=postgres-{instance.name} --lines={10 * LAST_WORDS}"
+        )
         + f" | grep -v 'the database system is' | tail -n {LAST_WORDS}",
-        f"certificate {one.name}": f"test ! -e {TLS_CERTIFICATE} || "
+        f"certificate {instance.name}": f"test ! -e {TLS_CERTIFICATE} || "
         + limited(2, f"openssl x509 -checkend {EXPIRES_S} -enddate -noout -in {TLS_CERTIFICATE}"),
     }
 
 
 def places(written: Iterable[str], needing: Iterable[str]) -> str:
-    """Return the shell command that shows which folders take no writes, and the room that is left in others."""
-    left = limited(2, f"df --block-size=1 --output=avail,file {' '.join(needing)}")
+    """Return the shell command that shows which ``written`` directories take no writes, and others' free space."""
+    show_free = limited(2, f"df --block-size=1 --output=avail,file {' '.join(needing)}")
     check = "if [ ! -e $one ]; then echo missing $one; elif [ ! -w $one ]; then echo $one; fi"
-    return f"for one in {' '.join(written)}; do {check}; done; {left} | tail -n +2"
+    return f"for one in {' '.join(written)}; do {check}; done; {show_free} | tail -n +2"
 
 
 def read_places(text: str) -> Iterator[Finding]:
-    """Yield what that shows against the node."""
+    """Yield a finding for each directory that is missing, read-only or nearly full, from the output of ``places``."""
     for free, _, place in (line.strip().partition(" ") for line in text.splitlines()):
         if free == "missing":
             hint = "if the node was reinstalled, run 'tuchanka apply'; otherwise check its disks and mounts"
@@ -162,43 +169,44 @@ def read_places(text: str) -> Iterator[Finding]:
 
 
 def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
-    """Read what the sections wrote: instance → what was found; nothing of one that wasn't looked at."""
-    found = {}
+    """Parse the output of ``sections``: return instance → its inspection, for each instance that was inspected."""
+    inspected = {}
     for heading, text in shown.items():
         kind, _, name = heading.partition(" ")
         if kind == "disk" and name:
-            free, disk, mount = _fullest(text)
+            free, disk, mount = _find_fullest_disk(text)
             inodes = (line.split(maxsplit=4) for line in text.splitlines())
-            found[name] = Inspected(
-                facts=_facts(shown.get(f"facts {name}", "")),
+            inspected[name] = Inspected(
+                facts=_parse_facts(shown.get(f"facts {name}", "")),
                 timed_out=TIMED_OUT in shown.get(f"facts {name}", ""),
                 inventory=parse_inventory(shown.get(f"dependencies {name}", "")),
                 reaches=dict(_read_reaches(shown, name)),
                 free=free,
                 disk=disk,
                 mount=mount,
-                wal_room=_wal_room(text),
+                wal_room=_read_wal_room(text),
                 foreign=shown.get(f"foreign {name}", ""),
                 mode=shown.get(f"open {name}", ""),
                 last_words=last_words(shown.get(f"last {name}", "")),
-                certificate=_expiry(shown.get(f"certificate {name}", "")),
+                certificate=_read_expiry(shown.get(f"certificate {name}", "")),
                 claims=read_claims(shown.get(f"claims {name}", "")),
                 hazards=read_hazards(name, shown.get(f"hazards {name}", ""), has_failed=_has_failed(shown, name)),
                 gone=shown.get(f"gone {name}", ""),
                 refusal=read_glance(shown.get(f"start {name}", "")),
-                no_files=next((one[4] for one in inodes if len(one) == 5 and _lacks_inodes(one[2], one[3])), ""),
+                no_files=next((row[4] for row in inodes if len(row) == 5 and _lacks_inodes(row[2], row[3])), ""),
             )
-    return found
+    return inspected
 
 
 def _has_failed(shown: Mapping[str, str], instance: str) -> bool:
-    """Say whether a server has answered the first question, but not each check."""
-    facts, hazards = _facts(shown.get(f"facts {instance}", "")), shown.get(f"hazards {instance}")
+    """Say whether a server has answered the basic query, but not all of the thorough checks."""
+    facts, hazards = _parse_facts(shown.get(f"facts {instance}", "")), shown.get(f"hazards {instance}")
     is_checked = facts and facts.files is not None and (hazards is None or "\nserver {" in hazards)
     return bool(skip_to_json(shown.get(f"sql {instance}", ""))) and not is_checked
 
 
 def _read_reaches(shown: Mapping[str, str], instance: str) -> Iterator[tuple[str, bool]]:
+    """Yield the name of each VIP of the instance and whether the node could connect to it, if that is known."""
     for heading, text in shown.items():
         if heading.startswith(f"reach {instance} ") and re.search(r"reached|No route|connecting\s+status 124", text):
             yield heading.split()[-1], "reached" in text
@@ -206,42 +214,45 @@ def _read_reaches(shown: Mapping[str, str], instance: str) -> Iterator[tuple[str
 
 def with_reachability(vip: VipState, inspected: Mapping[str, Mapping[str, Inspected]]) -> VipState:
     """Return the VIP with the nodes that failed to connect to it, unless another node than its holder succeeded."""
-    peers = {node: found[vip.instance] for node, found in inspected.items() if vip.instance in found}
-    results = {node: found.reaches.get(vip.name) for node, found in peers.items() if node not in vip.nodes}
+    peers = {node: inspection[vip.instance] for node, inspection in inspected.items() if vip.instance in inspection}
+    results = {node: inspection.reaches.get(vip.name) for node, inspection in peers.items() if node not in vip.nodes}
     failed = tuple(node for node, result in results.items() if result is False)
     return replace(vip, unreachable_from=failed) if vip.nodes and not any(results.values()) else vip
 
 
-def pending(here: Inspected | None) -> tuple[str, ...]:
-    """Return the settings that a copy's server takes over with its next restart."""
-    return tuple(here.facts.pending) if here and here.facts else ()
+def pending(inspection: Inspected | None) -> tuple[str, ...]:
+    """Return the names of the settings that a copy's server takes over with its next restart."""
+    return tuple(inspection.facts.pending) if inspection and inspection.facts else ()
 
 
-def _fullest(text: str) -> tuple[int, int, str]:
-    """Read what df says of the disks, the data directory's first: free bytes, size, and where, if not there."""
+def _find_fullest_disk(text: str) -> tuple[int, int, str]:
+    """Return the free bytes, the size and the mount point of the fullest disk in the output of ``df``.
+
+    The mount point is empty for the first disk, which has the data directory.
+    """
     disks = [line.split(maxsplit=4) for line in text.splitlines()]
-    known = [(int(one[0]), int(one[1]), one[4]) for one in disks if len(one) == 5 and one[0].isdecimal()]
-    if not known:
+    sizes = [(int(row[0]), int(row[1]), row[4]) for row in disks if len(row) == 5 and row[0].isdecimal()]
+    if not sizes:
         return 0, 0, ""
-    free, size, mount = min(known, key=lambda one: one[0] / max(one[1], 1))
-    return free, size, "" if mount == known[0][2] else mount
+    free, size, mount = min(sizes, key=lambda row: row[0] / max(row[1], 1))
+    return free, size, "" if mount == sizes[0][2] else mount
 
 
-def _wal_room(text: str) -> int | None:
-    """Read the second line of df, which is about pg_wal."""
+def _read_wal_room(text: str) -> int | None:
+    """Return the bytes that pg_wal's disk, the second line of ``df``, can take above the slot guard's reserve."""
     words = "".join(text.splitlines()[1:2]).split()
     if not words[1:] or not words[0].isdecimal():
         return None
     return max(int(words[0]) - int(words[1]) * RESERVE_PERCENT // 100, 0)
 
 
-def _lacks_inodes(all_of_them: str, free: str) -> bool:
-    """Say whether hardly any is left; some file systems have no number of them."""
-    return all_of_them.isdecimal() and free.isdecimal() and int(all_of_them) > 0 and int(free) < FILES_LEFT
+def _lacks_inodes(total: str, free: str) -> bool:
+    """Say whether a file system has hardly any free inodes; some file systems report no number of inodes."""
+    return total.isdecimal() and free.isdecimal() and int(total) > 0 and int(free) < FILES_LEFT
 
 
-def _facts(text: str) -> Facts | None:
-    """Read the two answers; a server that was cut short has told nothing."""
+def _parse_facts(text: str) -> Facts | None:
+    """Parse a server's answers to ``FACTS`` and ``FILES``; ``None`` if they are missing or cut short."""
     answers = [line for line in text.splitlines() if line.startswith("{")]
     try:
         return read_facts(*answers[:2]) if answers else None
@@ -249,27 +260,28 @@ def _facts(text: str) -> Facts | None:
         return None
 
 
-def _expiry(text: str) -> str:
+def _read_expiry(text: str) -> str:
+    """Return a certificate's last day if ``openssl x509 -checkend`` says that it will expire; else nothing."""
     date = next((line.partition("=")[2] for line in text.splitlines() if line.startswith("notAfter=")), "")
     return date if "will expire" in text else ""
 
 
 def last_words(journal: str) -> str:
-    """Return why a server ended or didn't start, in its own words; empty if it was stopped, or didn't say."""
-    ends = [one for one in complaints(journal) if not one.words.startswith(STREAMING)]
-    return f"{ends[-1].level}: {ends[-1].words}" if ends else ""
+    """Return the last fatal message in a server's log, except those about streaming; empty if there is none."""
+    fatal = [complaint for complaint in complaints(journal) if not complaint.words.startswith(STREAMING)]
+    return f"{fatal[-1].level}: {fatal[-1].words}" if fatal else ""
 
 
-def of_server(copy: Copy, facts: Facts | None, primary: Facts | None) -> Iterator[Finding]:
-    """Yield what SQL tells against a copy; ``primary`` is what the primary's server says of itself."""
+def check_server(copy: Copy, facts: Facts | None, primary: Facts | None) -> Iterator[Finding]:
+    """Yield the findings that a copy's answers to SQL show; ``primary`` has the answers of the primary."""
     if copy.closed:
-        yield of_closed(primary)
+        yield report_closed_standby(primary)
     if facts and copy.role == "standby":
-        yield from of_standby(facts, primary)
+        yield from check_standby(facts, primary)
     if facts:
-        yield from of_any(facts)
+        yield from check_startup(facts)
     if facts and copy.role == "primary":
-        yield from of_primary(facts)
+        yield from check_primary(facts)
     if copy.role == "standby" and (copy.lag_s or 0) > LATE_S and not (facts and facts.paused):
         yield Finding(
             "behind",
@@ -281,108 +293,118 @@ def of_server(copy: Copy, facts: Facts | None, primary: Facts | None) -> Iterato
 def has_late_server(answers: Mapping[str, Answer], inspected: Mapping[str, Inspected]) -> bool:
     """Say whether a query has timed out on one of a node's servers; both arguments are by instance."""
     return any(answer.get("silent") for answer in answers.values()) or any(
-        found.timed_out for found in inspected.values()
+        inspection.timed_out for inspection in inspected.values()
     )
 
 
 def list_unchecked(inspected: Mapping[str, Inspected]) -> tuple[Finding, ...]:
     """Return an instance's doubts about the nodes whose running server could not be checked completely."""
     doubts = []
-    for node, here in inspected.items():
-        if here.timed_out:
+    for node, inspection in inspected.items():
+        if inspection.timed_out:
             doubts.append(f"was not checked on {node}: the server did not answer in time")
-        elif here.facts and here.inventory and here.inventory.unknown:
-            doubts.append(f"has unknown dependencies on {node}: {here.inventory.unknown}")
+        elif inspection.facts and inspection.inventory and inspection.inventory.unknown:
+            doubts.append(f"has unknown dependencies on {node}: {inspection.inventory.unknown}")
     return tuple(Finding("unknown", doubt, "repeat the command") for doubt in doubts)
 
 
 def check_dependencies(node: str, primary: str | None, inspected: Mapping[str, Inspected]) -> Iterator[Finding]:
     """Yield the extensions, libraries, locales and files that the databases need and the node lacks."""
-    inventories = {name: here.inventory for name, here in inspected.items() if here.inventory}
+    inventories = {name: inspection.inventory for name, inspection in inspected.items() if inspection.inventory}
     return compare_inventories(node, primary, inventories)
 
 
 def list_slots(instance: Instance, primary: str | None, inspected: Mapping[str, Inspected]) -> tuple[SlotState, ...]:
     """Return whether each logical slot of the primary would survive a failover to the standbys that have answered."""
-    facts = {node: here.facts for node, here in inspected.items() if here.facts}
+    facts = {node: inspection.facts for node, inspection in inspected.items() if inspection.facts}
     if primary is None or primary not in facts:
         return ()
     standbys = {node: server.slots for node, server in facts.items() if server.in_recovery and node != primary}
     return judge_slots(instance, facts[primary].slots, standbys)
 
 
-def check_durability(instance: Instance, here: Inspected | None) -> Iterator[Finding]:
+def check_durability(instance: Instance, inspection: Inspected | None) -> Iterator[Finding]:
     """Yield the settings of a copy that defeat synchronous replication, unless the topology accepts them."""
-    if instance.synchronous and here and here.facts:
-        yield from find_unsafe_settings(here.facts, instance.accept)
+    if instance.synchronous and inspection and inspection.facts:
+        yield from find_unsafe_settings(inspection.facts, instance.accept)
 
 
 def check_drift(
     instance: Instance, copy: Copy, primary: str | None, inspected: Mapping[str, Inspected]
 ) -> Iterator[Finding]:
     """Yield the settings that a failover to a standby would change, unless the topology accepts them."""
-    here, there = (inspected.get(node or "", Inspected()).facts for node in (copy.node, primary))
-    if copy.role == "standby" and here and there:
-        yield from find_drift(here, there, instance.accept)
+    standby_facts, primary_facts = (inspected.get(node or "", Inspected()).facts for node in (copy.node, primary))
+    if copy.role == "standby" and standby_facts and primary_facts:
+        yield from find_drift(standby_facts, primary_facts, instance.accept)
 
 
-def of_machine(here: Inspected, node: str) -> Iterator[Finding]:
-    """Yield what its machine has against a copy."""
-    if here.refusal and here.refusal not in here.last_words and not (here.facts and any(of_any(here.facts))):
-        yield Finding("configuration", f"would not start again: {here.refusal}", "correct the cause on that node")
-    for claim in here.claims:
+def check_machine(inspection: Inspected, node: str) -> Iterator[Finding]:
+    """Yield the findings about a copy's node: its files, ports, disks, certificates and long-term hazards."""
+    if (
+        inspection.refusal
+        and inspection.refusal not in inspection.last_words
+        and not (inspection.facts and any(check_startup(inspection.facts)))
+    ):
+        yield Finding(
+            "configuration", f"would not start again: {inspection.refusal}", "correct the cause on that node"
+        )
+    for claim in inspection.claims:
         yield Finding("boot", f"would not start after a reboot: {claim.problem}", claim.remedy)
-    if here.gone:
+    if inspection.gone:
         yield Finding(
             "data",
-            f"has no data: {here.gone} is empty or missing",
+            f"has no data: {inspection.gone} is empty or missing",
             *advise("run {} to copy the data to the node", "tuchanka", "restore", node),
         )
-    if here.mode:
+    if inspection.mode:
         yield Finding(
             "configuration",
-            f"would not start again: its data directory has mode {here.mode}, which is too permissive",
+            f"would not start again: its data directory has mode {inspection.mode}, which is too permissive",
             "run 'chmod 700' on the directory",
         )
-    if here.disk and here.free < ROOM * here.disk:
+    if inspection.disk and inspection.free < ROOM * inspection.disk:
         yield Finding(
-            "room", f"has only {size(here.free)} free on {here.mount or 'its disk'}", "free disk space on that node"
+            "room",
+            f"has only {size(inspection.free)} free on {inspection.mount or 'its disk'}",
+            "free disk space on that node",
         )
-    yield from _of_slots(here)
-    yield from here.hazards.reasons
-    if here.no_files:
+    yield from _check_slot_space(inspection)
+    yield from inspection.hazards.reasons
+    if inspection.no_files:
         hint = "find and delete the many small files ('df --inodes' shows the free inodes)"
-        yield Finding("room", f"is running out of inodes on {here.no_files}", hint)
-    if here.foreign:
+        yield Finding("room", f"is running out of inodes on {inspection.no_files}", hint)
+    if inspection.foreign:
         yield Finding(
             "file",
-            f"can't be copied: {here.foreign} belongs to another user",
+            f"can't be copied: {inspection.foreign} belongs to another user",
             "remove the file, or make postgres its owner",
         )
-    if here.certificate:
-        yield Finding("certificate", f"has a certificate that expires on {here.certificate}", "renew it")
+    if inspection.certificate:
+        yield Finding("certificate", f"has a certificate that expires on {inspection.certificate}", "renew it")
 
 
-def _of_slots(here: Inspected) -> Iterator[Finding]:
+def _check_slot_space(inspection: Inspected) -> Iterator[Finding]:
     """Yield the slots that have used half of the disk's space for WAL, where that ends before their own limit."""
-    if here.facts is None or here.wal_room is None:
+    if inspection.facts is None or inspection.wal_room is None:
         return
-    for slot in here.facts.slots:
-        is_limit_later = slot["safe"] is None or slot["safe"] > here.wal_room
-        if slot["status"] == "extended" and is_limit_later and (slot["kept"] or 0) > here.wal_room:
+    for slot in inspection.facts.slots:
+        is_limit_later = slot["safe"] is None or slot["safe"] > inspection.wal_room
+        if slot["status"] == "extended" and is_limit_later and (slot["kept"] or 0) > inspection.wal_room:
             yield Finding(
                 "slot",
                 f"retains {size(slot['kept'])} of WAL in the slot {slot['name']}, and its disk has space for only "
-                f"{size(here.wal_room)} more",
+                f"{size(inspection.wal_room)} more",
                 "bring the slot's node or client back, or enlarge the disk",
             )
 
 
-def of_last_words(copy: Copy, here: Inspected, primary: str | None) -> Iterator[Finding]:
-    """Yield why a copy streams nothing, or is stopped, in its server's words."""
-    if copy.role == "standby" and primary and copy.state != "streaming" and "ERROR:" in here.last_words:
+def quote_last_error(copy: Copy, inspection: Inspected, primary: str | None) -> Iterator[Finding]:
+    """Yield why a copy is stopped or receives no WAL, with the last error in its server's log."""
+    if copy.role == "standby" and primary and copy.state != "streaming" and "ERROR:" in inspection.last_words:
         advice = advise("run {} to resynchronize the standby", "tuchanka", "restore", copy.node)
-        yield Finding("not-streaming", f'receives no WAL: "{here.last_words}"', *advice, quote=here.last_words)
-    if copy.role == "stopped" and here.last_words:
-        back = advise("correct the cause, then run {}", "tuchanka", "restore", copy.node)
-        yield Finding("stopped", f'stopped with "{here.last_words}"', *back, quote=here.last_words)
+        yield Finding(
+            "not-streaming", f'receives no WAL: "{inspection.last_words}"', *advice, quote=inspection.last_words
+        )
+    if copy.role == "stopped" and inspection.last_words:
+        advice = advise("correct the cause, then run {}", "tuchanka", "restore", copy.node)
+        yield Finding("stopped", f'stopped with "{inspection.last_words}"', *advice, quote=inspection.last_words)

@@ -485,11 +485,11 @@ def _check_copy(
     if copy.role == "standby" and instance.name in report.unwatched:
         advice = advise(f"check that {WATCHDOG} exists, then run {{}}", "systemctl", "restart", race.names.patroni)
         yield Finding("score", "can't be promoted: Patroni requires a watchdog, and can't open it", *advice)
-    yield from readiness.of_server(copy, inspection.facts, inspections.get(leader or "", nothing).facts)
+    yield from readiness.check_server(copy, inspection.facts, inspections.get(leader or "", nothing).facts)
     if copy.role == "primary" and inspection.facts:
         yield from race.dropped(inspection.facts.slots)
     yield from readiness.check_durability(instance, inspection)
     yield from readiness.check_drift(instance, copy, leader, inspections)
-    yield from readiness.of_machine(inspection, copy.node)
+    yield from readiness.check_machine(inspection, copy.node)
     yield from readiness.check_dependencies(copy.node, leader, inspections)
-    yield from readiness.of_last_words(copy, inspection, leader)
+    yield from readiness.quote_last_error(copy, inspection, leader)

@@ -21,20 +21,23 @@ WITHOUT_RECOVERY = {
 
 
 def risks(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Problem]:
-    """Yield all of them."""
-    yield from _of_names(account, corosync)
-    yield from _of_corosync(account, corosync, cib)
-    yield from _of_boot(account)
+    """Yield the problems of a Pacemaker cluster's names, Corosync, boot, firewalls, fencing and resources."""
+    yield from _check_name_resolution(account, corosync)
+    yield from _check_corosync(account, corosync, cib)
+    yield from _check_boot_units(account)
     yield from firewalls(account, corosync.places, [database.port for database in cib.databases])
-    yield from _of_fencing(account, cib)
-    yield from _of_holds(cib) if account.files else ()  # on servers, status reports them
+    yield from _check_fencing(account, cib)
+    yield from _find_holds(cib) if account.files else ()  # on servers, status reports them
     for database in cib.databases:
-        yield from _of_database(account, cib, database)
+        yield from _check_database_resource(account, cib, database)
         yield from _judge_on_fail(cib, database)
 
 
-def _of_names(account: Account, corosync: Corosync) -> Iterator[Problem]:
-    """Corosync resolves names when it starts, so a cluster that runs may not come back."""
+def _check_name_resolution(account: Account, corosync: Corosync) -> Iterator[Problem]:
+    """Yield the names in corosync.conf that a node resolves wrongly, and a witness that a node can't reach.
+
+    Corosync resolves names only when it starts, so a cluster that runs may not come back.
+    """
     for node, host in account.hosts.items():
         for member in account.members:
             place = corosync.places[member.known_as]
@@ -58,9 +61,10 @@ def _of_names(account: Account, corosync: Corosync) -> Iterator[Problem]:
             yield report_risk(what, "check that corosync-qnetd is running, and open the port in the firewall")
 
 
-def _of_corosync(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Problem]:
-    alone = corosync.witness or corosync.tie_breaker or corosync.number("quorum.two_node", 0)
-    if len(corosync.nodes) == 2 and not alone:
+def _check_corosync(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Problem]:
+    """Yield a missing tie-breaker of two nodes, nodes that can't communicate, and unloaded edits of corosync.conf."""
+    survives_alone = corosync.witness or corosync.tie_breaker or corosync.number("quorum.two_node", 0)
+    if len(corosync.nodes) == 2 and not survives_alone:
         yield report_risk(
             "neither of the two nodes has quorum alone", "add a quorum device, or two_node: 1 in corosync.conf"
         )
@@ -86,7 +90,8 @@ def _of_corosync(account: Account, corosync: Corosync, cib: Cib) -> Iterator[Pro
                 )
 
 
-def _of_boot(account: Account) -> Iterator[Problem]:
+def _check_boot_units(account: Account) -> Iterator[Problem]:
+    """Yield the nodes that start Corosync at boot, but not Pacemaker."""
     for node, host in account.hosts.items():
         if (units := host["on boot"].split()) and "pacemaker" not in units:
             what = (
@@ -97,7 +102,8 @@ def _of_boot(account: Account) -> Iterator[Problem]:
             )
 
 
-def _of_fencing(account: Account, cib: Cib) -> Iterator[Problem]:
+def _check_fencing(account: Account, cib: Cib) -> Iterator[Problem]:
+    """Yield an ignored quorum, fencing devices for unknown nodes, and nodes that lack the sbd which is relied on."""
     if cib.properties.get("no-quorum-policy") == "ignore":
         what = "no-quorum-policy=ignore: a node that is cut off keeps or promotes a primary, and fences the others"
         yield report_risk(
@@ -106,11 +112,11 @@ def _of_fencing(account: Account, cib: Cib) -> Iterator[Problem]:
     for device in find_devices(cib):
         for name in listed_targets(device):
             if account.node(name) is None:
-                known = ", ".join(member.known_as for member in account.members)
+                node_names = ", ".join(member.known_as for member in account.members)
                 what = f"the fencing device {device.get('id')} targets {name}, which is not a node of the cluster"
-                yield report_risk(what, f"correct its pcmk_host_list or pcmk_host_map: the nodes are {known}")
-    everywhere = cib.root.find("resources//primitive[@type='fence_watchdog']") is None
-    if everywhere and seconds(cib.properties.get("stonith-watchdog-timeout")):
+                yield report_risk(what, f"correct its pcmk_host_list or pcmk_host_map: the nodes are {node_names}")
+    expects_sbd_everywhere = cib.root.find("resources//primitive[@type='fence_watchdog']") is None
+    if expects_sbd_everywhere and seconds(cib.properties.get("stonith-watchdog-timeout")):
         for node in (node for node, host in account.hosts.items() if not host["sbd"]):
             what = (
                 f"stonith-watchdog-timeout is set, but {node} has no sbd: the node would count as fenced while "
@@ -119,7 +125,8 @@ def _of_fencing(account: Account, cib: Cib) -> Iterator[Problem]:
             yield report_risk(what, "enable sbd on that node, and restart the cluster stack there")
 
 
-def _of_database(account: Account, cib: Cib, database: Database) -> Iterator[Problem]:
+def _check_database_resource(account: Account, cib: Cib, database: Database) -> Iterator[Problem]:
+    """Yield what keeps a PostgreSQL resource from failing over: its monitor, master_ip, notifications or standbys."""
     name, clone = database.name, database.clone.get("id")
     if not cib.operation(database.primitive, "monitor", promoted=True)[0]:
         what = f"{name} has no monitor for the role Promoted: a crash of the primary would go unnoticed"
@@ -170,8 +177,8 @@ def judge_holds(account: Account, cib: Cib, database: Database) -> None:
             account.no_failover |= {member.name: why for member in account.members}
 
 
-def _of_holds(cib: Cib) -> Iterator[Problem]:
-    """Yield what an administrator has set for a while, and what the simulation leaves out."""
+def _find_holds(cib: Cib) -> Iterator[Problem]:
+    """Yield the temporary attributes and constraints that can block a failover."""
     for pair in cib.root.iter("nvpair"):
         name, value = pair.get("name", ""), pair.get("value", "")
         if name in HOLDS and is_true(value) != (name == "is-managed"):
@@ -186,15 +193,15 @@ def _of_holds(cib: Cib) -> Iterator[Problem]:
 
 def judge_outcomes(account: Account, cib: Cib, database: Database, outcomes: Sequence[Outcome]) -> None:
     """Add to the account the losses after which the scheduler leaves an instance without a primary or its address."""
-    own = [outcome for outcome in outcomes if outcome.database == database.name]
-    primaries = {outcome.wanted: outcome.primary for outcome in own if not outcome.lost}
-    if own and not any(primaries.values()):
+    relevant = [outcome for outcome in outcomes if outcome.database == database.name]
+    primaries = {outcome.wanted: outcome.primary for outcome in relevant if not outcome.lost}
+    if relevant and not any(primaries.values()):
         what = f"Pacemaker's scheduler promotes {database.name} on no node"
         account.risks.append(
             report_risk(what, "run 'crm_simulate --live-check --show-scores' to find the constraint")
         )
     addresses = [address.attrib["id"] for address in find_addresses(cib, database).primary]
-    for outcome in (outcome for outcome in own if primaries[outcome.wanted]):
+    for outcome in (outcome for outcome in relevant if primaries[outcome.wanted]):
         astray = [name for name in addresses if outcome.primary not in outcome.nodes_of(name)]
         if not outcome.lost:
             account.risks += (

@@ -92,8 +92,8 @@ class Inspected(readiness.Inspected):
 
 
 def sections(cluster: Cluster, node: str) -> dict[str, str]:
-    """Return section → the shell command that shows it, for a thorough look."""
-    asked = {
+    """Return section → shell command, for the thorough checks of a node and of its copies."""
+    commands = {
         # Pacemaker writes every change there; to ask it takes ten times as long.
         "constraints": f"sed -n '/<constraints>/,/<.constraints>/p' {CIB}",
         "corosync": f"stat --format=%Y {COROSYNC}; cat {COROSYNC}",
@@ -102,49 +102,55 @@ def sections(cluster: Cluster, node: str) -> dict[str, str]:
     }
     if cluster.fencing.commit_fence:
         names = ",".join(instance.name for instance in cluster.instances)
-        asked["unprotected"] = f"printf '%s\\n' action=unprotected instances={names} | {COMMIT_AGENT}"
-    for one in cluster.instances:
-        if node in one.nodes:
-            asked |= _of_instance(cluster, one, node)
-    return asked
+        commands["unprotected"] = f"printf '%s\\n' action=unprotected instances={names} | {COMMIT_AGENT}"
+    for instance in cluster.instances:
+        if node in instance.nodes:
+            commands |= _list_instance_sections(cluster, instance, node)
+    return commands
 
 
-def _of_instance(cluster: Cluster, one: Instance, node: str) -> dict[str, str]:
+def _list_instance_sections(cluster: Cluster, instance: Instance, node: str) -> dict[str, str]:
+    """Return section → shell command, for the thorough checks of an instance's copy on a node."""
     # It connects, and asks nothing: what a standby asks is written to the server's log.
-    login = f"port={one.port} dbname=replication replication=true connect_timeout={paced(2):.0f}"
+    login = f"port={instance.port} dbname=replication replication=true connect_timeout={paced(2):.0f}"
     user = f'" user=${{prefix}}{REPLICATOR} passfile={locate_pgpass("${prefix}")}"'
-    ask = f"{AS_POSTGRES} env '{format_environment()}' {one.paths.programs}/psql -XAtqw -c '\\q'"
-    tls = f'"$([ ! -e {trust_file(one.name)} ] || echo "{verifying(one.name)}")"'
-    alone = f"{HELPERS_RUN}/{one.name}.alone"
+    ask = f"{AS_POSTGRES} env '{format_environment()}' {instance.paths.programs}/psql -XAtqw -c '\\q'"
+    tls = f'"$([ ! -e {trust_file(instance.name)} ] || echo "{verifying(instance.name)}")"'
+    alone = f"{HELPERS_RUN}/{instance.name}.alone"
 
-    def way_to(address: str) -> str:
+    def render_login_probe(address: str) -> str:
+        """Return the shell command that tries a replication login at a peer, or only its port if adopted."""
         # How others' standbys log in isn't known, and a wrong try may lock an account.
-        if one.found:
-            return knock(address, one.port)
+        if instance.found:
+            return knock(address, instance.port)
         attempt = limited(4, f"{ask} -d 'host={address} {login}'{user}{tls} 2>&1")
         return f'prefix=$({FIND_PREFIX}); echo "prefix=$prefix"; {attempt}'
 
     return {
         **readiness.sections(
-            one, [COROSYNC_PORT, COROSYNC_PORT + 1] if has_two_networks(cluster) else [COROSYNC_PORT]
+            instance, [COROSYNC_PORT, COROSYNC_PORT + 1] if has_two_networks(cluster) else [COROSYNC_PORT]
         ),
-        **{f"login {one.name} {name}": way_to(str(cluster.node(name).address)) for name in one.nodes if name != node},
-        f"unit {one.name}": find_starting_units(one.paths),
+        **{
+            f"login {instance.name} {name}": render_login_probe(str(cluster.node(name).address))
+            for name in instance.nodes
+            if name != node
+        },
+        f"unit {instance.name}": find_starting_units(instance.paths),
         # IPaddr2 looks for the interface through which the address is reached without a router.
-        f"vips {one.name}": f"for one in {' '.join(str(vip.address) for vip in one.vips)}; do "
+        f"vips {instance.name}": f"for one in {' '.join(str(vip.address) for vip in instance.vips)}; do "
         'ip -oneline route get "$one" 2>&1 | grep -qE " via |unreachable" && echo "$one"; done',
-        f"lacks {one.name}": f"ls {LAST_RECORDS}/{one.name} && cat {LAST_RECORDS}/{one.name}",
-        f"unseen {one.name}": f"test ! -e {alone} || cat {alone}",
+        f"lacks {instance.name}": f"ls {LAST_RECORDS}/{instance.name} && cat {LAST_RECORDS}/{instance.name}",
+        f"unseen {instance.name}": f"test ! -e {alone} || cat {alone}",
     }
 
 
 def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
-    """Read what the sections wrote; nothing of an instance that wasn't looked at."""
+    """Parse the output of ``sections``: return instance → its inspection, for each instance that was inspected."""
     is_prefixed = any(text.startswith(f"prefix={ROLE_PREFIX}") for text in shown.values())
     return {
         name: Inspected(
-            **{one.name: getattr(found, one.name) for one in fields(readiness.Inspected)},
-            logins=_refusals(shown, name),
+            **{member.name: getattr(inspection, member.name) for member in fields(readiness.Inspected)},
+            logins=_read_login_errors(shown, name),
             role_prefix=ROLE_PREFIX if is_prefixed else "",
             unseen=shown.get(f"unseen {name}", "").strip(),
             lacks_last=bool(shown.get(f"lacks {name}")),
@@ -155,17 +161,19 @@ def read_inspected(shown: Mapping[str, str]) -> dict[str, Inspected]:
             removes=shown.get("removes", "").endswith("true"),
             strange=tuple(shown.get(f"vips {name}", "").split()),
         )
-        for name, found in readiness.read_inspected(shown).items()
+        for name, inspection in readiness.read_inspected(shown).items()
     }
 
 
-def _refusals(shown: Mapping[str, str], instance: str) -> dict[str, str]:
-    """Return node → why its server refused the login; one that starts or stops says so, and isn't meant."""
-    begin = f"login {instance} "
-    said = {
-        heading.removeprefix(begin): why_not_in(text) for heading, text in shown.items() if heading.startswith(begin)
+def _read_login_errors(shown: Mapping[str, str], instance: str) -> dict[str, str]:
+    """Return peer → the error of a replication login there, except for servers that are starting or stopping."""
+    prefix = f"login {instance} "
+    errors = {
+        heading.removeprefix(prefix): why_not_in(text)
+        for heading, text in shown.items()
+        if heading.startswith(prefix)
     }
-    return {node: words for node, words in said.items() if words and not words.startswith("the database system is")}
+    return {node: error for node, error in errors.items() if error and not error.startswith("the database system is")}
 
 
 def read_constraints(text: str) -> tuple[Constraint, ...]:
@@ -174,35 +182,38 @@ def read_constraints(text: str) -> tuple[Constraint, ...]:
         root = ElementTree.fromstring(text)  # noqa: S314 - of our own nodes
     except ElementTree.ParseError:
         return ()
-    found = []
-    for one in root.iter("rsc_location"):
-        name = one.get("id", "")
+    constraints = []
+    for location in root.iter("rsc_location"):
+        name = location.get("id", "")
         if name.startswith(("cli-ban-", "cli-prefer-", "cli-standby-")):
-            node = one.get("node") or next(
-                (rule.get("value", "") for rule in one.iter("expression") if rule.get("attribute") == "#uname"), ""
+            node = location.get("node") or next(
+                (rule.get("value", "") for rule in location.iter("expression") if rule.get("attribute") == "#uname"),
+                "",
             )
-            found.append(Constraint(name, one.get("rsc", ""), node, forbids=not name.startswith("cli-prefer-")))
-    return tuple(found)
+            constraints.append(
+                Constraint(name, location.get("rsc", ""), node, forbids=not name.startswith("cli-prefer-"))
+            )
+    return tuple(constraints)
 
 
-def _of_withheld_promotion(instance: InstanceState, copy: Copy, here: Inspected) -> Iterator[Finding]:
+def _explain_withheld_promotion(instance: InstanceState, copy: Copy, inspection: Inspected) -> Iterator[Finding]:
     """Yield why a standby is not promoted although its instance has no primary."""
     if instance.is_primary_unknown:
         return
     if copy.role != "standby" or not isinstance(copy, PacemakerCopy) or (copy.score or 0) >= 0:
         return
     why = "it lacks the last WAL of the primary, which was shut down cleanly"
-    if not here.lacks_last:
+    if not inspection.lacks_last:
         why = "it was more than max_lag behind the primary, or not connected to it"
-    anyway = f"crm_attribute --node {copy.node} --name master-{instance.name} --update {ANYWAY}"
+    force_command = f"crm_attribute --node {copy.node} --name master-{instance.name} --update {ANYWAY}"
     back = "bring the primary's node back ('tuchanka unstandby' or 'up')"
-    if here.has_damaged_wal:
+    if inspection.has_damaged_wal:
         why = "WAL that it has confirmed to the primary is damaged"
         if instance.pair:  # it has become the sole copy
             back = "start the primary's node, and run 'tuchanka restore NODE --standalone' for that node"
     elif instance.pair:  # its keeper refuses a promotion by score
-        anyway = f"tuchanka restore {copy.node} --force"
-    hint = f"{back}, or accept the loss with '{anyway}'"
+        force_command = f"tuchanka restore {copy.node} --force"
+    hint = f"{back}, or accept the loss with '{force_command}'"
     yield Finding("behind", f"is not promoted: {why}", hint)
 
 
@@ -214,32 +225,37 @@ def findings(
     found: FoundInstance | None = None,
     wanted_listens: str = "*",
 ) -> Iterator[Finding]:
-    """Yield what a thorough look has against a copy; ``inspected`` maps nodes to what was found there."""
-    here = inspected.get(copy.node, Inspected())
-    own = {instance.name, f"{instance.name}-clone", *((found.resource, found.clone) if found else ())}
-    for one in constraints:
-        if one.forbids and one.node == copy.node and one.resource in own:
+    """Yield the findings of the thorough checks for one copy; ``inspected`` maps each node to its inspection.
+
+    ``found`` describes an adopted instance, and ``wanted_listens`` is the intended ``listen_addresses``.
+    """
+    inspection = inspected.get(copy.node, Inspected())
+    resources = {instance.name, f"{instance.name}-clone", *((found.resource, found.clone) if found else ())}
+    for constraint in constraints:
+        if constraint.forbids and constraint.node == copy.node and constraint.resource in resources:
             yield Finding(
                 "constraint",
-                f"can't take over: the constraint {one.name} forbids it",
-                *advise("run {} on a node", "pcs", "resource", "clear", one.resource),
+                f"can't take over: the constraint {constraint.name} forbids it",
+                *advise("run {} on a node", "pcs", "resource", "clear", constraint.resource),
             )
-    if here.unseen and instance.primary is None:
+    if inspection.unseen and instance.primary is None:
         yield Finding(
             "alone",
-            f"is not promoted: it started without {here.unseen}, which may have newer data",
+            f"is not promoted: it started without {inspection.unseen}, which may have newer data",
             *advise("run {} to see what may be missing", "tuchanka", "restore", copy.node),
         )
     if instance.primary is None and not found:
-        yield from _of_withheld_promotion(instance, copy, here)
-    yield from readiness.of_server(copy, here.facts, inspected.get(instance.primary or "", Inspected()).facts)
-    if moved := ", ".join(sorted(WHERE.intersection(here.facts.pending if here.facts else ()))):
+        yield from _explain_withheld_promotion(instance, copy, inspection)
+    yield from readiness.check_server(
+        copy, inspection.facts, inspected.get(instance.primary or "", Inspected()).facts
+    )
+    if moved := ", ".join(sorted(WHERE.intersection(inspection.facts.pending if inspection.facts else ()))):
         yield Finding(
             "configuration",
             f"would restart where the cluster can't find it: {moved} was changed",
             "revert the change, then run 'select pg_reload_conf()' on that server",
         )
-    listens = (here.facts.files or {}).get("listens") if here.facts else None
+    listens = (inspection.facts.files or {}).get("listens") if inspection.facts else None
     if (
         listens is not None
         and listens != wanted_listens
@@ -250,17 +266,17 @@ def findings(
             f"would be unreachable for clients after a restart: listen_addresses = '{listens}'",
             f"set it to '{wanted_listens}' on that server",
         )
-    if here.unit:
-        why = f"is started by {here.unit} at boot, when Pacemaker may already run another primary"
-        yield Finding("boot", why, *advise("run {} on that node", "systemctl", "disable", here.unit))
-    yield from here.places
-    if here.strange:
+    if inspection.unit:
+        why = f"is started by {inspection.unit} at boot, when Pacemaker may already run another primary"
+        yield Finding("boot", why, *advise("run {} on that node", "systemctl", "disable", inspection.unit))
+    yield from inspection.places
+    if inspection.strange:
         yield Finding(
             "address",
-            f"can't hold the address {here.strange[0]}: its node has no interface in that network",
+            f"can't hold the address {inspection.strange[0]}: its node has no interface in that network",
             "compare 'ip address' and 'ip route' on that node and on the others",
         )
-    if here.removes:
+    if inspection.removes:
         yield Finding(
             "memory",
             (
@@ -272,42 +288,46 @@ def findings(
                 *("systemctl", "restart", "systemd-logind"),
             ),
         )
-    yield from readiness.of_machine(here, copy.node)
+    yield from readiness.check_machine(inspection, copy.node)
     yield from readiness.check_dependencies(copy.node, instance.primary, inspected)
-    yield from _of_logins(here, inspected)
-    yield from _of_corosync(here, inspected)
-    yield from readiness.of_last_words(copy, here, instance.primary)
+    yield from _check_replication_logins(inspection, inspected)
+    yield from _compare_corosync_files(inspection, inspected)
+    yield from readiness.quote_last_error(copy, inspection, instance.primary)
 
 
-def _of_logins(here: Inspected, inspected: Mapping[str, Inspected]) -> Iterator[Finding]:
-    for other, said in here.logins.items():
-        known = next((one for one in LOGIN if re.search(one[0], said)), None)
-        if known:
-            if not here.gone:
-                remedy = known[2].format(role=here.role_prefix + REPLICATOR, file=locate_pgpass(here.role_prefix))
-                yield Finding(known[1], f"could not stream from {other}: {said}", remedy)
-        elif inspected.get(other, Inspected()).facts:
+def _check_replication_logins(inspection: Inspected, inspected: Mapping[str, Inspected]) -> Iterator[Finding]:
+    """Yield a finding for each peer from which a copy could not stream, because the login or the network fails."""
+    for peer, error in inspection.logins.items():
+        cause = next(((code, hint) for pattern, code, hint in LOGIN if re.search(pattern, error)), None)
+        if cause:
+            code, template = cause
+            if not inspection.gone:
+                hint = template.format(
+                    role=inspection.role_prefix + REPLICATOR, file=locate_pgpass(inspection.role_prefix)
+                )
+                yield Finding(code, f"could not stream from {peer}: {error}", hint)
+        elif inspected.get(peer, Inspected()).facts:
             # A firewall that drops packets and a busy node look alike.
-            first = "repeat the command; if there is still no answer, " if "timeout" in said else ""
+            first = "repeat the command; if there is still no answer, " if "timeout" in error else ""
             yield Finding(
                 "network",
-                f"could not stream from {other}, although a server is running there: {said}",
+                f"could not stream from {peer}, although a server is running there: {error}",
                 f"{first}check the firewall between the two nodes, and listen_addresses",
             )
 
 
-def _of_corosync(here: Inspected, inspected: Mapping[str, Inspected]) -> Iterator[Finding]:
-    """Compare the node's file with the oldest one: who changes it in one place changes the newest."""
+def _compare_corosync_files(inspection: Inspected, inspected: Mapping[str, Inspected]) -> Iterator[Finding]:
+    """Yield a finding if a node's corosync.conf differs from the oldest such file, which no one has edited since."""
     # A reinstalled node has no data, and the package's example, which is older than any file of ours.
-    files = {node: one.corosync.splitlines() for node, one in inspected.items() if one.corosync and not one.gone}
-    first = min(files, key=lambda node: int(files[node][0]), default=None)
-    if first is None or not here.corosync:
+    files = {node: peer.corosync.splitlines() for node, peer in inspected.items() if peer.corosync and not peer.gone}
+    oldest = min(files, key=lambda node: int(files[node][0]), default=None)
+    if oldest is None or not inspection.corosync:
         return
-    then, now = files[first][1:], here.corosync.splitlines()[1:]
-    if then != now:
-        changed = next((line.strip() for line in now if line not in then), "lines are missing")
+    reference, lines = files[oldest][1:], inspection.corosync.splitlines()[1:]
+    if reference != lines:
+        changed = next((line.strip() for line in lines if line not in reference), "lines are missing")
         yield Finding(
             "boot",
-            f"may not rejoin after a reboot: its corosync.conf differs from that of {first} ({changed})",
+            f"may not rejoin after a reboot: its corosync.conf differs from that of {oldest} ({changed})",
             *advise("make that file identical on all nodes, then run {} on one node", "corosync-cfgtool", "-R"),
         )
