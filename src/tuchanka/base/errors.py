@@ -207,13 +207,3 @@ class Problem:
 
     def __str__(self) -> str:
         return f"{self.where}: {self.what}; {self.hint}"
-
-    @property
-    def key(self) -> str:
-        """The former name of ``where``."""
-        return self.where
-
-    @property
-    def instead(self) -> str:
-        """The former name of ``hint``."""
-        return self.hint

@@ -68,11 +68,6 @@ class Finding:
         """The line that ``status`` prints."""
         return f"{self.says}: {self.hint}" if self.hint else self.says
 
-    @property
-    def kind(self) -> str:
-        """The former name of ``code``."""
-        return self.code
-
     def locate_on_copy(self, instance: str, node: str) -> "Finding":
         """Return the finding with the copy of an instance on a node as its subject, and with unchanged words."""
         return replace(self, subject=name_copy(instance, node), instance=instance, node=node)

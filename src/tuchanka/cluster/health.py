@@ -420,8 +420,3 @@ def _carry_over_instance(thorough: InstanceState | None, quick: InstanceState) -
     if thorough is None or thorough.primary != quick.primary:
         return replace(quick, copies=tuple(copies), doubts=(), slots=())
     return replace(quick, copies=tuple(copies), doubts=thorough.doubts, slots=thorough.slots)
-
-
-def problems(state: ClusterState, cluster: Cluster) -> tuple[str, ...]:
-    """Return the texts of ``list_problems``."""
-    return tuple(finding.text for finding in list_problems(state, cluster))

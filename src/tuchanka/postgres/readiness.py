@@ -327,8 +327,7 @@ def check_primary(server: Facts) -> Iterator[Finding]:
         yield Finding(
             "wraparound",
             f"will refuse writes after {left:,} million more transactions: no VACUUM has frozen the database "
-            f"{oldest['database']} in time"
-            + (f", because {holder['what']} needs its old rows" if is_held else ""),
+            f"{oldest['database']} in time" + (f", because {holder['what']} needs its old rows" if is_held else ""),
             f"{'end that, then ' if is_held else ''}run 'vacuum (freeze)' in that database, and check autovacuum",
         )
     for slot in server.slots:

@@ -34,7 +34,9 @@ NETWORKS = ["subnet", "10.1.0.0/16"]
 
 
 def list_errors(topology: Topology) -> list[str]:
-    return [finding.key.partition("shop.")[2] for finding in check_topology(topology) if finding.severity == "error"]
+    return [
+        finding.where.partition("shop.")[2] for finding in check_topology(topology) if finding.severity == "error"
+    ]
 
 
 def list_steps(was: Topology, now: Topology, *, prune: bool = False, file: str = RULES) -> list[str]:
@@ -91,7 +93,7 @@ def test_an_explicit_pool_size_is_reached_unless_a_limit_is_set(keys: str, size:
     assert (proxy := instance.proxy)
     assert decide_pool_size([Pool(0, 0, 999)], derive_budget(instance, proxy), proxy.pool_size) == size
     assert list_errors(topology) == []
-    assert any(finding.key.endswith("pool_size") for finding in check_topology(topology))
+    assert any(finding.where.endswith("pool_size") for finding in check_topology(topology))
 
 
 def test_the_key_of_another_certificate_is_an_error(tmp_path: Path):

@@ -73,7 +73,7 @@ def test_steady_still_tolerates_a_cut_of_almost_four_seconds_and_never_waits_for
 def test_own_timeouts_stay_and_cause_at_most_a_warning(profile: str, overrides: dict[str, int], warned: str):
     topology = replace(PAIR, profile=profile, overrides=overrides)
     assert {key: getattr(timing_of(topology, CLUSTER), key) for key in overrides} == overrides
-    remarks = [(remark.severity, remark.key) for remark in lint_timeouts(topology, [CLUSTER])]
+    remarks = [(remark.severity, remark.where) for remark in lint_timeouts(topology, [CLUSTER])]
     assert remarks == ([("warning", f"timing.{warned}")] if warned else [])
 
 

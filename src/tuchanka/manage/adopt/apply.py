@@ -13,7 +13,7 @@ from tuchanka.cluster.contract.adopted import REPLACED, Adjustment, Comparison, 
 from tuchanka.cluster.contract.stack import stack_of
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.manage.adopt.survey import topology_now
 from tuchanka.manage.apply.planning.compare import describe_override, describe_running_value, mask_secrets
@@ -131,9 +131,9 @@ def list_other_drift(now: Topology, topology: Topology) -> tuple[str, ...]:
 
 def find_topology_obstacles(topology: Topology) -> Iterator[Obstacle]:
     """Yield what forbids any change. An error in a table ``found`` is a fact that no timeout makes worse. Pure."""
-    for finding in lint(topology):
-        if finding.severity == "error" and ".found." not in finding.key:
-            yield Obstacle(f"{topology.source}: {finding.key}", finding.what, finding.instead)
+    for problem in lint(topology):
+        if problem.severity == "error" and ".found." not in problem.where:
+            yield Obstacle(f"{topology.source}: {problem.where}", problem.what, problem.hint)
     for cluster in topology.clusters:
         for unknown in cluster.found.unknown if cluster.found else ():
             hint = "test a failover; if it is not affected, remove the entry from found.unknown"
@@ -197,7 +197,8 @@ async def apply_managed(servers: Deployment, work: ManagedWork, progress: Progre
     (cluster,) = servers.topology.clusters
     stack = stack_of(cluster)
     state = await stack.observe(servers, cluster)
-    for problem in ["it is in maintenance"] if state.maintenance else problems(state, cluster):
+    texts = [problem.text for problem in list_problems(state, cluster)]
+    for problem in ["it is in maintenance"] if state.maintenance else texts:
         what = f"apply needs a healthy cluster: {problem}"
         raise DeploymentError(what, where=cluster.name, hint="run 'tuchanka status'", code="unhealthy")
     kept = f"{REPLACED}/{datetime.now(UTC):%Y%m%dT%H%M%S}"

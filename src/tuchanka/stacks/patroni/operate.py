@@ -18,7 +18,7 @@ from tuchanka.cluster.deployment.asking import collect_reports, run_probes, why_
 from tuchanka.cluster.deployment.model import Deployment, Lab
 from tuchanka.cluster.deployment.progress import Note, Progress
 from tuchanka.cluster.deployment.servers import Bare
-from tuchanka.cluster.health import problems
+from tuchanka.cluster.health import list_problems
 from tuchanka.machines.base import Node, Power, make_ready
 from tuchanka.node.postgres import pg_ctl
 from tuchanka.node.postgres.trial_start import NOT_THE_DATA
@@ -41,14 +41,8 @@ from tuchanka.stacks.patroni.names import (
     units,
 )
 from tuchanka.stacks.patroni.render import REWIND
-from tuchanka.stacks.patroni.reports import (
-    NodeReport,
-    PatroniState,
-    find_incomplete,
-    join_reports,
-    read_report,
-    report_script,
-)
+from tuchanka.stacks.patroni.reports import NodeReport, find_incomplete, join_reports, read_report, report_script
+from tuchanka.stacks.patroni.state import PatroniState
 from tuchanka.topology.links import find_client_address
 from tuchanka.topology.types import Cluster, Instance
 
@@ -61,7 +55,7 @@ FOLLOWS = frozenset({"startup", "catchup", "streaming", "backup"})
 """What pg_stat_replication says of a standby that gets its WAL."""
 CURED = frozenset({"not-streaming", "stopped", "data"})
 NOT_CURED = frozenset({"configuration", "library", "room", "file", "settings"})
-"""Kinds of reasons that a new copy takes away, and those that it doesn't."""
+"""The codes of the findings that a new copy takes away, and those that it doesn't."""
 REFUSED = re.compile(r"^(?:Failed: |\w+ failed, details: (?:\d+, )?)(.*)", re.MULTILINE)
 # The passwords are the service's; what changes something needs the one for the REST API.
 PATRONICTL = f'set -a; . {SECRETS}; config=$1; shift; exec patronictl -c "$config" "$@"'
@@ -353,7 +347,7 @@ async def _disable(node: Node, names: Iterable[str]) -> None:
 async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress) -> PatroniState:
     """Switch everything on, start what doesn't run, and wait until Patroni has repaired the rest."""
     state = await observe(deployment, cluster)
-    if not problems(state, cluster):
+    if not list_problems(state, cluster):
         return state
     with progress.step("start", cluster.name) as note:
         await start(deployment, cluster, note)
@@ -463,8 +457,8 @@ def hopeless(state: PatroniState, node: str | None) -> list[tuple[str, str]]:
         and copy.state not in FOLLOWS
         and not instance.is_streaming_unknown(copy)
         and (instance.name, copy.node) not in state.copying
-        and any(reason.kind in CURED for reason in copy.found)
-        and not any(reason.kind in NOT_CURED or NOT_THE_DATA.search(reason.says) for reason in copy.found)
+        and any(reason.code in CURED for reason in copy.found)
+        and not any(reason.code in NOT_CURED or NOT_THE_DATA.search(reason.quote) for reason in copy.found)
     ]
 
 
@@ -516,7 +510,10 @@ async def wait_healthy(
     async def healthy() -> PatroniState | None:
         nonlocal last, reached
         state = await observe(deployment, cluster)
-        last = problems(state, cluster) if node is None else missing(state, node)
+        if node is None:
+            last = tuple(problem.text for problem in list_problems(state, cluster))
+        else:
+            last = missing(state, node)
         reached = state.reached
         await servers.measure(state)
         work = [work for seen in state.nodes if node in {None, seen.name} for work in seen.work]

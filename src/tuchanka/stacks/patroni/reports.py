@@ -45,8 +45,7 @@ from tuchanka.stacks.patroni.names import (
     voters,
 )
 from tuchanka.stacks.patroni.promotion import Race, read_race, value
-from tuchanka.stacks.patroni.state import PatroniCopy as PatroniCopy  # noqa: PLC0414 - its former place
-from tuchanka.stacks.patroni.state import PatroniState as PatroniState  # noqa: PLC0414 - its former place
+from tuchanka.stacks.patroni.state import PatroniCopy, PatroniState
 from tuchanka.topology.types import Cluster, Instance, Topology
 
 ETCD_S = 2

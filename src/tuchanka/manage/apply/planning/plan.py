@@ -87,7 +87,7 @@ async def _add_obstacles(
     desired = with_topology(deployment, topology)
     # ``check`` knows neither the servers' family nor the name of the cluster's password file.
     conflicts = (remark for remark in check_paths(topology) if remark.severity == "error")
-    obstacles = [Obstacle(remark.key, remark.what, remark.instead) for remark in conflicts]
+    obstacles = [Obstacle(problem.where, problem.what, problem.hint) for problem in conflicts]
     on_bare_machines, former_owners = await _inspect_bare_machines(deployment, topology, plan.bare, plan.new)
     obstacles += on_bare_machines
     servers = [] if topology.environment.owns_machines else [*observed]
