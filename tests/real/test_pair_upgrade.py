@@ -70,7 +70,7 @@ def bed(tmp_path: Path) -> Iterator[Bed]:
         text = remove_keys(made.file.read_text(), HEALING, MAX_WAIT, CRASH_FAILOVER, reason="that version lacks them")
         made.file.write_text(text)
         servers.deploy_release(made, install(FIRST_PAIRS, tmp_path))
-        made.file.write_text(text.replace("\nsynchronous =", "\nreplicate_through_vip = true\nsynchronous ="))
+        made.file.write_text(text.replace("fallback = true", "fallback = true, through_vip = true"))
         yield made
 
 

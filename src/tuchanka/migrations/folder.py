@@ -9,13 +9,14 @@ from tuchanka.base.files import find_paths
 from tuchanka.cluster.deployment.revision import REVISION, STAMP, own_stamp
 from tuchanka.cluster.state_store.marker import FORMAT, MARKER, RAW_MARKER
 from tuchanka.cluster.state_store.record import Record, TextRecord, make_damage_error
-from tuchanka.migrations import open_changes, records, topology
+from tuchanka.migrations import old_defaults, open_changes, records, topology
 from tuchanka.migrations.state import State
 
 FIRST_FORMAT = 2
 """All versions up to 0.4.0 have written this format, each with more records than the one before."""
 STEPS: tuple[tuple[int, Callable[[State], None]], ...] = (
     (3, topology.upgrade_stored_topologies),
+    (3, old_defaults.record_old_defaults),
     (3, records.complete_marker),
     (3, records.infer_stages),
     (3, records.convert_disk_sizes),

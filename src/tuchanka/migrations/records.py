@@ -23,7 +23,7 @@ FIRST_PROFILES = UNRECORDED_PROFILES | {"fast": (400, 480, 1000, 1510, 3, 5010)}
 
 
 def complete_marker(state: State) -> None:
-    """Record the provider, the timeouts of the profile in use, and whether 0.2.0 or earlier made the deployment."""
+    """Record the provider, and the timeouts of the profile in use under that profile's name."""
     profile = tomllib.loads(state.read_text("topology.toml") or "").get("profile", "steady")
     marker = state.read_json("lab.json")
     if "profile" not in marker:
@@ -31,7 +31,6 @@ def complete_marker(state: State) -> None:
         marker["profile"] = dict(zip(TIMEOUT_KEYS, profiles.get(profile, ()), strict=False))
     marker.setdefault("profiles", {profile: marker.pop("profile") or {}})
     marker.setdefault("provider", FIRST_PROVIDER)
-    marker["plain_uris"] = "defaults" not in marker
     state.write_json("lab.json", marker)
 
 

@@ -23,10 +23,10 @@ def upgrade_topology(text: str) -> str:
 
 def upgrade_stored_topologies(state: State) -> None:
     """Apply ``upgrade_topology`` to every topology in a state folder."""
-    _rewrite_topologies(state, upgrade_topology)
+    rewrite_topologies(state, upgrade_topology)
 
 
-def _rewrite_topologies(state: State, rewrite: Callable[[str], str]) -> None:
+def rewrite_topologies(state: State, rewrite: Callable[[str], str]) -> None:
     """Rewrite each stored topology, and the hashes by which the watchdogs' record refers to those of changes."""
     for name in (name for pattern in TOPOLOGY_FILES for name in state.list(pattern)):
         if text := state.read_text(name):

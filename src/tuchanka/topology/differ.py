@@ -12,7 +12,7 @@ from tuchanka.topology.types import Topology
 
 # Tables of the file that are keyed by a name. Every other list keeps its numbers.
 BY_NAME = ("sites", "services", "clusters", "nodes", "instances", "receivers", "replicas")
-# The name of the file says nothing about the lab, and the file nothing about the version that has made it.
+# These fields come from the file's name or from the state folder, or say nothing about the machines.
 LEFT_OUT = (
     "source",
     "profile_was",
@@ -23,7 +23,6 @@ LEFT_OUT = (
     "managed",
     "family",
     "number",
-    "has_old_defaults",
 )
 NEWS = 3
 

@@ -90,8 +90,9 @@ def list_trusted_subnets(topology: Topology) -> tuple[IPv4Network, ...]:
 
 
 def _list_trusted_sites(topology: Topology) -> tuple[IPv4Network, ...]:
+    """Return the sites' subnets, except one that has only the witness and that the topology does not trust."""
     witness = topology.witness
-    if witness is None or topology.has_old_defaults:
+    if witness is None or witness.trust_subnet:
         return topology.subnets
     used = {topology.subnet_of(machine.name) for machine in topology.machines if machine != witness}
     used |= {topology.network.subnet} if topology.environment.owns_network else set()  # of a lab's clients
@@ -108,5 +109,6 @@ def can_follow_vip(cluster: Cluster, instance: Instance) -> bool:
 def replicates_through_vip(topology: Topology, instance: Instance) -> bool:
     """Say whether the standbys connect to the primary's VIP. A pair needs no VIP to find its only other node."""
     cluster = topology.cluster_of(instance.home)
-    is_direct = instance.is_pair and not topology.has_old_defaults
+    synchronous = instance.synchronous
+    is_direct = synchronous is not None and synchronous.fallback and not synchronous.through_vip
     return can_follow_vip(cluster, instance) and not is_direct and cluster.traits.standbys_follow_vip

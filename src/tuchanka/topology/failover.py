@@ -167,3 +167,11 @@ class Synchronous:
             "clearly faster than the crash recovery"
         ),
     ] = False
+    through_vip: Annotated[
+        bool,
+        Key(
+            "with `fallback`, under Pacemaker: the standby connects to the primary's VIP instead of the other node",
+            change="never",
+            hint="keep the applied value; if your file lacks the key, add `through_vip = true` to `synchronous`",
+        ),
+    ] = False

@@ -13,6 +13,7 @@ REASONS: Mapping[str, str] = {
     "network.host": IN_A_LAB,
     "network.round_trip_ms": IN_A_LAB,
     "network.bandwidth_mbit": IN_A_LAB,
+    "witness.trust_subnet": "clients in the witness's subnet may depend on their access",
     "libvirt": IN_A_LAB,
     "archive.endpoint": IN_THE_STORE,
     "archive.bucket": IN_THE_STORE,
@@ -27,6 +28,7 @@ REASONS: Mapping[str, str] = {
     "clusters.*.instances.*.postgresql": "the data files have that version's format",
     "clusters.*.instances.*.data_directory": "the data files are in that directory",
     "clusters.*.instances.*.wal_directory": "the WAL is in that directory",
+    "clusters.*.instances.*.synchronous.through_vip": "the running standby replicates from that address",
     "clusters.*.instances.*.found": ADOPTED,
 }
 """By a key, or by a table for all its keys; ``*`` stands for a name."""

@@ -174,3 +174,11 @@ class Witness:
         ),
     ] = None
     client_address: Annotated[IPv4Address | None, CLIENT_ADDRESS] = None
+    trust_subnet: Annotated[
+        bool,
+        Key(
+            "whether `subnet` in the lists of client networks includes a subnet that has only the witness",
+            change="never",
+            hint="keep the applied value; if your file lacks the key, add `trust_subnet = true` to `[witness]`",
+        ),
+    ] = False

@@ -509,7 +509,6 @@ class Topology:
     metrics: Annotated[Metrics | None, METRICS] = None
     accept_systems: Annotated[tuple[str, ...], ACCEPT_SYSTEMS] = ()
     family: Family = "debian"  # of the operating system; the first ``apply`` reads it from the servers
-    has_old_defaults: bool = False  # see ``StateFolder.has_old_defaults``
 
     @property
     def on_servers(self) -> bool:

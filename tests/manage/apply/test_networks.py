@@ -1,20 +1,17 @@
 """A witness in a cloud, IPv6 clients, and VIPs that may not work."""
 
-import json
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
 from tests.conftest import ROOT
 from tuchanka.base.errors import InputError
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.cluster.deployment.folder import StateFolder
-from tuchanka.cluster.deployment.recorded import as_applied
 from tuchanka.cluster.state import VipState
 from tuchanka.manage.apply.planning.vip_trial import list_new_vips
 from tuchanka.manage.install.firewall import list_openings
 from tuchanka.manage.lint.endpoints import subnets_fit
+from tuchanka.migrations.old_defaults import add_old_defaults
 from tuchanka.stacks.common.readiness import read_inspected, with_reachability
 from tuchanka.topology.load import parse
 from tuchanka.topology.types import Topology
@@ -29,12 +26,8 @@ def read_config(topology: Topology, name: str) -> str:
 
 
 @pytest.mark.parametrize("is_old", [False, True])
-def test_only_an_old_deployment_admits_the_witness_and_replicates_through_the_vip(tmp_path: Path, is_old: bool):
-    folder = StateFolder(tmp_path)
-    folder.found(CLOUD, "servers")
-    if is_old:
-        folder.marker.write_text(json.dumps({"version": 2, "provider": "servers"}))
-    topology = as_applied(folder, parse(CLOUD, "my.toml"))
+def test_only_the_old_defaults_admit_the_witness_and_replicate_through_the_vip(is_old: bool):
+    topology = parse(add_old_defaults(CLOUD) if is_old else CLOUD, "my.toml")
     assert ("192.0.2." in read_config(topology, "pg_hba")) is is_old
     assert ("192.0.2." in str(list_openings(topology, "pg1"))) is is_old
     assert f"host=10.77.0.{101 if is_old else 12} " in read_config(topology, "postgresql")

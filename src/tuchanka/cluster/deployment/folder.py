@@ -86,11 +86,6 @@ class StateFolder:
         marker = MARKER.read(self.path)
         return Path(marker.beside) if marker and marker.beside else None
 
-    @property
-    def has_old_defaults(self) -> bool:
-        """Whether the deployment's pairs replicate through the VIP, and its databases admit the witness's subnet."""
-        return self.exists and self.read_marker().plain_uris
-
     def read_marker(self) -> Marker:
         """Return the record of the deployment as a whole.
 

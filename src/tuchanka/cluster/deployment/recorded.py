@@ -16,7 +16,7 @@ def as_applied(folder: StateFolder, topology: Topology) -> Topology:
     """Return the topology that was applied last, with its profile's timeouts and its reset factors of then."""
     profile_was = folder.read_profiles().get(topology.profile, {})
     topology = with_recorded_inheritance(folder.path, with_recorded_sizes(folder.path, topology))
-    topology = replace(with_recorded_family(folder.path, topology), has_old_defaults=folder.has_old_defaults)
+    topology = with_recorded_family(folder.path, topology)
     topology = with_recorded_ids(folder.path, topology)
     return with_factors(replace(topology, profile_was=profile_was), read_record(folder.path).applied)
 

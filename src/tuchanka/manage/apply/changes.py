@@ -100,7 +100,6 @@ def inherit_timing(deployment: Deployment, topology: Topology) -> Topology:
     topology = with_recorded_inheritance(deployment.path, with_recorded_sizes(deployment.path, topology))
     topology = with_recorded_family(deployment.path, topology)
     topology = with_recorded_ids(deployment.path, topology, deployment.topology)
-    topology = replace(topology, has_old_defaults=deployment.folder.has_old_defaults)
     ssh = deployment.topology.ssh
     ssh = (
         topology.ssh if topology.environment.owns_network else replace(ssh, hosts={**topology.ssh.hosts, **ssh.hosts})

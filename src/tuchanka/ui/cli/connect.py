@@ -81,8 +81,7 @@ def uri(
             "prefer-standby",
         )
     state = _open_state(call_of(context), topology)
-    # The clients of an older deployment may have neither the names nor the CA.
-    is_plain = names is None and os.access(state.marker, os.R_OK) and state.has_old_defaults
+    is_plain = names is None and os.access(state.marker, os.R_OK) and state.read_marker().plain_uris
     hosts = endpoint.addresses if is_plain or names is False else list_hosts(topology, endpoint)
 
     def tls(reached: Endpoint) -> dict[str, str]:
