@@ -16,7 +16,7 @@ from tuchanka.api.opening import (
     require_root,
 )
 from tuchanka.api.running import run
-from tuchanka.base.errors import DeploymentError, TuchankaError
+from tuchanka.base.errors import DeploymentError, Problem, TuchankaError
 from tuchanka.cluster.deployment.folder import StateFolder
 from tuchanka.cluster.state_store.journal import read_journal
 from tuchanka.manage.adopt.apply import plan_adopted
@@ -27,7 +27,7 @@ from tuchanka.manage.apply.changes import (
     read_unfinished_topologies,
 )
 from tuchanka.manage.apply.ordering.order import decide_steps
-from tuchanka.manage.apply.planning.model import Obstacle, Plan
+from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.rehearsal import rehearse_work
 from tuchanka.manage.apply.steps.base import Step
 from tuchanka.manage.apply.steps.machines import list_replica_steps
@@ -57,7 +57,7 @@ def plan_changes(call: Call) -> Proposal:
     if topology.adopted:
         with call.frontend.show_progress() as progress, progress.step("compare", topology.name):
             adopted = run(plan_adopted(open_as_described(call)))
-        refusals = (f"{obstacle.where}: {obstacle.what}; {obstacle.hint}" for obstacle in adopted.plan.obstacles)
+        refusals = map(str, adopted.plan.obstacles)
         return Proposal(topology, adopted.plan, adopted.steps, next(refusals, ""))
     prepare_change(call, topology)
     deployment = open_servers(call) if topology.on_servers else open_lab(call)
@@ -90,7 +90,7 @@ def add_missing_dependency(plan: Plan, refusal: TuchankaError) -> Plan:
     """Return the plan with a refusal among its obstacles, if a node of a takeover lacks a file or a locale."""
     if not plan.takeovers or refusal.code != "dependency-missing":
         return plan
-    return replace(plan, obstacles=(*plan.obstacles, Obstacle(refusal.where, refusal.what, refusal.hint)))
+    return replace(plan, obstacles=(*plan.obstacles, Problem(refusal.where, refusal.what, refusal.hint)))
 
 
 def prepare_change(call: Call, topology: Topology) -> None:

@@ -14,13 +14,13 @@ from tests.conftest import ROOT
 from tests.fake_machines import FakeProvider
 from tests.manage.apply.test_servers import FIT
 from tests.refusals import raises_code
-from tuchanka.base.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError, Problem
 from tuchanka.base.runner import Completed
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.bare import find_obstacles, inspect_bare_server, list_checks
 from tuchanka.manage.apply.planning.former_owner import judge_former_owner, omit_owned, release_machine, render_script
-from tuchanka.manage.apply.planning.model import FormerOwner, Obstacle, Plan
+from tuchanka.manage.apply.planning.model import FormerOwner, Plan
 from tuchanka.manage.apply.words import describe_plan
 from tuchanka.manage.install.inventory import list_installed_files
 from tuchanka.services.observer import SERVED_NODES
@@ -36,7 +36,7 @@ SAME = ("node prod pg1 10.77.0.11", "node prod pg2 10.77.0.12")
 OTHER = ("node prod pg1 10.77.0.11", "node prod pg9 10.77.0.99")
 
 
-def judge(*lines: str) -> FormerOwner | Obstacle | None:
+def judge(*lines: str) -> FormerOwner | Problem | None:
     return judge_former_owner(PROD, "qw", "\n".join((*lines, "archive /archive", "end of report")))
 
 
@@ -45,7 +45,7 @@ def test_a_machine_without_a_deployment_needs_no_takeover():
 
 
 def test_a_report_that_breaks_off_permits_nothing():
-    assert isinstance(judge_former_owner(PROD, "qw", "\n".join(SAME)), Obstacle)
+    assert isinstance(judge_former_owner(PROD, "qw", "\n".join(SAME)), Problem)
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,7 @@ def test_a_deployment_is_known_to_be_lost_only_if_all_its_nodes_are_replaced(lin
 )
 def test_a_machine_that_is_in_use_or_has_data_is_never_taken(lines: tuple[str, ...], words: str):
     found = judge(*lines)
-    assert isinstance(found, Obstacle)
+    assert isinstance(found, Problem)
     assert words in found.what
 
 

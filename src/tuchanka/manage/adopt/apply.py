@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
-from tuchanka.base.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError, Problem
 from tuchanka.base.waiting import both, together
 from tuchanka.cluster.contract.adopted import REPLACED, Adjustment, Comparison, find_comparer
 from tuchanka.cluster.contract.stack import stack_of
@@ -17,7 +17,7 @@ from tuchanka.cluster.health import list_problems
 from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.manage.adopt.survey import topology_now
 from tuchanka.manage.apply.planning.compare import describe_override, describe_running_value, mask_secrets
-from tuchanka.manage.apply.planning.model import Difference, Kind, Obstacle, Plan
+from tuchanka.manage.apply.planning.model import Difference, Kind, Plan
 from tuchanka.manage.apply.planning.plan import find_primaries, list_unseen_servers, observe_machines
 from tuchanka.manage.apply.planning.server import CONFIGURED, Server
 from tuchanka.manage.apply.planning.wanted import Wanted
@@ -129,15 +129,15 @@ def list_other_drift(now: Topology, topology: Topology) -> tuple[str, ...]:
     return describe_key_drift(replace(now, overrides=topology.overrides, clusters=(found,)), topology)
 
 
-def find_topology_obstacles(topology: Topology) -> Iterator[Obstacle]:
+def find_topology_obstacles(topology: Topology) -> Iterator[Problem]:
     """Yield what forbids any change. An error in a table ``found`` is a fact that no timeout makes worse. Pure."""
     for problem in lint(topology):
         if problem.severity == "error" and ".found." not in problem.where:
-            yield Obstacle(f"{topology.source}: {problem.where}", problem.what, problem.hint)
+            yield Problem(f"{topology.source}: {problem.where}", problem.what, problem.hint)
     for cluster in topology.clusters:
         for unknown in cluster.found.unknown if cluster.found else ():
             hint = "test a failover; if it is not affected, remove the entry from found.unknown"
-            yield Obstacle(cluster.name, f"not understood: {unknown}", hint)
+            yield Problem(cluster.name, f"not understood: {unknown}", hint)
 
 
 def assemble_work(topology: Topology, plan: Plan, comparison: Comparison) -> ManagedWork:
@@ -155,7 +155,7 @@ def assemble_work(topology: Topology, plan: Plan, comparison: Comparison) -> Man
         )
         for adjustment in comparison.adjustments
     )
-    obstacles = [Obstacle(cluster.name, *refusal) for refusal in comparison.refusals]
+    obstacles = [Problem(cluster.name, *refusal) for refusal in comparison.refusals]
     keys = tuple(f"{obstacle.where}: {obstacle.what}" for obstacle in obstacles if not differences)
     obstacles += find_topology_obstacles(topology) if differences else ()
     whole = replace(plan, keys=keys, differences=(*differences, *plan.differences), obstacles=tuple(obstacles))
@@ -174,10 +174,10 @@ async def plan_adopted(servers: Deployment) -> ManagedWork:
         return ManagedWork(plan)
     if plan.silent or plan.unseen:
         what = "apply needs all nodes, and a running server for each copy"
-        return ManagedWork(replace(plan, obstacles=(Obstacle(cluster.name, what, "run 'tuchanka status'"),)))
+        return ManagedWork(replace(plan, obstacles=(Problem(cluster.name, what, "run 'tuchanka status'"),)))
     if drift := list_other_drift(now, topology):
         what = "apply changes only the timeouts and helpers of an adopted cluster, but other keys differ"
-        obstacle = Obstacle(cluster.name, what, "correct the topology, or run 'tuchanka adopt HOST' again")
+        obstacle = Problem(cluster.name, what, "correct the topology, or run 'tuchanka adopt HOST' again")
         return ManagedWork(replace(plan, keys=drift, obstacles=(obstacle,)))
     return assemble_work(topology, plan, await find_comparer(cluster)(servers, cluster, now))
 

@@ -7,11 +7,12 @@ answering with old data. The primary can't see the replica's values, so ``replic
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from tuchanka.base.errors import Problem
 from tuchanka.base.quoting import literal
 from tuchanka.cluster.contract.configuration import configuration_of
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.manage.apply.planning.model import Obstacle, Plan, is_taken
+from tuchanka.manage.apply.planning.model import Plan, is_taken
 from tuchanka.manage.apply.planning.server import AT_LEAST
 from tuchanka.manage.apply.planning.wanted import parse_settings
 from tuchanka.node.postgres.psql import psql
@@ -67,23 +68,23 @@ async def find_replicas(
 
 def check_limits(
     instance: Instance, replicas: Sequence[str], running: Mapping[str, str], wanted: Mapping[str, str]
-) -> Iterator[Obstacle]:
+) -> Iterator[Problem]:
     """Yield an obstacle for each limit that rises above the ``running`` value and what the replicas have. Pure."""
     wanted = DEFAULTS | {**wanted}
     raised = [name for name in AT_LEAST if amount(wanted[name], "", whole=True) > int(running[name])]
     return _report_raised(instance, replicas, raised, wanted)
 
 
-def list_warnings(instance: Instance, replicas: Iterable[str]) -> Iterator[Obstacle]:
+def list_warnings(instance: Instance, replicas: Iterable[str]) -> Iterator[Problem]:
     """Yield what each replica needs to follow a new primary. Pure."""
     for replica in replicas:
         hint = "after apply, list all nodes in its primary_conninfo; see docs/how-to/single-server.md"
-        yield Obstacle(instance.name, f"{replica} is not in the topology, and will not follow a failover", hint)
+        yield Problem(instance.name, f"{replica} is not in the topology, and will not follow a failover", hint)
 
 
 async def add_obstacles(deployment: Deployment, topology: Topology, plan: Plan, *, take_over: bool) -> Plan:
     """Return the plan with an obstacle for each limit that it raises above those of the outside replicas."""
-    obstacles = list[Obstacle]()
+    obstacles = list[Problem]()
     for instance in (instance for cluster in deployment.topology.clusters for instance in cluster.instances):
         primary = plan.primaries.get(instance.name, "")
         rising = [
@@ -103,7 +104,7 @@ async def add_obstacles(deployment: Deployment, topology: Topology, plan: Plan, 
 
 def _report_raised(
     instance: Instance, replicas: Sequence[str], raised: Collection[str], wanted: Mapping[str, str]
-) -> Iterator[Obstacle]:
+) -> Iterator[Problem]:
     """Yield an obstacle for each ``raised`` limit above the value that ``replica_settings`` declares."""
     declared = instance.replica_settings or {}
     for name in sorted(raised):
@@ -111,7 +112,7 @@ def _report_raised(
         if replicas and not has_enough:
             what = f"raising {name} to {wanted[name]} would stop the replay of {' and '.join(replicas)}"
             hint = f"restart each replica with that value first, then set replica_settings.{name} = {wanted[name]}"
-            yield Obstacle(instance.name, what, hint)
+            yield Problem(instance.name, what, hint)
 
 
 def _format_array(words: Iterable[str]) -> str:

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, replace
 
-from tuchanka.base.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError, Problem
 from tuchanka.base.waiting import apart, both
 from tuchanka.cluster.contract.operate import Absence
 from tuchanka.cluster.contract.stack import stack_of
@@ -21,7 +21,7 @@ from tuchanka.cluster.deployment.watchdogs import (
 from tuchanka.cluster.health import list_problems
 from tuchanka.manage.apply import changes, outside_replicas
 from tuchanka.manage.apply.planning import watchdog_rules as rules
-from tuchanka.manage.apply.planning.model import Obstacle, Plan
+from tuchanka.manage.apply.planning.model import Plan, as_warnings
 from tuchanka.manage.apply.planning.plan import plan_deployment
 from tuchanka.manage.apply.planning.replicas import add_replicas, find_silences
 from tuchanka.manage.apply.planning.systems import add_systems, identify_systems
@@ -112,7 +112,7 @@ async def _plan_clusters(
         replaces_a_server = any(deployment.topology.has_machine(name) for name in plan.bare)
         if refusal or replaces_a_server:
             wanted, plan = held, await plan_deployment(deployment, held)
-    obstacles, warnings = list[Obstacle](), list[Obstacle]()
+    obstacles, warnings = list[Problem](), list[Problem]()
     for rated in watchdogs:
         is_bare = rated.node in plan.bare
         blocks = is_bare and rules.requires_watchdogs(topology.cluster(rated.cluster))
@@ -122,7 +122,7 @@ async def _plan_clusters(
     warnings += rules.explain_factors(wanted, watchdogs, running, needed, bare=plan.bare, postponed=postponed)
     if refusal:
         warnings.append(replace(refusal, what=f"the watchdog timeouts can't be changed yet: {refusal.what}"))
-    plan = replace(plan, obstacles=(*plan.obstacles, *obstacles), warnings=(*plan.warnings, *warnings))
+    plan = replace(plan, obstacles=(*plan.obstacles, *obstacles), warnings=(*plan.warnings, *as_warnings(warnings)))
     plan = await outside_replicas.add_obstacles(deployment, wanted, plan, take_over=take_over)
     plan = await add_takeovers(deployment.at(wanted), sources, plan)
     plan = await add_systems(deployment.at(wanted), releases, plan)

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Interface
 
-from tuchanka.base.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError, Problem
 from tuchanka.base.sections import read_sections, side_by_side
 from tuchanka.base.waiting import together
 from tuchanka.cluster.deployment.servers import Servers
@@ -14,7 +14,7 @@ from tuchanka.machines.servers import server
 from tuchanka.machines.systems.releases import Release, read_release
 from tuchanka.manage.apply.planning import systems
 from tuchanka.manage.apply.planning.bare import LOOK_S, inspect_bare_server
-from tuchanka.manage.apply.planning.model import Obstacle, Plan
+from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.postgres.single_server import find_ports
 from tuchanka.topology.types import Topology
 
@@ -66,7 +66,7 @@ async def _read_server(host: str, config: str | None) -> ServerFacts:
     return ServerFacts(host, shown["name"], release, addresses, ports, is_deployed=bool(shown["state"]))
 
 
-async def find_obstacles(topology: Topology, releases: dict[str, Release]) -> list[Obstacle]:
+async def find_obstacles(topology: Topology, releases: dict[str, Release]) -> list[Problem]:
     """Return why ``apply`` would refuse the servers. Packages and firewalls can't be tested without a change."""
     (cluster,) = topology.clusters
     (instance,) = cluster.instances
@@ -74,7 +74,7 @@ async def find_obstacles(topology: Topology, releases: dict[str, Release]) -> li
     if unfit := list(systems.find_obstacles(topology, releases, Plan(bare=tuple(releases), new=(cluster.name,)))):
         return unfit
 
-    async def inspect(name: str) -> list[Obstacle]:
+    async def inspect(name: str) -> list[Problem]:
         vips = instance.vips if name == instance.home else ()
         obstacles, _ = await inspect_bare_server(Servers(topology), name, vips, ours=False, known=False)
         return obstacles

@@ -6,7 +6,7 @@ from itertools import product
 from pathlib import Path
 
 from tuchanka.base.directories import OWNER
-from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, Problem
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.blueprint import with_topology
@@ -15,7 +15,6 @@ from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.apply import changes
 from tuchanka.manage.apply.planning.host_moves import BackupsLost, is_archive_moved, locate_repository
-from tuchanka.manage.apply.planning.model import Obstacle
 from tuchanka.node.archive.contents import probe_command
 from tuchanka.node.archive.paths import MARKER
 from tuchanka.node.postgres import storage
@@ -56,7 +55,7 @@ def list_new_directories(earlier: Sequence[Topology], desired: Topology, node: s
 
 async def inspect_place(
     deployment: Lab | Servers, earlier: Sequence[Topology], *, bare: Collection[str], seen: Collection[str]
-) -> tuple[list[Obstacle], list[Obstacle]]:
+) -> tuple[list[Problem], list[Problem]]:
     """Return the obstacles on nodes that are about to use the archive, and warnings about nodes that use it already.
 
     Nothing is changed. Nodes that are neither ``bare`` nor ``seen`` are not asked.
@@ -74,7 +73,7 @@ async def inspect_place(
         )
     ]
 
-    async def probe(name: str) -> Obstacle | None:
+    async def probe(name: str) -> Problem | None:
         instance = archived_here(topology.cluster_of(name), name)[0].name
         return await _find_problem(deployment.machine(name), probe_command(instance), user=OWNER)
 
@@ -94,7 +93,7 @@ def find_holder(deployment: Lab | Servers, earlier: Sequence[Topology]) -> Deplo
 
 async def _inspect_holder(
     deployment: Lab | Servers, earlier: Sequence[Topology], *, is_in_use: bool
-) -> tuple[list[Obstacle], list[Obstacle]]:
+) -> tuple[list[Problem], list[Problem]]:
     """Return an obstacle or a warning if the archive that is to move can't be read."""
     holder = find_holder(deployment, earlier)
     old, new = archive_of(holder.topology), locate_repository(deployment.topology)
@@ -105,35 +104,33 @@ async def _inspect_holder(
         return [], []
     if is_in_use:
         hint = "restore your access to this machine, so that apply can copy the backups"
-        return [Obstacle(old.host, f"still serves the nodes, but {problem.what}", hint)], []
+        return [Problem(old.host, f"still serves the nodes, but {problem.what}", hint)], []
     hint = f"to keep the backups, start {old.host} first, or put a copy of {old.path} in {new}"
     what = "its archive can't be read, so apply copies no backups to the new repository host"
     return [], [BackupsLost(old.host, what, hint)]
 
 
-async def _find_problem(
-    machine: Runner, argv: Sequence[str], *, user: str | None, stdin: str = ""
-) -> Obstacle | None:
+async def _find_problem(machine: Runner, argv: Sequence[str], *, user: str | None, stdin: str = "") -> Problem | None:
     """Run a check that reports ``what is wrong; what to do`` when it fails."""
     try:
         done = await machine.run(argv, stdin=stdin.encode(), user=user, timeout=ANSWER_S, check=False)
     except (MachineError, DeadlineExceeded) as error:
-        return Obstacle(machine.name, f"can't check the archive: {error.what}", "check the node and its mounts")
+        return Problem(machine.name, f"can't check the archive: {error.what}", "check the node and its mounts")
     if not done.status:
         return None
     what, _, hint = done.stderr.strip().rpartition("\n")[2].partition("; ")
-    return Obstacle(
+    return Problem(
         machine.name, what or "can't use the archive", hint or "run 'tuchanka status' to check the services"
     )
 
 
-async def _run_script(machine: Runner, archive: Archive, verb: str, name: str = "") -> Obstacle | None:
+async def _run_script(machine: Runner, archive: Archive, verb: str, name: str = "") -> Problem | None:
     """Run one ``verb`` of shared_directory.sh on a machine, and return the problem that it reports."""
     argv = ["sh", "-s", verb, archive.directory or "", archive.path, name]
     return await _find_problem(machine, argv, user=None if verb == "mounted" else OWNER, stdin=SCRIPT)
 
 
-def _refuse(obstacle: Obstacle | None) -> None:
+def _refuse(obstacle: Problem | None) -> None:
     if obstacle:
         raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
 
@@ -179,12 +176,12 @@ async def open_shared_directory(
             await open_directory([*map(deployment.machine, names)], place)
 
 
-def find_version_conflicts(versions: Mapping[str, str], host: str) -> Iterator[Obstacle]:
+def find_version_conflicts(versions: Mapping[str, str], host: str) -> Iterator[Problem]:
     """Yield an obstacle for each node whose pgBackRest differs from the repository host's. Pure."""
     for name, version in versions.items():
         if version != versions[host]:
             what = f"has or would get pgBackRest {version}, and the repository host {host} {versions[host]}"
-            yield Obstacle(
+            yield Problem(
                 name, what, "install the same version on both machines, because pgBackRest refuses any other version"
             )
 

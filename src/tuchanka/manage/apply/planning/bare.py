@@ -11,7 +11,7 @@ from dataclasses import replace
 from ipaddress import IPv4Address
 from pathlib import Path
 
-from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, Problem
 from tuchanka.base.quoting import with_variables
 from tuchanka.base.sections import read_sections, side_by_side
 from tuchanka.base.waiting import paced, together
@@ -26,7 +26,7 @@ from tuchanka.machines.systems import system_of
 from tuchanka.manage.apply.planning.former_owner import judge_former_owner, omit_owned, render_script
 from tuchanka.manage.apply.planning.link_trial import SHOW_INTERFACES, check_client_interface
 from tuchanka.manage.apply.planning.membership import map_instances
-from tuchanka.manage.apply.planning.model import FormerOwner, Obstacle
+from tuchanka.manage.apply.planning.model import FormerOwner
 from tuchanka.manage.install.inventory import SETTINGS, list_installed_files, list_ports
 from tuchanka.manage.install.needs import instances_on, needs_of
 from tuchanka.manage.install.supplies import list_required
@@ -104,51 +104,49 @@ def _list_spare_addresses(topology: Topology, machine: str) -> list[str]:
     return [*map(str, sorted(spread - used))]
 
 
-def _report_used_vips(machine: str, shown: Mapping[str, str]) -> Iterator[Obstacle]:
+def _report_used_vips(machine: str, shown: Mapping[str, str]) -> Iterator[Problem]:
     """Yield an obstacle for each VIP whose check shows that another machine answers for its address."""
     for heading in (heading for heading in shown if heading.startswith("vip ") and shown[heading]):
         name, (verdict, *owner) = heading.partition(" ")[2], shown[heading].split()
         if verdict != "proxy":
-            yield Obstacle(machine, f"the address of the VIP {name} is already in use", "choose a free address")
+            yield Problem(machine, f"the address of the VIP {name} is already in use", "choose a free address")
             continue
         who = f"the router {owner[1]} ({owner[0]})" if owner[1:] else f"the machine with the MAC address {owner[0]}"
         what = f"{who} answers ARP for unused addresses, and would take the clients of the VIP {name}"
         hint = "turn proxy ARP off there, or use a proxy or a list of hosts instead (docs/how-to/endpoints.md)"
-        yield Obstacle(machine, what, hint)
+        yield Problem(machine, what, hint)
 
 
-def _report_used_ports(machine: str, ports: Iterable[int], listening: str) -> Iterator[Obstacle]:
+def _report_used_ports(machine: str, ports: Iterable[int], listening: str) -> Iterator[Problem]:
     taken = {place.rpartition(":")[2] for place in listening.split()}
     for port in (port for port in dict.fromkeys(ports) if str(port) in taken):
-        yield Obstacle(
+        yield Problem(
             machine, f"the port {port} is in use", "stop the program that 'ss -lntp' names, or change its port"
         )
 
 
-def _report_claims(machine: str, claims: Iterable[PortClaim]) -> Iterator[Obstacle]:
-    yield from (Obstacle(machine, claim.problem, claim.remedy) for claim in claims)
+def _report_claims(machine: str, claims: Iterable[PortClaim]) -> Iterator[Problem]:
+    yield from (Problem(machine, claim.problem, claim.remedy) for claim in claims)
 
 
-def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: bool) -> Iterator[Obstacle]:
+def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: bool) -> Iterator[Problem]:
     """Yield the obstacles that a server's checks show; ``ours``: ``apply`` has begun to install it. Pure."""
     needs, address = needs_of(topology, machine), str(find_local_address(topology.machine(machine)))
     if not shown["system"]:
-        yield Obstacle(machine, "has no systemd", "boot the server with systemd")
+        yield Problem(machine, "has no systemd", "boot the server with systemd")
         return
     if address not in shown["addresses"].split():
         nat = "; behind NAT, set witness.private_address" if topology.machine(machine) == topology.witness else ""
-        yield Obstacle(machine, f"no interface has the address {address}", f"correct address in the topology{nat}")
+        yield Problem(machine, f"no interface has the address {address}", f"correct address in the topology{nat}")
     yield from check_client_interface(topology, machine, shown.get("interfaces", ""))
     if needs.watchdog and not shown["watchdog"]:
-        yield Obstacle(machine, "has no /dev/watchdog", LOAD_DRIVER)
+        yield Problem(machine, "has no /dev/watchdog", LOAD_DRIVER)
     if topology.is_node(machine) and topology.cluster_of(machine).fencing.watchdog and shown.get("hidepid"):
         what = "/proc is mounted with hidepid, so Pacemaker would not see sbd, and the watchdog would reset the node"
-        yield Obstacle(
-            machine, what, "mount /proc without hidepid, or with gid= set to a group of the user hacluster"
-        )
+        yield Problem(machine, what, "mount /proc without hidepid, or with gid= set to a group of the user hacluster")
     locales = shown["locales"].replace(".utf8", ".UTF-8").split()
     if topology.is_node(machine) and topology.locale not in {*locales, *list_required(topology, machine).locales}:
-        yield Obstacle(
+        yield Problem(
             machine,
             f"lacks the locale {topology.locale}",
             f"generate it with '{system_of(topology).commands.make_locale}'",
@@ -158,7 +156,7 @@ def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *
     if ours:
         return
     if taken := shown["taken"].splitlines():
-        yield Obstacle(
+        yield Problem(
             machine, f"is already in use: {taken[0]}", "run 'tuchanka adopt HOST' to monitor an existing cluster"
         )
         return
@@ -173,9 +171,9 @@ def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *
     yield from _report_foreign_files(machine, (path for path in shown["files"].splitlines() if path not in recorded))
 
 
-def _report_foreign_files(machine: str, paths: Iterable[str]) -> Iterator[Obstacle]:
+def _report_foreign_files(machine: str, paths: Iterable[str]) -> Iterator[Problem]:
     for path in paths:
-        yield Obstacle(machine, f"{path} was not written by tuchanka, and would be replaced", "move the file away")
+        yield Problem(machine, f"{path} was not written by tuchanka, and would be replaced", "move the file away")
 
 
 def list_new_files(topology: Topology, earlier: Sequence[Topology], machine: str) -> set[str]:
@@ -189,7 +187,7 @@ def list_new_files(topology: Topology, earlier: Sequence[Topology], machine: str
     return {path for path in new if path in rendered or not path.startswith(f"{SETTINGS}/")}
 
 
-async def find_foreign_files(topology: Topology, server: Node, paths: Collection[str]) -> list[Obstacle]:
+async def find_foreign_files(topology: Topology, server: Node, paths: Collection[str]) -> list[Problem]:
     """Return an obstacle for each of these paths that exists on a deployed server and is not tuchanka's."""
     if not paths:
         return []
@@ -199,7 +197,7 @@ async def find_foreign_files(topology: Topology, server: Node, paths: Collection
 
 async def inspect_deployed_server(
     deployment: Deployment, machine: str, earlier: Sequence[Topology]
-) -> tuple[list[Obstacle], list[Obstacle]]:
+) -> tuple[list[Problem], list[Problem]]:
     """Return obstacles to a deployed server's new ports and VIPs, and warnings about its existing ports."""
     topology = deployment.topology
     ports = [port.number for port in list_ports(topology, machine)]
@@ -223,7 +221,7 @@ async def inspect_deployed_server(
 
 async def inspect_bare_server(
     deployment: Deployment, machine: str, vips: Collection[Vip], *, ours: bool, known: bool
-) -> tuple[list[Obstacle], FormerOwner | None]:
+) -> tuple[list[Problem], FormerOwner | None]:
     """Return the obstacles on a bare server, and the deployment from which it can be taken over.
 
     A ``known`` server may still have our password file on its data disk.
@@ -239,23 +237,23 @@ async def inspect_bare_server(
         shown = read_sections((await ask(deployment.machine(machine), side_by_side(checks), timeout=LOOK_S)).stdout)
         namesakes = await _find_namesakes(deployment, machine) if is_witness and not (ours or known) else []
     except (MachineError, DeadlineExceeded) as error:
-        return [Obstacle(machine, error.what, error.hint)], None
+        return [Problem(machine, error.what, error.hint)], None
     if shown.keys() != checks.keys():
-        return [Obstacle(machine, "cannot be inspected", "check the free space in the server's /tmp")], None
+        return [Problem(machine, "cannot be inspected", "check the free space in the server's /tmp")], None
     for path in _list_password_files(topology, machine) if known else ():
         shown["files"] = shown["files"].replace(path, "").strip()
     owner = judge_former_owner(topology, machine, shown.get("former owner", ""))
-    if isinstance(owner, Obstacle):
+    if isinstance(owner, Problem):
         return [owner], None
     shown = omit_owned(shown, owner) if owner else shown
     return [*namesakes, *find_obstacles(topology, machine, shown, ours=ours)], owner
 
 
-async def _find_namesakes(deployment: Deployment, witness: str) -> list[Obstacle]:
+async def _find_namesakes(deployment: Deployment, witness: str) -> list[Problem]:
     """Return an obstacle for each cluster whose name the witness already knows from another deployment."""
     hint = "choose another name for this cluster, or another witness"
     return [
-        Obstacle(witness, f"already votes for another cluster named {cluster.name}", hint)
+        Problem(witness, f"already votes for another cluster named {cluster.name}", hint)
         for cluster in deployment.topology.clusters
         if cluster.witness and cluster.name in await handover_of(cluster).list_witnessed(deployment.machine(witness))
     ]

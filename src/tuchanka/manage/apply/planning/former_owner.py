@@ -8,13 +8,13 @@ sign of life forbids the takeover.
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 
-from tuchanka.base.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError, Problem
 from tuchanka.base.quoting import with_variables
 from tuchanka.cluster.contract.configuration import list_former_voters
 from tuchanka.cluster.deployment.asking import ask
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.shared_state import HOME as STATE_HOME
-from tuchanka.manage.apply.planning.model import FormerOwner, Obstacle
+from tuchanka.manage.apply.planning.model import FormerOwner
 from tuchanka.manage.install.inventory import SETTINGS
 from tuchanka.node.archive.paths import REPOSITORY_CONF
 from tuchanka.node.replica import files as replica_files
@@ -69,24 +69,24 @@ def render_script(topology: Topology, action: str) -> str:
     )
 
 
-def judge_former_owner(topology: Topology, machine: str, shown: str) -> FormerOwner | Obstacle | None:
+def judge_former_owner(topology: Topology, machine: str, shown: str) -> FormerOwner | Problem | None:
     """Return the deployment that may give a machine up, or why it may not; ``None`` without a deployment. Pure."""
     if not shown.strip():
         return None
     lines = [line.partition(" ") for line in shown.splitlines()]
     facts = {kind: [value for word, _, value in lines if word == kind] for kind in KINDS}
     if not facts["end"]:
-        return Obstacle(machine, "has another deployment's files, which cannot be inspected", "check the server")
+        return Problem(machine, "has another deployment's files, which cannot be inspected", "check the server")
     for role in facts["role"]:
-        return Obstacle(machine, f"is a {role} of another deployment", HAS_DATA[role])
+        return Problem(machine, f"is a {role} of another deployment", HAS_DATA[role])
     if topology.is_replica(machine):
-        return Obstacle(machine, "serves another deployment", HAS_DATA["node"])
+        return Problem(machine, "serves another deployment", HAS_DATA["node"])
     own_addresses, nodes = _list_own_addresses(topology), [line.split()[1:] for line in facts["node"]]
     unaccounted = {address: name for name, address in nodes if address not in own_addresses}
     is_lost = bool(nodes) and not unaccounted
     if sign := next(_list_signs_of_life(facts, own_addresses, unaccounted, is_lost=is_lost), ""):
         hint = "use another machine; or switch that deployment's nodes off, and repeat the command in 3 minutes"
-        return Obstacle(machine, f"still serves another deployment: {sign}", hint)
+        return Problem(machine, f"still serves another deployment: {sign}", hint)
     missing = " and ".join(f"{name} ({address})" for address, name in unaccounted.items())
     return FormerOwner(
         machine,
@@ -131,8 +131,8 @@ async def release_machine(deployment: Deployment, planned: FormerOwner) -> None:
     shown = await ask(machine, render_script(topology, "show"), timeout=LOOK_S)
     verdict = judge_former_owner(topology, machine.name, shown.stdout)
     if isinstance(verdict, FormerOwner) and verdict.doubt != planned.doubt:
-        verdict = Obstacle(machine.name, "has changed since the plan was made", "repeat the command")
-    if isinstance(verdict, Obstacle):
+        verdict = Problem(machine.name, "has changed since the plan was made", "repeat the command")
+    if isinstance(verdict, Problem):
         raise DeploymentError(verdict.what, where=verdict.where, hint=verdict.hint, code="obstacle")
     if verdict:
         script = f"{render_script(topology, 'release')}{ACTIVATE_ROUTES}\n"

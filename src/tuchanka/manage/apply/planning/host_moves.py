@@ -6,11 +6,11 @@
 import re
 from collections.abc import Iterator, Sequence
 
-from tuchanka.base.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError, Problem
 from tuchanka.base.findings import Finding
 from tuchanka.cluster.state import ClusterState
 from tuchanka.manage.apply.planning.archive_removal import is_first_exchanged
-from tuchanka.manage.apply.planning.model import Obstacle, Plan
+from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.wanted import find_impact
 from tuchanka.topology.differ import find_key_changes
 from tuchanka.topology.endpoint import find_local_address
@@ -20,7 +20,7 @@ MOVE_KEYS = re.compile(r"(witness|services|sites|ssh|archive)\..+|accept_systems
 """The keys that may change together with a move."""
 
 
-class BackupsLost(Obstacle):
+class BackupsLost(Problem):
     """The warning that the old repository host can't be read, so the archive moves without its backups."""
 
 

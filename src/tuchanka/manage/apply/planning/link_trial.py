@@ -4,10 +4,9 @@ from collections.abc import Collection, Iterator
 from ipaddress import IPv4Interface
 from pathlib import Path
 
-from tuchanka.base.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError, Problem
 from tuchanka.base.waiting import paced, together
 from tuchanka.cluster.deployment.model import Deployment
-from tuchanka.manage.apply.planning.model import Obstacle
 from tuchanka.node.links.settings import NetworkName
 from tuchanka.topology.links import find_second_address, list_links
 from tuchanka.topology.types import Cluster, Topology
@@ -17,7 +16,7 @@ PING_S = 5
 SHOW_INTERFACES = "ip -4 -oneline address show | awk '{ print $4 }'"
 
 
-def check_client_interface(topology: Topology, machine: str, shown: str) -> Iterator[Obstacle]:
+def check_client_interface(topology: Topology, machine: str, shown: str) -> Iterator[Problem]:
     """Yield why the output of ``SHOW_INTERFACES`` does not fit the machine's ``client_address``. Pure."""
     address, subnet = find_second_address(topology.machine(machine)), topology.network.client_subnet
     if address is None:
@@ -25,10 +24,10 @@ def check_client_interface(topology: Topology, machine: str, shown: str) -> Iter
     interfaces = [interface for interface in map(IPv4Interface, shown.split()) if interface.ip == address]
     if not interfaces:
         hint = "configure that interface, or correct client_address in the topology"
-        yield Obstacle(machine, f"no interface has the client address {address}", hint)
+        yield Problem(machine, f"no interface has the client address {address}", hint)
     elif all(interface.network != subnet for interface in interfaces):
         what = f"its interface has {interfaces[0]}, but network.client_subnet is {subnet}"
-        yield Obstacle(machine, what, "correct the prefix length of the interface, or that key")
+        yield Problem(machine, what, "correct the prefix length of the interface, or that key")
 
 
 async def try_links(deployment: Deployment, cluster: Cluster, machines: Collection[str]) -> None:

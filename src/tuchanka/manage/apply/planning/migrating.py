@@ -2,10 +2,11 @@
 
 from collections.abc import Iterator
 
+from tuchanka.base.errors import Problem
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.revision import REVISION
-from tuchanka.manage.apply.planning.model import Obstacle, Plan
+from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.migrations.servers import order
 from tuchanka.migrations.servers.migration import Migration, WriteFiles
 from tuchanka.migrations.servers.older_nodes import list_older
@@ -39,11 +40,11 @@ async def find_migrations(deployment: Deployment, cluster: Cluster, plan: Plan) 
     return migrations
 
 
-def warn_of_older_nodes(plan: Plan, topology: Topology) -> Iterator[Obstacle]:
+def warn_of_older_nodes(plan: Plan, topology: Topology) -> Iterator[Problem]:
     """Yield a warning if nodes have programs that this version's programs do not fully work with. Pure."""
     if older := [name for name in list_older(plan.stamps) if topology.is_node(name)]:
         what = (
             "the programs are older than the previous release, so until all machines are updated, "
             "a blackout may need 'tuchanka restore', and proxies may drop connections"
         )
-        yield Obstacle(", ".join(older), what, "run apply when all machines answer, and let it finish")
+        yield Problem(", ".join(older), what, "run apply when all machines answer, and let it finish", "warning")

@@ -1,9 +1,10 @@
 """The data of a plan: each difference, its origin, and what it takes to end it."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Literal, get_args
 
+from tuchanka.base.errors import Problem
 from tuchanka.cluster.contract.configuration import Consequence
 from tuchanka.cluster.deployment.revision import Stamp
 from tuchanka.migrations.servers.migration import Migration
@@ -55,15 +56,6 @@ class Difference:
     def by_hand(self) -> bool:
         """Whether an administrator may have made this difference."""
         return self.origin in {"hand", "given", "unknown"}
-
-
-@dataclass(frozen=True, slots=True)
-class Obstacle:
-    """A reason why a server is unfit for its role, and what to do about it."""
-
-    where: str
-    what: str
-    hint: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,11 +120,11 @@ class Plan:
     bare: tuple[str, ...] = ()
     new: tuple[str, ...] = ()
     idle: tuple[str, ...] = ()
-    obstacles: tuple[Obstacle, ...] = ()
+    obstacles: tuple[Problem, ...] = ()
     stamps: Mapping[str, Stamp] = field(default_factory=dict)
     migrations: tuple[tuple[str, Migration], ...] = ()
     unfinished: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    warnings: tuple[Obstacle, ...] = ()
+    warnings: tuple[Problem, ...] = ()
     sizings: tuple[Sizing, ...] = ()
     alone: tuple[str, ...] = ()
     takeovers: tuple[Takeover, ...] = ()
@@ -157,6 +149,11 @@ class Plan:
         """Return the machines and subjects that could not be compared, each with the reason."""
         silent = (f"{machine}: {why}" for machine, why in {**self.silent, **self.silent_replicas}.items())
         return [*silent, *(part.what for part in self.unseen)]
+
+
+def as_warnings(problems: Iterable[Problem]) -> tuple[Problem, ...]:
+    """Return the problems with the severity of a warning."""
+    return tuple(replace(problem, severity="warning") for problem in problems)
 
 
 def is_taken(difference: Difference, *, take_over: bool) -> bool:

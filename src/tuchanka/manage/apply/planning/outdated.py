@@ -4,10 +4,9 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise
 
-from tuchanka.base.errors import TopologyError
+from tuchanka.base.errors import Problem, TopologyError
 from tuchanka.cluster.state_store.journal import ApplyRun
 from tuchanka.manage.apply.changes import DONE
-from tuchanka.manage.apply.planning.model import Obstacle
 from tuchanka.topology.differ import differences, in_short
 from tuchanka.topology.types import Topology
 
@@ -32,7 +31,7 @@ def _history(
 
 def find_reverts(
     changes: Sequence[ApplyRun], parse: Callable[[str], Topology], applied: Topology, wanted: Topology
-) -> tuple[Obstacle, ...]:
+) -> tuple[Problem, ...]:
     """Return a warning for each change whose keys ``wanted`` sets back to an earlier value.
 
     ``parse`` returns the topology of a change's text.
@@ -51,6 +50,6 @@ def find_reverts(
     node = applied.clusters[0].nodes[0].name
     hint = f"if the file is outdated, get the current one with 'tuchanka topology --from {node}'"
     return tuple(
-        Obstacle(wanted.source, f"would undo {description}: {in_short(tuple(keys))}", hint)
+        Problem(wanted.source, f"would undo {description}: {in_short(tuple(keys))}", hint, "warning")
         for description, keys in undone.items()
     )

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from tuchanka.base.errors import DeadlineExceeded, MachineError
+from tuchanka.base.errors import DeadlineExceeded, MachineError, Problem
 from tuchanka.base.files import File
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.blueprint import with_topology
@@ -28,7 +28,7 @@ from tuchanka.manage.apply.planning.compare import (
 from tuchanka.manage.apply.planning.lacks import find_lacks
 from tuchanka.manage.apply.planning.membership import list_cluster_versions, narrow_to_stable_part
 from tuchanka.manage.apply.planning.migrating import find_migrations, warn_of_older_nodes
-from tuchanka.manage.apply.planning.model import Difference, FormerOwner, Obstacle, Origin, Plan, Unseen
+from tuchanka.manage.apply.planning.model import Difference, FormerOwner, Origin, Plan, Unseen, as_warnings
 from tuchanka.manage.apply.planning.observe import Observed, observe_machine
 from tuchanka.manage.apply.planning.outdated import find_reverts
 from tuchanka.manage.apply.planning.replacement import find_replacement
@@ -86,8 +86,7 @@ async def _add_obstacles(
     """Return the plan with what stands in the way of a new topology: in its paths, on servers, and in the archive."""
     desired = with_topology(deployment, topology)
     # ``check`` knows neither the servers' family nor the name of the cluster's password file.
-    conflicts = (remark for remark in check_paths(topology) if remark.severity == "error")
-    obstacles = [Obstacle(problem.where, problem.what, problem.hint) for problem in conflicts]
+    obstacles = [problem for problem in check_paths(topology) if problem.severity == "error"]
     on_bare_machines, former_owners = await _inspect_bare_machines(deployment, topology, plan.bare, plan.new)
     obstacles += on_bare_machines
     servers = [] if topology.environment.owns_machines else [*observed]
@@ -100,7 +99,7 @@ async def _add_obstacles(
         inspect_place(desired, earlier, bare=plan.bare, seen=observed),
     ):
         obstacles += new_obstacles
-        warnings += new_warnings
+        warnings += as_warnings(new_warnings)
     return replace(plan, obstacles=tuple(obstacles), warnings=tuple(warnings), former_owners=former_owners)
 
 
@@ -129,7 +128,7 @@ async def _add_lone_pairs(deployment: Deployment, plan: Plan, *, is_replacing_no
         what = "is running alone, so apply only updates programs and timeouts on the machines that it can reach"
         for name in alone:
             hint = f"run 'tuchanka restore {name}', and then apply again; for a lost node, see docs/how-to/replace.md"
-            warnings.append(Obstacle(name, what, hint))
+            warnings.append(Problem(name, what, hint, "warning"))
     return replace(plan, alone=alone, warnings=tuple(warnings))
 
 
@@ -249,14 +248,14 @@ async def _compare(
 
 async def _inspect_bare_machines(
     deployment: Lab | Servers, topology: Topology, names: Sequence[str], new_clusters: Collection[str]
-) -> tuple[tuple[Obstacle, ...], tuple[FormerOwner, ...]]:
+) -> tuple[tuple[Problem, ...], tuple[FormerOwner, ...]]:
     """Return the obstacles on the bare machines, and the deployments from which machines are taken over."""
     if isinstance(deployment, Lab):
         what, retired = "was removed from the lab, but its disks are kept", changes.read_retired_machines(deployment)
         hint = "run 'tuchanka forget' to delete the disks, or choose another name"
-        return tuple(Obstacle(name, what, hint) for name in names if name in retired), ()
+        return tuple(Problem(name, what, hint) for name in names if name in retired), ()
 
-    async def inspect_server(name: str) -> tuple[list[Obstacle], FormerOwner | None]:
+    async def inspect_server(name: str) -> tuple[list[Problem], FormerOwner | None]:
         # The first node of each new cluster checks that the cluster's VIPs are unused.
         clusters = (cluster for cluster in map(topology.cluster, new_clusters) if cluster.nodes[0].name == name)
         vips = [vip for cluster in clusters for instance in cluster.instances for vip in instance.vips]

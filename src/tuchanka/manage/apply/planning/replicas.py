@@ -3,6 +3,7 @@
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
+from tuchanka.base.errors import Problem
 from tuchanka.base.files import File
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.blueprint import with_topology
@@ -14,7 +15,7 @@ from tuchanka.cluster.deployment.system import NOT_KEPT
 from tuchanka.cluster.replicas.keepers import find_silence, read_mark
 from tuchanka.machines.base import Node
 from tuchanka.manage.apply.planning.bare import inspect_bare_server
-from tuchanka.manage.apply.planning.model import TAKE_OVER, Obstacle, Plan
+from tuchanka.manage.apply.planning.model import TAKE_OVER, Plan
 from tuchanka.manage.install.machines import all_secrets
 from tuchanka.node.replica import files
 from tuchanka.topology.types import Topology
@@ -29,8 +30,8 @@ class ReplicaSurvey:
 
     name: str
     work: str = ""
-    obstacles: tuple[Obstacle, ...] = ()
-    warnings: tuple[Obstacle, ...] = ()
+    obstacles: tuple[Problem, ...] = ()
+    warnings: tuple[Problem, ...] = ()
     has_drift: bool = False
 
 
@@ -57,7 +58,7 @@ async def _survey_replica(
         return ReplicaSurvey(name, install)
     if silence:
         what = f"this replica is left as it is, because it does not answer ({silence})"
-        return ReplicaSurvey(name, warnings=(Obstacle(name, what, "run apply again when it is back"),))
+        return ReplicaSurvey(name, warnings=(Problem(name, what, "run apply again when it is back", "warning"),))
     if isinstance(deployment, Servers) and not (deployment.made(name) and await read_mark(machine, files.SETTINGS)):
         is_begun = deployment.stages(name) == ("create",)
         obstacles, _ = await inspect_bare_server(deployment, name, (), ours=is_begun, known=deployment.made(name))
@@ -66,7 +67,7 @@ async def _survey_replica(
     if paths := await find_differing(machine, machine_files(deployment.topology, name) | secrets):
         if not take_over and (edited := await _find_edited(machine, [path for path in paths if path not in secrets])):
             what = f"this replica is left as it is, because of manual changes to {', '.join(edited)}"
-            return ReplicaSurvey(name, warnings=(Obstacle(name, what, TAKE_OVER),), has_drift=True)
+            return ReplicaSurvey(name, warnings=(Problem(name, what, TAKE_OVER, "warning"),), has_drift=True)
         names = ", ".join(path.rpartition("/")[2] for path in paths) if len(paths) < 5 else f"{len(paths)} files"
         return ReplicaSurvey(name, f"write {names} on the replica, and reload its servers")
     return ReplicaSurvey(

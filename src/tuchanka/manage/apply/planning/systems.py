@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
+from tuchanka.base.errors import Problem
 from tuchanka.base.system_paths import FAMILY_PATHS
 from tuchanka.base.waiting import apart
 from tuchanka.cluster.deployment.family import with_recorded_family
@@ -11,7 +12,7 @@ from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.machines.systems import SYSTEMS, system_of
 from tuchanka.machines.systems.lacking import name_source
 from tuchanka.machines.systems.releases import Release, find_outdated, list_minimums, read_release
-from tuchanka.manage.apply.planning.model import Obstacle, Plan
+from tuchanka.manage.apply.planning.model import Plan, as_warnings
 from tuchanka.manage.install.firewall import has_firewall, list_openings
 from tuchanka.manage.install.needs import needs_of
 from tuchanka.topology.types import Topology
@@ -34,44 +35,44 @@ async def identify_systems(servers: Servers) -> tuple[Topology, dict[str, Releas
     return replace(topology, family=family), dict(answers)
 
 
-def find_obstacles(topology: Topology, releases: Mapping[str, Release], plan: Plan) -> Iterator[Obstacle]:
+def find_obstacles(topology: Topology, releases: Mapping[str, Release], plan: Plan) -> Iterator[Problem]:
     """Yield what keeps bare servers from an installation. A release that is already in use is accepted. Pure."""
     system = system_of(topology)
     in_use = (release.name for name, release in releases.items() if name not in plan.bare)
     accepted = {*system.releases, *topology.accept_systems, *in_use}
     for name, release in ((name, releases[name]) for name in plan.bare if name in releases):
         if release.family is None:
-            yield Obstacle(name, f"runs {release.name}, to which tuchanka cannot deploy", SUPPORTED)
+            yield Problem(name, f"runs {release.name}, to which tuchanka cannot deploy", SUPPORTED)
         elif release.family != topology.family:
             what = f"runs {release.name}, and the other servers have another family of systems"
-            yield Obstacle(name, what, "install the same system on all servers")
+            yield Problem(name, what, "install the same system on all servers")
         elif release.name not in accepted:
             hint = f'{SUPPORTED}, or set accept_systems = ["{release.name}"]'
-            yield Obstacle(name, f"runs {release.name}, which is not supported", hint)
+            yield Problem(name, f"runs {release.name}, which is not supported", hint)
         else:
             yield from check_prerequisites(name, release)
     yield from _report_mixed_releases(topology, releases, plan.new)
 
 
-def check_prerequisites(server: str, release: Release) -> Iterator[Obstacle]:
+def check_prerequisites(server: str, release: Release) -> Iterator[Problem]:
     """Yield an obstacle if the server lacks a program with which tuchanka inspects it. Pure."""
     if release.family and release.lacking:
         hint = f"run '{SYSTEMS[release.family].commands.install_by_hand} {' '.join(release.lacking)}'"
-        yield Obstacle(server, "lacks programs with which tuchanka inspects a server", hint)
+        yield Problem(server, "lacks programs with which tuchanka inspects a server", hint)
 
 
 def _report_mixed_releases(
     topology: Topology, releases: Mapping[str, Release], names: Collection[str]
-) -> Iterator[Obstacle]:
+) -> Iterator[Problem]:
     """Yield a problem for each of the named clusters whose nodes run different releases, unless all are accepted."""
     for cluster in map(topology.cluster, names):
         running = sorted({releases[node.name].name for node in cluster.nodes if node.name in releases})
         if running[1:] and not {*running} <= {*topology.accept_systems}:
             what = f"the nodes run {' and '.join(running)}, which may sort text differently"
-            yield Obstacle(cluster.name, what, "give all nodes the same release, or list these in accept_systems")
+            yield Problem(cluster.name, what, "give all nodes the same release, or list these in accept_systems")
 
 
-def list_warnings(topology: Topology, releases: Mapping[str, Release], plan: Plan) -> Iterator[Obstacle]:
+def list_warnings(topology: Topology, releases: Mapping[str, Release], plan: Plan) -> Iterator[Problem]:
     """Yield how far each release is tested, unless tuchanka has run on that release. Pure."""
     known = system_of(topology).releases
     hint = "run 'tuchanka acceptance' on disposable servers of that system"
@@ -80,14 +81,14 @@ def list_warnings(topology: Topology, releases: Mapping[str, Release], plan: Pla
             continue
         if known.get(release) == "simulated":
             untested = ", and SELinux is untested" if FAMILY_PATHS[topology.family].relabel else ""
-            yield Obstacle(topology.name, f"{release} is simulated, not yet run on the real system{untested}", hint)
+            yield Problem(topology.name, f"{release} is simulated, not yet run on the real system{untested}", hint)
         elif release not in known and not plan.bare:
-            yield Obstacle(topology.name, f"{release} is not supported", hint)
+            yield Problem(topology.name, f"{release} is not supported", hint)
     running = [cluster.name for cluster in topology.clusters if cluster.name not in plan.new]
     yield from _report_mixed_releases(topology, releases, running)
 
 
-async def _list_server_warnings(deployment: Deployment, name: str, *, is_bare: bool) -> list[Obstacle]:
+async def _list_server_warnings(deployment: Deployment, name: str, *, is_bare: bool) -> list[Problem]:
     """Return the warnings about a server: the ports that a bare server opens, or another's outdated packages."""
     topology, machine = deployment.topology, deployment.machine(name)
     system = system_of(topology)
@@ -99,11 +100,11 @@ async def _list_server_warnings(deployment: Deployment, name: str, *, is_bare: b
             f"apply opens {ports} in the firewall",
             "only the sites' subnets and client_networks are admitted",
         )
-        return [Obstacle(name, what, hint)] if await has_firewall(topology, machine) else []
+        return [Problem(name, what, hint)] if await has_firewall(topology, machine) else []
     minimums = list_minimums(system, needs_of(topology, name).packages)
     installed = await system.installer.read_versions(machine, [*minimums]) if minimums else {}
     return [
-        Obstacle(
+        Problem(
             name,
             f"{package} {installed[package]} is installed, but {minimums[package]} or newer is required",
             f"{name_source(system.installer.sources, package)}, and run 'tuchanka update CLUSTER'",
@@ -120,4 +121,4 @@ async def add_systems(deployment: Deployment, releases: Mapping[str, Release], p
     )
     warnings = (*list_warnings(topology, releases, plan), *(warning for answer in answers for warning in answer))
     obstacles = (*find_obstacles(topology, releases, plan),)
-    return replace(plan, obstacles=obstacles or plan.obstacles, warnings=(*warnings, *plan.warnings))
+    return replace(plan, obstacles=obstacles or plan.obstacles, warnings=(*as_warnings(warnings), *plan.warnings))

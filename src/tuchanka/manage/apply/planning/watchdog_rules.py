@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from tuchanka.base.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError, Problem
 from tuchanka.cluster.contract.blueprint import blueprint_of, watchdog_s
 from tuchanka.cluster.deployment.watchdogs import (
     LOAD_DRIVER,
@@ -17,7 +17,7 @@ from tuchanka.cluster.deployment.watchdogs import (
 )
 from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.membership import find_member_changes
-from tuchanka.manage.apply.planning.model import Obstacle, Plan
+from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.topology.differ import differences
 from tuchanka.topology.machines import UNMEASURED_FACTOR
 from tuchanka.topology.traits import NAMES
@@ -118,14 +118,14 @@ def choose_next_factors(
     return factors
 
 
-def find_refusal(plan: Plan, earlier: Sequence[Topology], desired: Topology, *, take_over: bool) -> Obstacle | None:
+def find_refusal(plan: Plan, earlier: Sequence[Topology], desired: Topology, *, take_over: bool) -> Problem | None:
     """Return why ``apply`` would refuse a plan, if something that was changed by hand may be the cause."""
     if not any(difference.by_hand for difference in plan.differences):
         return None
     try:
         decide_steps(plan, earlier[0], desired, earlier[1:], take_over=take_over, prune=True)
     except DeploymentError as error:
-        return Obstacle(error.where, error.what, error.hint)
+        return Problem(error.where, error.what, error.hint)
     return None
 
 
@@ -146,7 +146,7 @@ def is_too_short(topology: Topology, cluster: str, applied: float, needed: float
     )
 
 
-def find_holders(node: str, device: Device) -> Iterator[Obstacle]:
+def find_holders(node: str, device: Device) -> Iterator[Problem]:
     """Yield the program beside the stack that has the watchdog, or takes it at the next boot."""
     others = [name for name in device.holders if name not in OWN_HOLDERS]
     if device.runtime_setting or "systemd" in others:
@@ -154,26 +154,26 @@ def find_holders(node: str, device: Device) -> Iterator[Obstacle]:
         hint = (
             "set RuntimeWatchdogSec=off in /etc/systemd/system.conf and its drop-ins; run 'systemctl daemon-reexec'"
         )
-        yield Obstacle(node, f"{what}, so the cluster can't use it", hint)
+        yield Problem(node, f"{what}, so the cluster can't use it", hint)
     elif others:
-        yield Obstacle(node, f"{others[0]} holds /dev/watchdog, so the cluster can't use it", "stop and disable it")
+        yield Problem(node, f"{others[0]} holds /dev/watchdog, so the cluster can't use it", "stop and disable it")
 
 
-def find_conflicts(topology: Topology, watchdog: NodeWatchdog, *, is_bare: bool) -> Iterator[Obstacle]:
+def find_conflicts(topology: Topology, watchdog: NodeWatchdog, *, is_bare: bool) -> Iterator[Problem]:
     """Yield what keeps a node's watchdog from protecting its cluster."""
     device, node = watchdog.device, watchdog.node
     if device is None:
         if not is_bare and requires_watchdogs(topology.cluster(watchdog.cluster)):
-            yield Obstacle(node, "has no /dev/watchdog", LOAD_DRIVER)
+            yield Problem(node, "has no /dev/watchdog", LOAD_DRIVER)
         return
     yield from find_holders(node, device)
     if not topology.cluster(watchdog.cluster).traits.sets_watchdog and device.shortest_s > watchdog_s(topology):
         what = f"its watchdog ({device.identity}) takes no timeout below {device.shortest_s} s"
-        yield Obstacle(node, what, "choose a slower profile, or load another driver")
+        yield Problem(node, what, "choose a slower profile, or load another driver")
     if watchdog.basis == "failed":
         again = "apply --measure-watchdogs" if is_bare else f"watchdog --measure {node}"
         hint = f"enable it in the firmware, or load another driver; then run 'tuchanka {again}'"
-        yield Obstacle(node, f"its watchdog ({device.identity}) did not reset the node during the measurement", hint)
+        yield Problem(node, f"its watchdog ({device.identity}) did not reset the node during the measurement", hint)
 
 
 def explain_factors(
@@ -184,7 +184,7 @@ def explain_factors(
     *,
     bare: Collection[str] = (),
     postponed: bool = False,
-) -> Iterator[Obstacle]:
+) -> Iterator[Problem]:
     """Yield the consequences of the watchdogs for each cluster; ``applied`` has the running clusters only."""
     for name in (cluster.name for cluster in topology.clusters if uses_watchdogs(cluster)):
         factor = needed[name]
@@ -195,7 +195,7 @@ def explain_factors(
             risk, verb = (", so two primaries are possible", "lengthens") if factor > current else ("", "shortens")
             when = " after its other changes" if postponed else ""
             cost = f"a failover then takes {needed_s:.0f} s instead of {current_s:.0f} s"
-            yield Obstacle(name, what + risk, f"apply {verb} them{when}; {cost}")
+            yield Problem(name, what + risk, f"apply {verb} them{when}; {cost}", "warning")
         assumed = [
             watchdog
             for watchdog in watchdogs
@@ -208,6 +208,5 @@ def explain_factors(
             what = (
                 f"the watchdog is not measured on {which}, which adds up to {needed_s - exact_s:.0f} s to a failover"
             )
-            yield Obstacle(
-                name, what, MEASURE_BARE if all(watchdog.node in bare for watchdog in assumed) else MEASURE
-            )
+            hint = MEASURE_BARE if all(watchdog.node in bare for watchdog in assumed) else MEASURE
+            yield Problem(name, what, hint, "warning")

@@ -4,12 +4,12 @@ import re
 import shlex
 from collections.abc import Iterator, Mapping
 
+from tuchanka.base.errors import Problem
 from tuchanka.base.sizes import size
 from tuchanka.cluster.contract.single_server import handover_of
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.apply.planning.compare import mask_secrets
-from tuchanka.manage.apply.planning.model import Obstacle
 from tuchanka.manage.apply.planning.server import AT_LEAST
 from tuchanka.postgres.config import list_node_roles, list_secret_settings
 from tuchanka.postgres.effective import weaknesses
@@ -32,7 +32,7 @@ Finding = tuple[str, str]
 NodeFacts = Mapping[str, str]
 
 
-def find_server_obstacles(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Obstacle]:
+def find_server_obstacles(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Problem]:
     """Yield what the server or the topology must change before the server's data can be taken over."""
     findings = (
         *_check_identity(topology, instance, server),
@@ -41,7 +41,7 @@ def find_server_obstacles(topology: Topology, instance: Instance, server: Single
         *_check_replication(instance, server),
         *_check_settings(topology, instance, server),
     )
-    yield from (Obstacle(str(instance.data_from), *finding) for finding in findings)
+    yield from (Problem(str(instance.data_from), *finding) for finding in findings)
 
 
 def _check_identity(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
@@ -126,13 +126,13 @@ def _check_settings(topology: Topology, instance: Instance, server: SingleServer
             yield f"{name} = {weakness.value}: {weakness.consequence}", hint
 
 
-def find_slot_obstacles(node: str, server: SingleServer, rendered: Mapping[str, str]) -> Iterator[Obstacle]:
+def find_slot_obstacles(node: str, server: SingleServer, rendered: Mapping[str, str]) -> Iterator[Problem]:
     """Yield the slots that the cluster's limit would invalidate at once."""
     limit = amount(rendered[SLOT_BOUND], "MB", whole=True) * 2**20
     for slot in server.slots:
         if 0 <= limit < slot.kept_bytes:
             what = f"the slot {slot.name} keeps more WAL than {SLOT_BOUND} = {rendered[SLOT_BOUND]}"
-            yield Obstacle(node, what, f"let its client catch up, drop the slot, or raise settings.{SLOT_BOUND}")
+            yield Problem(node, what, f"let its client catch up, drop the slot, or raise settings.{SLOT_BOUND}")
 
 
 def list_kept_slots(instance: Instance, server: SingleServer) -> list[Slot]:
@@ -141,7 +141,7 @@ def list_kept_slots(instance: Instance, server: SingleServer) -> list[Slot]:
     return [slot for slot in server.slots if all(slot.name != replica.slot for replica in replicas)]
 
 
-def list_warnings(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Obstacle]:
+def list_warnings(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Problem]:
     """Yield what works on the server's own node, but needs its owner's attention before a failover."""
     node, cluster = str(instance.data_from), topology.cluster_with_instance(instance.name)
     findings = [*_check_slots(instance, server)]
@@ -162,7 +162,7 @@ def list_warnings(topology: Topology, instance: Instance, server: SingleServer) 
         findings.append((what, "set client_networks = [] to allow only what pg_hba.conf allows now"))
     if not cluster.starts_itself:
         findings.append(("PostgreSQL will no longer start at boot", 'set rejoin = "automatic" for the cluster'))
-    yield from (Obstacle(node, *finding) for finding in findings)
+    yield from (Problem(node, *finding) for finding in findings)
 
 
 def _check_slots(instance: Instance, server: SingleServer) -> Iterator[Finding]:
@@ -207,11 +207,11 @@ def _format_rule(line: str) -> str:
 
 def find_replica_obstacles(
     topology: Topology, instance: Instance, server: SingleServer, node: str, replica: SingleServer
-) -> Iterator[Obstacle]:
+) -> Iterator[Problem]:
     """Yield what keeps the server that runs on another node from becoming that node's standby."""
     if not replica.in_recovery or replica.system != server.system:
         what = f"the server on port {instance.port} is no replica of {instance.data_from}"
-        yield Obstacle(node, what, "stop that server, and move its data away")
+        yield Problem(node, what, "stop that server, and move its data away")
         return
     findings = [*_check_registration(topology, instance, replica)]
     if not replica.is_streaming:
@@ -229,17 +229,17 @@ def find_replica_obstacles(
     if awaited and not awaited & {node, "*"}:
         what = f"commits may wait for the replica, which will connect under the name {node}"
         findings.append((what, f'add "{node}" to synchronous_standby_names on {instance.data_from}, and reload'))
-    yield from (Obstacle(node, *finding) for finding in findings)
+    yield from (Problem(node, *finding) for finding in findings)
 
 
-def list_replica_warnings(server: SingleServer, node: str, replica: SingleServer) -> Iterator[Obstacle]:
+def list_replica_warnings(server: SingleServer, node: str, replica: SingleServer) -> Iterator[Problem]:
     """Yield what the clients of a replica lose when it gets the cluster's configuration."""
     server_rules = {tuple(line.split()) for line in (*server.hba, *server.ident)}
     for line in (*replica.hba, *replica.ident):
         if tuple(line.split()) not in server_rules:
             what = f"the replica will lose the rule '{_format_rule(line)}'"
-            yield Obstacle(node, what, "add the rule on the primary if clients need it")
-    yield from (Obstacle(node, *finding) for finding in _check_dependents(replica))
+            yield Problem(node, what, "add the rule on the primary if clients need it")
+    yield from (Problem(node, *finding) for finding in _check_dependents(replica))
 
 
 # --- The other nodes
@@ -262,7 +262,7 @@ def list_node_checks(topology: Topology, instance: Instance, server: SingleServe
     }
 
 
-def compare_nodes(server: SingleServer, source: NodeFacts, node: str, facts: NodeFacts) -> Iterator[Obstacle]:
+def compare_nodes(server: SingleServer, source: NodeFacts, node: str, facts: NodeFacts) -> Iterator[Problem]:
     """Yield the differences between the systems that would make a copy of the data unusable."""
     sorts_by_glibc = any(_normalize(name) != "c.utf8" for name in server.locales)
     for name, matters in (("architecture", True), ("glibc", sorts_by_glibc), ("ICU", server.has_icu)):
@@ -271,13 +271,13 @@ def compare_nodes(server: SingleServer, source: NodeFacts, node: str, facts: Nod
                 "the data files would be unreadable" if name == "architecture" else "indexes on text could be wrong"
             )
             what = f"has {name} {facts[name]}, but the server has {source[name]}, so {harm}"
-            yield Obstacle(node, what, "install the same system release as on the server")
+            yield Problem(node, what, "install the same system release as on the server")
 
 
-def check_room(node: str, facts: NodeFacts, sizes: list[int]) -> Iterator[Obstacle]:
+def check_room(node: str, facts: NodeFacts, sizes: list[int]) -> Iterator[Problem]:
     """Yield what keeps a node from taking a copy; ``sizes`` are the bytes of the data and of each tablespace."""
     for path in facts["occupied"].splitlines():
-        yield Obstacle(node, f"{path} has a tablespace of another server", "move that tablespace away")
+        yield Problem(node, f"{path} has a tablespace of another server", "move that tablespace away")
     needed, free = dict[str, int](), dict[str, int]()
     for line, used in zip(facts["disks"].splitlines(), sizes, strict=False):
         available, mount = line.split(maxsplit=1)
@@ -285,7 +285,7 @@ def check_room(node: str, facts: NodeFacts, sizes: list[int]) -> Iterator[Obstac
     for mount, used in needed.items():
         if used > free[mount]:
             what = f"the copy needs {size(used)} on {mount}, which has {size(free[mount])} free"
-            yield Obstacle(node, what, "free disk space, or mount a larger disk")
+            yield Problem(node, what, "free disk space, or mount a larger disk")
 
 
 def _normalize(locale: str) -> str:

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError
+from tuchanka.base.errors import DeadlineExceeded, DeploymentError, MachineError, Problem
 from tuchanka.base.sections import read_sections, side_by_side
 from tuchanka.base.waiting import together
 from tuchanka.cluster.contract.configuration import configuration_of
@@ -15,7 +15,7 @@ from tuchanka.cluster.deployment.shared_state import server_of
 from tuchanka.machines.base import Node
 from tuchanka.machines.systems import system_of
 from tuchanka.manage.apply import outside_replicas
-from tuchanka.manage.apply.planning.model import Obstacle, Plan, Takeover
+from tuchanka.manage.apply.planning.model import Plan, Takeover, as_warnings
 from tuchanka.manage.apply.single_server import conflicts
 from tuchanka.manage.apply.single_server.access import list_standbys
 from tuchanka.manage.apply.single_server.exchange import is_handed_over
@@ -39,7 +39,7 @@ class Sources:
 
     servers: Mapping[str, SingleServer]
     records: Mapping[str, Inheritance]
-    obstacles: tuple[Obstacle, ...]
+    obstacles: tuple[Problem, ...]
     replicas: Mapping[str, Mapping[str, SingleServer]]
 
 
@@ -93,7 +93,7 @@ async def read_sources(deployment: Deployment, existing: Collection[str]) -> Sou
                 continue
             if is_running or source not in instance.nodes:
                 hint = "set data_from only in a new cluster, to a node of the instance"
-                obstacles.append(Obstacle(source, f"{instance.name} can't take over a server there", hint))
+                obstacles.append(Problem(source, f"{instance.name} can't take over a server there", hint))
                 continue
             try:
                 if record and await is_handed_over(deployment.machine(source), record):
@@ -105,13 +105,13 @@ async def read_sources(deployment: Deployment, existing: Collection[str]) -> Sou
                         topology, instance, known, prefixed
                     )
             except (DeploymentError, MachineError, DeadlineExceeded) as error:
-                obstacles.append(Obstacle(error.where or source, error.what, error.hint))
+                obstacles.append(Problem(error.where or source, error.what, error.hint))
     return Sources(servers, records, tuple(obstacles), replicas)
 
 
 async def add_takeovers(deployment: Deployment, sources: Sources, plan: Plan) -> Plan:
     """Return the plan with what happens to the single servers; the deployment's topology has inherited from them."""
-    topology, obstacles, warnings = deployment.topology, [*sources.obstacles], list[Obstacle]()
+    topology, obstacles, warnings = deployment.topology, [*sources.obstacles], list[Problem]()
     takeovers = []
     for name, server in sources.servers.items():
         instance = topology.cluster_with_instance(name).instance(name)
@@ -126,7 +126,7 @@ async def add_takeovers(deployment: Deployment, sources: Sources, plan: Plan) ->
             obstacles += outside_replicas.check_limits(instance, outside, server.running, rendered)
             warnings += outside_replicas.list_warnings(instance, outside)
         except (MachineError, DeadlineExceeded) as error:
-            obstacles.append(Obstacle(error.where or node, error.what, error.hint))
+            obstacles.append(Problem(error.where or node, error.what, error.hint))
         warnings += conflicts.list_warnings(topology, instance, server)
         unchanged = (*_describe_kept(instance, server, sources.records[name]),)
         takeovers.append(_describe_takeover(topology, instance, node, server, unchanged))
@@ -140,7 +140,7 @@ async def add_takeovers(deployment: Deployment, sources: Sources, plan: Plan) ->
     return replace(
         plan,
         obstacles=(*dict.fromkeys((*obstacles, *plan.obstacles)),),
-        warnings=(*plan.warnings, *warnings),
+        warnings=(*plan.warnings, *as_warnings(warnings)),
         takeovers=tuple(takeovers),
         inheritance=sources.records,
     )
@@ -172,7 +172,7 @@ def _describe_kept(instance: Instance, server: SingleServer, record: Inheritance
 
 async def compare_other_nodes(
     deployment: Deployment, instance: Instance, server: SingleServer, *, is_installed: bool
-) -> list[Obstacle]:
+) -> list[Problem]:
     """Return what keeps the instance's other nodes from taking a copy of the server, or from serving it."""
     checks = conflicts.list_node_checks(deployment.topology, instance, server)
 
@@ -183,7 +183,7 @@ async def compare_other_nodes(
     facts = dict(zip(instance.nodes, await together(*map(read_facts, instance.nodes)), strict=True))
     source = facts.pop(str(instance.data_from))
     empty = [node for node in facts if not (is_copy_begun(deployment, instance, node) or has_replica(instance, node))]
-    obstacles = list[Obstacle]()
+    obstacles = list[Problem]()
     for node, node_facts in facts.items():
         obstacles += conflicts.compare_nodes(server, source, node, node_facts)
     if empty and not is_installed:
