@@ -11,12 +11,12 @@ from tuchanka.topology.differ import differences, in_short
 from tuchanka.topology.types import Topology
 
 
-def _keys(was: Topology, now: Topology) -> set[str]:
-    """Return the keys that differ, except for the way to the servers, which is each administrator's own."""
-    return {line.partition(": ")[0] for line in differences(replace(was, ssh=now.ssh), now)}
+def _list_changed_keys(old: Topology, new: Topology) -> set[str]:
+    """Return the keys that differ, except for ``ssh``, which each administrator sets for their computer."""
+    return {line.partition(": ")[0] for line in differences(replace(old, ssh=new.ssh), new)}
 
 
-def _history(
+def _list_applied_topologies(
     changes: Sequence[ApplyRun], parse: Callable[[str], Topology], applied: Topology
 ) -> Iterator[tuple[str, Topology]]:
     """Yield a description of each completed change, and the topology after it."""
@@ -30,26 +30,26 @@ def _history(
 
 
 def find_reverts(
-    changes: Sequence[ApplyRun], parse: Callable[[str], Topology], applied: Topology, wanted: Topology
+    changes: Sequence[ApplyRun], parse: Callable[[str], Topology], applied: Topology, desired: Topology
 ) -> tuple[Problem, ...]:
-    """Return a warning for each change whose keys ``wanted`` sets back to an earlier value.
+    """Return a warning for each change whose keys ``desired`` sets back to an earlier value.
 
     ``parse`` returns the topology of a change's text.
     """
-    if not (pending := _keys(applied, wanted)):
+    if not (pending := _list_changed_keys(applied, desired)):
         return ()
     last_change, reverted = dict[str, str](), set[str]()
-    for (_, before), (description, after) in pairwise(_history(changes, parse, applied)):
-        changed = _keys(before, after) & pending
+    for (_, before), (description, after) in pairwise(_list_applied_topologies(changes, parse, applied)):
+        changed = _list_changed_keys(before, after) & pending
         last_change |= dict.fromkeys(changed, description)
         if changed:
-            reverted |= changed - _keys(before, wanted)
+            reverted |= changed - _list_changed_keys(before, desired)
     undone: dict[str, list[str]] = {}
     for key in sorted(reverted):
         undone.setdefault(last_change[key], []).append(key)
     node = applied.clusters[0].nodes[0].name
     hint = f"if the file is outdated, get the current one with 'tuchanka topology --from {node}'"
     return tuple(
-        Problem(wanted.source, f"would undo {description}: {in_short(tuple(keys))}", hint, "warning")
+        Problem(desired.source, f"would undo {description}: {in_short(tuple(keys))}", hint, "warning")
         for description, keys in undone.items()
     )

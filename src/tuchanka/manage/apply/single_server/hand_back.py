@@ -63,10 +63,10 @@ class HandBack:
 
     def describe_steps(self) -> Iterator[str]:
         """Yield a line for each step."""
-        own = f"{self.record.version}/{self.record.name}"
+        server = f"{self.record.version}/{self.record.name}"
         if self.restarts:
             yield f"{self.cluster.name}: stop the cluster software, while the servers keep running"
-            yield f"{self.node}: remove the VIPs, and restart PostgreSQL as the single server {own}"
+            yield f"{self.node}: remove the VIPs, and restart PostgreSQL as the single server {server}"
         for node in self.replicas:
             yield f"{node}: run PostgreSQL as the replica {self.record.version}/{self.record.replicas[node].name}"
         if others := ", ".join(node for node in access.list_standbys(self.instance) if node not in self.replicas):
@@ -84,7 +84,14 @@ async def plan_hand_back(servers: Servers) -> HandBack:
     """
     topology, records = servers.topology, read_inheritance(servers.path)
     instances = [instance for cluster in topology.clusters for instance in cluster.instances]
-    instance = next((one for one in instances if one.data_from in one.nodes and one.name in records), None)
+    instance = next(
+        (
+            candidate
+            for candidate in instances
+            if candidate.data_from in candidate.nodes and candidate.name in records
+        ),
+        None,
+    )
     if instance is None:
         hint = "only an instance with data_from can be handed back"
         raise DeploymentError("no single server was taken over", where=topology.source, hint=hint)
@@ -265,8 +272,8 @@ async def _clear_node(servers: Servers, planned: HandBack, name: str, change: in
 async def _drop_objects(servers: Servers, planned: HandBack) -> None:
     """Drop the cluster's slots, the roles that carry its mark, and the heartbeat's database."""
     cluster, instance = planned.cluster, planned.instance
-    kept = {*planned.record.slots, *(planned.record.replicas[node].slot for node in planned.replicas)}
-    names = ",".join(_list_node_slots(planned) - kept)
+    inherited_slots = {*planned.record.slots, *(planned.record.replicas[node].slot for node in planned.replicas)}
+    names = ",".join(_list_node_slots(planned) - inherited_slots)
     roles = ", ".join(map(literal, list_own_roles(cluster)))
     ours = f"shobj_description(oid, 'pg_authid') = '{MARK}' and rolname in ({roles})"
     statements = (
