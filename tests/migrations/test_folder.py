@@ -1,5 +1,6 @@
 """The state folders of all supported versions open whole, and reading them changes nothing."""
 
+import asyncio
 import itertools
 import json
 from pathlib import Path
@@ -9,15 +10,17 @@ import pytest
 from tests.migrations.versions import LABS, RELEASED, SERVERS, read_files, unpack_stored
 from tests.refusals import raises_code
 from tuchanka.api.opening import load_applied
-from tuchanka.base.errors import DeploymentError
+from tuchanka.base.errors import DeploymentError, MachineError
 from tuchanka.cluster.contract.blueprint import timeouts_of
 from tuchanka.cluster.deployment import state_copy, watchdogs
 from tuchanka.cluster.deployment.folder import StateFolder, recall_topology, topology_at
+from tuchanka.cluster.deployment.hold import Hold
 from tuchanka.cluster.deployment.majority import Version
 from tuchanka.cluster.deployment.revision import REVISION, read_stamp
 from tuchanka.cluster.deployment.servers import Servers
 from tuchanka.cluster.deployment.shared_state import find_last_copy
 from tuchanka.cluster.state_store import record
+from tuchanka.cluster.state_store.journal import JOURNAL, Journal
 from tuchanka.cluster.state_store.marker import FORMAT
 from tuchanka.cluster.state_store.record import TextRecord, list_records
 from tuchanka.manage.apply.changes import read_changes, read_retired_machines, read_unfinished_topologies
@@ -82,9 +85,9 @@ def test_every_stored_topology_is_migrated_and_keeps_its_watchdog_factors(tmp_pa
     assert servers.is_deployed
     assert len(read_unfinished_topologies(servers)) == 1
     assert [*read_retired_machines(servers)] == ["pg3"]
-    migration.store_migration(tmp_path)
     (change,) = read_changes(tmp_path)
     assert watchdogs.read_record(tmp_path).factors_for(change.topology) or commit == "5424ffcf"
+    migration.store_migration(tmp_path)
     topologies = [content for content in read_files(tmp_path).values() if b"[clusters." in content]
     assert [content.count(b"# migrated") for content in topologies] == 4 * [1]
 
@@ -113,6 +116,23 @@ def test_the_first_write_stores_the_migration_and_makes_the_last_release_refuse(
     marker = json.loads((tmp_path / "lab.json").read_text())
     assert (marker["format"], marker["version"]) == (FORMAT, 2)  # of another version, 0.4.0 advises 'destroy'
     assert int((tmp_path / "revision").read_text().split()[0]) == REVISION
+
+
+def test_full_disks_stop_no_repair_whose_journal_has_caused_the_migration(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    async def fail(_: Hold) -> None:
+        raise MachineError("no space left on device", where="pg1")
+
+    folder = StateFolder(unpack_stored(RELEASED, "servers", tmp_path))
+    monkeypatch.setattr(Hold, "publish", fail)
+    hold = Hold(folder, folder.load_topology(), "restore")
+    hold.begin_repair()
+    JOURNAL.write(tmp_path, Journal())
+    asyncio.run(hold.publish_before_command())
+    folder.record_stages("pg1", ())
+    with pytest.raises(MachineError):
+        asyncio.run(hold.publish_before_command())
 
 
 def test_a_newer_revision_is_kept(tmp_path: Path):

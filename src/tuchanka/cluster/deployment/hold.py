@@ -50,6 +50,7 @@ from tuchanka.cluster.deployment.shared_state import (
     update_copy,
 )
 from tuchanka.cluster.state_store.journal import JOURNAL
+from tuchanka.cluster.state_store.record import preview_migration
 from tuchanka.machines.providers.machine import Executor
 from tuchanka.machines.servers import Server
 from tuchanka.topology.types import Topology
@@ -97,7 +98,7 @@ class Hold:
         self._refused: dict[str, Version] = {}  # what a machine has failed to store
         self._reservation: IO[str] | None = None
         self._lost: LockLost | None = None
-        self._files_before_repair: dict[str, tuple[bytes, int]] | None = None
+        self._files_before_repair: dict[str, bytes] | None = None
         self._is_journal_unsaved = False
         self._turns: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = WeakKeyDictionary()
 
@@ -368,9 +369,17 @@ class Hold:
         """Say whether the command is a repair, and every other file of the state is as it was at its beginning."""
         return self._read_beside_journal() == self._files_before_repair
 
-    def _read_beside_journal(self) -> dict[str, tuple[bytes, int]]:
+    def _read_beside_journal(self) -> dict[str, bytes]:
+        """Return the state's other files as they are after a migration, which the journal's first write causes."""
         _, files = state_copy.read_state(self.folder)
-        return {name: file for name, file in files.items() if name != JOURNAL.name}
+        contents = {name: content for name, (content, _) in files.items()}
+        for name, text in preview_migration(self.folder.path).items():
+            if text is None:
+                contents.pop(name, None)
+            else:
+                contents[name] = text.encode()
+        contents.pop(JOURNAL.name, None)
+        return contents
 
     def _lacking(self, names: set[str], version: Version) -> list[str]:
         return [

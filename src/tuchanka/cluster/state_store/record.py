@@ -40,6 +40,11 @@ def use_migrator(migrator: Migrator) -> None:
     _migrator = migrator
 
 
+def preview_migration(folder: Path) -> Mapping[str, str | None]:
+    """Return name → text of each record that reads differently from its file; ``None`` if it reads as absent."""
+    return _migrator.preview_migration(folder) if _migrator else {}
+
+
 def make_damage_error(folder: Path, name: str, what: str = "is damaged") -> DeploymentError:
     """Return the error for a damaged record, with the remedy for a lab or for servers."""
     if folder.parent.name == COPIES:
@@ -93,7 +98,7 @@ class TextRecord:
             file.unlink(missing_ok=True)
 
     def _preview_migration(self, folder: Path) -> Mapping[str, str | None]:
-        return _migrator.preview_migration(folder) if _migrator and not self.is_raw else {}
+        return {} if self.is_raw else preview_migration(folder)
 
     def _store_migration(self, folder: Path) -> None:
         if _migrator and not self.is_raw:
@@ -149,7 +154,7 @@ def _build_adapter(shape: Any) -> TypeAdapter[Any]:
 
 def list_records(folder: Path, pattern: str) -> list[str]:
     """Return the sorted names of the records that match a glob pattern, without files that are being written."""
-    migrated = _migrator.preview_migration(folder) if _migrator else {}
+    migrated = preview_migration(folder)
     names = {str(file.relative_to(folder)) for file in find_paths(folder, pattern) if file.name[0] != "."}
     names |= {name for name in migrated if PurePosixPath("/", name).match(f"/{pattern}")}
     return sorted(name for name in names if migrated.get(name, "") is not None)
