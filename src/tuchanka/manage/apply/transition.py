@@ -80,11 +80,7 @@ class Transition:
 
 def make_transition(deployment: Lab | Servers, topology: Topology) -> Transition:
     """Return the transition of a deployment from its applied and unfinished topologies to a new topology."""
-    text = (
-        deployment.folder.topology_file.read_text(encoding="utf-8")
-        if deployment.folder.topology_file.exists()
-        else ""
-    )
+    text = deployment.folder.read_topology() if deployment.folder.topology_file.exists() else ""
     earlier = {text: deployment.topology} | {
         begun: version for begun, version in changes.read_unfinished_texts(deployment).items() if begun != text
     }
