@@ -1,4 +1,5 @@
 import re
+from annotationlib import ForwardRef
 from dataclasses import fields, replace
 
 import pytest
@@ -8,6 +9,7 @@ from hypothesis import strategies as st
 from tests.conftest import ROOT
 from tuchanka.topology.differ import LEFT_OUT, differences, find_key_changes, in_short
 from tuchanka.topology.load import default_text, parse
+from tuchanka.topology.model import TABLES
 from tuchanka.topology.types import Topology
 
 TEXT = default_text()
@@ -144,3 +146,8 @@ def test_a_difference_has_the_kind_of_change_that_its_key_declares(old: str, new
     text = (ROOT / "tests/servers.toml").read_text()
     changes = find_key_changes(parse(text, "was"), parse(text.replace(old, new), "now"))
     assert {change.kind for change in changes} == kinds
+
+
+def test_every_key_is_declared_without_an_error():
+    """Python turns an annotation that raises an exception into a ``ForwardRef``, which would silently be no key."""
+    assert [field.name for table in TABLES for field in fields(table) if isinstance(field.type, ForwardRef)] == []
