@@ -137,7 +137,7 @@ def test_the_witness_has_such_a_name_too():
 def test_a_labs_provider_is_known_without_its_topology(tmp_path: Path):
     folder = StateFolder(tmp_path / "lab")
     assert guess_provider(folder.path) == "nspawn"
-    folder.found("", "libvirt")
+    folder.create("", "libvirt")
     assert guess_provider(folder.path) == "libvirt"
     # Made before the name was kept.
     kept = json.loads(folder.marker.read_text())

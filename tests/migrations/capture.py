@@ -39,9 +39,15 @@ def capture_state(path: Path, text: str) -> dict[str, str]:
     topology = find("parse", "(text: str, source: str")(text, "my.toml")
     folder, timeouts = (find("StateFolder") or find("LabFolder"))(path), find("profile_timeouts")
     arguments = (text, getattr(topology, "provider", ""), Path("/home/dba"), timeouts and timeouts(topology))
-    folder.found(*arguments[: len(inspect.signature(folder.found).parameters)])
+    if hasattr(folder, "create"):
+        folder.create(*arguments[:3], {topology.profile: arguments[3]})
+    else:
+        folder.found(*arguments[: len(inspect.signature(folder.found).parameters)])
     stages = {machine.name: STAGES if machine != topology.witness else STAGES[:2] for machine in topology.machines}
-    if hasattr(folder, "record_file"):
+    if hasattr(folder, "record_stages"):
+        for machine, names in stages.items():
+            folder.record_stages(machine, names)
+    elif hasattr(folder, "record_file"):
         (find("write_stages") or find("write", "(file: Path, record"))(folder.record_file, stages)
     else:
         for machine, names in stages.items():

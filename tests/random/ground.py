@@ -151,7 +151,7 @@ def ground() -> Iterator[Ground]:
     with own_folder() as folder, running(hold) as pid:
         made = Ground(child(pid), found, folder)
         lab = StateFolder(made.folder / "lab")
-        lab.found(TOPOLOGY, "nspawn", profiles={topology().profile: profile_timeouts(topology())})
+        lab.create(TOPOLOGY, "nspawn", profiles={topology().profile: profile_timeouts(topology())})
         with made.making() as node:
             asyncio.run(make_all(node, ensure_secrets(lab, ()).replication))
         yield made

@@ -71,7 +71,7 @@ def destroy_lab(call: Call, *, dry_run: bool = False) -> tuple[Path, tuple[str, 
     folder = StateFolder(locate_lab(call))
     provider_name = guess_provider(folder.path)
     require_root(call, provider_name if folder.exists else load_topology(call)[0].provider, "destroying a lab")
-    folder.must_be_a_lab()
+    folder.refuse_foreign_directory()
     if not folder.path.exists() and not LabPaths(folder.path).run.exists():
         return folder.path, None
     provider = registry.kind(provider_name)

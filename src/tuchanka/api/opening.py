@@ -316,7 +316,7 @@ def open_lab(call: Call, *, create: bool = False) -> Lab:
     folder = StateFolder(locate_lab(call))
     registry.refuse_impossible(topology)
     if create:
-        folder.found(text, topology.provider, call.topology_folder, {topology.profile: profile_timeouts(topology)})
+        folder.create(text, topology.provider, call.topology_folder, {topology.profile: profile_timeouts(topology)})
     if differing := differences(load_applied(folder), topology):
         what = f"the lab was built from another topology: {in_short(differing)}"
         hint = "run 'tuchanka plan' to see the differences and 'tuchanka apply' to apply them, or omit --topology"
@@ -398,7 +398,7 @@ def lock_lab(call: Call, *, create: bool = False) -> Iterator[Lab]:
     folder = StateFolder(locate_lab(call))
     # A directory that isn't a lab's is not even locked.
     if create:
-        folder.must_be_a_lab()
+        folder.refuse_foreign_directory()
     else:
         folder.read_marker()
     tolerance = tolerate_failures(call.frontend.warn) if call.command in REPAIRS else nullcontext()

@@ -48,8 +48,8 @@ def names(folder: Path) -> set[str]:
 
 def test_a_lab_is_founded_once_and_keeps_its_first_topology(lab: StateFolder):
     assert not lab.exists
-    lab.found("first", "nspawn")
-    lab.found("second", "nspawn")
+    lab.create("first", "nspawn")
+    lab.create("second", "nspawn")
     assert lab.exists
     assert lab.topology_file.read_text() == "first"
     assert lab.read_marker().format == FORMAT
@@ -57,24 +57,24 @@ def test_a_lab_is_founded_once_and_keeps_its_first_topology(lab: StateFolder):
 
 def test_a_founding_that_was_killed_is_completed(lab: StateFolder):
     lab.path.mkdir()
-    lab.found("text", "nspawn", Path("/first"))
+    lab.create("text", "nspawn", Path("/first"))
     lab.topology_file.unlink()
-    lab.found("again", "nspawn", Path("/second"))
+    lab.create("again", "nspawn", Path("/second"))
     assert lab.topology_file.read_text() == "again"
     assert lab.topology_folder == Path("/second")
 
 
 def test_a_lab_remembers_where_the_paths_in_its_topology_begin(lab: StateFolder):
     assert lab.topology_folder is None
-    lab.found("text", "nspawn", Path("here"))
-    lab.found("text", "nspawn", Path("/elsewhere"))
+    lab.create("text", "nspawn", Path("here"))
+    lab.create("text", "nspawn", Path("/elsewhere"))
     assert lab.topology_folder == Path("here").absolute()
 
 
 def test_a_founding_that_was_killed_while_it_wrote_its_first_file_is_completed(lab: StateFolder):
     lab.path.mkdir()
     (lab.path / ".lab.json.x7_3k2").write_text('{"ver')
-    lab.found("text", "nspawn")
+    lab.create("text", "nspawn")
     assert lab.exists
 
 
@@ -95,13 +95,13 @@ def test_what_belongs_to_someone_else_is_refused_and_not_touched(lab: StateFolde
             (lab.path / "mine").touch()
     before = set(lab.path.rglob("*"))
     with raises_code(InputError, "not-a-lab", "--lab"):
-        lab.found("text", "nspawn")
+        lab.create("text", "nspawn")
     assert set(lab.path.rglob("*")) == before
 
 
 def test_a_killed_check_of_the_host_does_not_spoil_a_new_folder(lab: StateFolder):
     (lab.path / ".tuchanka-probe-x/upper").mkdir(parents=True)
-    lab.found("text", "nspawn")
+    lab.create("text", "nspawn")
     assert lab.exists
 
 
@@ -112,7 +112,7 @@ def test_a_folder_without_a_lab_says_how_to_make_one(lab: StateFolder):
 
 @pytest.mark.parametrize("text", ["", "{", "[]", "{}", "null", '"text"'])
 def test_a_marker_that_can_not_be_read_is_one_line(lab: StateFolder, text: str):
-    lab.found("text", "nspawn")
+    lab.create("text", "nspawn")
     lab.marker.write_text(text)
     with raises_code(DeploymentError, "state-unreadable"):
         lab.read_marker()
@@ -164,7 +164,7 @@ def test_another_process_is_refused_and_a_killed_holder_frees_the_lab(lab: State
 
 
 def test_what_is_removed_is_gone_with_its_lock(lab: StateFolder):
-    lab.found("text", "nspawn")
+    lab.create("text", "nspawn")
     (lab.path / "machines" / "a").mkdir(parents=True)
     (lab.path / "link").symlink_to(lab.path.parent)
     with lab.locked("destroy"):
@@ -175,7 +175,7 @@ def test_what_is_removed_is_gone_with_its_lock(lab: StateFolder):
 
 
 def test_a_removal_that_was_killed_can_be_done_again(lab: StateFolder, monkeypatch: pytest.MonkeyPatch):
-    lab.found("text", "nspawn")
+    lab.create("text", "nspawn")
     for name in ("one", "two"):
         (lab.path / name).mkdir()
 
@@ -222,7 +222,7 @@ def test_one_line_of_the_topology_changes_and_one_instance(cluster: str, instanc
 
 def test_a_lab_that_goes_back_before_an_upgrade_has_the_older_version_again_and_always_its_image(tmp_path: Path):
     folder = StateFolder(tmp_path / "lab")
-    folder.found(OLD, "nspawn")
+    folder.create(OLD, "nspawn")
 
     def version() -> int:
         return load(folder.topology_file).cluster("tuchanka2").instances[0].postgresql

@@ -55,7 +55,7 @@ def test_a_cluster_that_is_added_during_the_rebuild_of_a_node_is_still_to_be_cre
     for function in ("machines.install_machines", "install_node", "copy_from_primaries"):
         monkeypatch.setattr(f"{machines.__name__}.{function}", AsyncMock())
     folder = StateFolder(tmp_path / "lab")
-    folder.found(default_text(), "nspawn")
+    folder.create(default_text(), "nspawn")
     lab = Lab(folder, desired, FakeProvider())
     asyncio.run(work.steps[0].prepare(Context(Transition(lab, {}), plan, work, Silent())))
     assert [name for name in plan.bare if lab.stages(name) == STAGES] == ["tuchanka2b"]

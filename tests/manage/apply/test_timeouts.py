@@ -138,7 +138,7 @@ def test_every_file_that_changes_is_written(example: str, profiles: list[str], s
 
 def test_a_lab_keeps_the_timeouts_of_each_profile_that_it_has_had(tmp_path: Path):
     folder = StateFolder(tmp_path / "lab")
-    folder.found(default_text(), "nspawn", profiles={"fast": {"token_ms": 777}})
+    folder.create(default_text(), "nspawn", profiles={"fast": {"token_ms": 777}})
     lab = Lab(folder, load_applied(folder), FakeProvider([]))
     steady = inherit_timing(lab, replace(load(None), profile="steady"))
     record_profile(lab, steady)

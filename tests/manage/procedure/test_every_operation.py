@@ -61,7 +61,7 @@ class Cluster:
     """A lab whose nodes keep the record that they were sent last."""
 
     def __init__(self, folder: Path) -> None:
-        StateFolder(folder).found(TEXT, "nspawn")
+        StateFolder(folder).create(TEXT, "nspawn")
         self.copies, self.away, self.taken = dict[str, str](), set[str](), list[str]()
         self.lab = Lab(StateFolder(folder), load(StateFolder(folder).topology_file), FakeProvider())
         for node in ("pg1", "pg2"):

@@ -33,7 +33,7 @@ def on_one_machine(place: RealLab, name: str, work: Callable[[Lab, Machine], Awa
     """Boot one machine of the example, without a cluster, and do the work on it."""
     topology = load(EXAMPLE)
     folder = StateFolder(place.folder)
-    folder.found(EXAMPLE.read_text(), topology.provider)
+    folder.create(EXAMPLE.read_text(), topology.provider)
     lab = Lab(folder, topology, registry.make(place.folder, topology, watchdog_s=WATCHDOG_S))
 
     async def use() -> None:

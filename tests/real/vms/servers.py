@@ -63,7 +63,7 @@ class TcoMachine(LibvirtMachine):
 async def boot_servers(folder: Path, text: str) -> tuple[Lab, Path]:
     """Boot the machines of a lab's topology with no cluster on them; return them, and an ssh_config."""
     topology, state = parse(text, "servers"), StateFolder(folder)
-    state.found(text, topology.provider)
+    state.create(text, topology.provider)
     provider = await make_provider(folder, topology)
     lab = Lab(state, topology, provider)
     await provider.prepare()

@@ -28,7 +28,7 @@ def plain(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captur
 
 
 def make_lab(path: Path, name: str = "") -> Path:
-    folder.StateFolder(path).found(set_key(default_text(), ("name",), name or path.name), "nspawn")
+    folder.StateFolder(path).create(set_key(default_text(), ("name",), name or path.name), "nspawn")
     return path
 
 

@@ -127,7 +127,7 @@ class StateFolder:
         """Replace the result of ``read_profiles``."""
         MARKER.write(self.path, replace(self.read_marker(), profiles=profiles))
 
-    def found(
+    def create(
         self,
         topology_text: str,
         provider: str,
@@ -143,7 +143,7 @@ class StateFolder:
         """
         if not self.exists:
             if provider != SERVERS:  # the user doesn't choose that folder
-                self.must_be_a_lab()
+                self.refuse_foreign_directory()
             self.path.mkdir(parents=True, exist_ok=True, mode=0o700 if provider == SERVERS else 0o755)
             MARKER.write(self.path, Marker(FORMAT, provider, founded=time.time()))
         if not self.topology_file.exists():
@@ -151,7 +151,7 @@ class StateFolder:
             MARKER.write(self.path, replace(self.read_marker(), beside=beside, profiles=profiles or {}))
             TOPOLOGY.write(self.path, topology_text)
 
-    def must_be_a_lab(self) -> None:
+    def refuse_foreign_directory(self) -> None:
         """Refuse a directory that exists, and holds something other than a lab.
 
         Raises:
@@ -162,6 +162,7 @@ class StateFolder:
             raise InputError("is not a lab directory", where=str(self.path), hint=hint, code="not-a-lab")
 
     def _holds_something_else(self) -> bool:
+        """Return whether a directory without a marker has any file that tuchanka has not made."""
         # A lab whose creation was killed may have a half-written marker, or a probe of the file system.
         return any(
             not entry.name.startswith((f".{self.marker.name}.", PROBE_PREFIX)) for entry in self.path.iterdir()
@@ -185,7 +186,7 @@ class StateFolder:
 
     @contextmanager
     def locked(self, command: str) -> Iterator[None]:
-        """Hold the lab for one command; a killed holder's lock is free at once.
+        """Lock the lab for one command; the lock of a killed command is released at once.
 
         Raises:
             DeploymentBusy: another command holds it.
@@ -210,7 +211,7 @@ class StateFolder:
             yield
 
     def free(self) -> bool:
-        """Say whether no command holds the lab now."""
+        """Return whether no command has locked the lab."""
         try:
             _open_locked(lock_file(self.path), self.path).close()
         except DeploymentBusy:

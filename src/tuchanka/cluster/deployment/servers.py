@@ -49,7 +49,7 @@ class Servers(Deployment):
     def begin_with(self, text: str, relative_to: Path | None, profile: Mapping[str, int]) -> None:
         """Initialize the state with this topology, replacing that of an earlier attempt that deployed nothing."""
         TOPOLOGY.delete(self.path)
-        self.folder.found(text, SERVERS, relative_to, {self.topology.profile: dict(profile)})
+        self.folder.create(text, SERVERS, relative_to, {self.topology.profile: dict(profile)})
 
     def at(self, topology: Topology) -> Self:
         """Return the same machines with another topology."""

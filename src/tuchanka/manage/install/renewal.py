@@ -73,14 +73,14 @@ def went_back(deployment: Deployment, machine: str) -> None:
 
 
 def mark_all(deployment: Deployment, what: Renewable) -> None:
-    """Have all machines owe the passwords, their certificates, or the trusted CAs."""
+    """Record that every existing machine lacks the new passwords, certificates or CAs."""
     _add_debtors(
         deployment, what, [*filter(deployment.made, (machine.name for machine in deployment.topology.machines))]
     )
 
 
 def renew(deployment: Deployment, what: Renewable) -> None:
-    """Make new passwords or certificates, and have all machines owe them."""
+    """Generate new passwords or discard the certificates, and record that all machines need the new ones."""
     mark_all(deployment, what)
     if what is Renewable.CERTIFICATES:
         forget_certificates(deployment.folder, [machine.name for machine in deployment.topology.machines])
@@ -162,16 +162,17 @@ async def _catch_up_proxies(
 
 
 async def complete(deployment: Deployment, cluster: Cluster, progress: Progress, wake: Collection[str] = ()) -> None:
-    """Catch up where all machines are there.
+    """Give the cluster's machines all renewed secrets that they lack, like ``catch_up``.
 
     Raises:
-        TuchankaError: one goes on owing something.
+        TuchankaError: a machine has not received a secret.
     """
     for failure in await catch_up(deployment, cluster, progress, wake):
         raise failure
 
 
 async def _certify(deployment: Deployment, name: str, progress: Progress) -> None:
+    """Install and activate a machine's new certificate, if it needs one, and clear that debt."""
     topology = deployment.topology
     if name in registry.certified(topology):
         with progress.step("certify", name):
@@ -217,22 +218,24 @@ async def _switch_passwords(deployment: Deployment, node: str) -> str:
 
 
 async def before_setup(deployment: Deployment, cluster: Cluster) -> None:
-    """Give nodes that were installed with older passwords those that their instances are about to be made with."""
+    """Before a cluster's instances are created, give the current passwords to nodes that lack them."""
     for name in _select_debtors(deployment, Renewable.PASSWORDS, [node.name for node in cluster.nodes]):
         await make_ready(deployment.machine(name))
         await _replace(deployment.machine(name), password_files(deployment, name))
 
 
 async def _replace(machine: Node, files: Mapping[str, File]) -> None:
-    """Replace files that belong together by one command, and so that it outlives a loss of power."""
+    """Replace several files on a machine durably, and with one command."""
     await _stage(machine, files)
     await _switch(machine, files)
 
 
 async def _stage(machine: Node, files: Mapping[str, File]) -> None:
+    """Put each new file beside the file that it is to replace."""
     await machine.put({path + NEW: file for path, file in files.items()})
 
 
 async def _switch(machine: Node, paths: Collection[str]) -> None:
+    """Rename the files that ``_stage`` has put to these paths, and flush their directories."""
     script = f'for file; do mv -T "$file{NEW}" "$file"; done; for file; do sync "${{file%/*}}"; done'
     await machine.run(["sh", "-ec", script, "replace", *paths])

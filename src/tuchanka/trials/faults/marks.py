@@ -1,7 +1,7 @@
-"""What was begun and not taken back yet: kept in the lab's folder, for the healing after a kill.
+"""Records which faults and planned operations a trial has begun, so that they can be healed after a kill.
 
-Planned operations: a node in standby, or a cluster in maintenance, may be so because an administrator wants it. Only
-what has a mark is taken back. And whole faults: without a mark there is nothing to look for on any machine.
+An administrator may have put a node into standby, or a cluster into maintenance, on purpose. So only a marked
+operation is undone, and no machine is searched for a fault that has no mark.
 """
 
 from tuchanka.cluster.deployment.model import Deployment
@@ -11,32 +11,32 @@ BEGUN = Marks("begun")
 
 
 def mark(deployment: Deployment, operation: str, target: str) -> None:
-    """Note that the operation is about to begin."""
+    """Record that a fault or an operation is about to begin on the target."""
     BEGUN.add(deployment.path, f"{operation}.{target}")
 
 
 def unmark(deployment: Deployment, operation: str, target: str) -> None:
-    """Note that nothing of the operation is left; safe to repeat."""
+    """Record that a fault or an operation on the target has been undone."""
     BEGUN.discard(deployment.path, f"{operation}.{target}")
 
 
 def has_mark(deployment: Deployment, operation: str, target: str) -> bool:
-    """Say whether the operation was begun on the target, and not taken back."""
+    """Say whether the operation was begun on the target, and not undone."""
     return f"{operation}.{target}" in BEGUN.read(deployment.path)
 
 
 def has_any_mark(deployment: Deployment, operation: str) -> bool:
-    """Say whether the operation was begun on any target, and not taken back."""
+    """Say whether the operation was begun on any target, and not undone."""
     return any(name.startswith(f"{operation}.") for name in BEGUN.read(deployment.path))
 
 
 def unmark_all(deployment: Deployment, operation: str) -> None:
-    """Note that nothing of the operation is left on any target."""
+    """Record that a fault or an operation has been undone on all targets."""
     for name in BEGUN.read(deployment.path):
         if name.startswith(f"{operation}."):
             BEGUN.discard(deployment.path, name)
 
 
 def forget(deployment: Deployment) -> None:
-    """Note that nothing is left of any operation: the disks are those of before."""
+    """Delete all marks, after a rollback has undone every fault and operation."""
     BEGUN.clear(deployment.path)
