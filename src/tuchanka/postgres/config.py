@@ -135,7 +135,7 @@ def instance_files(
             replicator=paths.replicator,
             heartbeat=paths.heartbeat,
             node_roles=node_roles,
-            admits_nodes=not instance.role_prefix,  # clients of an earlier release's takeover may rely on that
+            admits_nodes=not instance.role_prefix,  # without the prefix, clients may rely on that
             restricted=bool(instance.hba or hba) or not {*map(str, list_trusted_subnets(topology))} <= {*networks},
             proxies=[*render_server_rules(topology, instance, node, node_roles)],
             requires_tls=instance.ssl == "required",

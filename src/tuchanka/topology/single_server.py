@@ -19,7 +19,7 @@ class Inheritance:
     ``hba`` and ``ident`` are the lines of its files, ``slots`` its physical replication slots, and ``packages`` those
     of its extensions and libraries, in which ``{}`` stands for the major version. ``hba_file`` and ``wal_level`` are
     what the server has with its own files. ``replicas`` has the nodes that needed no copy. The roles of the
-    ``prefixed_cluster`` begin with ``ROLE_PREFIX``; the record of an earlier release names no such cluster.
+    ``prefixed_cluster`` begin with ``ROLE_PREFIX``; if it is empty, no role has that prefix.
     """
 
     name: str

@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # The state and the lock on one server. $0 is the action. $1 is the deployment's ID on a witness, and empty on a node.
-# Earlier versions use the same files on the nodes, so their lock and this lock exclude each other.
+# These files must keep their names, so that the locks of all versions of tuchanka exclude each other.
 # Variables: home, state, witnessed, ended (paths); untouched, conflict (exit statuses).
 # shellcheck disable=SC2154 # the caller sets the variables
 holder=$ended/holder${1:+.$1}

@@ -65,7 +65,7 @@ def last_failover(entries: Iterable[Entry], rules: Sequence[EventRule]) -> dict[
 
 
 async def _read_steps(node: Node, since: float, rules: Iterable[EventRule]) -> list[Entry]:
-    """The log outlasts a reset. Only the journal has the steps of an adopted cluster, and of an earlier release."""
+    """Return a node's steps from its event log, which outlasts a reset, and from the journal."""
     events = parse_events((await node.run(["sh", "-c", SHOW_LOG])).stdout)
     steps = (event for event in events if event.kind == STEP and event.time >= since)
     logged = (Entry(step.time, node.name, step.program, step.text) for step in steps)

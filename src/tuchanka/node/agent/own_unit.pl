@@ -6,7 +6,7 @@
 # rate limit in the journal.
 #
 # The server is moved after its start, by a background process. No start or failover waits for systemd, and a server that
-# first aid, an administrator or an earlier version of this agent has started is moved by the next monitor.
+# first aid or an administrator has started is moved by the next monitor.
 package OwnUnit;
 use strict;
 use warnings;

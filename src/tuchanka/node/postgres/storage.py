@@ -46,6 +46,6 @@ async def remove(machine: Runner, *paths: str) -> None:
 
 
 async def remove_config(machine: Runner, paths: InstancePaths) -> None:
-    """Delete an instance's configuration directory, which an earlier version may have left to root."""
+    """Delete an instance's configuration directory, even if it belongs to root."""
     await run_as_root(machine, "give", (parent_of(paths.config), paths.config))
     await remove(machine, paths.config)

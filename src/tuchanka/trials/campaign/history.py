@@ -1,4 +1,4 @@
-"""Records a run's history, and reads the runs that this or an earlier version has recorded."""
+"""Records a run's history, and reads recorded runs through their migration."""
 
 import os
 from collections.abc import Callable, Iterator
