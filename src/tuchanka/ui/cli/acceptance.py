@@ -23,11 +23,6 @@ from tuchanka.ui.report.acceptance import STEP_HEAD, convert_acceptance, format_
 STYLES = {"passed": "green", "failed": "red", "unfinished": "yellow", "not run": "dim"}
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command("acceptance")(accept_servers)
-
-
 def accept_servers(
     context: typer.Context,
     out: Annotated[

@@ -23,16 +23,6 @@ from tuchanka.ui.cli.output import show_json
 Node = Annotated[str, typer.Argument(help="The name of a machine.")]
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    passing = {"allow_interspersed_args": False}
-    app.command("exec", context_settings=passing)(execute)
-    app.command("ssh", context_settings=passing)(ssh)
-    app.command()(logs)
-    app.command()(hosts)
-    app.command("ssh-config")(ssh_config)
-
-
 def _words(command: list[str]) -> list[str]:
     """Return the command without the ``--`` in front of it: the parser leaves it in once it has seen the node."""
     return command[1:] if command[:1] == ["--"] else command

@@ -16,11 +16,6 @@ from tuchanka.ui.cli.output import show_json
 from tuchanka.ui.cli.progress import TerminalProgress
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(adopt)
-
-
 def adopt(
     context: typer.Context,
     hosts: Annotated[list[str], typer.Argument(metavar="HOST...", help="The nodes' host names for ssh.")],

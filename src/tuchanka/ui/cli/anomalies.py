@@ -19,11 +19,6 @@ IN_A_RUN = ("transactions*.jsonl", "transactions*.jsonl.gz", "history.edn", "his
 """The files that --workload writes, and those in a directory of Jepsen's store."""
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(anomalies)
-
-
 def anomalies(
     context: typer.Context,
     histories: Annotated[

@@ -24,11 +24,6 @@ from tuchanka.ui.cli.plan import differences_data, plan_data, show_plan
 from tuchanka.ui.cli.progress import MaxRate
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(apply)
-
-
 def apply(
     context: typer.Context,
     yes: Agreed = None,

@@ -44,11 +44,6 @@ BackupLabel = Annotated[
 Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.add_typer(archive_app, name="archive")
-
-
 @archive_app.command("status")
 def archive_status(
     context: typer.Context,

@@ -130,13 +130,6 @@ GO_ON = {
 }
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.command()(demo)
-    app.command("test")(try_faults)
-    app.command()(patience)
-
-
 def demo(context: typer.Context, out: Out = None) -> None:
     """Build a lab, cut its primary's power, measure the failover, repair the node, and report.
 

@@ -93,12 +93,6 @@ class _RestoreOutput(Output):
 cluster_app = typer.Typer(no_args_is_help=True, help="Start and stop whole clusters.")
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.command()(restore)
-    app.add_typer(cluster_app, name="cluster")
-
-
 @cluster_app.command("start")
 def cluster_start(
     context: typer.Context,

@@ -6,11 +6,6 @@ from typing import Annotated, Literal
 import typer
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(completion)
-
-
 def completion(shell: Annotated[Literal["bash", "zsh", "fish"], typer.Argument(help="The shell.")]) -> None:
     """Print the completion script for a shell.
 

@@ -34,12 +34,6 @@ TLS_ADVICE = {
 }
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.command()(uri)
-    app.command(context_settings={"allow_interspersed_args": False})(psql)
-
-
 def uri(
     context: typer.Context,
     instance: Instance,

@@ -13,11 +13,6 @@ from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import Agreed, confirm, show, show_json
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(detach)
-
-
 def detach(
     context: typer.Context,
     replica: Annotated[str, typer.Argument(help="The name of a replica.")],

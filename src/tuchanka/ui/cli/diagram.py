@@ -24,11 +24,6 @@ from tuchanka.ui.diagram.model import Picture
 from tuchanka.ui.diagram.plan import planned
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(diagram)
-
-
 def diagram(
     context: typer.Context,
     clusters: Clusters = None,

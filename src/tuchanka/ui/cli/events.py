@@ -21,11 +21,6 @@ from tuchanka.ui.cli.output import show, show_json
 STYLES = {"fault": "bold red", "symptom": "yellow", "action": "", "note": "dim"}
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(events)
-
-
 def events(
     context: typer.Context,
     clusters: Clusters = None,

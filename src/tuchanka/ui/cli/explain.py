@@ -34,11 +34,6 @@ from tuchanka.ui.report.wording import clean, title
 REPORTS = Path("tuchanka-reports")
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(explain)
-
-
 def explain(
     context: typer.Context,
     trial: Annotated[

@@ -20,11 +20,6 @@ from tuchanka.ui.cli.output import show, show_json
 fault_app = typer.Typer(no_args_is_help=True, help="List, inject and heal faults.")
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.add_typer(fault_app, name="fault")
-
-
 @fault_app.command("list")
 def fault_list(context: typer.Context) -> None:
     """List the faults, with their targets and the providers that support them on this host."""

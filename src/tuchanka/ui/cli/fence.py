@@ -20,11 +20,6 @@ from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(fence)
-
-
 def fence(
     context: typer.Context,
     node: Annotated[str, typer.Argument(help="The name of a node.")],

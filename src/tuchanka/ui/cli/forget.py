@@ -14,11 +14,6 @@ from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(forget)
-
-
 def forget(
     context: typer.Context,
     yes: Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")] = False,

@@ -14,11 +14,6 @@ from tuchanka.ui.cli.output import Agreed, confirm, show, show_json
 from tuchanka.ui.cli.progress import TerminalProgress
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command("hand-back")(hand_back)
-
-
 def hand_back(
     context: typer.Context,
     yes: Agreed = None,

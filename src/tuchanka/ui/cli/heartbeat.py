@@ -48,11 +48,6 @@ async def watch_heartbeat(deployment: Deployment, config: Config, count: Callabl
             await ended
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(heartbeat)
-
-
 class _Tally:
     """Counts the heartbeat's events for a line a second."""
 

@@ -28,11 +28,6 @@ from tuchanka.ui.cli.progress import TerminalProgress
 DEFAULT_FILE = Path("my.toml")
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(init)
-
-
 def init(
     context: typer.Context,
     primary: Annotated[str, typer.Argument(help="The first node's host name for ssh.")],

@@ -167,12 +167,6 @@ def _cell(predictions: Mapping[str, Prediction], fault: str) -> str:
 COLOURS = {"error": "bold red", "warning": "yellow"}
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    for command in (doctor, topology, check, timing, render):
-        app.command()(command)
-
-
 def doctor(context: typer.Context) -> None:
     """Check this host's prerequisites for labs, and show how to install what is missing."""
     checks = examine(load_topology(call_of(context))[0].provider)

@@ -23,11 +23,6 @@ from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(jobs)
-
-
 def jobs(
     context: typer.Context,
     instance: Annotated[

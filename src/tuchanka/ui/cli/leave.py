@@ -18,11 +18,6 @@ from tuchanka.ui.cli.output import Agreed, confirm, show, show_json
 from tuchanka.ui.cli.progress import TerminalProgress
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(leave)
-
-
 def leave(
     context: typer.Context,
     no_server: Annotated[

@@ -36,14 +36,6 @@ from tuchanka.ui.cli.progress import TerminalProgress
 Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    for command in (up, image, create, install, setup, snapshots, snapshot, rollback, destroy):
-        app.command()(command)
-    for name, command in (("power-on", power_on), ("shut-down", shut_down), ("power-off", power_off)):
-        app.command(name)(command)
-
-
 def up(
     context: typer.Context,
     clusters: Clusters = None,

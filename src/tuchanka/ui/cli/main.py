@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from importlib import import_module
 from itertools import takewhile
 from pathlib import Path
+from types import ModuleType
 from typing import Annotated, Any, cast
 
 import typer
@@ -23,7 +24,7 @@ from tuchanka.ui.cli.options import Globals, settings, worded
 
 HELP = ["--help", "-h"]
 
-# Heading → module → the commands that it adds.
+# Heading → module → its commands. A command is the module's function of that name, or its group ``NAME_app``.
 COMMANDS: Mapping[str, Mapping[str, str]] = {
     "Deploy and operate": {
         "init": "init",
@@ -72,11 +73,21 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
         "machines": "up image create install setup snapshots snapshot rollback destroy power-on shut-down power-off"
     },
     "Machines and shell": {
-        "connect": "psql uri",
+        "connect": "uri psql",
         "access": "exec ssh logs hosts ssh-config",
         "completion": "completion",
     },
 }
+FUNCTIONS = {
+    "acceptance": "accept_servers",
+    "exec": "execute",
+    "test": "try_faults",
+    "try": "try_failover",
+    "watchdog": "show_watchdogs",
+}
+"""The functions that are not named after their commands."""
+PASSING_OPTIONS = {"exec", "ssh", "psql"}
+"""The commands that leave all words after their first argument to another program."""
 FIRST_HEADING = "Start here"
 FIRST_COMMANDS = ("demo", "init", "plan", "apply", "status", "uri", "psql", "notify", "switchover", "destroy")
 HEADINGS = {
@@ -167,8 +178,19 @@ def program(command: str = "") -> typer.Typer:
     for modules in COMMANDS.values():
         for module, names in modules.items():
             if command not in HEADINGS or command in names.split():
-                import_module(f"tuchanka.ui.cli.{module}").add_to(app)
+                _add_commands(app, import_module(f"tuchanka.ui.cli.{module}"), names.split())
     return app
+
+
+def _add_commands(app: typer.Typer, module: ModuleType, names: Sequence[str]) -> None:
+    """Add the module's commands and groups of commands with these names to the program."""
+    for name in names:
+        if group := getattr(module, f"{name}_app", None):
+            app.add_typer(group, name=name)
+        else:
+            function = getattr(module, FUNCTIONS.get(name, name.replace("-", "_")))
+            parsing = {"allow_interspersed_args": False} if name in PASSING_OPTIONS else None
+            app.command(name, context_settings=parsing)(function)
 
 
 BEGIN = """\

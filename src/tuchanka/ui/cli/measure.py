@@ -53,11 +53,6 @@ CONNINFO = typer.Argument(
 LAST_LINES_S = 2.0
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(measure)
-
-
 class Terminal:
     """Prints lines, and on a terminal below them how it is just now. A terminal that hangs holds nothing up."""
 

@@ -22,11 +22,6 @@ from tuchanka.ui.tui.mon import HANG_UP, INTERVAL_S, MARKS, ChangeWatch, Look, M
 _REDRAW = ""
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(mon)
-
-
 def mon(context: typer.Context, clusters: Clusters = None) -> None:
     """Monitor the clusters live; without a terminal, or with --json, print a line for each change."""
     ours = settings(context)

@@ -36,12 +36,6 @@ JOBS_S = 3.0
 COLOURS = {"critical": "bold red", "warning": "yellow"}
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    for command in (alarms, metrics, notify):
-        app.command()(command)
-
-
 def _dump_alarm(judged: Judged) -> dict[str, object]:
     """Return an active alarm and its rule as the data of ``--json``."""
     alarm = judged.alarm

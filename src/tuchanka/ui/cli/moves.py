@@ -45,11 +45,6 @@ COPYING = "'tuchanka start'"
 Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.add_typer(move_app, name="move")
-
-
 @move_app.command("plan")
 def move_plan(
     context: typer.Context, what: What, to: Annotated[str, typer.Option(help="The target instance.")]

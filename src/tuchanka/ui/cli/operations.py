@@ -23,12 +23,6 @@ Node = Annotated[str, typer.Argument(help="The name of a node.")]
 LoseSlots = Annotated[bool, typer.Option("--yes", help="Don't ask before a failover slot is lost.")]
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    for command in (switchover, standby, unstandby, maintenance):
-        app.command()(command)
-
-
 def switchover(
     context: typer.Context,
     instance: Annotated[str, typer.Argument(help="The name of an instance.")],

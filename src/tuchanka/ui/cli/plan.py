@@ -26,11 +26,6 @@ STYLES = {"    ---": "dim", "    +++": "dim", "    @@": "dim", "    -": "red", "
 """By the beginning of a line."""
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(plan)
-
-
 def plan(
     context: typer.Context,
     log: Annotated[bool, typer.Option("--log", help="Show the history of applied changes instead.")] = False,

@@ -17,11 +17,6 @@ from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import dump_state, show, show_json
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(ready)
-
-
 def ready(
     context: typer.Context,
     conninfo: Annotated[str, CONNINFO] = "",

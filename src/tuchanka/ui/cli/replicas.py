@@ -16,11 +16,6 @@ from tuchanka.ui.cli.options import settings
 from tuchanka.ui.cli.output import show, show_json
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(replicas)
-
-
 def replicas(context: typer.Context) -> None:
     """Show how far each replica is, and why it does not follow.
 

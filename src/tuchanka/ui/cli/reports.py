@@ -36,11 +36,6 @@ LoadText = Annotated[
 ]
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(report)
-
-
 def show_report(context: typer.Context, report: Report, *, tables: bool = True, phases: bool = False) -> None:
     """Print a report that has been written: its ``tables`` or only its conclusions.
 

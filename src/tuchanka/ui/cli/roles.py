@@ -20,15 +20,10 @@ from tuchanka.ui.cli.output import show, show_json
 
 SYNC_S = 60.0
 
-commands = typer.Typer(no_args_is_help=True, help="Synchronise roles from LDAP, and issue client certificates.")
+roles_app = typer.Typer(no_args_is_help=True, help="Synchronise roles from LDAP, and issue client certificates.")
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.add_typer(commands, name="roles")
-
-
-@commands.command()
+@roles_app.command()
 def sync(
     context: typer.Context,
     instance: Annotated[str, typer.Argument(help="The name of an instance.")],
@@ -65,7 +60,7 @@ def sync(
         raise DeploymentError(done.stderr.strip() or f"ended with status {done.status}", where=primary.name)
 
 
-@commands.command()
+@roles_app.command()
 def certificate(
     context: typer.Context,
     role: Annotated[str, typer.Argument(help="The name of a PostgreSQL role.")],

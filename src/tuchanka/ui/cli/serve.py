@@ -30,11 +30,6 @@ LISTEN = "127.0.0.1:8750"
 Opened = tuple[Deployment, tuple[Cluster, ...], float]
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(serve)
-
-
 def serve(
     context: typer.Context,
     clusters: Clusters = None,

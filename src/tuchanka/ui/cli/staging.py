@@ -29,11 +29,6 @@ Directory = Annotated[
 ]
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.add_typer(staging_app, name="staging")
-
-
 def _open_copy(
     context: typer.Context,
     name: str,

@@ -23,11 +23,6 @@ from tuchanka.ui.tui.cluster_state import service_table, state_view
 FINDING_KEYS = ("code", "subject", "observer", "observed_at", "remedy", "text")
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(status)
-
-
 def status(
     context: typer.Context,
     clusters: Clusters = None,

@@ -52,11 +52,6 @@ STABLE_S = 1.0
 ALL = "all"
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command("try")(try_failover)
-
-
 def try_failover(
     context: typer.Context,
     command: Annotated[

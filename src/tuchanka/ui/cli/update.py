@@ -24,12 +24,6 @@ from tuchanka.ui.cli.output import show, show_json
 from tuchanka.ui.cli.progress import TerminalProgress
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands of this module."""
-    app.command()(update)
-    app.command()(reboot)
-
-
 def update(
     context: typer.Context,
     cluster: Annotated[str, typer.Argument(help="The name of a cluster.")],

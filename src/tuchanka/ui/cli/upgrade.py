@@ -27,11 +27,6 @@ NO_WAY_BACK = (
 )
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command()(upgrade)
-
-
 def upgrade(
     context: typer.Context,
     instance: Annotated[str, typer.Argument(help="The name of an instance.")],

@@ -23,11 +23,6 @@ from tuchanka.ui.cli.output import show, show_json, sure
 from tuchanka.ui.cli.progress import TerminalProgress
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command of this module."""
-    app.command("watchdog")(show_watchdogs)
-
-
 def show_watchdogs(
     context: typer.Context,
     measure: Annotated[
