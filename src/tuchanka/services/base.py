@@ -92,70 +92,56 @@ class Service:
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return path → file on a machine: a node, the witness or one of ``[services.NAME]``."""
-        del topology, machine
         return {}
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
         """Yield the ports on which the service listens on a machine."""
-        del topology, machine
         yield from ()
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
         """Yield the paths that the service uses on a machine beside its ``files`` and ``secret_files``."""
-        del topology, machine
         yield from ()
 
     def settings(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> Mapping[str, str]:
         """Return PostgreSQL parameter → value on a node; an instance's own ``settings`` can't have them then."""
-        del topology, cluster, instance, node
         return {}
 
     def hba(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> tuple[str, ...]:
         """Return lines of pg_hba.conf: they come before those that let in standbys and all clients by password."""
-        del topology, cluster, instance, node
         return ()
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
         """Return the names of the passwords that the lab makes for it; the names of all services share one space."""
-        del topology
         return ()
 
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:
         """Return what a new instance needs, in this order; ``secrets`` maps the names of ``secrets`` to passwords."""
-        del instance, secrets
         return ()
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
         """Return path → file that holds passwords; ``secrets`` maps the names of ``secrets`` to them."""
-        del topology, machine, secrets
         return {}
 
     def certified(self, topology: Topology, machine: str) -> bool:
         """Say whether the machine needs a certificate of the lab's authority."""
-        del topology, machine
         return False
 
     def recertify(self, topology: Topology, machine: str) -> str:
         """Return a shell script that puts a new certificate in force on a machine for which it asks for one."""
-        del topology, machine
         return ""
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return a shell script that a machine runs once its files are in place; it may be repeated."""
-        del topology, machine
         return ""
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return the units of systemd that start on boot on a machine."""
-        del topology, machine
         return ()
 
     def check(self, topology: Topology, machine: str) -> str:
         """Return a shell script that prints a line for each problem of the service on a machine; empty for none."""
-        del topology, machine
         return ""
 
     def promises(self, topology: Topology, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         """Return check (``analysis.checks.catalogue``) → promise that every trial of the instance has besides."""
-        del topology, cluster, instance
         return {}

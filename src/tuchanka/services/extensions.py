@@ -39,7 +39,6 @@ class Extensions(Service):
 
     def settings(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> Mapping[str, str]:
         """Return what loads them. pg_cron needs no connection for its jobs, and so no password."""
-        del cluster, node
         if not list_preloaded(instance):
             return {}
         cron = {
@@ -54,7 +53,6 @@ class Extensions(Service):
 
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:
         """Return the statements that create them."""
-        del secrets
         return created(instance)
 
 
@@ -70,7 +68,6 @@ class Jobs(Service):
 
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:
         """Return the statements that make the jobs, and their databases where they are missing."""
-        del secrets
         if CRON not in instance.extensions:
             return ()
         databases = "".join(

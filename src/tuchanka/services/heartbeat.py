@@ -40,12 +40,10 @@ class Heartbeat(Service):
 
     def used(self, topology: Topology) -> bool:
         """Every topology has it."""
-        del topology
         return True
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
         """Return the name of the role's password."""
-        del topology
         return (PASSWORD,)
 
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:

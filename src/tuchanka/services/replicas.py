@@ -127,7 +127,6 @@ class ReplicaService(Service):
 
     def hba(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> tuple[str, ...]:
         """Admit the replicas."""
-        del topology, node
         kind, role = "hostssl" if instance.ssl == "required" else "host", instance.paths.replicator
         return tuple(
             f"{kind} replication,postgres {role} {replica.address}/32 scram-sha-256" for replica in cluster.replicas

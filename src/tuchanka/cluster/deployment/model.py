@@ -129,7 +129,6 @@ class Lab(Deployment):
 
     def way_to(self, cluster: Cluster, addresses: Iterable[str], port: int) -> AbstractAsyncContextManager[Way]:
         """Return the addresses unchanged: the lab's network reaches them directly."""
-        del cluster
         return nullcontext(({address: address for address in addresses}, port))
 
     def ensure_keys(self) -> None:

@@ -153,7 +153,6 @@ class AccountsService(Service):
 
     def settings(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> Mapping[str, str]:
         """Return the parameters for TLS and tickets."""
-        del cluster, instance, node
         realm = topology.accounts.realm
         tls = {"ssl": "on", "ssl_cert_file": TLS_CERTIFICATE, "ssl_key_file": TLS_KEY, "ssl_ca_file": LAB_CA}
         return {**tls, **({"krb_server_keyfile": SERVER_KEYTAB} if realm else {})}
@@ -181,7 +180,6 @@ class AccountsService(Service):
 
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:
         """Return the statements for the roles that say how their members log in."""
-        del instance, secrets
         return (Sql("postgres", unless_there("role", PEOPLE) + unless_there("role", CERTIFIED)),)
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:

@@ -213,7 +213,6 @@ class DirectoryService(Service):
 
     def recertify(self, topology: Topology, machine: str) -> str:
         """It has a copy of the key, and reads that when it starts."""
-        del topology, machine
         return f"cat {TLS_KEY} > {DIRECTORY_KEY}; systemctl try-restart {DIRECTORY_UNIT}"
 
     def prepare(self, topology: Topology, machine: str) -> str:

@@ -126,7 +126,6 @@ class RepositoryService(Service):
 
     def recertify(self, topology: Topology, machine: str) -> str:
         """Return the command that restarts the server; a backup that is under way fails, and is repeated."""
-        del topology, machine
         return RESTART
 
     def check(self, topology: Topology, machine: str) -> str:

@@ -287,12 +287,10 @@ class ArchiveService(Service):
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
         """Return the name of the passphrase."""
-        del topology
         return (PASSPHRASE,)
 
     def settings(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> Mapping[str, str]:
         """Return the parameters by which PostgreSQL gives its log to the archive, and gets it back."""
-        del cluster, node
         if topology.archive is None or not instance.archive:
             return {}
         return {
@@ -405,7 +403,6 @@ class ArchiveService(Service):
 
     def recertify(self, topology: Topology, machine: str) -> str:
         """The server reads it when it starts; a backup that is under way fails."""
-        del topology, machine
         return f"systemctl try-restart {SERVER}"
 
     def promises(self, topology: Topology, cluster: Cluster, instance: Instance) -> Mapping[str, str]:

@@ -105,7 +105,6 @@ class ProxyService(Service):
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
         """Return the name of the password of PgBouncer's role."""
-        del topology
         return (SECRET,)
 
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:
@@ -149,7 +148,6 @@ class ProxyService(Service):
 
     def recertify(self, topology: Topology, machine: str) -> str:
         """Reload PgBouncer; sessions continue. HAProxy has no certificate."""
-        del topology, machine
         return RELOAD_PGBOUNCER
 
     def check(self, topology: Topology, machine: str) -> str:

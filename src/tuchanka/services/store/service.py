@@ -61,7 +61,6 @@ class StoreService(Service):
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
         """Return the names of the secret key, and of the salt of Swift's hashes."""
-        del topology
         return (SECRET, HASH)
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
@@ -150,7 +149,6 @@ class StoreService(Service):
 
     def recertify(self, topology: Topology, machine: str) -> str:
         """Uploads that are under way go on."""
-        del topology, machine
         return "systemctl try-reload-or-restart nginx"
 
     def check(self, topology: Topology, machine: str) -> str:

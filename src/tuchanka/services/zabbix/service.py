@@ -155,7 +155,6 @@ class ZabbixAgents(Service):
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
         """Return the name of the secret that the key is made of."""
-        del topology
         return (AGENT_SECRET,)
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
@@ -171,18 +170,15 @@ class ZabbixAgents(Service):
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
         """Yield the agent's port, which every machine has."""
-        del machine
         servers = tuple(server.name for server in topology.services if ZABBIX in server.runs)
         yield Port(AGENT_PORT, "Zabbix's agent", servers)
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
         """Return the key's file."""
-        del topology, machine
         return {PSK: File(f"{agent_key(secrets)}\n", mode=0o600, owner="zabbix", group="zabbix")}
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return what starts on boot."""
-        del topology, machine
         return ("tuchanka-look.socket", "zabbix-agent.service")
 
 
@@ -230,7 +226,6 @@ class ZabbixService(Service):
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
         """Return the name of the administrator's password."""
-        del topology
         return (ADMIN,)
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
@@ -308,7 +303,6 @@ class ZabbixService(Service):
 
     def recertify(self, topology: Topology, machine: str) -> str:
         """Start the frontend's web server again."""
-        del topology, machine
         return "systemctl try-restart zabbix-web"
 
     def check(self, topology: Topology, machine: str) -> str:

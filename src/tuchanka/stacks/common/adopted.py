@@ -74,10 +74,8 @@ async def complete_state(deployment: Deployment, cluster: Cluster, state: State)
 
 async def begin_empty_audit(deployment: Deployment, cluster: Cluster) -> FinishAudit:
     """Record nothing after a drill: an audit compares a cluster with tuchanka's own configuration."""
-    del deployment, cluster
 
     async def finish(trial: int, unsettled: Unsettled) -> tuple[Event, ...]:
-        del trial, unsettled
         return ()
 
     return finish

@@ -201,7 +201,6 @@ class PacemakerConfiguration:
 
     def list_start_files(self, earlier: Sequence[Cluster], now: Cluster) -> Collection[str]:
         """Return nothing: the impact of each file is the same for all changes."""
-        del earlier, now
         return ()
 
     def switchover_s(self, topology: Topology, cluster: Cluster) -> int:
@@ -211,7 +210,6 @@ class PacemakerConfiguration:
 
     async def read_shared(self, deployment: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
         """Ask Pacemaker; where it doesn't run, read what it would start with."""
-        del cluster
         query = limited(QUERY_S, "cibadmin --query")
         script = f"if systemctl is-active --quiet pacemaker; then {query}; else cat {CIB}; fi"
         done = await deployment.machine(node).run(["sh", "-c", script, "cibadmin"], check=False)

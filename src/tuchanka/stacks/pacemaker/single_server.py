@@ -28,13 +28,11 @@ name_slot = helpers.slot_name
 
 def start_options(instance: Instance) -> str:
     """Return none: the agent starts a server with its files."""
-    del instance
     return ""
 
 
 def render_roles(deployment: Deployment, instance: Instance) -> str:
     """Return none: a restore creates the role for its rewind."""
-    del deployment, instance
     return ""
 
 

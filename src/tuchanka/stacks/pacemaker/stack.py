@@ -141,7 +141,6 @@ class Pacemaker:
         self, topology: Topology, cluster: Cluster, texts: Mapping[str, str]
     ) -> PacemakerState | None:
         """Join the reports as a monitor does."""
-        del topology
         reports = {node: read_report(text) for node, text in texts.items()}
         return None if any(find_incomplete(cluster, reports)) else join_reports(cluster, reports)
 

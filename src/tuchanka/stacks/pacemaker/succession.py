@@ -118,7 +118,6 @@ async def exchange_voter(
     deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
 ) -> None:
     """Load the new node list, and revoke the old node's access to the witness."""
-    del old
     topology, nodes = deployment.topology, deployment.nodes(cluster)
     by = next(node for node in nodes if node.name != new)
     witness = deployment.machine(topology.witness.name) if cluster.witness and topology.witness else None

@@ -43,7 +43,6 @@ def read(cluster: Cluster, node: str, text: str, watchdog: str) -> NodeFacts:
 
 def _quorum(cluster: Cluster, text: str) -> QuorumFacts | None:
     """Return the members of etcd that answer as votes; a node that isn't one of them knows none."""
-    del cluster
     try:
         found = [bool(one["health"]) for one in json.loads(text)]
     except (ValueError, KeyError, TypeError):

@@ -32,7 +32,6 @@ class PatroniBlueprint:
         self, topology: Topology, clusters: Sequence[Cluster], faults: Mapping[str, Reaction]
     ) -> Iterator[TimingSheet]:
         """Predict where something can be said."""
-        del topology
         pairs = {cluster.name for cluster in clusters if any(instance.is_pair for instance in cluster.instances)}
         alike: dict[Settings, list[str]] = {}
         for cluster in clusters:
@@ -62,7 +61,6 @@ class PatroniBlueprint:
 
     def derive_client_timeout(self, topology: Topology, cluster: Cluster) -> ClientTimeout:
         """Return the duration of the lease, before whose end Patroni or the watchdog stops the primary."""
-        del topology
         settings = settings_of(cluster)
         if settings.watchdog == "off":
             return ClientTimeout(None, "without a watchdog, a primary whose Patroni hangs keeps running")
@@ -71,17 +69,14 @@ class PatroniBlueprint:
 
     def timeouts(self, topology: Topology) -> Mapping[str, int]:
         """Return none: it doesn't read ``[timing]``."""
-        del topology
         return {}
 
     def units_on_boot(self, cluster: Cluster) -> Sequence[str]:
         """Return none: its units are enabled when the cluster is started."""
-        del cluster
         return ()
 
     def fencing_files(self, cluster: Cluster, node: str, passwords: Mapping[str, str]) -> dict[str, File]:
         """Return none: it switches no node off."""
-        del cluster, node, passwords
         return {}
 
 

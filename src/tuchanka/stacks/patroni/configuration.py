@@ -145,7 +145,6 @@ class PatroniConfiguration:
 
     def list_paths(self, topology: Topology, cluster: Cluster, machine: str) -> Iterator[OwnedPath]:
         """Yield etcd's data, Patroni's passwords, and the files that Patroni writes for each instance."""
-        del topology
         yield OwnedPath(ETCD_DATA, "etcd's data")
         yield OwnedPath(ETCDCTL_ENV, "the settings of etcdctl")
         for path in (revocation.DROP_IN, revocation.LIST):
@@ -169,7 +168,6 @@ class PatroniConfiguration:
 
     async def is_witness_trusted(self, deployment: Deployment, cluster: Cluster) -> bool:
         """Return true: etcd's certificates are among the deployment's secrets, which a plan compares."""
-        del deployment, cluster
         return True
 
     def find_file_impact(self, cluster: Cluster, path: str) -> ChangeImpact | None:
@@ -200,13 +198,11 @@ class PatroniConfiguration:
 
     def find_key_impact(self, cluster: Cluster, key: str) -> ChangeImpact:
         """Patroni takes all of it with its next loop; which parameters need a restart, the servers say."""
-        del cluster
         instance, _, path = key.partition(" ")
         return ChangeImpact("reload", instance) if path.startswith(PARAMETER) else ChangeImpact("nothing")
 
     def server_settings(self, cluster: Cluster, instance: Instance) -> Mapping[str, str | None]:
         """Return what comes from the DCS and patroni.yml, and what follows from a server's role."""
-        del cluster
         listen = {"listen_addresses": instance.settings.get("listen_addresses", "*")}
         return {**DEFAULTS, **listen, **render.dcs_parameters(instance), **dict.fromkeys(AT_WILL)}
 
@@ -227,7 +223,6 @@ class PatroniConfiguration:
 
     def switchover_s(self, topology: Topology, cluster: Cluster) -> int:
         """Source: benchmarks/results.jsonl."""
-        del topology, cluster
         return 2
 
     async def read_shared(self, deployment: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
@@ -249,7 +244,6 @@ class PatroniConfiguration:
         self, deployment: Deployment, topology: Topology, cluster: Cluster, node: str
     ) -> Mapping[str, str]:
         """Return ``bootstrap.dcs`` of each instance."""
-        del deployment, node
         return {
             f"{instance.name} {path}": value
             for instance in cluster.instances

@@ -25,7 +25,6 @@ def lint_votes(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Prob
 
 def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
     """Everything that is asked for the instances is there for Patroni."""
-    del topology
     for cluster in clusters:
         yield from _watchdog(cluster)
         if cluster.fencing.commit_fence:
@@ -38,7 +37,6 @@ def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[
 
 def lint_timeouts(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
     """The rules between each cluster's settings hold."""
-    del topology
     for cluster in clusters:
         for rule in rules(settings_of(cluster)):
             if not rule.holds:

@@ -45,7 +45,6 @@ lead=$(etcdctl --endpoints="$1" endpoint status | awk -F ', ' '{ print $5 }')
 
 def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:
     """There is none: ``check`` has seen to three members of etcd before and after."""
-    del was, now
     return None
 
 
@@ -69,7 +68,6 @@ async def regroup(deployment: Deployment, cluster: Cluster, coming: Sequence[str
 
     etcd takes no new member while one is dead, so such a one goes first; all others go last.
     """
-    del coming, going
     await together(*map(make_ready, deployment.machines_of((cluster,))))
     wanted = {
         str(member.address): deployment.machine(member.name) for member in members(deployment.topology, cluster)

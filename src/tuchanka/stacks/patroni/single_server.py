@@ -23,18 +23,15 @@ render_roles = operate.render_roles
 
 def is_release_too_old(instance: Instance, version_number: int) -> bool:
     """Patroni accepts any minor release."""
-    del instance, version_number
     return False
 
 
 async def prepare_restart(deployment: Deployment, instance: Instance) -> None:
     """Do nothing: commits wait for no standby until Patroni names one."""
-    del deployment, instance
 
 
 async def clear_node(node: Node, instance: Instance) -> None:
     """Do nothing: Patroni's records end with etcd's data."""
-    del node, instance
 
 
 def start_options(instance: Instance) -> str:
@@ -94,11 +91,9 @@ async def let_go(deployment: Deployment, cluster: Cluster) -> None:
 
 async def retire_voter(machine: Node, *, is_witness: bool = False) -> None:
     """Stop etcd, and delete its data."""
-    del is_witness
     await machine.run(["sh", "-ec", f"{DISABLE}rm -rf {ETCD_DATA}/member", "etcd", ETCD], timeout=operate.START_S)
 
 
 async def list_witnessed(witness: Node) -> set[str]:
     """Return no names: a member of etcd belongs to one cluster."""
-    del witness
     return set()

@@ -61,7 +61,6 @@ class Patroni:
 
     def render_scripts(self, topology: Topology, cluster: Cluster) -> Mapping[str, str]:
         """Return no scripts, since Patroni configures itself from its files."""
-        del topology, cluster
         return {}
 
     async def install(self, deployment: Deployment, machine: Node) -> None:
@@ -80,7 +79,6 @@ class Patroni:
 
     def predict(self, topology: Topology, cluster: Cluster, reaction: Reaction) -> Prediction | None:
         """Predict from the cluster's settings."""
-        del topology
         return settings.predict(settings.settings_of(cluster), reaction)
 
     async def bring_up(self, deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
@@ -162,28 +160,24 @@ class Patroni:
         self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
     ) -> ColdStart | None:
         """Return no plan, since Patroni compares the copies itself."""
-        del deployment, cluster, purpose, progress
         return None
 
     async def plan_restore(
         self, deployment: Deployment, cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
     ) -> Restore:
         """Start what doesn't run there; Patroni rewinds or copies the data by itself, without asking."""
-        del instance, force
         return Restore((), partial(operate.restore, deployment, cluster, node))
 
     async def plan_restore_all(
         self, deployment: Deployment, cluster: Cluster, *, force: bool
     ) -> tuple[PlannedStep, ...]:
         """Return no steps, since Patroni decides how to restore a node."""
-        del deployment, cluster, force
         return ()
 
     async def restore_all(
         self, deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
     ) -> tuple[PlannedStep, ...]:
         """Bring the cluster up."""
-        del force, away
         await operate.bring_up(deployment, cluster, progress)
         return ()
 
@@ -209,7 +203,6 @@ class Patroni:
         self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], away: Sequence[str]
     ) -> Swap:
         """Stop and start the Patroni of each instance."""
-        del away
         return from_archive.PatroniSwap(deployment, cluster, refills)
 
     async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:

@@ -33,7 +33,6 @@ async def revive(deployment: Deployment, cluster: Cluster, away: Collection[str]
 
 async def start_copy(deployment: Deployment, instance: Instance, node: str, primary: str, note: Note) -> None:
     """Start the copy's Patroni without etcd, and wait until the copy streams."""
-    del primary
     names, cluster = InstanceNames(instance), deployment.topology.cluster_of(node)
     await operate.enable(deployment.machine(node), [names.patroni, *names.vip_units])
     await operate.repair(deployment, replace(cluster, instances=(instance,)), note, node)

@@ -74,7 +74,6 @@ async def free_disk(target: Target) -> None:
 
 async def nothing(target: Target) -> None:
     """Leave it to the restore, which makes the node a new member."""
-    del target
 
 
 QUORUM_LOST = Fault(

@@ -56,7 +56,6 @@ class HealRank(IntEnum):
 
 def drop_event(event: Event) -> None:
     """Leave an event out: there is no history outside a trial."""
-    del event
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,19 +106,16 @@ Heal = Callable[[Target], Awaitable[None]]
 
 def comes_back(target: Target) -> bool:
     """Say that the service is to come back while the fault lasts."""
-    del target
     return True
 
 
 def waits_for_healing(target: Target) -> bool:
     """Say that the service can't come back before the fault is healed."""
-    del target
     return False
 
 
 def fits_all(cluster: Cluster) -> str:
     """Say that nothing keeps the fault from being tried on a cluster."""
-    del cluster
     return ""
 
 

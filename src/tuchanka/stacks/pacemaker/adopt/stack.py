@@ -152,7 +152,6 @@ class AdoptedPacemaker(Pacemaker):
         self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
     ) -> ColdStart | None:
         """Return no plan: the restore of a node is refused while there is no primary."""
-        del deployment, cluster, purpose, progress
         return None
 
     async def plan_restore(

@@ -69,7 +69,6 @@ def needs(topology: Topology, cluster: Cluster, machine: str) -> Needs:
 
 def list_ports(topology: Topology, cluster: Cluster, machine: str) -> Iterator[Port]:
     """Yield the port of corosync-qnetd on the witness, and on a node those of Corosync and the role checks."""
-    del topology
     nodes = tuple(node.name for node in cluster.nodes)
     if machine not in nodes:
         yield Port(QNETD_PORT, QNETD, nodes)
@@ -86,7 +85,6 @@ def list_ports(topology: Topology, cluster: Cluster, machine: str) -> Iterator[P
 
 def list_paths(topology: Topology, cluster: Cluster, machine: str) -> Iterator[OwnedPath]:
     """Yield the keys and certificates of Corosync, and the state of Corosync, Pacemaker and the agent."""
-    del topology
     if all(node.name != machine for node in cluster.nodes):
         yield OwnedPath(SERVER, "the certificates of the quorum device")
         return

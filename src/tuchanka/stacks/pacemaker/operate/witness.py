@@ -68,4 +68,3 @@ async def _stop_device(node: Node) -> None:
 
 async def dismiss_witness(deployment: Deployment, witness: Node) -> None:
     """Leave the quorum server running: no node trusts it any more, and it may serve other deployments."""
-    del deployment, witness

@@ -355,7 +355,6 @@ def _predict_killed_pacemakerd(timing: Timing) -> tuple[Phase, ...]:
 
 def _predict_no_outage(timing: Timing) -> tuple[Phase, ...]:
     """Return no phases, for a fault that no client notices."""
-    del timing
     return ()
 
 

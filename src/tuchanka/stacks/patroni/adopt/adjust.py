@@ -44,7 +44,6 @@ async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> 
     Raises:
         DeploymentError: Patroni doesn't show the configuration.
     """
-    del found
     wanted, adjustments, refusals = settings_of(cluster), list[Adjustment](), list[tuple[str, str]]()
     for instance in cluster.instances:
         names, node = InstanceNames(instance), cluster.node(instance.nodes[0])

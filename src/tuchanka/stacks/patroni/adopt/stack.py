@@ -210,14 +210,12 @@ class AdoptedPatroni(Patroni):
         self, deployment: Deployment, cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
     ) -> Restore:
         """Start the node's units; Patroni rewinds or copies the data as its configuration says."""
-        del instance, force
         return Restore((), partial(_restore, deployment, cluster, node))
 
     async def restore_all(
         self, deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
     ) -> tuple[PlannedStep, ...]:
         """Start all nodes that are not in standby, and then restore one node after another."""
-        del force
         state = await operate.observe(deployment, cluster)
         nodes = [node.name for node in state.nodes if not node.standby and node.name not in away]
         await together(*(_start(deployment, cluster, node) for node in nodes))
