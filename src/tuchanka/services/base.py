@@ -82,6 +82,10 @@ class Service:
         """Say whether a machine of ``[services]`` runs the service."""
         return any(self.name in machine.runs for machine in topology.services)
 
+    def is_on(self, topology: Topology, machine: str) -> bool:
+        """Say whether the service has a part on the machine; ``registry`` calls a machine's hooks only if so."""
+        return True
+
     def packages(self) -> tuple[str, ...]:
         """Return what the nodes of the clusters need for it, as keys of the system's ``Packages.services``."""
         return ()
@@ -145,3 +149,11 @@ class Service:
     def promises(self, topology: Topology, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
         """Return check (``analysis.checks.catalogue``) → promise that every trial of the instance has besides."""
         return {}
+
+
+class HostedService(Service):
+    """A service that has parts only on the machines of ``[services]`` that run it."""
+
+    def is_on(self, topology: Topology, machine: str) -> bool:
+        """Say whether the machine runs the service."""
+        return any(host.name == machine and self.name in host.runs for host in topology.services)

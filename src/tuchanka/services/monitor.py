@@ -136,10 +136,12 @@ class MonitorService(Service):
         """Adopted machines get no programs."""
         return not topology.adopted
 
+    def is_on(self, topology: Topology, machine: str) -> bool:
+        """Say whether the machine has a monitor."""
+        return has_monitor(topology, machine)
+
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return the units and the receiver. Another ``url_file`` changes a file, so ``apply`` installs its URL."""
-        if not has_monitor(topology, machine):
-            return {}
         files = {f"/etc/systemd/system/{name}": File(text) for name, text in UNITS.items()}
         if notify := topology.notify:
             text = json.dumps(asdict(notify, dict_factory=_omit_directories))
@@ -148,7 +150,7 @@ class MonitorService(Service):
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
         """Yield the port for the other nodes, and the port of the metrics."""
-        if not (has_monitor(topology, machine) and has_exchange(topology)):
+        if not has_exchange(topology):
             return
         yield Port(PEER_PORT, "the monitor", tuple(node.name for node in topology.cluster_of(machine).nodes))
         if metrics := topology.metrics:
@@ -158,8 +160,6 @@ class MonitorService(Service):
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
         """Yield the monitor's state and the receivers' secrets."""
-        if not has_monitor(topology, machine):
-            return
         yield OwnedPath(str(PurePath(STATE).parent), "the monitor's state")
         yield OwnedPath(OUTLOOK_DIRECTORY, "the record of free disk space")
         for key, _, path in list_secret_files(topology):
@@ -167,8 +167,8 @@ class MonitorService(Service):
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return the units of a node."""
-        return (SOCKET_UNIT, UNIT) if has_monitor(topology, machine) else ()
+        return (SOCKET_UNIT, UNIT)
 
     def check(self, topology: Topology, machine: str) -> str:
         """Return a script that reports a stopped monitor, and messages that can't be delivered."""
-        return CHECK if has_monitor(topology, machine) else ""
+        return CHECK

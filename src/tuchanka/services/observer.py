@@ -125,10 +125,12 @@ class ObserverService(Service):
         """Adopted machines get no programs."""
         return not topology.adopted
 
+    def is_on(self, topology: Topology, machine: str) -> bool:
+        """Say whether the machine has an observer."""
+        return has_observer(topology, machine)
+
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return the programs and their units."""
-        if not has_observer(topology, machine):
-            return {}
         values = {"check": CHECK, "report": REPORT, "log": log.LOG, "alert_s": ALERT_S, "quiet_s": QUIET_S}
         script = with_variables(read_node_file("observer/observe.sh"), machine=machine, **values)
         files = {PROGRAM: File(f"#!/bin/sh\n{script}", mode=0o755), f"{UNITS}/{UNIT}": File(SERVICE)}
@@ -152,13 +154,12 @@ class ObserverService(Service):
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
         """Yield what the observer records."""
-        if has_observer(topology, machine):
-            yield OwnedPath(log.DIRECTORY, "the event log")
-            yield OwnedPath(OUTLOOK_DIRECTORY, "the record of free disk space")
+        yield OwnedPath(log.DIRECTORY, "the event log")
+        yield OwnedPath(OUTLOOK_DIRECTORY, "the record of free disk space")
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return the observer, and its socket if the monitors ask."""
-        return (UNIT,) * has_observer(topology, machine) + (SOCKET_UNIT,) * is_asked(topology, machine)
+        return (UNIT, SOCKET_UNIT) if is_asked(topology, machine) else (UNIT,)
 
     def certified(self, topology: Topology, machine: str) -> bool:
         """The monitors verify the machine by its certificate."""
@@ -166,4 +167,4 @@ class ObserverService(Service):
 
     def check(self, topology: Topology, machine: str) -> str:
         """Return a script that reports a stopped observer."""
-        return IS_RUNNING if has_observer(topology, machine) else ""
+        return IS_RUNNING

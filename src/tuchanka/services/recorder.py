@@ -52,15 +52,18 @@ class RecorderService(Service):
         """Every cluster has it."""
         return bool(topology.clusters)
 
+    def is_on(self, topology: Topology, machine: str) -> bool:
+        """Say whether the machine is a node."""
+        return topology.is_node(machine)
+
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return the unit's file."""
-        return {f"/etc/systemd/system/{unit}": File(UNIT_TEXT) for unit in self.units(topology, machine)}
+        return {f"/etc/systemd/system/{RECORDER_UNIT}": File(UNIT_TEXT)}
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
         """Yield the event log."""
-        if topology.is_node(machine):
-            yield OwnedPath(log.DIRECTORY, "the event log")
+        yield OwnedPath(log.DIRECTORY, "the event log")
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return the unit of a node."""
-        return (RECORDER_UNIT,) if topology.is_node(machine) else ()
+        return (RECORDER_UNIT,)

@@ -57,9 +57,10 @@ def must_be_provided(topology: Topology) -> None:
                 )
 
 
-def used(topology: Topology) -> tuple[Service, ...]:
-    """Return the services that the topology has."""
-    return tuple(service for service in SERVICES if service.used(topology))
+def used(topology: Topology, machine: str | None = None) -> tuple[Service, ...]:
+    """Return the services that the topology has, or only those with a part on ``machine``."""
+    services = (service for service in SERVICES if service.used(topology))
+    return tuple(service for service in services if machine is None or service.is_on(topology, machine))
 
 
 def packages() -> tuple[str, ...]:
@@ -72,7 +73,9 @@ def packages() -> tuple[str, ...]:
 
 def files(topology: Topology, machine: str) -> dict[str, File]:
     """Return path → file of the services on a machine."""
-    return {path: file for service in used(topology) for path, file in service.files(topology, machine).items()}
+    return {
+        path: file for service in used(topology, machine) for path, file in service.files(topology, machine).items()
+    }
 
 
 def settings(topology: Topology, cluster: Cluster, instance: Instance, node: str) -> dict[str, str]:
@@ -110,7 +113,7 @@ def secret_files(topology: Topology, machine: str, passwords: Mapping[str, str])
     """Return path → file of the services on a machine that hold passwords."""
     return {
         path: file
-        for service in used(topology)
+        for service in used(topology, machine)
         for path, file in service.secret_files(topology, machine, passwords).items()
     }
 
@@ -121,23 +124,30 @@ def certified(topology: Topology) -> tuple[str, ...]:
     return tuple(
         machine.name
         for machine in topology.machines
-        if any(service.certified(topology, machine.name) for service in services)
+        if any(
+            service.is_on(topology, machine.name) and service.certified(topology, machine.name)
+            for service in services
+        )
     )
 
 
 def recertify(topology: Topology, machine: str) -> str:
     """Return the script that puts a machine's new certificate in force."""
-    return "\n".join(one.recertify(topology, machine) for one in used(topology) if one.certified(topology, machine))
+    return "\n".join(
+        service.recertify(topology, machine)
+        for service in used(topology, machine)
+        if service.certified(topology, machine)
+    )
 
 
 def prepare(topology: Topology, machine: str) -> tuple[str, ...]:
     """Return the scripts that a machine runs once its files are in place."""
-    return tuple(script for service in used(topology) if (script := service.prepare(topology, machine)))
+    return tuple(script for service in used(topology, machine) if (script := service.prepare(topology, machine)))
 
 
 def units(topology: Topology, machine: str) -> tuple[str, ...]:
     """Return the units of systemd that start on boot on a machine."""
-    return tuple(unit for service in used(topology) for unit in service.units(topology, machine))
+    return tuple(unit for service in used(topology, machine) for unit in service.units(topology, machine))
 
 
 def sql(topology: Topology, instance: Instance, passwords: Mapping[str, str]) -> tuple[Sql, ...]:
@@ -148,7 +158,10 @@ def sql(topology: Topology, instance: Instance, passwords: Mapping[str, str]) ->
 def checks(topology: Topology, machine: str) -> tuple[str, ...]:
     """Return the scripts that print the problems of the services on a machine."""
     certificate = (EXPIRES,) if machine in certified(topology) else ()
-    return (*certificate, *(script for one in used(topology) if (script := one.check(topology, machine))))
+    return (
+        *certificate,
+        *(script for service in used(topology, machine) if (script := service.check(topology, machine))),
+    )
 
 
 def needed_by(fault: str, topology: Topology) -> str:

@@ -71,7 +71,7 @@ def list_ports(topology: Topology, machine: str) -> tuple[Port, ...]:
         callers += tuple(replica.name for replica in topology.cluster_of(machine).replicas)
         key = f"{_find_key(topology, instance)}.port"
         ports.append(Port(instance.port, "PostgreSQL", callers, networks, key, instance.name))
-    ports += (port for service in registry.used(topology) for port in service.list_ports(topology, machine))
+    ports += (port for service in registry.used(topology, machine) for port in service.list_ports(topology, machine))
     return tuple(ports)
 
 
@@ -82,7 +82,7 @@ def list_paths(topology: Topology, machine: str) -> tuple[OwnedPath, ...]:
         paths += (*_list_installed(topology, machine), *ON_EVERY_MACHINE, *list_system_paths(topology))
     for cluster in _list_clusters(topology, machine):
         paths += configuration_of(cluster).list_paths(topology, cluster, machine)
-    paths += (path for service in registry.used(topology) for path in service.list_paths(topology, machine))
+    paths += (path for service in registry.used(topology, machine) for path in service.list_paths(topology, machine))
     paths += (OwnedPath(path, "", "required", key) for key, path, _ in list_required_files(topology, machine))
     return tuple(dict.fromkeys(paths))
 

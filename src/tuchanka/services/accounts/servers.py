@@ -17,7 +17,7 @@ from tuchanka.services.accounts.names import (
     running,
     server_principals,
 )
-from tuchanka.services.base import TLS_CERTIFICATE, TLS_KEY, Service, and_then_primary
+from tuchanka.services.base import TLS_CERTIFICATE, TLS_KEY, HostedService, and_then_primary
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.templating import fill
 from tuchanka.topology.services import LDAPS, Directory
@@ -33,7 +33,7 @@ COPY = "kdc-copy"
 KDC_PORT, KPROP_PORT = 88, 754
 
 
-class KdcService(Service):
+class KdcService(HostedService):
     """It gives tickets to standbys and to people."""
 
     name = KDC
@@ -50,8 +50,6 @@ class KdcService(Service):
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return path → file of a KDC's machine, without the secrets."""
-        if not self._here(topology, machine):
-            return {}
         first, *others = (f"{one.name}.{topology.domain}" for one in running(topology, KDC))
         values = {"realm": topology.domain.upper(), "encryption": ENCRYPTION, "folder": KDC_FOLDER, "others": others}
         files = {f"{KDC_FOLDER}/kdc.conf": File(fill(PACKAGE, "kdc.conf.j2", **values))}
@@ -66,8 +64,6 @@ class KdcService(Service):
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
         """Return path → file from which ``prepare`` makes the database, and the keytab for its copies."""
-        if not self._here(topology, machine):
-            return {}
         hosts = [f"host/{one.name}.{topology.domain}" for one in running(topology, KDC)]
         known = {
             REPLICATOR: secrets[STANDBYS],
@@ -84,41 +80,30 @@ class KdcService(Service):
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
         """Yield the KDC's ports, and the port on which a further KDC receives the database."""
-        if self._here(topology, machine):
-            callers, first = tuple(other.name for other in topology.machines), running(topology, KDC)[0].name
-            yield Port(KDC_PORT, "the KDC", callers)
-            yield Port(KDC_PORT, "the KDC", callers, protocol="udp")
-            if machine != first:
-                yield Port(KPROP_PORT, "kpropd", (first,))
+        callers, first = tuple(other.name for other in topology.machines), running(topology, KDC)[0].name
+        yield Port(KDC_PORT, "the KDC", callers)
+        yield Port(KDC_PORT, "the KDC", callers, protocol="udp")
+        if machine != first:
+            yield Port(KPROP_PORT, "kpropd", (first,))
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
         """Yield the database and the machine's keytab."""
-        if self._here(topology, machine):
-            yield OwnedPath("/var/lib/krb5kdc", "the KDC's database")
-            yield OwnedPath("/etc/krb5.keytab", "a keytab")
+        yield OwnedPath("/var/lib/krb5kdc", "the KDC's database")
+        yield OwnedPath("/etc/krb5.keytab", "a keytab")
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return the script that makes the database of principals anew."""
-        if not self._here(topology, machine):
-            return ""
         return fill(PACKAGE, "kdc_prepare.sh.j2", password=KDC_PASSWORD, principals=PRINCIPALS, keytab=KEYTAB)
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return what starts on boot."""
-        if not self._here(topology, machine):
-            return ()
         if self._copies(topology, machine):
             return ("krb5-kdc.service", f"{COPY}.timer")
         return ("krb5-kdc.service", *(("krb5-kpropd.service",) if len(running(topology, KDC)) > 1 else ()))
 
     def check(self, topology: Topology, machine: str) -> str:
         """Return a script that asks the KDC for a ticket, as a node does."""
-        if not self._here(topology, machine):
-            return ""
         return fill(PACKAGE, "kdc_check.sh.j2", host=f"host/{machine}.{topology.domain}")
-
-    def _here(self, topology: Topology, machine: str) -> bool:
-        return machine in {one.name for one in running(topology, KDC)}
 
     def _copies(self, topology: Topology, machine: str) -> bool:
         """Say whether the machine is the one whose database the others have a copy of."""
@@ -144,7 +129,7 @@ DIRECTORY_KEY = "/etc/ldap/tls.key"
 DIRECTORY_UNIT = "slapd.service"
 
 
-class DirectoryService(Service):
+class DirectoryService(HostedService):
     """Who there is, in which groups, and with which password."""
 
     name = DIRECTORY
@@ -161,8 +146,6 @@ class DirectoryService(Service):
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return path → file of the directory's machine, without the secrets."""
-        if not self._here(topology, machine):
-            return {}
         accounts = topology.accounts
         suffix = _own(topology).base
         groups = [
@@ -187,8 +170,6 @@ class DirectoryService(Service):
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
         """Return path → file with the passwords, which ``prepare`` hashes."""
-        if not self._here(topology, machine):
-            return {}
         end = _own(topology).base
         passwords = {f"cn=reader,{end}": secrets[READER]} | {
             f"uid={name},ou=people,{end}": secrets[person_secret(name)] for name in topology.accounts.people
@@ -198,18 +179,16 @@ class DirectoryService(Service):
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
         """Yield the port of LDAP over TLS."""
-        if self._here(topology, machine):
-            yield Port(LDAPS, "the directory", tuple(other.name for other in topology.machines))
+        yield Port(LDAPS, "the directory", tuple(other.name for other in topology.machines))
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
         """Yield the database, its configuration, and the server's copy of the key."""
-        if self._here(topology, machine):
-            for path in ("/var/lib/ldap", "/etc/ldap/slapd.d", DIRECTORY_KEY):
-                yield OwnedPath(path, "the directory's state")
+        for path in ("/var/lib/ldap", "/etc/ldap/slapd.d", DIRECTORY_KEY):
+            yield OwnedPath(path, "the directory's state")
 
     def certified(self, topology: Topology, machine: str) -> bool:
         """The directory speaks TLS."""
-        return self._here(topology, machine)
+        return True
 
     def recertify(self, topology: Topology, machine: str) -> str:
         """It has a copy of the key, and reads that when it starts."""
@@ -217,24 +196,15 @@ class DirectoryService(Service):
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return the script that makes the directory anew."""
-        return (
-            fill(PACKAGE, "directory_prepare.sh.j2", folder=DIRECTORY_FOLDER, key=DIRECTORY_KEY, made=TLS_KEY)
-            if self._here(topology, machine)
-            else ""
-        )
+        return fill(PACKAGE, "directory_prepare.sh.j2", folder=DIRECTORY_FOLDER, key=DIRECTORY_KEY, made=TLS_KEY)
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return what starts on boot."""
-        return (DIRECTORY_UNIT,) if self._here(topology, machine) else ()
+        return (DIRECTORY_UNIT,)
 
     def check(self, topology: Topology, machine: str) -> str:
         """Return a script that asks the directory by its name, through TLS."""
-        if not self._here(topology, machine):
-            return ""
         return fill(PACKAGE, "directory_check.sh.j2", uri=_own(topology).uri)
-
-    def _here(self, topology: Topology, machine: str) -> bool:
-        return machine in {one.name for one in running(topology, DIRECTORY)}
 
 
 def ldif(attribute: str, value: str) -> str:

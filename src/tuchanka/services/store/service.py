@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from importlib import resources
 
 from tuchanka.base.files import File
-from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service
+from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, HostedService
 from tuchanka.services.claims import OwnedPath, Port
 from tuchanka.services.store import ACCESS_KEY, BUCKET, PORT, REGION, SECRET
 from tuchanka.services.templating import fill
@@ -41,7 +41,7 @@ RUNNING = (
 UNITS = (*RUNNING, "store-bucket.service", "store-tidy.timer")
 
 
-class StoreService(Service):
+class StoreService(HostedService):
     """Swift with its S3 interface, and nginx for TLS."""
 
     name = STORE
@@ -65,8 +65,6 @@ class StoreService(Service):
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return path → file of the store's machine, without the secrets."""
-        if not self._here(topology, machine):
-            return {}
         servers = {
             f"{FOLDER}/{name}-server.conf": File(_fill("server.conf.j2", name=name, port=port, devices=DEVICES))
             for name, port in SERVERS.items()
@@ -95,8 +93,6 @@ class StoreService(Service):
         """Return path → file of the proxy and of the machine's own program, which know the key, and of the salt."""
         from tuchanka.services.store.own_store import SETTINGS  # noqa: PLC0415 - its HTTP client is slow
 
-        if not self._here(topology, machine):
-            return {}
         account, _, user = ACCESS_KEY.partition(":")
         places = topology.archive.repositories.values() if topology.archive else ()
         region = next((place.region for place in places if place.store == machine), REGION)
@@ -122,30 +118,26 @@ class StoreService(Service):
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
         """Yield the port of S3, and the local ports of Swift and its cache."""
-        if self._here(topology, machine):
-            yield Port(PORT, "the S3 store", tuple(other.name for other in topology.machines))
-            for number in (PROXY_PORT, *SERVERS.values(), CACHE_PORT):
-                yield Port(number, "Swift", bind="loopback")
+        yield Port(PORT, "the S3 store", tuple(other.name for other in topology.machines))
+        for number in (PROXY_PORT, *SERVERS.values(), CACHE_PORT):
+            yield Port(number, "Swift", bind="loopback")
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
         """Yield the directories of the objects and of the rings."""
-        if self._here(topology, machine):
-            yield from (OwnedPath(path, "the S3 store's state") for path in (DEVICES, FOLDER))
+        yield from (OwnedPath(path, "the S3 store's state") for path in (DEVICES, FOLDER))
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return the script that makes Swift's rings: one device, one copy of everything."""
-        if not self._here(topology, machine):
-            return ""
         rings = _fill("rings.py.j2", folder=FOLDER, servers=SERVERS, part_power=PART_POWER)
         return _fill("prepare.sh.j2", rings=rings, devices=DEVICES)
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return what starts on boot."""
-        return UNITS if self._here(topology, machine) else ()
+        return UNITS
 
     def certified(self, topology: Topology, machine: str) -> bool:
         """The store speaks TLS."""
-        return self._here(topology, machine)
+        return True
 
     def recertify(self, topology: Topology, machine: str) -> str:
         """Uploads that are under way go on."""
@@ -153,10 +145,7 @@ class StoreService(Service):
 
     def check(self, topology: Topology, machine: str) -> str:
         """Return a script that looks at every server, and asks the store as a node does."""
-        return f"{PROGRAM} check" if self._here(topology, machine) else ""
-
-    def _here(self, topology: Topology, machine: str) -> bool:
-        return any(one.name == machine and self.name in one.runs for one in topology.services)
+        return f"{PROGRAM} check"
 
 
 def _of_swift(text: str) -> File:

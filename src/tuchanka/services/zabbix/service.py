@@ -9,7 +9,7 @@ from typing import Any
 
 from tuchanka.base.connections import format_environment
 from tuchanka.base.files import File
-from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, Service, and_then_primary
+from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, HostedService, Service, and_then_primary
 from tuchanka.services.bundle import program
 from tuchanka.services.claims import Port
 from tuchanka.services.templating import fill
@@ -203,7 +203,7 @@ IMPORTED = f"{FOLDER}/template.json"
 TEMPLATE_OF_MACHINES = "Linux by Zabbix agent"
 
 
-class ZabbixService(Service):
+class ZabbixService(HostedService):
     """A server that knows the clusters and all machines of the lab."""
 
     name = ZABBIX
@@ -230,8 +230,6 @@ class ZabbixService(Service):
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Return path → file of the server's machine, without the secrets."""
-        if not self._here(topology, machine):
-            return {}
         values = {
             "folder": FOLDER,
             "port": PORT,
@@ -258,18 +256,15 @@ class ZabbixService(Service):
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
         """Yield the frontend's port, and the local ports of the server, its database and the collector."""
-        if self._here(topology, machine):
-            yield Port(PORT, "Zabbix's frontend")
-            yield Port(SERVER_PORT, "Zabbix's server", bind="loopback")
-            yield Port(DATABASE_PORT, "Zabbix's database", bind="loopback")
-            yield Port(COLLECTOR_PORT, "Zabbix's collector", bind="loopback")
+        yield Port(PORT, "Zabbix's frontend")
+        yield Port(SERVER_PORT, "Zabbix's server", bind="loopback")
+        yield Port(DATABASE_PORT, "Zabbix's database", bind="loopback")
+        yield Port(COLLECTOR_PORT, "Zabbix's collector", bind="loopback")
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
         """Return the file by which the machine's own program makes hosts of the machines."""
         from tuchanka.services.zabbix.own_zabbix import SETTINGS  # noqa: PLC0415 - its HTTP client is slow
 
-        if not self._here(topology, machine):
-            return {}
         own = {
             "url": f"https://{machine}.{topology.domain}:{PORT}/api_jsonrpc.php",
             "ca": LAB_CA,
@@ -289,17 +284,15 @@ class ZabbixService(Service):
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return the script that makes the server's database."""
-        return _fill("prepare.sh.j2", options=format_environment()) if self._here(topology, machine) else ""
+        return _fill("prepare.sh.j2", options=format_environment())
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
         """Return what starts on boot."""
-        if not self._here(topology, machine):
-            return ()
         return (*RUNNING, "zabbix-hosts.service", "tuchanka-collector.service")
 
     def certified(self, topology: Topology, machine: str) -> bool:
         """The frontend speaks TLS."""
-        return self._here(topology, machine)
+        return True
 
     def recertify(self, topology: Topology, machine: str) -> str:
         """Start the frontend's web server again."""
@@ -307,10 +300,7 @@ class ZabbixService(Service):
 
     def check(self, topology: Topology, machine: str) -> str:
         """Return a script that looks at every part, and asks the API."""
-        return f"env '{format_environment()}' {OWN_PROGRAM} check" if self._here(topology, machine) else ""
-
-    def _here(self, topology: Topology, machine: str) -> bool:
-        return any(one.name == machine and ZABBIX in one.runs for one in topology.services)
+        return f"env '{format_environment()}' {OWN_PROGRAM} check"
 
 
 def _fill(template: str, **values: object) -> str:
