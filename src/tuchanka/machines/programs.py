@@ -4,6 +4,7 @@ import asyncio
 import logging
 import os
 import subprocess
+import sys
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -14,6 +15,7 @@ from tuchanka.base.runner import Completed
 from tuchanka.machines.logbook import log
 
 HERE = "this host"
+FORK_S = 30.0
 DOCTOR = "see 'tuchanka doctor'"
 # A program that ends just as it is killed is reaped twice by asyncio, which warns of an unused status.
 logging.getLogger("asyncio").addFilter(lambda record: "will report returncode 255" not in str(record.msg))
@@ -105,6 +107,23 @@ def run_now(
         ) from error
     output = done.stdout, done.stderr
     return _outcome(argv, began, done.returncode, output, check=check, where=where, hint=hint)
+
+
+async def start_daemon(module: str, spec: Path, *, enter: Sequence[str], log: Path) -> None:
+    """Start ``python -m MODULE SPEC`` in a session of its own, so that it outlives this process.
+
+    ``enter`` is put before the command, and leads into the daemon's control group and namespace.
+    """
+    with log.open("ab") as output:
+        starter = await asyncio.create_subprocess_exec(
+            *(*enter, "setsid", "--fork", sys.executable, "-m", module, str(spec)),
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            cwd="/",
+        )
+    async with asyncio.timeout(FORK_S):
+        await starter.wait()
 
 
 def _name(argv: Sequence[str]) -> str:

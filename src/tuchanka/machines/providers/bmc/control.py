@@ -3,7 +3,6 @@
 import asyncio
 import json
 import secrets
-import sys
 from collections.abc import Collection, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -13,6 +12,7 @@ from tuchanka.base.errors import MachineError
 from tuchanka.base.files import write_atomically
 from tuchanka.base.waiting import wait_until
 from tuchanka.machines.base import BmcBehaviour
+from tuchanka.machines.programs import start_daemon
 from tuchanka.topology.types import Topology
 
 
@@ -127,17 +127,7 @@ async def start(spec: BmcSpec, enter: Sequence[str], log: Path) -> None:
     write_atomically(file, json.dumps(asdict(spec)))
     for name in spec.addresses:
         (run / name).mkdir(exist_ok=True, mode=0o700)
-    daemon = [sys.executable, "-m", "tuchanka.machines.providers.bmc.daemon", str(file)]
-    with log.open("ab") as output:
-        starter = await asyncio.create_subprocess_exec(
-            *(*enter, "setsid", "--fork", *daemon),
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=output,
-            stderr=output,
-            cwd="/",
-        )
-        async with asyncio.timeout(ANSWER_S):
-            await starter.wait()
+    await start_daemon("tuchanka.machines.providers.bmc.daemon", file, enter=enter, log=log)
     await wait_until(answers, deadline_s=START_S, interval_s=0.05, what="the start of the BMCs", hint=f"see {log}")
 
 

@@ -195,10 +195,6 @@ class LibvirtSpec:
     lab: str
     folder: str
 
-    def to_json(self) -> str:
-        """Return the JSON form."""
-        return json.dumps(asdict(self))
-
 
 def furnish(paths: LibvirtPaths) -> None:
     """Make what libvirt finds in its places."""
@@ -283,20 +279,13 @@ async def ensure(lab: LabPaths, paths: LibvirtPaths) -> None:
     if await runs(paths):
         return
     paths.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-    paths.spec.write_text(LibvirtSpec(str(lab.folder), str(paths.folder)).to_json())
+    paths.spec.write_text(json.dumps(asdict(LibvirtSpec(str(lab.folder), str(paths.folder)))))
     group = f"{lab.group}/libvirt"
     cgroups.make(group)
-    daemon = [sys.executable, "-m", "tuchanka.machines.providers.libvirt.hypervisor", str(paths.spec)]
-    with paths.log.open("ab") as log:
-        # It outlives this process: in a session of its own, and no child of anyone here.
-        starter = await asyncio.create_subprocess_exec(
-            *cgroups.entering(group, ["setsid", "--fork", *daemon]),
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=log,
-            stderr=log,
-            cwd="/",
-        )
-        await starter.wait()
+    enter = cgroups.entering(group, [])
+    await programs.start_daemon(
+        "tuchanka.machines.providers.libvirt.hypervisor", paths.spec, enter=enter, log=paths.log
+    )
 
     async def answers() -> bool:
         if await runs(paths):

@@ -4,9 +4,9 @@ import asyncio
 import itertools
 import json
 import os
-import sys
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import asdict
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -18,6 +18,7 @@ from tuchanka.base.runner import ENVIRONMENT
 from tuchanka.base.waiting import wait_until
 from tuchanka.machines import logbook
 from tuchanka.machines.base import PowerState, WatchdogState
+from tuchanka.machines.programs import start_daemon
 from tuchanka.machines.providers import cgroups, layers
 from tuchanka.machines.providers.bridge import BRIDGE, CLIENT_BRIDGE, interface
 from tuchanka.machines.providers.machine import SHUTDOWN_S, Executor, LabMachine, not_ended, plain
@@ -117,19 +118,9 @@ async def start_supervisor(
         freezable=[str(group) for group in freezable if group],
     )
     spec_file = paths.run / "spec.json"
-    spec_file.write_text(spec.to_json())
-    supervisor = [sys.executable, "-m", "tuchanka.machines.providers.nspawn.supervisor", str(spec_file)]
-    with paths.log.open("ab") as log:
-        # It outlives this process: in a session of its own, and no child of anyone here.
-        starter = await asyncio.create_subprocess_exec(
-            *cgroups.entering(supervisors, ["setsid", "--fork", *supervisor]),
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=log,
-            stderr=log,
-            cwd="/",
-        )
-        async with asyncio.timeout(ANSWER_S):
-            await starter.wait()
+    spec_file.write_text(json.dumps(asdict(spec)))
+    enter = cgroups.entering(supervisors, [])
+    await start_daemon("tuchanka.machines.providers.nspawn.supervisor", spec_file, enter=enter, log=paths.log)
 
     async def has_started() -> bool:
         status = await ask_supervisor(paths, "status")

@@ -18,7 +18,7 @@ import threading
 import time
 import zlib
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -150,10 +150,6 @@ class SupervisorSpec:
     watchdog_factor: float = 1.0
     boot_delay_s: float = 0.0
     has_second_link: bool = False
-
-    def to_json(self) -> str:
-        """Return the JSON form."""
-        return json.dumps(asdict(self))
 
 
 class Supervisor:
