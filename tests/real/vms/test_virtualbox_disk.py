@@ -65,8 +65,8 @@ def test_the_disks_boot_and_the_machine_is_what_the_provider_says(tmp_path: Path
         system = system_files(topology, topology.machine("witness"))
         await machine.seed(system | secrets.ssh_files(folder, topology, "witness"))
         port = free_port()
-        machine.comes_by(port)
-        with at_pace(EMULATED), booted(machine, (*provider.disks_of("witness"), machine.seed_file), port) as qemu:
+        machine.write_ssh_config("127.0.0.1", port)
+        with at_pace(EMULATED), booted(machine, (*provider._disks(provider.recipe), machine.seed_file), port) as qemu:
 
             async def up() -> bool:
                 assert qemu.poll() is None, "QEMU has ended; its standard error says why"

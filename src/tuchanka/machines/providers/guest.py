@@ -14,6 +14,7 @@ from tuchanka.base.files import File
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import wait_until
 from tuchanka.machines.base import Power, Ready, WatchdogState
+from tuchanka.machines.providers import powerlog
 from tuchanka.machines.providers.bridge import ON_ONE_LINK, Addresses, BridgeTraffic
 from tuchanka.machines.providers.machine import SHUTDOWN_S, LabMachine
 from tuchanka.machines.providers.paths import LabPaths
@@ -246,6 +247,32 @@ class GuestMachine(LabMachine, SshNode, OwnKernel):
     @abstractmethod
     async def paused(self) -> bool:
         """Say whether its processor is stopped."""
+
+    @abstractmethod
+    async def _set_paused(self, *, paused: bool) -> None:
+        """Have the hypervisor stop the machine's processor, or let it continue."""
+
+    async def pause(self) -> float:
+        """Stop the machine's processor, and with it the clock of its watchdog."""
+        await self.must_be_on()
+        await self._set_paused(paused=True)
+        powerlog.record(self.paths.log, "frozen")
+        return time.monotonic()
+
+    async def resume(self) -> float:
+        """Let a paused machine continue."""
+        if await self.paused():
+            await self._set_paused(paused=False)
+            powerlog.record(self.paths.log, "thawed")
+        return time.monotonic()
+
+    def write_ssh_config(self, host: str, port: int = 22) -> None:
+        """Make SSH reach the machine at this address, with the lab's keys."""
+        keys = self.lab.ssh
+        self.destination.config.write_text(
+            f"Host {self.name}\n    HostName {host}\n    Port {port}\n    HostKeyAlias {self.name}\n    User root\n"
+            f"    IdentityFile {keys}/id_ed25519\n    IdentitiesOnly yes\n    UserKnownHostsFile {keys}/known_hosts\n"
+        )
 
     async def must_be_on(self) -> None:
         """Refuse what a machine that is off can't do.

@@ -143,16 +143,17 @@ def try_overlay(folder: Path) -> str:
         "mkdir lower upper work merged && "
         "mount -t overlay overlay -o lowerdir=lower,upperdir=upper,workdir=work merged"
     )
-    try:
-        with tempfile.TemporaryDirectory(prefix=PROBE_PREFIX, dir=nearest(folder)) as room:
-            return attempt(["unshare", "--mount", "--", "sh", "-c", script], cwd=room)
-    except OSError as error:
-        return error.strerror or str(error)
+    return _try_mount(folder, script)
 
 
 def try_loop(folder: Path) -> str:
     """Mount a file in ``folder`` as a disk; what failed, empty where it worked."""
     script = "truncate -s 8M disk && mkfs.ext4 -q disk && mkdir mounted && mount -t ext4 -o loop disk mounted"
+    return _try_mount(folder, script)
+
+
+def _try_mount(folder: Path, script: str) -> str:
+    """Run the script in a temporary directory on the folder's file system, with mounts of its own."""
     try:
         with tempfile.TemporaryDirectory(prefix=PROBE_PREFIX, dir=nearest(folder)) as room:
             return attempt(["unshare", "--mount", "--", "sh", "-c", script], cwd=room)
@@ -162,7 +163,6 @@ def try_loop(folder: Path) -> str:
 
 # --- Which capabilities this host can't give machines of any provider that uses a bridge, and why
 
-PROBE_S = 10
 SIMULATOR = "ipmi_sim"
 NO_SIMULATOR = f"{SIMULATOR} is missing (package openipmi)"
 NETEM = "tc qdisc add dev lo root netem delay 1ms"
@@ -200,9 +200,4 @@ def has_netem() -> bool:
 
 def _works(script: str) -> bool:
     own = ["unshare", "--net"] if os.geteuid() == 0 else ["unshare", "--user", "--map-root-user", "--net"]
-    command = [*own, "--", "sh", "-c", f"PATH=$PATH:/usr/sbin:/sbin; {script}"]
-    try:
-        done = subprocess.run(command, capture_output=True, stdin=subprocess.DEVNULL, timeout=PROBE_S, check=False)
-    except OSError, subprocess.TimeoutExpired:
-        return False
-    return done.returncode == 0
+    return not attempt([*own, "--", "sh", "-c", script])

@@ -104,13 +104,8 @@ class LibvirtMachine(GuestMachine):
         """Make what it runs on, and what SSH needs to find it; return the file that describes it to libvirt."""
         layers.prepare(self.paths.disk, partial(domain.make_layer, self.paths.disk, self.boot))
         (layers.upper(self.paths.disk) / domain.MEMORY).unlink(missing_ok=True)
-        keys = self.lab.ssh
         # A % begins one of ssh's tokens.
-        where = f"{domain.management_address(self.address)}%%{domain.MANAGEMENT_BRIDGE}"
-        self.destination.config.write_text(
-            f"Host {self.name}\n    HostName {where}\n    HostKeyAlias {self.name}\n    User root\n"
-            f"    IdentityFile {keys}/id_ed25519\n    IdentitiesOnly yes\n    UserKnownHostsFile {keys}/known_hosts\n"
-        )
+        self.write_ssh_config(f"{domain.management_address(self.address)}%%{domain.MANAGEMENT_BRIDGE}")
         described = self.paths.run / "domain.xml"
         domain.forget_links(self.paths.disk)
         described.write_text(render(self._domain(domain.links(self.paths.disk))))
@@ -247,19 +242,8 @@ class LibvirtMachine(GuestMachine):
         older = self.paths.console.with_name(f"{self.paths.console.name}.0")
         return plain(b"".join(file.read_bytes() for file in (older, self.paths.console) if file.exists()))
 
-    async def pause(self) -> float:
-        """Have QEMU stop its processor, and with it the clock of its watchdog."""
-        await self.must_be_on()
-        await self._ask("suspend")
-        powerlog.record(self.paths.log, "frozen")
-        return time.monotonic()
-
-    async def resume(self) -> float:
-        """Have QEMU let it go on."""
-        if await self.paused():
-            await self._ask("resume")
-            powerlog.record(self.paths.log, "thawed")
-        return time.monotonic()
+    async def _set_paused(self, *, paused: bool) -> None:
+        await self._ask("suspend" if paused else "resume")
 
     async def paused(self) -> bool:
         """Ask libvirt."""

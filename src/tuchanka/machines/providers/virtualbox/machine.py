@@ -231,22 +231,7 @@ class VirtualBoxMachine(GuestMachine):
             await manage("modifyvm", self.vm, "--nat-pf2", "delete", DOOR)
         port = free_port()
         await manage("modifyvm", self.vm, "--nat-pf2", door(port))
-        self.comes_by(port)
-
-    def comes_by(self, port: int) -> None:
-        """Let SSH go to this port of this host."""
-        keys = self.lab.ssh
-        settings_of_ssh = {
-            "HostName": "127.0.0.1",
-            "Port": port,
-            "HostKeyAlias": self.name,
-            "User": "root",
-            "IdentityFile": keys / "id_ed25519",
-            "IdentitiesOnly": "yes",
-            "UserKnownHostsFile": keys / "known_hosts",
-        }
-        lines = "".join(f"    {name} {value}\n" for name, value in settings_of_ssh.items())
-        self.destination.config.write_text(f"Host {self.name}\n{lines}")
+        self.write_ssh_config("127.0.0.1", port)
 
     async def power_off(self, reason: str = "power-off") -> float:
         """Have VirtualBox end it at once."""
@@ -312,19 +297,8 @@ class VirtualBoxMachine(GuestMachine):
         """What came from the console, without what only a terminal understands."""
         return plain(self.paths.console.read_bytes()) if self.paths.console.exists() else ""
 
-    async def pause(self) -> float:
-        """Have VirtualBox stop its processor; its watchdog is a part of its kernel, and stops with it."""
-        await self.must_be_on()
-        await manage("controlvm", self.vm, "pause")
-        powerlog.record(self.paths.log, "frozen")
-        return time.monotonic()
-
-    async def resume(self) -> float:
-        """Have VirtualBox let it go on."""
-        if await self.paused():
-            await manage("controlvm", self.vm, "resume")
-            powerlog.record(self.paths.log, "thawed")
-        return time.monotonic()
+    async def _set_paused(self, *, paused: bool) -> None:
+        await manage("controlvm", self.vm, "pause" if paused else "resume")
 
     async def paused(self) -> bool:
         """Ask VirtualBox."""

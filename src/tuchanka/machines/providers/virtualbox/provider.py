@@ -189,10 +189,6 @@ class VirtualBoxProvider(LabProvider):
         made = disk_images.boot_of(image, self.topology.limits)
         return boot.disk_of(image), made.root, made.data
 
-    def disks_of(self, name: str) -> tuple[Path, ...]:
-        """Return the raw disks that the machine begins with."""
-        return next(self._disks(one) for one in self.recipes if root_of(one) == self.image_of(name))
-
     async def make_image(self, note: Callable[[str], None]) -> None:
         """Build the images' disks, which needs root, unless they are there."""
         if all(disk.exists() for recipe in self.recipes for disk in self._disks(recipe)):
