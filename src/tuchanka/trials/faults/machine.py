@@ -1,14 +1,13 @@
 """Faults of a whole machine: it stops in the middle of what it does, its kernel panics, or its clock is wrong."""
 
-from collections.abc import Callable
+from functools import partial
 
 from tuchanka.base.errors import DeadlineExceeded
 from tuchanka.base.runner import Runner
 from tuchanka.base.waiting import together
 from tuchanka.machines.base import Machine, OwnClock, Panic, Pause, Power, Stall
-from tuchanka.topology.types import Cluster
 from tuchanka.trials.faults.conditions import needs_witness, survives
-from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Target, fits_all
+from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Target
 
 
 def clocks(target: Target) -> list[OwnClock]:
@@ -98,50 +97,35 @@ async def end_stall(target: Target) -> None:
     await together(*(machine.end_stall() for machine in target.machines))
 
 
-def _of_clock(
-    name: str,
-    apply: Apply,
-    *,
-    does: str,
-    expect: str,
-    proves: str,
-    needs: tuple[type, ...] = (OwnClock,),
-    unfit: Callable[[Cluster], str] = fits_all,
-) -> Fault:
-    return Fault(
-        name=name,
-        family="machine",
-        scope="node",
-        needs=needs,
-        does=does,
-        expect=expect,
-        proves=proves,
-        apply=apply,
-        heal=correct_clocks,
-        heal_rank=HealRank.PROCESSES,
-        unfit=unfit,
-        predicts="unnoticed",
-    )
+_make_clock_fault = partial(
+    Fault,
+    family="machine",
+    scope="node",
+    needs=(OwnClock,),
+    heal=correct_clocks,
+    heal_rank=HealRank.PROCESSES,
+    predicts="unnoticed",
+)
 
 
 FAULTS = (
-    _of_clock(
-        "clock-jump",
-        step_by(HOUR_S),
+    _make_clock_fault(
+        name="clock-jump",
+        apply=step_by(HOUR_S),
         does="sets a machine's clock forward by an hour, and stops time synchronisation",
         expect="clients are not affected, because timeouts use the monotonic clock",
         proves="No timeout, promotion score or measurement depends on the time of day.",
     ),
-    _of_clock(
-        "clock-jump-back",
-        step_by(-HOUR_S),
+    _make_clock_fault(
+        name="clock-jump-back",
+        apply=step_by(-HOUR_S),
         does="sets a machine's clock back by an hour, and stops time synchronisation",
         expect="clients are not affected; the timestamps in the machine's journal go backwards",
         proves="No timeout, promotion score or measurement depends on the time of day.",
     ),
-    _of_clock(
-        "clock-before-certificates",
-        distrust_witness,
+    _make_clock_fault(
+        name="clock-before-certificates",
+        apply=distrust_witness,
         does=f"sets a node's clock back by {YEARS} years, and reconnects the node to the quorum device",
         expect="the node rejects the quorum device's certificate as not yet valid, and continues without that vote",
         proves="A node with an unset clock loses the quorum device's vote, but PostgreSQL stays in service.",
@@ -149,9 +133,9 @@ FAULTS = (
         unfit=needs_witness,
     ),
     *(
-        _of_clock(
-            name,
-            skew_by(ppm),
+        _make_clock_fault(
+            name=name,
+            apply=skew_by(ppm),
             does=f"makes all clocks of a machine, including the monotonic clock, run {PERCENT:.1f} % too {way}",
             expect="clients are not affected, because every timeout has a larger margin",
             proves="A node is not declared dead while chronyd slews its clock.",

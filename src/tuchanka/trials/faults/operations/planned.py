@@ -1,9 +1,9 @@
 """Planned operations: what an administrator does on purpose, measured as a fault is."""
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Literal
+from functools import partial
 
 from tuchanka.base.errors import SwitchoverRefused
 from tuchanka.base.runner import Runner
@@ -17,10 +17,9 @@ from tuchanka.manage.operations import restart as restarts
 from tuchanka.manage.operations import restore, standby, switchover, up
 from tuchanka.manage.operations import update as updates
 from tuchanka.manage.procedure.record import end_change
-from tuchanka.topology.traits import StackName
 from tuchanka.topology.types import Cluster, Instance
 from tuchanka.trials.faults.conditions import needs_standby, survives
-from tuchanka.trials.faults.fault import Apply, Fault, HealRank, Scope, Spot, Target, comes_back, fits_all
+from tuchanka.trials.faults.fault import Fault, HealRank, Spot, Target
 from tuchanka.trials.faults.marks import has_mark, mark, unmark
 from tuchanka.trials.faults.power import power_on
 
@@ -156,60 +155,33 @@ async def update(target: Target) -> float:
     return began
 
 
-def _operation(
-    name: str,
-    scope: Scope,
-    apply: Apply,
-    *,
-    does: str,
-    expect: str,
-    proves: str,
-    returns: Callable[[Target], bool] = comes_back,
-    unfit: Callable[[Cluster], str] = fits_all,
-    role: Literal["standby"] | None = None,
-    stack: StackName | None = None,
-) -> Fault:
-    return Fault(
-        name=name,
-        family="operations",
-        scope=scope,
-        needs=NODE,
-        does=does,
-        expect=expect,
-        proves=proves,
-        apply=apply,
-        heal=take_back,
-        heal_rank=HealRank.CLUSTER,
-        returns=returns,
-        unfit=unfit,
-        gives_up="in order",
-        role=role,
-        stack=stack,
-    )
+_make_operation = partial(
+    Fault, family="operations", needs=NODE, heal=take_back, heal_rank=HealRank.CLUSTER, gives_up="in order"
+)
 
 
 FAULTS = (
-    _operation(
-        "cluster-stop-start",
-        "cluster",
-        stop_and_start,
+    _make_operation(
+        name="cluster-stop-start",
+        scope="cluster",
+        apply=stop_and_start,
         does="stops the cluster cleanly on every node, and starts the cluster again",
         expect="the service is down until the cluster has formed again; the primary stays on its node",
         proves="Stopping the whole cluster loses no commit, and no node needs a restore.",
         stack="pacemaker",
     ),
-    _operation(
-        "maintenance",
-        "cluster",
-        keep_hands_off,
+    _make_operation(
+        name="maintenance",
+        scope="cluster",
+        apply=keep_hands_off,
         does="turns maintenance mode on; healing turns maintenance mode off",
         expect="clients are not affected",
         proves="The cluster software can be maintained or upgraded while PostgreSQL stays in service.",
     ),
-    _operation(
-        "reinitialise",
-        "node",
-        reinitialise,
+    _make_operation(
+        name="reinitialise",
+        scope="node",
+        apply=reinitialise,
         does="replaces a standby's data with a new base backup (patronictl reinit)",
         expect="the primary keeps running, and the standby rejoins",
         proves="The trial measures how a standby's new base backup affects clients.",
@@ -217,18 +189,18 @@ FAULTS = (
         role="standby",
         stack="patroni",
     ),
-    _operation(
-        "restart",
-        "cluster",
-        restart,
+    _make_operation(
+        name="restart",
+        scope="cluster",
+        apply=restart,
         does="restarts PostgreSQL on all nodes at once (pcs resource restart, patronictl restart)",
         expect="the service is down during the restart; the primary stays on its node",
         proves="The trial measures the outage of a parameter change that requires a restart.",
     ),
-    _operation(
-        "rolling-restart",
-        "cluster",
-        restart_rolling,
+    _make_operation(
+        name="rolling-restart",
+        scope="cluster",
+        apply=restart_rolling,
         does="restarts the standbys one at a time, switches over, and restarts the old primary",
         expect="all servers are restarted, and the write outage is that of one switchover",
         proves="A parameter or a minor version can be changed with the outage of one switchover.",
@@ -248,29 +220,29 @@ FAULTS = (
         returns=survives,
         gives_up="in order",
     ),
-    _operation(
-        "standby",
-        "node",
-        put_in_standby,
+    _make_operation(
+        name="standby",
+        scope="node",
+        apply=put_in_standby,
         does="puts a node in standby mode; healing ends standby mode",
         expect="the primary moves to another node; after the healing, the node rejoins as a standby",
         proves="A node can be taken out of service and brought back without losing a commit.",
         returns=survives,
         unfit=needs_standby,
     ),
-    _operation(
-        "switchover",
-        "cluster",
-        switch_over,
+    _make_operation(
+        name="switchover",
+        scope="cluster",
+        apply=switch_over,
         does="waits until the best standby has caught up, and moves the primary to that standby",
         expect="no commit is lost, and writes stop only for the shutdown and the promotion",
         proves="The trial measures the outage of a planned switchover.",
         unfit=needs_standby,
     ),
-    _operation(
-        "update",
-        "cluster",
-        update,
+    _make_operation(
+        name="update",
+        scope="cluster",
+        apply=update,
         does="runs the steps of 'tuchanka update' on every node, without installing new packages",
         expect="each primary moves once, by a switchover; no node is fenced",
         proves="A package update causes no longer an outage than a switchover.",

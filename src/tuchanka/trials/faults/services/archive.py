@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import time
 from dataclasses import replace
+from functools import partial
 
 from tuchanka.base.errors import DeploymentError, MachineError, RestoreRefused
 from tuchanka.base.instance_paths import PG_SOCKETS
@@ -18,7 +19,7 @@ from tuchanka.node.archive.contents import info
 from tuchanka.node.archive.pgbackrest import Unavailable
 from tuchanka.topology.types import STORE, Instance
 from tuchanka.trials.faults.conditions import needs_standby, survives
-from tuchanka.trials.faults.fault import Apply, Fault, Heal, HealRank, Target, waits_for_healing
+from tuchanka.trials.faults.fault import Fault, HealRank, Target, waits_for_healing
 from tuchanka.trials.faults.inside import run_inside
 from tuchanka.trials.faults.inside.store_object import NOT_NOTICED, NOTHING_TO_DAMAGE
 from tuchanka.trials.faults.machine import pause, resume
@@ -276,30 +277,14 @@ async def bring_back(target: Target) -> None:
         unmark(deployment, TOTAL_LOSS, cluster.name)
 
 
-def _of_store(
-    name: str,
-    apply: Apply,
-    heal: Heal,
-    heal_rank: HealRank | None,
-    *,
-    does: str,
-    proves: str,
-    needs: tuple[type, ...] = NEEDS,
-    expect: str = "clients are not affected; WAL stays on the primary, and is archived after the healing",
-) -> Fault:
-    return Fault(
-        name=name,
-        family="services",
-        scope="service",
-        needs=needs,
-        does=does,
-        expect=expect,
-        proves=proves,
-        apply=apply,
-        heal=heal,
-        heal_rank=heal_rank,
-        predicts="unnoticed",
-    )
+_make_store_fault = partial(
+    Fault,
+    family="services",
+    scope="service",
+    needs=NEEDS,
+    expect="clients are not affected; WAL stays on the primary, and is archived after the healing",
+    predicts="unnoticed",
+)
 
 
 FAULTS = (
@@ -321,45 +306,45 @@ FAULTS = (
         unfit=needs_standby,
         role="standby",
     ),
-    _of_store(
-        "store-corrupted",
-        damage_object,
-        delete_damaged,
-        HealRank.DATA,
+    _make_store_fault(
+        name="store-corrupted",
+        apply=damage_object,
+        heal=delete_damaged,
+        heal_rank=HealRank.DATA,
         does="corrupts one byte of the newest WAL segment on the store's disk, and reads that segment",
         expect="archiving continues; after the object is deleted, the segment is archived again or a backup is taken",
         proves="A corrupted WAL segment in the archive is detected and replaced, and archiving continues.",
     ),
-    _of_store(
-        "store-forbidden",
-        apply_script(REVOKE),
-        heal_script(STORE, ALLOW),
-        HealRank.PROCESSES,
+    _make_store_fault(
+        name="store-forbidden",
+        apply=apply_script(REVOKE),
+        heal=heal_script(STORE, ALLOW),
+        heal_rank=HealRank.PROCESSES,
         does="changes the store's secret key, so that the store rejects every request",
         proves="A revoked S3 key stops only the archiving, which resumes when the key is valid again.",
     ),
-    _of_store(
-        "store-full",
-        fill("data"),
-        empty_disks,
-        None,
+    _make_store_fault(
+        name="store-full",
+        apply=fill("data"),
+        heal=empty_disks,
+        heal_rank=None,
         does="fills the store's data disk completely",
         proves="A full archive does not affect clients, and archiving resumes when space is available.",
     ),
-    _of_store(
-        "store-hung",
-        pause,
-        resume,
-        HealRank.RUNNING,
+    _make_store_fault(
+        name="store-hung",
+        apply=pause,
+        heal=resume,
+        heal_rank=HealRank.RUNNING,
         does="freezes the store's machine, so that connections are accepted but never answered",
         proves="Every request to the archive has a timeout.",
         needs=(Pause,),
     ),
-    _of_store(
-        "store-off",
-        power_off,
-        power_on,
-        HealRank.POWER,
+    _make_store_fault(
+        name="store-off",
+        apply=power_off,
+        heal=power_on,
+        heal_rank=HealRank.POWER,
         does="cuts the power of the store's machine",
         proves="No commit waits for the WAL archive.",
         needs=(Power,),
@@ -384,11 +369,11 @@ FAULTS = (
         role="primary",
         predicts="failover",
     ),
-    _of_store(
-        "store-slow",
-        apply_script(SLOW),
-        heal_script(STORE, FAST),
-        HealRank.RESOURCES,
+    _make_store_fault(
+        name="store-slow",
+        apply=apply_script(SLOW),
+        heal=heal_script(STORE, FAST),
+        heal_rank=HealRank.RESOURCES,
         does=f"limits the store's outgoing traffic to {RATE}/s, so that each response takes seconds",
         proves="Every request to a very slow archive times out, and does not affect clients.",
     ),
