@@ -4,31 +4,26 @@ Only the names in ``__all__`` are kept from release to release. The modules of t
 imported at its first use, so that a command loads only what it needs.
 """
 
-from importlib import import_module
-from typing import TYPE_CHECKING
-
 from tuchanka.base.errors import DeploymentBusy, InputError, NotConfirmed, TuchankaError
-
-if TYPE_CHECKING:
-    from tuchanka.api.deployment import Deployment, open_deployment
-    from tuchanka.api.events import Event
-    from tuchanka.api.failovers import Outage
-    from tuchanka.api.lab_instance import LabInstance, open_lab_instance
-    from tuchanka.api.outages import measure_outages
-    from tuchanka.api.pair import Pair, start_pair
-    from tuchanka.api.results import (
-        Applied,
-        ClusterStatus,
-        Difference,
-        Downtime,
-        InstanceStatus,
-        Measurement,
-        Plan,
-        Restored,
-        Status,
-        Switchover,
-    )
-    from tuchanka.api.workers import run_async
+lazy from tuchanka.api.deployment import Deployment, open_deployment
+lazy from tuchanka.api.events import Event
+lazy from tuchanka.api.failovers import Outage
+lazy from tuchanka.api.lab_instance import LabInstance, open_lab_instance
+lazy from tuchanka.api.outages import measure_outages
+lazy from tuchanka.api.pair import Pair, start_pair
+lazy from tuchanka.api.results import (
+    Applied,
+    ClusterStatus,
+    Difference,
+    Downtime,
+    InstanceStatus,
+    Measurement,
+    Plan,
+    Restored,
+    Status,
+    Switchover,
+)
+lazy from tuchanka.api.workers import run_async
 
 __all__ = [
     "Applied",
@@ -56,24 +51,3 @@ __all__ = [
     "run_async",
     "start_pair",
 ]
-
-if not TYPE_CHECKING:
-
-    def __getattr__(name: str) -> object:
-        if name not in __all__:
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        quickest_first = (
-            "results",
-            "failovers",
-            "pair",
-            "events",
-            "workers",
-            "deployment",
-            "outages",
-            "lab_instance",
-        )
-        modules = (import_module(f"{__name__}.{module}") for module in quickest_first)
-        return next(getattr(module, name) for module in modules if hasattr(module, name))
-
-    def __dir__() -> list[str]:
-        return __all__
