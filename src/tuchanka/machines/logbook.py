@@ -10,7 +10,7 @@ import shlex
 import sys
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -147,13 +147,8 @@ CURRENT: ContextVar[Logbook | None] = ContextVar("logbook", default=None)
 @contextmanager
 def keeping(command: str, folder: Path) -> Iterator[Logbook]:
     """Keep a log of the command in here: in the folder, unless ``prefer`` names a better one in time."""
-    book = Logbook(command, [folder])
-    before = CURRENT.set(book)
-    try:
+    with closing(Logbook(command, [folder])) as book, CURRENT.set(book):
         yield book
-    finally:
-        CURRENT.reset(before)
-        book.close()
 
 
 def show() -> None:

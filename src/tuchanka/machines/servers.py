@@ -64,11 +64,8 @@ _GIVEN_UP: ContextVar[set[Server] | None] = ContextVar("servers given up", defau
 @contextmanager
 def without_login_retries() -> Iterator[None]:
     """Give up a server at its first failed login: each later use fails at once, and nothing waits for its boot."""
-    token = _GIVEN_UP.set(set())
-    try:
+    with _GIVEN_UP.set(set()):
         yield
-    finally:
-        _GIVEN_UP.reset(token)
 
 
 def login_error(name: str, ssh: str, said: str) -> MachineError:

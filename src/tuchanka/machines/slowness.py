@@ -48,11 +48,8 @@ def wait_for_slow_machines(
     stretches: Sequence[int], inform: Callable[[str], None] = lambda _: None
 ) -> Iterator[None]:
     """Stretch missed timeouts inside the block by these factors, in turn; ``inform`` is told of the waits."""
-    outer = _POLICY.set(_Policy(stretches, inform))
-    try:
+    with _POLICY.set(_Policy(stretches, inform)):
         yield
-    finally:
-        _POLICY.reset(outer)
 
 
 def sum_timeouts(timeout_s: float) -> float:

@@ -46,11 +46,8 @@ _USED: ContextVar[dict[str, Runner]] = ContextVar("used machines")
 def track_machines() -> Iterator[Mapping[str, Runner]]:
     """Collect, by name, the machines that have answered their last command in the block. Blocks don't share them."""
     used: dict[str, Runner] = {}
-    outer = _USED.set(used)
-    try:
+    with _USED.set(used):
         yield used
-    finally:
-        _USED.reset(outer)
 
 
 class Executor(ABC):

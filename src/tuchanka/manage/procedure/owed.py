@@ -11,11 +11,8 @@ OWED: ContextVar[list[str] | None] = ContextVar("owed", default=None)
 def collect_owed() -> Iterator[list[str]]:
     """Collect the lines of ``note_owed`` inside the block."""
     lines: list[str] = []
-    outer = OWED.set(lines)
-    try:
+    with OWED.set(lines):
         yield lines
-    finally:
-        OWED.reset(outer)
 
 
 def note_owed(*lines: str) -> None:
