@@ -1,5 +1,6 @@
 """What a node of a real lab showed to the audit's script, read."""
 
+import json
 from pathlib import Path
 
 from tuchanka.measure.events.facts import ArchiveFacts, NodeFacts
@@ -15,7 +16,7 @@ NODE = "tuchanka2a"
 
 def test_all_that_a_healthy_primary_shows() -> None:
     shown = read(CLUSTER, NODE, SEEN, "armed")
-    facts = shown.encoded()
+    facts = json.loads(json.dumps(shown.encoded()))
     assert validate(NodeFacts, facts) == shown
     settings = facts.pop("settings")
     assert facts == {

@@ -4,7 +4,7 @@ A value that the node did not show is None, and left out of the JSON.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Any
 
 
@@ -43,17 +43,6 @@ class ArchiveFacts:
         """Whether the keeper and the archiver still have something to do."""
         return self.waiting >= FEW_FILES or bool(self.gaps)
 
-    def encoded(self) -> dict[str, Any]:
-        """Return the form that a history keeps."""
-        values = {
-            "waiting": self.waiting,
-            "waiting_bytes": self.waiting_bytes,
-            "limit_bytes": self.limit_bytes,
-            "most_bytes": self.most_bytes,
-            "notes": list(self.notes),
-        }
-        return values if self.gaps is None else {**values, "gaps": list(self.gaps)}
-
 
 @dataclass(frozen=True, slots=True)
 class CopyFacts:
@@ -72,19 +61,6 @@ class CopyFacts:
     rows: tuple[int, str]
     parents: Mapping[int, int]
     archive: ArchiveFacts | None = None
-
-    def encoded(self) -> dict[str, Any]:
-        """Return the form that a history keeps."""
-        values = {
-            "in_recovery": self.in_recovery,
-            "timeline": self.timeline,
-            "lsn": self.lsn,
-            "streaming": list(self.streaming),
-            "checksum_failures": self.checksum_failures,
-            "rows": list(self.rows),
-            "parents": {str(timeline): position for timeline, position in self.parents.items()},
-        }
-        return values if self.archive is None else {**values, "archive": self.archive.encoded()}
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,26 +96,9 @@ class NodeFacts:
 
     def encoded(self) -> dict[str, Any]:
         """Return the form that a history keeps."""
-        quorum = self.quorum
-        values = {
-            "watchdog": self.watchdog,
-            "boot": self.boot,
-            "cores": None if self.cores is None else list(self.cores),
-            "crashes": None if self.crashes is None else list(self.crashes),
-            "daemons": None if self.daemons is None else {name: list(pids) for name, pids in self.daemons.items()},
-            "quorum": None
-            if quorum is None
-            else {
-                "quorate": quorum.quorate,
-                "votes": quorum.votes,
-                "expected": quorum.expected,
-                "device": quorum.device,
-            },
-            "fail_counts": self.fail_counts,
-            "scores": self.scores,
-            "settings": self.settings,
-            "instances": None
-            if self.instances is None
-            else {name: copy.encoded() for name, copy in self.instances.items()},
-        }
-        return {name: value for name, value in values.items() if value is not None}
+        return asdict(self, dict_factory=_omit_unknown)
+
+
+def _omit_unknown(members: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Return the members without those that are None, except the two for which None is an answer."""
+    return {name: value for name, value in members if value is not None or name in {"device", "limit_bytes"}}
