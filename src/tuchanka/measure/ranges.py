@@ -7,13 +7,7 @@ Range = tuple[int, int]
 
 def to_ranges(numbers: Iterable[int]) -> tuple[Range, ...]:
     """Return the numbers as closed ranges, in order."""
-    ranges: list[Range] = []
-    for number in sorted(set(numbers)):
-        if ranges and number == ranges[-1][1] + 1:
-            ranges[-1] = (ranges[-1][0], number)
-        else:
-            ranges.append((number, number))
-    return tuple(ranges)
+    return joined((number, number) for number in numbers)
 
 
 def numbers_in(ranges: Iterable[Sequence[int]]) -> frozenset[int]:

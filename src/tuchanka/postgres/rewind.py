@@ -7,12 +7,10 @@ afterwards. So nothing that could read the primary's files stays behind.
 
 import contextlib
 import secrets
-from typing import Protocol
 
 from tuchanka.base.errors import TuchankaError
 from tuchanka.base.instance_paths import InstancePaths
 from tuchanka.base.runner import Runner
-from tuchanka.machines.base import Copier
 from tuchanka.node.postgres.pages import Fork
 from tuchanka.node.postgres.pg_rewind import FUNCTIONS, run_rewind
 from tuchanka.node.postgres.psql import psql
@@ -23,10 +21,6 @@ from tuchanka.postgres.checkpoint import checkpoint
 
 LOGIN_S = 3600.0
 """For so long the role's password is valid; pg_rewind connects at its start, and stays connected."""
-
-
-class Rewound(Runner, Copier, Protocol):
-    """The machine whose copy is rewound."""
 
 
 def role(node: str) -> str:
@@ -63,7 +57,7 @@ def make_sql(node: str, password: str) -> str:
 
 
 async def rewind(
-    machine: Rewound,
+    machine: Runner,
     source: Runner,
     paths: InstancePaths,
     *,

@@ -13,6 +13,7 @@ from tuchanka.base.queries import TIMELINE
 from tuchanka.base.quoting import identifier, literal
 from tuchanka.measure.client.identity import SERVER
 from tuchanka.measure.client.streams import role_query
+from tuchanka.measure.ranges import joined
 
 SCHEMA = "tuchanka_measure"
 COLUMNS = """\
@@ -153,13 +154,8 @@ class Table:
 
 def ranges(text: str | None) -> list[list[int]]:
     """Return the ranges that ``found`` tells, those that touch as one."""
-    merged: list[list[int]] = []
-    for first, last in (map(int, one.split("-")) for one in (text or "").split(",") if one):
-        if merged and first == merged[-1][1] + 1:
-            merged[-1][1] = last
-        else:
-            merged.append([first, last])
-    return merged
+    parts = ([*map(int, part.split("-"))] for part in (text or "").split(",") if part)
+    return [[first, last] for first, last in joined(parts)]
 
 
 # The tables of every run of this account, and whose each is.

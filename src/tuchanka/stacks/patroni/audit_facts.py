@@ -30,7 +30,6 @@ def script(cluster: Cluster, node: str, moment: Moment) -> str:
 
 def read(cluster: Cluster, node: str, text: str, watchdog: str) -> NodeFacts:
     """Return the facts that the script's output shows; what it doesn't show is left out."""
-    del watchdog  # it isn't used
     shown = read_sections(text)
     keys = read_keys(shown.get("keys", ""))
     return replace(

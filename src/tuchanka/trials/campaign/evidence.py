@@ -193,7 +193,7 @@ async def waiting_log_sampled(
     if not archived:
         yield
         return
-    looking = asyncio.create_task(_look_at_log(deployment, cluster, archived, add))
+    looking = asyncio.create_task(_look_at_log(deployment, archived, add))
     try:
         yield
     finally:
@@ -201,9 +201,7 @@ async def waiting_log_sampled(
         await asyncio.wait([looking])
 
 
-async def _look_at_log(
-    deployment: Deployment, cluster: Cluster, archived: list[Instance], add: Callable[[LogWaits], None]
-) -> None:
+async def _look_at_log(deployment: Deployment, archived: list[Instance], add: Callable[[LogWaits], None]) -> None:
     async def one(instance: Instance, node: str) -> None:
         folder = f"{instance.paths.data}/pg_wal"
         # A node that the fault took away has nothing to say.

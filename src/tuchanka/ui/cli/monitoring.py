@@ -11,9 +11,8 @@ from prometheus_client import generate_latest
 from rich.table import Table
 from rich.text import Text
 
-from tuchanka.api.opening import open_as_described, select_clusters
 from tuchanka.api.running import run
-from tuchanka.api.watching import ClusterWatch, omit_uncreated
+from tuchanka.api.watching import ClusterWatch, watch_clusters
 from tuchanka.base.errors import CommandFailed, DeadlineExceeded, InputError, MachineError
 from tuchanka.base.waiting import together
 from tuchanka.cluster.alarms import Judged, Metric, judge_alarms, measure_clusters, measure_outlooks
@@ -43,16 +42,6 @@ def _dump_alarm(judged: Judged) -> dict[str, object]:
     advice = {"says": alarm.says, "advice": alarm.advice, "unless": alarm.unless}
     place = {"cluster": judged.cluster, "about": judged.about}
     return {"name": alarm.name, "severity": alarm.severity, **rule, **advice, **place}
-
-
-def _watch(context: typer.Context, clusters: list[str] | None) -> ClusterWatch:
-    deployment = open_as_described(call_of(context))
-    return ClusterWatch(
-        deployment,
-        select_clusters(deployment.topology, clusters)
-        if clusters
-        else omit_uncreated(deployment, deployment.topology.clusters),
-    )
 
 
 async def _figures(watching: ClusterWatch, *, once: bool = True) -> tuple[Metric, ...]:
@@ -106,7 +95,7 @@ def alarms(context: typer.Context, clusters: Clusters = None) -> None:
 
     The exit status is 1 if an alarm is active.
     """
-    watching = _watch(context, clusters)
+    watching = watch_clusters(call_of(context), clusters)
     found = [one for one in judge_alarms(run(_figures(watching, once=False))) if one.on]
     why = [[*map(watching.here, alarm.causes)] for alarm in found]
     if settings(context).json:
@@ -144,7 +133,7 @@ def metrics(
     if file:
         show_json({"rules": rules, "dashboard": dashboard, "zabbix": template}[file]())
         return
-    watching = _watch(context, clusters)
+    watching = watch_clusters(call_of(context), clusters)
     if listen is None:
         typer.echo(generate_latest(registry(with_alarms(run(_figures(watching))))).decode(), nl=False)
         return
@@ -164,7 +153,7 @@ def notify(context: typer.Context, clusters: Clusters = None) -> None:
 
     The exit status is 1 if a message was not delivered.
     """
-    watching = _watch(context, clusters)
+    watching = watch_clusters(call_of(context), clusters)
     failures = run(send_test_messages(watching.deployment, watching.chosen))
     if settings(context).json:
         show_json([{"node": node, "delivered": not why, "why": why} for node, why in failures.items()])

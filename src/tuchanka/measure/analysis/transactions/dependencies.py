@@ -197,7 +197,7 @@ def plain_anomalies(history: History) -> Iterator[Anomaly]:
         if done.outcome == "ok":
             yield from _within(number, done.steps)
             yield from _updates(number, done.steps, updated)
-            yield from _halves(number, done.steps, followed, history)
+            yield from _halves(number, done.steps, followed)
 
 
 def _readers(history: History, *wanted: Read) -> tuple[int, ...]:
@@ -299,7 +299,7 @@ def _followed(history: History) -> dict[tuple[Hashable, Hashable], int]:
 
 
 def _halves(
-    number: int, steps: tuple[Append | Read, ...], followed: dict[tuple[Hashable, Hashable], int], history: History
+    number: int, steps: tuple[Append | Read, ...], followed: dict[tuple[Hashable, Hashable], int]
 ) -> Iterator[Anomaly]:
     """Yield reads that end in the middle of what another transaction wrote."""
     for step in steps:

@@ -55,14 +55,10 @@ SINGLE = DIRTY | {"lost-update", "G-single-item", "G-nonadjacent-item"}
 
 @dataclass(frozen=True, slots=True)
 class Model:
-    """What a database promises: the anomalies that it excludes, and the orders that may have no cycle.
-
-    ``strong``: nothing that was acknowledged is lost or late, either.
-    """
+    """What a database promises: the anomalies that it excludes, and the orders that may have no cycle."""
 
     forbids: frozenset[str]
     kinds: frozenset[Kind]
-    strong: bool = False
 
 
 PLAIN = {
@@ -78,7 +74,7 @@ STRONG = {
     "strict-serializable": "serializable",
 }
 MODELS = PLAIN | {
-    name: Model(PLAIN[plain].forbids | {"lost-append"}, PLAIN[plain].kinds | {Kind.LATER}, strong=True)
+    name: Model(PLAIN[plain].forbids | {"lost-append"}, PLAIN[plain].kinds | {Kind.LATER})
     for name, plain in STRONG.items()
 }
 
