@@ -145,6 +145,8 @@ class PacemakerConfiguration:
     needs = staticmethod(membership.needs)
     list_ports = staticmethod(membership.list_ports)
     list_paths = staticmethod(membership.list_paths)
+    renew_witness = staticmethod(membership.renew_witness)
+    is_witness_trusted = staticmethod(membership.is_witness_trusted)
 
     def secret_files(self, deployment: Deployment) -> Mapping[str, File]:
         """Return corosync's key."""
@@ -161,18 +163,10 @@ class PacemakerConfiguration:
         for node in (node for node in deployment.nodes(cluster) if list_checked(cluster, node.name)):
             await node.run(["sh", "-ec", RESTART_ROLE_CHECKS, "role-check"])
 
-    async def renew_witness(self, deployment: Deployment, cluster: Cluster, *, is_shared: bool) -> None:
-        """Replace the certificates of the quorum device."""
-        await membership.renew_witness(deployment, cluster, is_shared=is_shared)
-
     async def admit(self, deployment: Deployment, cluster: Cluster, machine: str) -> None:
         """Give it the trust of the other nodes and of the witness."""
         await replication_tls.admit(deployment, cluster, machine)
         await membership.admit(deployment, cluster, machine)
-
-    async def is_witness_trusted(self, deployment: Deployment, cluster: Cluster) -> bool:
-        """Compare the quorum server's certificate authority with that of the nodes."""
-        return await membership.is_witness_trusted(deployment, cluster)
 
     def find_file_impact(self, cluster: Cluster, path: str) -> ChangeImpact | None:
         """Look it up."""

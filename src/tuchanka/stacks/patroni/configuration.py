@@ -122,6 +122,7 @@ class PatroniConfiguration:
     dismiss_witness = staticmethod(etcd_witness.dismiss_witness)
     take_secrets = staticmethod(planned_work.start_anew)
     take_authority = staticmethod(new_authority.take_authority)
+    restart_in_place = staticmethod(planned_work.restart)
 
     async def renew_witness(self, deployment: Deployment, cluster: Cluster, *, is_shared: bool) -> None:
         """The witness has made no key itself."""
@@ -276,10 +277,6 @@ class PatroniConfiguration:
         self, deployment: Deployment, instance: Instance, node: str, limits: Mapping[str, int]
     ) -> None:
         """Patroni does that itself: it resumes a paused replay, and restarts the server with pg_control's limits."""
-
-    async def restart_in_place(self, deployment: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
-        """Use ``patronictl restart``: a primary keeps its lease meanwhile."""
-        await planned_work.restart(deployment, cluster, instance, node)
 
 
 def _activate_vip(names: InstanceNames) -> str:

@@ -9,9 +9,8 @@ from tuchanka.cluster.contract.audit import FinishAudit, Unsettled
 from tuchanka.cluster.contract.operate import Absence, Operation, Switch, Unfinished
 from tuchanka.cluster.contract.restore import ColdStart, PlannedStep, Purpose, Refill, Restore, Swap
 from tuchanka.cluster.contract.stack import Stack
-from tuchanka.cluster.deployment.model import Deployment, Lab
+from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.cluster.deployment.progress import Note, Progress
-from tuchanka.cluster.deployment.servers import Bare
 from tuchanka.machines.base import Node
 from tuchanka.measure.events.kinds import Event
 from tuchanka.node.events.rules import EventRule
@@ -41,6 +40,9 @@ class Patroni:
     reconfigurer = None
     plan_standalone = None
     reinitialise = staticmethod(planned_work.reinitialise)
+    setup = staticmethod(operate.setup)
+    stop = staticmethod(operate.stop)
+    restart = staticmethod(planned_work.restart)
 
     def render_files(self, topology: Topology, machine: str) -> Mapping[str, File]:
         """Render the files of a node, of another member of etcd, or of a proxy."""
@@ -73,10 +75,6 @@ class Patroni:
             await machine.put(render.secret_files(secrets.replication, secrets.services))
             await operate.name_card(deployment, machine)
 
-    async def setup(self, deployment: Lab | Bare, cluster: Cluster) -> None:
-        """Make the instances."""
-        await operate.setup(deployment, cluster)
-
     def predict(self, topology: Topology, cluster: Cluster, reaction: Reaction) -> Prediction | None:
         """Predict from the cluster's settings."""
         return settings.predict(settings.settings_of(cluster), reaction)
@@ -89,10 +87,6 @@ class Patroni:
         """Start the cluster on every node at once, and wait until it is healthy."""
         await operate.start(deployment, cluster, note)
         await operate.wait_healthy(deployment, cluster, note=note)
-
-    async def stop(self, deployment: Deployment, cluster: Cluster, nodes: Sequence[Node]) -> None:
-        """Stop the standbys, then the primaries, then etcd."""
-        await operate.stop(deployment, cluster, nodes)
 
     async def wait_healthy(self, deployment: Deployment, cluster: Cluster, note: Note) -> PatroniState:
         """Poll etcd and PostgreSQL until the cluster is healthy."""
@@ -180,10 +174,6 @@ class Patroni:
         """Bring the cluster up."""
         await operate.bring_up(deployment, cluster, progress)
         return ()
-
-    async def restart(self, deployment: Deployment, cluster: Cluster, instance: Instance, node: str | None) -> None:
-        """Use ``patronictl restart``."""
-        await planned_work.restart(deployment, cluster, instance, node)
 
     async def plan_absence(self, deployment: Deployment, cluster: Cluster, node: str) -> Absence:
         """Plan standby mode for the node, which stops Patroni there."""
