@@ -29,7 +29,7 @@ from tuchanka.manage.apply.changes import (
 from tuchanka.manage.apply.ordering.order import decide_steps
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.rehearsal import rehearse_work
-from tuchanka.manage.apply.steps.base import Step
+from tuchanka.manage.apply.steps.base import ShownStep
 from tuchanka.manage.apply.steps.machines import list_replica_steps
 from tuchanka.manage.apply.transition import make_transition
 from tuchanka.manage.apply.watchdogs import plan_with_watchdogs
@@ -43,7 +43,7 @@ class Proposal:
 
     topology: Topology
     plan: Plan
-    steps: tuple[Step, ...] = ()
+    steps: tuple[ShownStep, ...] = ()
     refusal: str = ""
 
     def list_uncompared(self) -> list[str]:

@@ -21,17 +21,18 @@ REPLACED = "/var/lib/tuchanka/replaced"
 class Adjustment:
     """One difference on a node or in a cluster, and the step that ends it while the cluster serves.
 
-    ``lines`` say what differs in ``subject``, and ``paths`` are the files that are written. ``run`` takes the
-    directory in which the nodes keep what it replaces.
+    ``action`` is the step's name in the progress, and ``summary`` its description in the plan. ``lines`` say what
+    differs in ``subject``. ``run`` takes the directory in which the nodes keep what it replaces.
     """
 
-    action: Literal["write", "configure", "reload stack", "share"]
+    action: str
     where: str
     subject: str
     consequence: Consequence
     lines: tuple[str, ...]
     run: Callable[[str], Awaitable[None]] = field(compare=False)
-    paths: tuple[str, ...] = ()
+    summary: str
+    kind: Literal["file", "setting", "shared"] = "file"
     instance: str = ""
 
 

@@ -226,6 +226,13 @@ class Configuration(Protocol):
         """Restart one server, which keeps its role. The node finishes the restart even if the caller is killed."""
 
 
+def name_files(paths: Collection[str]) -> str:
+    """Return the words that follow "write" in a step of a plan: the files' names, or their number above three."""
+    if len(paths) > 3:
+        return f"or remove {len(paths)} files"
+    return ", ".join(path.rpartition("/")[2] for path in paths)
+
+
 def configuration_of(cluster: Cluster) -> Configuration:
     """Return the configuration interface of the cluster's stack."""
     found: Configuration = import_module(f"tuchanka.stacks.{cluster.stack}.configuration").CONFIGURATION

@@ -3,9 +3,10 @@
 Only keys and settings are compared. With ``managed = true``, ``apply`` changes the timeouts and helpers.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from typing import override
 
 from tuchanka.base.errors import DeploymentError, Problem
 from tuchanka.base.waiting import both, together
@@ -17,13 +18,11 @@ from tuchanka.cluster.health import list_problems
 from tuchanka.machines.unattended import run_to_its_end
 from tuchanka.manage.adopt.survey import topology_now
 from tuchanka.manage.apply.planning.compare import describe_override, describe_running_value, mask_secrets
-from tuchanka.manage.apply.planning.model import Difference, Kind, Plan
+from tuchanka.manage.apply.planning.model import Difference, Plan
 from tuchanka.manage.apply.planning.plan import find_primaries, list_unseen_servers, observe_machines
 from tuchanka.manage.apply.planning.server import CONFIGURED, Server
 from tuchanka.manage.apply.planning.wanted import Wanted
-from tuchanka.manage.apply.steps.base import Step
-from tuchanka.manage.apply.steps.configuration import ChangeFiles, ChangeSharedConfiguration, ReloadStack
-from tuchanka.manage.apply.steps.servers import ConfigureServer
+from tuchanka.manage.apply.steps.base import ShownStep
 from tuchanka.manage.lint.topology import lint
 from tuchanka.migrations.servers.old_files import REMOVE_PATCHED_PAF
 from tuchanka.topology.differ import differences
@@ -31,13 +30,19 @@ from tuchanka.topology.types import Instance, Topology
 from tuchanka.topology.values import SECRET_NAME, is_setting
 
 EARLIER_S = 360
-KINDS: dict[str, Kind] = {"share": "shared", "configure": "setting"}
-STEPS: dict[str, Callable[[Adjustment], Step]] = {
-    "write": lambda adjustment: ChangeFiles(adjustment.where, adjustment.paths),
-    "configure": lambda adjustment: ConfigureServer(adjustment.where, adjustment.instance, adjustment.paths, ()),
-    "reload stack": lambda adjustment: ReloadStack(adjustment.where, adjustment.paths),
-    "share": lambda adjustment: ChangeSharedConfiguration(adjustment.where, ()),
-}
+
+
+@dataclass(frozen=True)
+class AdjustmentStep(ShownStep):
+    """An adjustment, as a plan shows it."""
+
+    adjustment: Adjustment
+    summary = "{step.adjustment.summary}"
+
+    @property
+    @override
+    def target(self) -> str:
+        return self.adjustment.where
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,17 +54,16 @@ class ManagedWork:
     left: tuple[Difference, ...] = ()
 
     @property
-    def steps(self) -> tuple[Step, ...]:
+    def steps(self) -> tuple[AdjustmentStep, ...]:
         """The adjustments as steps of ``apply``; none if it would refuse."""
-        steps = (STEPS[adjustment.action](adjustment) for adjustment in self.adjustments)
-        return () if self.plan.obstacles else tuple(steps)
+        return () if self.plan.obstacles else tuple(map(AdjustmentStep, self.adjustments))
 
 
-def describe_key_drift(now: Topology, topology: Topology) -> tuple[str, ...]:
+def describe_key_drift(actual: Topology, topology: Topology) -> tuple[str, ...]:
     """Return a line for each key, other than a setting, that the servers have otherwise than the topology. Pure."""
     return tuple(
         line.replace(": was ", ": is ", 1).replace(", is now ", ", wanted ", 1)
-        for line in differences(now, topology)
+        for line in differences(actual, topology)
         if ".settings." not in line.partition(": ")[0]
     )
 
@@ -74,15 +78,15 @@ async def compare_adopted(servers: Deployment) -> tuple[Topology, Plan]:
     nodes = [
         Wanted(node.name, {}, {}, (), {}, SECRET_NAME) for cluster in topology.clusters for node in cluster.nodes
     ]
-    now, (seen, silent) = await both(topology_now(topology), observe_machines(servers, topology, nodes))
-    found: list[Difference] = []
+    actual, (seen, silent) = await both(topology_now(topology), observe_machines(servers, topology, nodes))
+    drift: list[Difference] = []
     for instance in (instance for cluster in topology.clusters for instance in cluster.instances):
         running = {
             node: shown.servers[instance.name] for node, shown in seen.items() if instance.name in shown.servers
         }
-        found += compare_adopted_settings(instance, running)
+        drift += compare_adopted_settings(instance, running)
     unseen = tuple(list_unseen_servers(topology, seen))
-    return now, Plan(describe_key_drift(now, topology), tuple(found), {}, find_primaries(seen), silent, unseen)
+    return actual, Plan(describe_key_drift(actual, topology), tuple(drift), {}, find_primaries(seen), silent, unseen)
 
 
 def compare_adopted_settings(instance: Instance, servers: Mapping[str, Server]) -> Iterator[Difference]:
@@ -122,11 +126,11 @@ def can_be_changed(topology: Topology) -> bool:
     return topology.managed and len(topology.clusters) == 1 and is_known
 
 
-def list_other_drift(now: Topology, topology: Topology) -> tuple[str, ...]:
+def list_other_drift(actual: Topology, topology: Topology) -> tuple[str, ...]:
     """Return the keys that differ on the servers, except for those that ``apply`` changes. Pure."""
-    (found,), (wanted,) = now.clusters, topology.clusters
-    found = replace(found, patroni=replace(wanted.patroni, watchdog=found.patroni.watchdog))
-    return describe_key_drift(replace(now, overrides=topology.overrides, clusters=(found,)), topology)
+    (cluster,), (wanted,) = actual.clusters, topology.clusters
+    cluster = replace(cluster, patroni=replace(wanted.patroni, watchdog=cluster.patroni.watchdog))
+    return describe_key_drift(replace(actual, overrides=topology.overrides, clusters=(cluster,)), topology)
 
 
 def find_topology_obstacles(topology: Topology) -> Iterator[Problem]:
@@ -146,7 +150,7 @@ def assemble_work(topology: Topology, plan: Plan, comparison: Comparison) -> Man
     differences = tuple(
         Difference(
             adjustment.where,
-            KINDS.get(adjustment.action, "file"),
+            adjustment.kind,
             adjustment.subject,
             "adopted",
             adjustment.consequence,
@@ -169,17 +173,17 @@ async def plan_adopted(servers: Deployment) -> ManagedWork:
         TuchankaError: the cluster can't be read.
     """
     topology, cluster = servers.topology, servers.topology.clusters[0]
-    now, plan = await compare_adopted(servers)
+    actual, plan = await compare_adopted(servers)
     if not can_be_changed(topology):
         return ManagedWork(plan)
     if plan.silent or plan.unseen:
         what = "apply needs all nodes, and a running server for each copy"
         return ManagedWork(replace(plan, obstacles=(Problem(cluster.name, what, "run 'tuchanka status'"),)))
-    if drift := list_other_drift(now, topology):
+    if drift := list_other_drift(actual, topology):
         what = "apply changes only the timeouts and helpers of an adopted cluster, but other keys differ"
         obstacle = Problem(cluster.name, what, "correct the topology, or run 'tuchanka adopt HOST' again")
         return ManagedWork(replace(plan, keys=drift, obstacles=(obstacle,)))
-    return assemble_work(topology, plan, await find_comparer(cluster)(servers, cluster, now))
+    return assemble_work(topology, plan, await find_comparer(cluster)(servers, cluster, actual))
 
 
 async def wait_for_earlier_run(servers: Deployment) -> None:
@@ -201,14 +205,14 @@ async def apply_managed(servers: Deployment, work: ManagedWork, progress: Progre
     for problem in ["it is in maintenance"] if state.maintenance else texts:
         what = f"apply needs a healthy cluster: {problem}"
         raise DeploymentError(what, where=cluster.name, hint="run 'tuchanka status'", code="unhealthy")
-    kept = f"{REPLACED}/{datetime.now(UTC):%Y%m%dT%H%M%S}"
+    directory = f"{REPLACED}/{datetime.now(UTC):%Y%m%dT%H%M%S}"
     for adjustment in work.adjustments:
         with progress.step(adjustment.action, adjustment.where) as note:
             note(adjustment.subject)
-            await adjustment.run(kept)
+            await adjustment.run(directory)
             if adjustment.action == "write":
                 await servers.machine(adjustment.where).run(["sh", "-ec", REMOVE_PATCHED_PAF, "helpers"])
     with progress.step("healthy", cluster.name) as note:
         await stack.wait_healthy(servers, cluster, note)
     with progress.step("compare", cluster.name):
-        return kept, await plan_adopted(servers)
+        return directory, await plan_adopted(servers)

@@ -14,7 +14,7 @@ from tuchanka.manage.apply.planning.model import (
     find_gravest_consequence,
 )
 from tuchanka.manage.apply.planning.server import AT_LEAST
-from tuchanka.manage.apply.steps.base import Downtime, Step
+from tuchanka.manage.apply.steps.base import Downtime, ShownStep
 from tuchanka.postgres.sizing import Sizing
 from tuchanka.topology.types import Cluster, Instance, Topology
 
@@ -130,7 +130,7 @@ def _join_shared_keys(differences: Sequence[Difference], topology: Topology) -> 
         )
 
 
-def predict_outages(plan: Plan, steps: Sequence[Step], topology: Topology) -> dict[str, str]:
+def predict_outages(plan: Plan, steps: Sequence[ShownStep], topology: Topology) -> dict[str, str]:
     """Return cluster → the expected write downtime, for each cluster with differences and a prediction."""
     outages = {}
     for cluster in topology.clusters:
@@ -144,7 +144,7 @@ def predict_outages(plan: Plan, steps: Sequence[Step], topology: Topology) -> di
 
 
 def _describe_outage(
-    plan: Plan, differences: Sequence[Difference], steps: Sequence[Step], topology: Topology, cluster: Cluster
+    plan: Plan, differences: Sequence[Difference], steps: Sequence[ShownStep], topology: Topology, cluster: Cluster
 ) -> str:
     """Describe what a cluster's steps, or without steps its differences, will cost its clients; empty if unknown."""
     if steps:

@@ -84,14 +84,8 @@ async def plan_hand_back(servers: Servers) -> HandBack:
     """
     topology, records = servers.topology, read_inheritance(servers.path)
     instances = [instance for cluster in topology.clusters for instance in cluster.instances]
-    instance = next(
-        (
-            candidate
-            for candidate in instances
-            if candidate.data_from in candidate.nodes and candidate.name in records
-        ),
-        None,
-    )
+    taken_over = (instance for instance in instances if instance.data_from in instance.nodes)
+    instance = next((instance for instance in taken_over if instance.name in records), None)
     if instance is None:
         hint = "only an instance with data_from can be handed back"
         raise DeploymentError("no single server was taken over", where=topology.source, hint=hint)

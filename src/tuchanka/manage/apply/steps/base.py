@@ -12,6 +12,7 @@ from enum import Enum, auto
 from functools import partial
 from typing import ClassVar, override
 
+from tuchanka.cluster.contract.configuration import name_files
 from tuchanka.cluster.deployment.model import Lab
 from tuchanka.cluster.deployment.progress import Progress
 from tuchanka.cluster.deployment.servers import Servers
@@ -23,7 +24,6 @@ from tuchanka.manage.procedure.tasks import Task
 from tuchanka.topology.types import Cluster, Topology
 
 STANDBY_MODE = "a node in standby mode"
-MOST_NAMED_FILES = 3
 
 
 class Downtime(Enum):
@@ -34,11 +34,41 @@ class Downtime(Enum):
     STACK_RESTART = auto()
 
 
-class Step(ABC):
-    """One step of ``apply``. A subclass is a frozen dataclass, whose name in words is the name of its task."""
+class ShownStep(ABC):
+    """What ``plan`` shows of a step: its line, and the downtime that it causes."""
 
     summary: ClassVar[str]
     """What ``plan`` says that the step does; ``{step.FIELD}`` stands for a field."""
+
+    @property
+    @abstractmethod
+    def target(self) -> str:
+        """The name of the machine, cluster or deployment that the step changes."""
+
+    def describe(self, topology: Topology) -> str:
+        """Return the step's line in ``plan``."""
+        return f"{self.target}: {self.summarize(topology)}"
+
+    def summarize(self, topology: Topology) -> str:
+        """Say what the step does. Override this where a fixed ``summary`` is not enough."""
+        return self.summary.format(step=self)
+
+    def concerns(self, cluster: Cluster) -> bool:
+        """Say whether the step changes the cluster or one of its nodes."""
+        return self.target in {cluster.name, *(node.name for node in cluster.nodes)}
+
+    def predict_downtime(self, plan: Plan, cluster: Cluster) -> Downtime | None:
+        """Return why the step will interrupt the writes in a cluster that it concerns."""
+        return None
+
+    def list_pauses(self, cluster: Cluster) -> Iterable[str]:
+        """Describe the other interruptions that the step causes in a cluster that it concerns."""
+        return ()
+
+
+class Step(ShownStep):
+    """One step of ``apply``. A subclass is a frozen dataclass, whose name in words is the name of its task."""
+
     holds: ClassVar[tuple[str, ...]] = ()
     """What stays held if the command is killed in this step; ``status`` shows it."""
     is_measured: ClassVar[bool] = True
@@ -59,11 +89,6 @@ class Step(ABC):
     """``apply`` waits at its end until the proxies serve."""
 
     @property
-    @abstractmethod
-    def target(self) -> str:
-        """The name of the machine, cluster or deployment that the step changes."""
-
-    @property
     def name(self) -> str:
         """The name of the class in words, and the target, as in ``restart stack prod``."""
         return " ".join((*map(str.lower, re.findall("[A-Z][a-z]*", type(self).__name__)), self.target))
@@ -72,18 +97,6 @@ class Step(ABC):
     def written_paths(self) -> tuple[str, ...]:
         """The paths that the step writes or removes."""
         return ()
-
-    def describe(self, topology: Topology) -> str:
-        """Return the step's line in ``plan``."""
-        return f"{self.target}: {self.summarize(topology)}"
-
-    def summarize(self, topology: Topology) -> str:
-        """Say what the step does. Override this where a fixed ``summary`` is not enough."""
-        return self.summary.format(step=self)
-
-    def concerns(self, cluster: Cluster) -> bool:
-        """Say whether the step changes the cluster or one of its nodes."""
-        return self.target in {cluster.name, *(node.name for node in cluster.nodes)}
 
     def list_subjects(self) -> Collection[tuple[str, str]]:
         """Return the machine or cluster, and the subject, of each difference that the step removes."""
@@ -105,24 +118,16 @@ class Step(ABC):
         """Return the nodes from which the step moves the instance's primary, if it is there."""
         return ()
 
-    def predict_downtime(self, plan: Plan, cluster: Cluster) -> Downtime | None:
-        """Return why the step will interrupt the writes in a cluster that it concerns."""
-        return None
-
-    def list_pauses(self, cluster: Cluster) -> Iterable[str]:
-        """Describe the other interruptions that the step causes in a cluster that it concerns."""
-        return ()
-
-    async def check_directories(self, context: Context) -> None:  # noqa: B027 - optional
+    async def check_directories(self, context: Context) -> None:
         """Refuse the change if the step would create data in a directory that is not empty."""
 
-    async def rehearse(self, context: Context) -> None:  # noqa: B027 - optional
+    async def rehearse(self, context: Context) -> None:
         """Refuse the change if the step is known to fail, and change nothing.
 
         If the work ``is_rehearsed_late``, this is not called, and ``take`` has to make the checks that it needs.
         """
 
-    async def prepare(self, context: Context) -> None:  # noqa: B027 - optional
+    async def prepare(self, context: Context) -> None:
         """Do the part of the step that precedes the heartbeat, and the ``take`` of all steps."""
 
     @abstractmethod
@@ -178,10 +183,8 @@ class FileStep(Step):
 
     @property
     def file_names(self) -> str:
-        """The words that follow "write" in a summary: the names of the files, or their number if there are many."""
-        if len(self.paths) > MOST_NAMED_FILES:
-            return f"or remove {len(self.paths)} files"
-        return ", ".join(path.rpartition("/")[2] for path in self.paths)
+        """The words that follow "write" in a summary."""
+        return name_files(self.paths)
 
 
 def select_steps[S: Step](steps: Iterable[Step], kind: type[S]) -> list[S]:

@@ -20,6 +20,7 @@ from tuchanka.base.quoting import literal
 from tuchanka.base.sections import limited, read_sections, side_by_side
 from tuchanka.base.waiting import together, wait_until
 from tuchanka.cluster.contract.adopted import Adjustment, Comparison, describe_change
+from tuchanka.cluster.contract.configuration import name_files
 from tuchanka.cluster.deployment.model import Deployment
 from tuchanka.machines.base import Node
 from tuchanka.machines.unattended import run_to_its_end
@@ -117,7 +118,7 @@ def _adjust_helpers(
     node = tools.machine.name
     before = f"set -- {shlex.quote(tools.name(node))}\n{configuration.WITHOUT_MONITORS}" if is_in_use else ""
     run = partial(replace_files, tools.machine, changes, before=before, after=helpers.IN_FORCE)
-    yield Adjustment("write", node, "the helpers", "service", tuple(lines), run, tuple(changes))
+    yield Adjustment("write", node, "the helpers", "service", tuple(lines), run, f"write {name_files(changes)}")
 
 
 def _list_stale(view: NodeView, timing: Timing) -> list[str]:
@@ -156,8 +157,9 @@ def _adjust_corosync(
 
     if lines:
         shown = tuple(dict.fromkeys(lines))
+        summary = "write corosync.conf, and reload it on all nodes at once"
         yield Adjustment(
-            "reload stack", cluster.name, COROSYNC, "qdevice" if restarting else "service", shown, run, (COROSYNC,)
+            "reload stack", cluster.name, COROSYNC, "qdevice" if restarting else "service", shown, run, summary
         )
 
 
@@ -180,8 +182,10 @@ async def _adjust_server(machine: Node, instance: Instance, timing: Timing) -> l
 
     lines = tuple(describe_change(name, f"{running[name]} ms", f"{value} ms") for name, value in wanted.items())
     lines += ("logical consumers get 60 s by ALTER ROLE ALL",) if spares_consumers else ()
-    subject = "the replication timeouts"
-    adjustment = Adjustment("configure", machine.name, subject, "reload", lines, run, (system,), instance.name)
+    subject, summary = "the replication timeouts", f"write postgresql.auto.conf, reload {instance.name}"
+    adjustment = Adjustment(
+        "configure", machine.name, subject, "reload", lines, run, summary, "setting", instance.name
+    )
     return [adjustment] if wanted else []
 
 
@@ -281,7 +285,9 @@ async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> 
             machines[0], change
         )
         run = partial(_write_cib, deployment, cluster, timing, wait_ms)
-        of_cib.append(Adjustment("share", cluster.name, "CIB", "nothing", change.lines, run))
+        of_cib.append(
+            Adjustment("share", cluster.name, "CIB", "nothing", change.lines, run, "change the CIB", "shared")
+        )
         if change.exchanged:
             of_cib[0] = replace(of_cib[0], consequence="maintenance")
 

@@ -57,7 +57,11 @@ async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> 
                 describe_change(f"{names.scope} {key}", json.dumps(told[key]), new) for key, new in changes.items()
             )
             run = partial(_edit, deployment, instance, changes)
-            adjustments.append(Adjustment("share", cluster.name, names.scope, "nothing", tuple(lines), run))
+            adjustments.append(
+                Adjustment(
+                    "share", cluster.name, names.scope, "nothing", tuple(lines), run, "change the DCS", "shared"
+                )
+            )
         if changes.keys() & {"ttl", "loop_wait", "retry_timeout"}:
             grep = ["grep", "-rhs", "safety_margin", names.config]
             shown = await together(*(deployment.machine(name).run(grep, check=False) for name in instance.nodes))
