@@ -20,7 +20,7 @@ from tests.patience import HANGS_S
 RECORD = Path("tests/long/record.tsv")
 DATA_WORDS = re.compile(
     r"lost|uncounted|acknowledged|\brows?\b|\bcommits?\b|\bselect\b|\b(run_)?sql\(|\bask\(|\bWrong\b|anomal"
-    r"|primaries|dual.primary|split.brain|outlives_its_lease|violated",
+    r"|primaries|dual.primary|split.brain|violated",
     re.IGNORECASE,
 )
 """A failure whose message or statements have one of these may mean lost rows or two primaries."""

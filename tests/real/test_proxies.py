@@ -43,14 +43,20 @@ ONE_STACK = pytest.mark.parametrize("lab", [FENCING], ids=["pacemaker"], indirec
 def lab(
     request: pytest.FixtureRequest, watched: Watched, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RealLab]:
+    """Patroni's lab is the previous release's, updated under clients. test_pair_upgrade.py updates Pacemaker."""
     assert watched
-    folder = tmp_path_factory.mktemp("proxies")
+    folder, is_released = tmp_path_factory.mktemp("proxies"), request.param == PATRONI
     (folder / "t.toml").write_text(EXAMPLE.replace(FENCING, request.param))
     with new_lab() as made:
-        released = RealLab(made.folder, install(PREVIOUS_RELEASE, folder))
-        released.run("--topology", str(folder / "t.toml"), "up", seconds=UP_S)
+        builder = RealLab(made.folder, install(PREVIOUS_RELEASE, folder)) if is_released else made
+        builder.run("--topology", str(folder / "t.toml"), "up", seconds=UP_S)
         made.run("psql", "shop", "--", "-c", "create user app password 'app'", "-c", "create database app owner app")
         subprocess.run(as_client(made, "pgbench", "-iq", "-h", PROXIES["proxy1"]), check=True)
+        if is_released:
+            made.run("status")
+            with run_clients(made, folder):
+                made.run("apply", "--yes", "main", seconds=UP_S)
+            made.run("plan")
         yield made
 
 
@@ -91,10 +97,7 @@ def keep_transactions(lab: RealLab) -> Iterator[None]:
         assert [psql.communicate(b"commit;\n", HANGS_S)[0] for psql in sessions] == 2 * [b"COMMIT\n"]
 
 
-def test_one_apply_updates_released_proxies_without_an_error(lab: RealLab, tmp_path: Path) -> None:
-    lab.run("status")
-    with run_clients(lab, tmp_path):
-        lab.run("apply", "--yes", "main", seconds=UP_S)
+def test_proxies_stay_healthy_if_public_may_not_connect(lab: RealLab) -> None:
     lab.sql(find_primary(lab), "revoke connect on database postgres from public")
     lab.run("status")
 
