@@ -6,14 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from tuchanka.services.bundle import program
-from tuchanka.services.node_package import LINK, render_package
+from tuchanka.services.node_package import LINK, render_bundle, render_package
 
 ROOT = Path(__file__).parents[2]
 SYSTEM_PYTHON = "/usr/bin/python3"
 BUNDLES = {
     "node": {path.removeprefix(LINK): file.content for path, file in render_package().items()},
-    "collector": program("tuchanka.stacks.pacemaker.collector"),
+    "collector": render_bundle("tuchanka.stacks.pacemaker.collector"),
 }
 IMPORT_ALL = "import sys; sys.path.append('.'); [__import__(name) for name in sys.argv[1:]]"
 

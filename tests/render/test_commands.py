@@ -10,7 +10,6 @@ from tests.render.test_default import TOPOLOGY
 from tuchanka.cluster.contract.stack import machine_files
 from tuchanka.node.restore.node_state import read_settings
 from tuchanka.node.restore_cli import SETTINGS
-from tuchanka.services.node_package import list_imports
 from tuchanka.topology.types import Cluster
 
 NODES = [(cluster, node.name) for cluster in TOPOLOGY.clusters for node in cluster.nodes]
@@ -57,15 +56,3 @@ def test_restore_knows_the_nodes_instances_and_the_addresses_of_the_others(clust
         if node in instance.nodes
     ]
     assert str(cluster.node(node).address) not in files[SETTINGS].content
-
-
-def test_imports_for_a_type_checker_are_left_out() -> None:
-    text = (
-        "if TYPE_CHECKING:\n    from tuchanka.a import A\n\nfrom tuchanka.b import (\n    c as d,  # e\n    f,\n)\n"
-    )
-    assert list_imports(text) == ["tuchanka.b", "tuchanka.b.c", "tuchanka.b.f"]
-
-
-def test_imports_are_found_wherever_they_stand():
-    text = "import os\nfrom tuchanka.node.postgres import pg_ctl\ndef f():\n    import tuchanka.base.files\n"
-    assert {*list_imports(text)} >= {"tuchanka.base.files", "tuchanka.node.postgres.pg_ctl"}

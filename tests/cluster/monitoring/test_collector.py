@@ -10,7 +10,7 @@ import pytest
 
 from tests.imports import imports
 from tuchanka.cluster.state import ClusterState
-from tuchanka.services.bundle import program
+from tuchanka.services.node_package import render_bundle
 from tuchanka.services.zabbix.monitored import monitored, read_monitored, write_monitored
 from tuchanka.stacks.pacemaker import collector
 from tuchanka.stacks.pacemaker.observe import reports as looks_of
@@ -92,5 +92,5 @@ def test_what_it_is_told_comes_back_and_has_no_way_to_a_device(name: str) -> Non
 
 def test_it_needs_nothing_that_its_machine_lacks() -> None:
     there = {"tuchanka", "pydantic", "pydantic_core", "prometheus_client", "cronsim", *sys.stdlib_module_names}
-    for name, text in program(collector.__name__).items():
+    for name, text in render_bundle(collector.__name__).items():
         assert {module.partition(".")[0] for module, _ in imports(text)} <= there, name

@@ -10,8 +10,8 @@ from typing import Any
 from tuchanka.base.connections import format_environment
 from tuchanka.base.files import File
 from tuchanka.services.base import LAB_CA, TLS_CERTIFICATE, TLS_KEY, HostedService, Service, and_then_primary
-from tuchanka.services.bundle import program
 from tuchanka.services.claims import Port
+from tuchanka.services.node_package import render_bundle
 from tuchanka.services.templating import fill
 from tuchanka.services.zabbix.monitored import MONITORED, monitored, write_monitored
 from tuchanka.services.zabbix.names import (
@@ -310,4 +310,4 @@ def _fill(template: str, **values: object) -> str:
 def _collector_files(topology: Topology) -> dict[str, File]:
     """Return the program that reads the clusters; ``check`` refuses a stack that has none."""
     module = next(filter(None, (cluster.traits.collector for cluster in topology.clusters)), None)
-    return {f"{COLLECTOR}/{path}": File(text) for path, text in program(module).items()} if module else {}
+    return {f"{COLLECTOR}/{path}": File(text) for path, text in render_bundle(module).items()} if module else {}
