@@ -2,8 +2,13 @@
 
 import pytest
 
+from tuchanka.manage.apply.ordering.order import decide_steps
+from tuchanka.manage.apply.planning.model import Difference, Plan
+from tuchanka.manage.apply.steps.configuration import ChangeSharedConfiguration
+from tuchanka.manage.apply.steps.updates import UpdatePrograms
 from tuchanka.migrations.helper_switches import SWITCHES
 from tuchanka.migrations.topology import upgrade_topology
+from tuchanka.stacks.pacemaker.render.helpers import WATCH
 from tuchanka.topology.differ import differences
 from tuchanka.topology.load import default_text, parse
 
@@ -33,6 +38,17 @@ def test_only_a_cluster_without_any_helper_becomes_stock(keys: list[str], stock:
     expected = parse(f"helpers.stock = {str(stock).lower()}\n{WITHOUT_TABLE}", "expected")
     assert differences(expected, parse(migrated, "migrated")) == ()
     assert upgrade_topology(migrated) == migrated
+
+
+def test_all_nodes_get_a_missing_helper_before_the_wait_for_fencing_is_shortened():
+    topology = parse(upgrade_topology(f"helpers.pacemaker_watch = false\n{WITHOUT_TABLE}"), "migrated")
+    wait = Difference("tuchanka2", "shared", "property stonith-watchdog-timeout", "version", "nothing", outdated=True)
+    watches = (
+        Difference(node, "programs", "programs", "version", "service", outdated=True, paths=(WATCH,))
+        for node in ("tuchanka2a", "tuchanka2b")
+    )
+    steps = decide_steps(Plan(differences=(wait, *watches)), topology, topology).steps
+    assert [type(step) for step in steps] == [UpdatePrograms, UpdatePrograms, ChangeSharedConfiguration]
 
 
 def test_a_topology_without_switches_keeps_its_text():
