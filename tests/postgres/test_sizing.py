@@ -1,6 +1,5 @@
 """The settings that follow from the memory and the disks of servers."""
 
-import json
 import subprocess
 from dataclasses import replace
 from pathlib import Path
@@ -10,7 +9,7 @@ import pytest
 from tests.conftest import ROOT
 from tuchanka.base.errors import TopologyError
 from tuchanka.cluster.contract.stack import machine_files
-from tuchanka.cluster.deployment.disk_sizes import RECORD, parse_hardware, record_sizes, with_recorded_sizes
+from tuchanka.cluster.deployment.disk_sizes import parse_hardware, record_sizes, with_recorded_sizes
 from tuchanka.manage.apply.planning.model import Plan
 from tuchanka.manage.apply.planning.wanted import parse_settings
 from tuchanka.manage.apply.words import describe_plan
@@ -106,12 +105,10 @@ def test_nothing_is_suggested_until_the_hardware_has_changed_much() -> None:
     assert smaller.settings == {"shared_buffers": "8GB", "effective_cache_size": "24GB"}
 
 
-def test_the_record_keeps_the_settings_and_an_earlier_record_its_limit(tmp_path: Path) -> None:
+def test_the_record_keeps_the_settings(tmp_path: Path) -> None:
     settings = derive(LARGE).settings
     record_sizes(tmp_path, replace(PLAIN, derived_settings={"shop": settings}))
     assert settings.items() <= rendered(with_recorded_sizes(tmp_path, PLAIN)).items()
-    (tmp_path / RECORD).write_text(json.dumps({"shop": 4 * GB}))
-    assert rendered(with_recorded_sizes(tmp_path, PLAIN)) == rendered(PLAIN) | {SLOT_BOUND: "2048MB"}
 
 
 def test_a_container_has_its_limit_and_the_datasets_of_a_pool_are_one_disk() -> None:

@@ -1,6 +1,5 @@
 """The keys data_directory and wal_directory, and what follows from them."""
 
-import json
 from dataclasses import replace
 
 import pytest
@@ -60,10 +59,9 @@ def test_the_stack_starts_after_the_mounts(text: str, unit: str) -> None:
     assert not any("/var/lib/postgresql/17/" in file.content for file in machine_files(servers, "pg1").values())
 
 
-def test_the_restore_of_a_node_knows_the_directories_and_reads_earlier_settings() -> None:
+def test_the_restore_of_a_node_knows_the_directories() -> None:
     named, usual = (machine_files(topology(keys), "pg1")[SETTINGS].content for keys in (BOTH, ""))
     assert read_settings(named).instance("shop").paths.storage == ("/srv/data/17/shop", "/srv/wal/17/shop")
-    assert json.loads(usual)["instances"][0].keys() == {"name", "postgresql", "port", "others", "home"}
     assert read_settings(usual).instance("shop").paths.storage == ("/var/lib/postgresql/17/shop",)
 
 

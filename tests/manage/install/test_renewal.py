@@ -62,7 +62,7 @@ def test_corosync_is_reloaded_only_when_every_running_node_has_the_key(
 
     monkeypatch.setattr(configuration, "observe_for_decision", observe)
     lab: Any = SimpleNamespace(topology=TOPOLOGY, folder=StateFolder(tmp_path), machine=nodes.get, made=bool)
-    lab.secrets = lambda: secrets_of(lab)
+    lab.path, lab.secrets = tmp_path, lambda: secrets_of(lab)
     use_stack(SimpleNamespace(observe=observe))
     lab.secrets()
     renewal.renew(lab, renewal.Renewable.PASSWORDS)

@@ -15,10 +15,10 @@ from tuchanka.base.runner import Completed
 from tuchanka.cluster.deployment import servers
 from tuchanka.cluster.deployment.archive_ids import ArchiveIds, write_archive_ids
 from tuchanka.cluster.deployment.folder import StateFolder
-from tuchanka.cluster.deployment.leaving import Leaving
 from tuchanka.cluster.deployment.majority import Version
 from tuchanka.cluster.deployment.progress import Silent
 from tuchanka.cluster.deployment.state_copy import write_version
+from tuchanka.cluster.state_store.journal import Leaving
 from tuchanka.manage.leave.departure import SHARED, Departure
 from tuchanka.node.postgres import storage
 from tuchanka.topology.load import parse
