@@ -148,7 +148,7 @@ class Table(BaseModel):
 
 @cache
 def model_of(kind: Any) -> type[Table]:
-    """Return what checks the table that a class of the topology is written as."""
+    """Return the pydantic model that validates the TOML table of the topology's dataclass ``kind``."""
     keys = {
         field.name: _field(get_args(field.type)[0], key, default_of(field, key))
         for field in fields(kind)
@@ -162,20 +162,23 @@ def model_of(kind: Any) -> type[Table]:
 
 
 def _field(kind: Any, key: Key, default: Any) -> Any:
-    """Return a key's type and rules, as ``create_model`` takes them."""
-    written = _type_in_file(kind, key.value, key.names)
+    """Return the type and the pydantic ``Field`` of a TOML key, as ``create_model`` takes them."""
+    file_type = _type_in_file(kind, key.value, key.names)
     if kind in TABLES and default == {}:
-        default = written()
+        default = file_type()
     elif isinstance(default, tuple):
         default = list(default)
-    low, high = ("ge", "le") if written in (int, float) else ("min_length", "max_length")
+    low, high = ("ge", "le") if file_type in (int, float) else ("min_length", "max_length")
     bounds: dict[str, Any] = {low: key.least, high: key.most}
     rules = Field(default, alias=key.called or None, description=key.meaning, **bounds)
-    return (written | None if default is None else written), rules
+    return (file_type | None if default is None else file_type), rules
 
 
 def _type_in_file(kind: Any, value: str, names: str = "") -> Any:
-    """Return how a type is written: a tuple as a list, or with ``names`` as a table for each of its elements."""
+    """Return the type that pydantic validates for a field of type ``kind``: a tuple becomes a list.
+
+    ``value`` and ``names`` name constrained types in ``values``. With ``names``, a tuple is a table with such keys.
+    """
     origin, inside = get_origin(kind), get_args(kind)
     if origin is UnionType:  # with None, for which TOML has no word
         return _type_in_file(inside[0], value, names)

@@ -35,7 +35,7 @@ class Receiver:
         return f"notify.receivers.{self.name}" if self.name else "notify"
 
     def wants(self, event: str, severity: str) -> bool:
-        """Say whether the receiver gets a message."""
+        """Return whether the receiver gets messages of this kind and severity; heartbeats ignore severity."""
         is_severe = event == "heartbeat" or SEVERITIES.index(severity) >= SEVERITIES.index(self.severity)
         return event in self.events and is_severe
 
@@ -52,7 +52,7 @@ class Notify:
     ] = ()
 
     def list_receivers(self) -> tuple[Receiver, ...]:
-        """Return all receivers."""
+        """Return all receivers, beginning with the unnamed one that ``command`` or ``url_file`` defines."""
         unnamed = Receiver("", self.command, self.url_file)
         return (unnamed, *self.receivers) if self.command or self.url_file else self.receivers
 

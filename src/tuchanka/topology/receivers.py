@@ -19,6 +19,7 @@ def check_receivers(notify: Table) -> Iterator[Problem]:
 
 
 def _check_target(key: str, table: Table) -> Iterator[Problem]:
+    """Yield a problem unless the receiver has either ``command`` or ``url_file``, and that is no literal URL."""
     if bool(table.command) == bool(table.url_file):
         yield Problem(key, "needs exactly one receiver", "set either command or url_file")
     elif (table.url_file or table.command).startswith(("http://", "https://")):

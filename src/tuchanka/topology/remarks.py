@@ -5,7 +5,7 @@ from tuchanka.topology.types import Cluster, Instance
 
 
 def instance_key(cluster: Cluster, instance: Instance) -> str:
-    """Return the key of the instance's table."""
+    """Return the dotted TOML key of the instance's table."""
     return f"clusters.{cluster.name}.instances.{instance.name}"
 
 
@@ -15,7 +15,7 @@ def counted(count: int, noun: str) -> str:
 
 
 def describe_fallback(key: str, stack: str, *, standby_s: float, primary_s: float) -> Problem:
-    """Return how long the commits of a synchronous pair wait after the loss of either node, and what is left then."""
+    """Return the lint warning that a synchronous pair blocks commits after a node's loss, and then runs alone."""
     what = (
         f"under {stack}, commits block for about {standby_s:.0f} s after the loss of the standby and "
         f"{primary_s:.0f} s after the loss of the primary; new commits are then on one node only"

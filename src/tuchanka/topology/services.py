@@ -244,13 +244,13 @@ class Archive:
 
     @property
     def repositories(self) -> Mapping[Repository, "Archive"]:
-        """Each repository, as an archive with only that repository."""
+        """The first and any second repository, each as an ``Archive`` with only that repository."""
         first = replace(self, second=None)
         if self.second is None:
             return {FIRST: first}
         inherited = None if self.second.store else self.passphrase_file
-        own = asdict(replace(self.second, passphrase_file=self.second.passphrase_file or inherited))
-        return {FIRST: first, SECOND: replace(first, host=None, backup_from="primary", **own)}
+        overrides = asdict(replace(self.second, passphrase_file=self.second.passphrase_file or inherited))
+        return {FIRST: first, SECOND: replace(first, host=None, backup_from="primary", **overrides)}
 
     @property
     def place(self) -> str:
@@ -261,11 +261,11 @@ class Archive:
 
     @property
     def retention(self) -> Retention:
-        """The schedule of the backups."""
+        """The intervals of full and differential backups, and the retention period."""
         return Retention(self.full_s, self.differential_s, self.keep_s)
 
     def describe_space(self) -> str:
-        """Say how much space each repository needs."""
+        """Return a sentence on the disk space that each repository needs."""
         return self.retention.describe(is_block_incremental=self.block_incremental)
 
 
@@ -306,7 +306,7 @@ class Directory:
 
     @property
     def place(self) -> tuple[str, int]:
-        """The host, and the port."""
+        """The LDAP server's host and port."""
         host, _, port = self.uri.removeprefix("ldaps://").partition(":")
         return host, int(port or LDAPS)
 

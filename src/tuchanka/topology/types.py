@@ -291,12 +291,12 @@ class Instance:
 
     @property
     def resource(self) -> str:
-        """What its stack calls it."""
+        """The instance's name in Pacemaker or Patroni, which may differ in an adopted cluster."""
         return (self.found and self.found.resource) or self.name
 
     @property
     def is_pair(self) -> bool:
-        """Whether it is a synchronous pair that falls back to its primary alone."""
+        """Whether it is a synchronous pair: the primary keeps committing alone if its standby is lost."""
         return self.synchronous is not None and self.synchronous.fallback
 
     @property
@@ -306,12 +306,12 @@ class Instance:
 
     @property
     def paths(self) -> InstancePaths:
-        """Where it is on each of its nodes."""
+        """The instance's directories and files on each of its nodes."""
         named = {"data": self.data_directory, "wal": self.wal_directory}
-        own = {kind: for_version(directory, self.postgresql) for kind, directory in named.items() if directory}
+        overrides = {kind: for_version(directory, self.postgresql) for kind, directory in named.items() if directory}
         if self.role_prefix:
-            own["role_prefix"] = self.role_prefix
-        return InstancePaths(self.postgresql, self.name, found=self.found.folders if self.found else own)
+            overrides["role_prefix"] = self.role_prefix
+        return InstancePaths(self.postgresql, self.name, found=self.found.folders if self.found else overrides)
 
 
 @dataclass(frozen=True, slots=True)
@@ -385,17 +385,17 @@ class Cluster:
 
     @property
     def node_names(self) -> dict[str, str]:
-        """What the stack calls a node → its name, where they differ."""
+        """A node's name in Pacemaker or Patroni → its name in the topology, for the nodes with ``known_as``."""
         return {node.known_as: node.name for node in self.nodes if node.known_as}
 
     @property
     def witness_votes(self) -> int:
-        """The votes of its quorum device."""
+        """The number of votes of the cluster's quorum device; 0 without a witness."""
         return self.witness * (self.found.witness_votes if self.found else 1)
 
     @property
     def traits(self) -> Traits:
-        """What sets its stack apart."""
+        """The fixed properties of the cluster's stack, Pacemaker or Patroni."""
         return traits_of(self.stack)
 
     def node(self, name: str) -> Node:
@@ -512,7 +512,7 @@ class Topology:
 
     @property
     def on_servers(self) -> bool:
-        """Whether its machines exist, and aren't ours to make or break."""
+        """Whether the machines are the user's servers, and not a lab that tuchanka creates and breaks."""
         return self.provider == SERVERS
 
     @property
@@ -547,7 +547,7 @@ class Topology:
         raise UnknownName("node", node, [member.name for c in self.clusters for member in c.nodes])
 
     def cluster_with_instance(self, instance: str) -> Cluster:
-        """Return the cluster that keeps the instance."""
+        """Return the cluster that runs the instance, or raise ``UnknownName``."""
         for cluster in self.clusters:
             if any(member.name == instance for member in cluster.instances):
                 return cluster
@@ -574,7 +574,7 @@ class Topology:
         return any(replica.name == name for replica in self.replicas)
 
     def find_replica(self, name: str) -> tuple[Cluster, Replica]:
-        """Return the replica called ``name``, after its cluster."""
+        """Return the cluster that has the replica called ``name``, and that replica."""
         replica = find_named("replica", name, self.replicas)
         return next(cluster for cluster in self.clusters if replica in cluster.replicas), replica
 
