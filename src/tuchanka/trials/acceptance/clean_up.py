@@ -45,7 +45,7 @@ class Identity:
 
 
 def read_identity(servers: Servers) -> Identity:
-    """Return the identity in the state of locked servers; its fields are empty if nothing is deployed."""
+    """Return the ID, topology text and archive IDs of locked servers; all empty if nothing is deployed."""
     folder = servers.folder
     text = folder.read_topology() if folder.topology_file.exists() else ""
     return Identity(read_version(folder).deployment, text, read_archive_ids(folder))
@@ -98,9 +98,10 @@ async def remove_test_cluster(servers: Servers, deployed: Identity, progress: Pr
 
 
 async def _refuse_user_data(servers: Servers, cluster: Cluster, instance: Instance) -> None:
+    """Raise ``DeploymentError`` if the primary has a database or table that the test has not created."""
     primary = servers.machine(await find_primary_node(servers, cluster, instance))
-    found = await psql(primary, instance.port, FIND_USER_DATA.format(heartbeat=instance.paths.heartbeat))
-    if data := found.stdout.strip():
+    result = await psql(primary, instance.port, FIND_USER_DATA.format(heartbeat=instance.paths.heartbeat))
+    if data := result.stdout.strip():
         raise _make_refusal(instance.name, f"the test has not created {data}")
 
 

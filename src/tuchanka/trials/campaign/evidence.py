@@ -41,16 +41,16 @@ COLOURS = re.compile(r"\x1b\[[0-9;]*m")
 async def read_journal(
     machine: Node, since: float, earlier: Sequence[ClocksCompared]
 ) -> tuple[list[Journal], list[ClocksCompared]]:
-    """Return the machine's journal since a moment, in our time, and the samples of its clocks that say so.
+    """Return a machine's journal since ``since`` in this host's monotonic time, and the clock samples used.
 
-    ``earlier`` are samples from the trial's course. A machine that can't be asked says nothing.
+    ``earlier`` are the samples taken during the trial. An unreachable machine gives no entries.
     """
-    now = await clocks.sample(machine)
-    if now is None:
+    latest = await clocks.sample(machine)
+    if latest is None:
         return [], list(earlier)
-    samples = [*earlier, now]
+    samples = [*earlier, latest]
     # By its wall clock, whichever way that was set meanwhile.
-    begin = min(clocks.wall_at(one, since) for one in samples) - MARGIN_S
+    begin = min(clocks.wall_at(sample, since) for sample in samples) - MARGIN_S
     command = ["journalctl", "--quiet", "--output=json", f"--since=@{begin:.0f}"]
     try:
         done = await machine.run(command, timeout=JOURNAL_S, check=False)
@@ -60,7 +60,7 @@ async def read_journal(
 
 
 def in_our_time(node: str, text: str, samples: Sequence[ClocksCompared]) -> list[Journal]:
-    """Return what is of interest of ``journalctl --output=json`` (systemd.journal-fields(7)). Pure."""
+    """Parse the failover-related entries of ``journalctl --output=json``, in this host's monotonic time. Pure."""
     # All entries say whether the clock was set.
     entries = [entry for entry in map(_parse, text.splitlines()) if entry]
     moments = clocks.translate([_stamp(entry) for entry in entries], samples)
@@ -72,12 +72,13 @@ def in_our_time(node: str, text: str, samples: Sequence[ClocksCompared]) -> list
 
 
 def _parse(line: str) -> dict[str, Any] | None:
+    """Parse a JSON journal entry (systemd.journal-fields(7)); ``None`` if it is cut off or has no timestamps."""
     try:
         entry: dict[str, Any] = json.loads(line)
     except ValueError:  # cut off by a power loss
         return None
-    if isinstance(said := entry.get("MESSAGE"), list):
-        plain = COLOURS.sub("", bytes(said).decode(errors="replace")).replace("\t", " ")
+    if isinstance(message := entry.get("MESSAGE"), list):
+        plain = COLOURS.sub("", bytes(message).decode(errors="replace")).replace("\t", " ")
         if plain.isprintable():  # but for its colours
             entry["MESSAGE"] = plain
     return entry if {"_BOOT_ID", "__MONOTONIC_TIMESTAMP", "__REALTIME_TIMESTAMP"} <= entry.keys() else None
@@ -102,11 +103,13 @@ def _is_of_interest(entry: dict[str, Any]) -> bool:
 
 
 async def run_started(deployment: Deployment, clusters: tuple[Cluster, ...], command: str) -> RunStarted:
-    """Return what is measured; the clusters' machines are on."""
-    known = system_of(deployment.topology).packages
-    of_stacks = dict.fromkeys(package for cluster in clusters for package in known.stacks[cluster.stack].measured)
-    packages = (*(known.server.format(version) for version in deployment.topology.versions), *of_stacks)
-    found = {
+    """Return the event that records a run's host, profile and software versions. The machines must be on."""
+    package_names = system_of(deployment.topology).packages
+    of_stacks = dict.fromkeys(
+        package for cluster in clusters for package in package_names.stacks[cluster.stack].measured
+    )
+    packages = (*(package_names.server.format(version) for version in deployment.topology.versions), *of_stacks)
+    versions = {
         cluster.name: await system_of(deployment.topology).installer.read_versions(
             deployment.nodes(cluster)[0], packages
         )
@@ -122,7 +125,7 @@ async def run_started(deployment: Deployment, clusters: tuple[Cluster, ...], com
             "tuchanka": __version__,
             "Python": ".".join(map(str, sys.version_info[:3])),
             "kernel": os.uname().release,
-            **joined_versions(found),
+            **joined_versions(versions),
         },
         memory_bytes=os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
         command=command,
@@ -131,14 +134,17 @@ async def run_started(deployment: Deployment, clusters: tuple[Cluster, ...], com
 
 
 def joined_versions(found: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
-    """Join cluster → program → version: where the clusters differ, each version says whose it is."""
+    """Reduce cluster → program → version to program → version; differing versions are listed with their cluster."""
     programs = dict.fromkeys(program for versions in found.values() for program in versions)
-    every = {program: {cluster: each.get(program, "none") for cluster, each in found.items()} for program in programs}
+    by_program = {
+        program: {cluster: installed.get(program, "none") for cluster, installed in found.items()}
+        for program in programs
+    }
     return {
-        program: next(iter(of.values()))
-        if len(set(of.values())) == 1
-        else ", ".join(f"{version} ({cluster})" for cluster, version in of.items())
-        for program, of in every.items()
+        program: next(iter(by_cluster.values()))
+        if len(set(by_cluster.values())) == 1
+        else ", ".join(f"{version} ({cluster})" for cluster, version in by_cluster.items())
+        for program, by_cluster in by_program.items()
     }
 
 
@@ -155,7 +161,7 @@ async def ask_primary[T](
     *,
     what: str,
 ) -> T:
-    """Return what ``question`` returns for the node with the primary; one that goes meanwhile has a successor.
+    """Return ``question(node)`` for the primary's node; after a failure, retry on whichever node is the primary.
 
     Raises:
         DeadlineExceeded: none answered within a minute; ``what`` says for what one was needed.
@@ -188,20 +194,24 @@ COUNT_S = 5.0
 async def waiting_log_sampled(
     deployment: Deployment, cluster: Cluster, add: Callable[[LogWaits], None]
 ) -> AsyncIterator[None]:
-    """Record what waits as long as the block runs; nothing where there is no archive."""
-    archived = [one for one in cluster.instances if one.archive and deployment.topology.archive is not None]
+    """While the block runs, pass samples of each archived instance's unarchived WAL to ``add``."""
+    archived = [
+        instance for instance in cluster.instances if instance.archive and deployment.topology.archive is not None
+    ]
     if not archived:
         yield
         return
-    looking = asyncio.create_task(_look_at_log(deployment, archived, add))
+    sampler = asyncio.create_task(_look_at_log(deployment, archived, add))
     try:
         yield
     finally:
-        looking.cancel()
-        await asyncio.wait([looking])
+        sampler.cancel()
+        await asyncio.wait([sampler])
 
 
 async def _look_at_log(deployment: Deployment, archived: list[Instance], add: Callable[[LogWaits], None]) -> None:
+    """Pass the bytes of unarchived WAL on each node to ``add``, every ``LOG_EVERY_S`` until cancelled."""
+
     async def one(instance: Instance, node: str) -> None:
         folder = f"{instance.paths.data}/pg_wal"
         # A node that the fault took away has nothing to say.
@@ -209,8 +219,8 @@ async def _look_at_log(deployment: Deployment, archived: list[Instance], add: Ca
             done = await deployment.machine(node).run(
                 ["sh", "-c", COUNT, "count", folder], timeout=COUNT_S, check=False
             )
-            if (found := read_count(done.stdout)) is not None:
-                add(LogWaits(time.monotonic(), instance.name, node, found[1]))
+            if (backlog := read_count(done.stdout)) is not None:
+                add(LogWaits(time.monotonic(), instance.name, node, backlog[1]))
 
     while True:
         await together(*(one(instance, node) for instance in archived for node in instance.nodes))
@@ -228,14 +238,14 @@ Add = Callable[[AlarmsSeen], None]
 
 
 async def alarms_raised(deployment: Deployment, cluster: Cluster, trial: int, add: Add) -> None:
-    """Look until an alarm is on if something is wrong, and otherwise none; add the last look to the history."""
+    """Poll until alarms are active exactly if the cluster has problems, or time out; ``add`` the last sample."""
     await _look_at_alarms(
         deployment, cluster, trial, add, lambda seen: bool(seen.alarms) == bool(seen.wrong), RAISED_S
     )
 
 
 async def alarms_closed(deployment: Deployment, cluster: Cluster, trial: int, add: Add) -> None:
-    """Look until no alarm is on, and nothing wrong; add the last look to the history."""
+    """Poll until the cluster has neither alarms nor problems, or time out; ``add`` the last sample."""
     await _look_at_alarms(deployment, cluster, trial, add, lambda seen: not seen.alarms and not seen.wrong, CLOSED_S)
 
 
@@ -247,6 +257,7 @@ async def _look_at_alarms(
     enough: Callable[[AlarmsSeen], bool],
     seconds: float,
 ) -> None:
+    """Poll the alarms and problems until ``enough`` accepts them or ``seconds`` pass; ``add`` the last sample."""
     seen = AlarmsSeen(time.monotonic(), trial, [], ["the cluster's state can't be read"])
 
     async def as_wanted() -> bool:
@@ -270,17 +281,20 @@ FOLDER = "evidence"
 
 
 async def keep_evidence(deployment: Deployment, cluster: Cluster, folder: Path, trial: int, moment: str = "") -> str:
-    """Ask every machine of the cluster, and the witness, for everything; return where it is, below ``folder``.
+    """Save diagnostics of the cluster's nodes and witness, and return their directory relative to ``folder``.
 
-    ``moment`` names a look of its own in the middle of a trial. A machine that is off only has its console.
+    ``moment`` names a subdirectory for a collection in mid-trial. A machine that is off gives only its console log.
     """
-    here = Path(FOLDER) / f"trial-{trial}" / moment
+    directory = Path(FOLDER) / f"trial-{trial}" / moment
     machines = deployment.machines_of((cluster,))
-    await together(*(_of_machine(one, folder / here / one.name, stack_of(cluster).evidence) for one in machines))
-    return str(here)
+    await together(
+        *(_of_machine(machine, folder / directory / machine.name, stack_of(cluster).evidence) for machine in machines)
+    )
+    return str(directory)
 
 
 async def _of_machine(machine: Node, folder: Path, commands: Mapping[str, str]) -> None:
+    """Save a machine's console log and, unless it is off, the output of ``commands`` (file name → script)."""
     folder.mkdir(parents=True, exist_ok=True)
     if isinstance(machine, Console):
         _write(folder / "console.txt", machine.console_log())

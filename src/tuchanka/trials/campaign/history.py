@@ -61,7 +61,7 @@ class History:
 
     @property
     def folder(self) -> Path:
-        """Where the history is, and what belongs to it."""
+        """The run's directory, which contains the history file."""
         return self.path.parent
 
     def add(self, event: Event) -> None:
@@ -81,7 +81,7 @@ class History:
 
 
 def _ends_with_event(path: Path, begin: int) -> bool:
-    """Say whether what follows the first ``begin`` bytes is an event that only lacks its line's end."""
+    """Return whether the bytes from offset ``begin`` on are a complete event that only lacks its newline."""
     with path.open("rb") as file:
         file.seek(begin)
         rest = file.read()

@@ -39,7 +39,7 @@ PRIMARY_S = 30.0
 
 
 def drawn(seed: int, count: int, kinds: Sequence[Kind] = KINDS) -> Iterator[tuple[Kind, float]]:
-    """Yield kinds in turn and seconds, the same for the same seed: short and long ones as often (logarithmic)."""
+    """Yield ``count`` interruptions, the same for the same seed: the kinds in turn, with log-uniform seconds."""
     random = Random(seed)  # noqa: S311 - to be repeated, not to be secret
     for number in range(count):
         kind = kinds[number % len(kinds)]
@@ -47,11 +47,7 @@ def drawn(seed: int, count: int, kinds: Sequence[Kind] = KINDS) -> Iterator[tupl
 
 
 def kept(folder: Path) -> tuple[Interruption, ...]:
-    """Return the interruptions that were recorded in a folder.
-
-    Raises:
-        InputError: the file is damaged.
-    """
+    """Return the interruptions recorded in a run's directory; raise ``InputError`` if their file is damaged."""
     file, hint = folder / FILE, "pass a new directory as --out"
     lines = read_text(file, hint=hint).splitlines() if file.exists() else []
     try:
@@ -71,12 +67,9 @@ async def interrupt_all(
     folder: Path,
     progress: Progress,
 ) -> None:
-    """Interrupt the primary so many times, and record each; goes on after those that the folder has.
+    """Interrupt the primary ``count`` times, and record each result; skip those already recorded in ``folder``.
 
-    What becomes of the load's transactions is a campaign's business; here it only keeps the cluster busy.
-
-    Raises:
-        DeadlineExceeded: the cluster has no primary, or doesn't become healthy.
+    ``load`` only keeps the cluster busy. A missing primary or a failed repair raises ``DeadlineExceeded``.
     """
     done = len(kept(folder))
     await bring_up(lab, cluster, progress)
@@ -95,15 +88,15 @@ async def interrupt_all(
                 acknowledged.clear()
                 await wait_until(truth(lambda: bool(acknowledged)), deadline_s=PRIMARY_S, what="the first beat")
                 await asyncio.sleep(BEATS_S)
-                found = await interrupt(lab, cluster, instance, kind, seconds)
-                found = replace(found, away=round(without_writes(acknowledged), 2))
-                note("another primary" if found.failover else "reset" if found.reset else "nothing happened")
+                result = await interrupt(lab, cluster, instance, kind, seconds)
+                result = replace(result, away=round(without_writes(acknowledged), 2))
+                note("another primary" if result.failover else "reset" if result.reset else "nothing happened")
             with (folder / FILE).open("a", encoding="utf-8") as file:
-                file.write(json.dumps(asdict(found)) + "\n")
+                file.write(json.dumps(asdict(result)) + "\n")
 
 
 async def interrupt(lab: Lab, cluster: Cluster, instance: Instance, kind: Kind, seconds: float) -> Interruption:
-    """Interrupt the primary once, wait until the cluster is healthy, and say what has become of it."""
+    """Interrupt the primary's machine once, restore the cluster, and return whether it failed over or was reset."""
     await reset_rejoin(lab, cluster)
     before = await _primary(lab, cluster, instance)
     machine = lab.machine(before)
@@ -120,7 +113,7 @@ async def interrupt(lab: Lab, cluster: Cluster, instance: Instance, kind: Kind, 
 
 
 async def _interrupted(machine: Machine, kind: Kind, seconds: float) -> float:
-    """Interrupt the machine, and return for how long that was."""
+    """Pause the machine, cut its link or hang its disk for ``seconds``; return the actual duration."""
     if kind == "storage":
         return await _without_storage(machine, seconds)
     began = await (machine.pause() if kind == "pause" else machine.link(up=False))
@@ -154,4 +147,5 @@ async def _primary(lab: Lab, cluster: Cluster, instance: Instance) -> str:
 
 
 def _stops(machine: Machine) -> int:
+    """Return how often the machine has stopped; 0 if its provider keeps no power log."""
     return len(machine.stops()) if isinstance(machine, PowerLog) else 0

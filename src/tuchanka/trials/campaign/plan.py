@@ -67,23 +67,23 @@ class Planned:
 
 
 def make_plan(topology: Topology, catalogue: Mapping[str, Fault], options: CampaignOptions) -> tuple[Planned, ...]:
-    """Return the trials, the clusters taking turns; what comes for one cluster doesn't depend on the others.
+    """Return the campaign's trials, with the clusters taking turns; each cluster's sequence is independent.
 
     Raises:
         InputError: no fault that was asked for can be tried on any of the clusters.
     """
     clusters = [topology.cluster(name) for name in options.clusters]
     faults = in_order([catalogue[name] for name in options.faults])
-    fitting = {cluster.name: [one for one in faults if not unfit(one, topology, cluster)] for cluster in clusters}
+    fitting = {cluster.name: [item for item in faults if not unfit(item, topology, cluster)] for cluster in clusters}
     if not any(fitting.values()):
-        reasons = dict.fromkeys(unfit(one, topology, cluster) for cluster in clusters for one in faults)
+        reasons = dict.fromkeys(unfit(item, topology, cluster) for cluster in clusters for item in faults)
         hint = "see 'tuchanka fault list'"
         raise InputError(f"no fault can be tried: {'; '.join(reasons)}", hint=hint, code="no-fitting-fault")
     sequences = [
         list(islice(_sequence(cluster, fitting[cluster.name], options), _length(len(fitting[cluster.name]), options)))
         for cluster in clusters
     ]
-    turns = [one for turn in zip_longest(*sequences) for one in turn if one is not None]
+    turns = [item for turn in zip_longest(*sequences) for item in turn if item is not None]
     return tuple(
         Planned(number, cluster, instance, fault, options.target)
         for number, (cluster, instance, fault) in enumerate(turns, 1)
@@ -97,7 +97,7 @@ def in_order(faults: Sequence[Fault]) -> list[Fault]:
 
 
 def _sequence(cluster: Cluster, faults: Sequence[Fault], options: CampaignOptions) -> Iterator[tuple[str, str, str]]:
-    """Yield cluster, instance and fault without end: every fault once in order, then again and again as drawn.
+    """Yield (cluster, instance, fault) endlessly: one round of all faults in order, then shuffled rounds.
 
     Each later round is drawn as a whole, so that the counts of the faults never differ by more than one.
     """
@@ -112,7 +112,7 @@ def _sequence(cluster: Cluster, faults: Sequence[Fault], options: CampaignOption
 
 
 def _length(faults: int, options: CampaignOptions) -> int | None:
-    """Return how many trials of a cluster are planned."""
+    """Return the number of trials to plan for a cluster to which this many faults apply."""
     if options.rounds is not None:
         return faults * options.rounds
     if options.duration_s is not None:
@@ -121,12 +121,12 @@ def _length(faults: int, options: CampaignOptions) -> int | None:
 
 
 def dice(seed: int, trial: Planned) -> Random:
-    """Return what draws the trial's target, the same whenever the trial is repeated."""
+    """Return the random generator that picks the trial's target; it is the same when the trial is repeated."""
     return Random(f"{seed} {trial.number}")  # noqa: S311 - to be repeated, not to be secret
 
 
 def to_event(t: float, options: CampaignOptions, plan: Sequence[Planned], command: str) -> CampaignPlanned:
-    """Return the event that keeps the plan in the history."""
+    """Return the event that records a campaign's options and trials in the history, at monotonic time ``t``."""
     return CampaignPlanned(
         t,
         seed=options.seed,
@@ -136,14 +136,14 @@ def to_event(t: float, options: CampaignOptions, plan: Sequence[Planned], comman
         rounds=options.rounds,
         duration_s=options.duration_s,
         command=command,
-        trials=[[one.number, one.cluster, one.instance, one.fault, one.target] for one in plan],
+        trials=[[trial.number, trial.cluster, trial.instance, trial.fault, trial.target] for trial in plan],
         load=str(options.load) if options.load else "",
         workload=str(options.workload) if options.workload else "",
     )
 
 
 def from_event(event: CampaignPlanned) -> tuple[CampaignOptions, tuple[Planned, ...]]:
-    """Return what was asked for, and the trials of the plan."""
+    """Return the campaign's options and planned trials from their event in a history."""
     options = CampaignOptions(
         tuple(event.clusters),
         tuple(event.faults),
@@ -154,7 +154,7 @@ def from_event(event: CampaignPlanned) -> tuple[CampaignOptions, tuple[Planned, 
         Load.of(event.load) if event.load else None,
         Wanted.of(event.workload) if event.workload else None,
     )
-    return options, tuple(Planned(*one) for one in event.trials)
+    return options, tuple(Planned(*row) for row in event.trials)
 
 
 # What is done of a planned campaign, and what is left.
@@ -165,11 +165,7 @@ SAME_BOOT_S = 60.0
 
 
 def plan_of(events: Sequence[Event], *, where: str) -> tuple[CampaignOptions, tuple[Planned, ...]]:
-    """Return what the history says was planned.
-
-    Raises:
-        InputError: it holds no plan.
-    """
+    """Return the options and trials of the campaign in a history; raise ``InputError`` if it has no plan."""
     for event in events:
         if isinstance(event, CampaignPlanned):
             return from_event(event)
@@ -177,13 +173,13 @@ def plan_of(events: Sequence[Event], *, where: str) -> tuple[CampaignOptions, tu
 
 
 def undone(plan: Sequence[Planned], events: Sequence[Event]) -> tuple[Planned, ...]:
-    """Return the trials that never ended by themselves: one that was interrupted is repeated."""
+    """Return the planned trials that are still to run: those without a recorded end, and interrupted ones."""
     ended = {event.trial for event in events if isinstance(event, TrialEnded) and not event.interrupted}
     return tuple(trial for trial in plan if trial.number not in ended)
 
 
 def used_s(events: Sequence[Event]) -> float:
-    """Return the seconds that were spent measuring so far; each session begins with the clock."""
+    """Return the seconds that a campaign has run, summed over its sessions, each of which begins with a ``Clock``."""
     total, began, last = 0.0, None, 0.0
     for event in events:
         if isinstance(event, Clock):
@@ -194,11 +190,7 @@ def used_s(events: Sequence[Event]) -> float:
 
 
 def check_clock(events: Sequence[Event], now: float, *, where: str) -> None:
-    """Refuse to go on after a restart of the host: its monotonic clock began anew, and no two times would compare.
-
-    Raises:
-        InputError: it was restarted.
-    """
+    """Raise ``InputError`` if the host has rebooted since the events, because monotonic times would not compare."""
     if any(event.t > now + SAME_BOOT_S for event in events):
         what = "was recorded before this host's last reboot, so it can't be resumed"
         hint = "start a new run; 'tuchanka report' evaluates the recorded trials"
@@ -218,23 +210,23 @@ Durations = Mapping[tuple[str, str], Sequence[float]]
 
 
 def durations(events: Iterable[Event]) -> dict[tuple[str, str], list[float]]:
-    """Return (cluster, fault) → the seconds that each trial took that has ended without a problem."""
+    """Return (cluster, fault) → the durations in seconds of the trials that ended without a problem."""
     started: dict[int, TrialStarted] = {}
-    found: dict[tuple[str, str], list[float]] = defaultdict(list)
+    by_fault: dict[tuple[str, str], list[float]] = defaultdict(list)
     for event in events:
         match event:
             case TrialStarted():
                 started[event.trial] = event
             case TrialEnded(problem="") if event.trial in started:
                 start = started[event.trial]
-                found[start.cluster, start.fault].append(event.t - start.t)
-    return dict(found)
+                by_fault[start.cluster, start.fault].append(event.t - start.t)
+    return dict(by_fault)
 
 
 def trial_s(trial: Planned, predicted_s: float | None, measured: Durations) -> float:
-    """Return how long a trial should take: as this fault did here, else elsewhere, else as predicted."""
+    """Estimate a trial's seconds from its fault's durations on this cluster, else on any, else as predicted."""
     here = measured.get((trial.cluster, trial.fault), ())
-    anywhere = [seconds for (_, fault), every in measured.items() if fault == trial.fault for seconds in every]
+    anywhere = [seconds for (_, fault), samples in measured.items() if fault == trial.fault for seconds in samples]
     if here or anywhere:
         return median(here or anywhere) + BETWEEN_S
     return AROUND_S + BETWEEN_S + (UNKNOWN_S if predicted_s is None else predicted_s)
@@ -243,19 +235,19 @@ def trial_s(trial: Planned, predicted_s: float | None, measured: Durations) -> f
 def left_s(
     trials: Iterable[Planned], predicted: Mapping[str, float | None], measured: Durations, *, parallel: int
 ) -> float:
-    """Return how long the trials should take: no cluster has two at once, and ``parallel`` run at the same time."""
-    each: dict[str, float] = defaultdict(float)
-    for one in trials:
-        each[one.cluster] += trial_s(one, predicted.get(one.fault), measured)
-    return max(sum(each.values()) / parallel, *each.values()) if each else 0.0
+    """Estimate the seconds for these trials, with ``parallel`` running at once but only one on each cluster."""
+    by_cluster: dict[str, float] = defaultdict(float)
+    for trial in trials:
+        by_cluster[trial.cluster] += trial_s(trial, predicted.get(trial.fault), measured)
+    return max(sum(by_cluster.values()) / parallel, *by_cluster.values()) if by_cluster else 0.0
 
 
 def predicted_s(topology: Topology, catalogue: Mapping[str, Fault], trials: Iterable[Planned]) -> dict[str, float]:
     """Return fault → seconds of the longest reaction that is predicted on any of its clusters."""
-    found: dict[str, float] = {}
-    for one in trials:
-        reaction, cluster = catalogue[one.fault].predicts, topology.cluster(one.cluster)
+    longest: dict[str, float] = {}
+    for trial in trials:
+        reaction, cluster = catalogue[trial.fault].predicts, topology.cluster(trial.cluster)
         prediction = reaction and stack_of(cluster).predict(topology, cluster, reaction)
         if prediction:
-            found[one.fault] = max(found.get(one.fault, 0.0), prediction.seconds)
-    return found
+            longest[trial.fault] = max(longest.get(trial.fault, 0.0), prediction.seconds)
+    return longest

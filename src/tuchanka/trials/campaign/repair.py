@@ -34,7 +34,7 @@ def list_repairs(state: ClusterState, cluster: Cluster) -> Iterator[Words]:
 
 
 async def repair_cluster(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
-    """Switch the machines on, and follow the advice until there is none. Then clear what the cluster has counted.
+    """Power the machines on, run the repair commands that alarms and status advise, and clear the fail counts.
 
     Raises:
         TuchankaError: an advised command has failed, or is still advised afterwards.
@@ -60,7 +60,7 @@ async def repair_cluster(deployment: Deployment, cluster: Cluster, progress: Pro
 
 
 async def _run_command(deployment: Deployment, cluster: Cluster, command: Words, progress: Progress) -> None:
-    """Call the operation of a command, whose lock the campaign holds."""
+    """Do an advised ``tuchanka up`` or ``tuchanka restore`` in this process, which already holds the lock."""
     _, verb, target = command
     with progress.step("advice", cluster.name) as note:
         note(" ".join(command))

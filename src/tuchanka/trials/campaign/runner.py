@@ -57,9 +57,9 @@ class Todo:
 
 
 def side_by_side(clusters: int, cores: int | None = None) -> int:
-    """Return how many trials may run at once: with fewer than two cores each, the host's speed is measured."""
-    have = len(os.sched_getaffinity(0)) if cores is None else cores
-    return max(1, min(clusters, have // 2))
+    """Return how many trials may run at once; each needs two cores, or it would measure the host's load."""
+    available = len(os.sched_getaffinity(0)) if cores is None else cores
+    return max(1, min(clusters, available // 2))
 
 
 async def run_campaign(deployment: Deployment, todo: Todo, history: History, progress: Progress) -> None:
@@ -95,7 +95,7 @@ class _Slots:
 
     @asynccontextmanager
     async def take(self, *, alone: bool) -> AsyncIterator[None]:
-        """Hold one slot, or all of them."""
+        """Hold one trial slot during the block, or all slots if the trial must run ``alone``."""
         taken = 0
         try:
             async with self.queue:
@@ -124,8 +124,8 @@ class _Campaign:
         self.end = None if duration_s is None else time.monotonic() + duration_s - todo.used_s
 
     async def work_through(self, cluster: Cluster) -> None:
-        """Run the cluster's trials one after another."""
-        for planned in [one for one in self.todo.trials if one.cluster == cluster.name]:
+        """Run the cluster's trials until the campaign is over; an error ends them, and goes to ``given_up``."""
+        for planned in [trial for trial in self.todo.trials if trial.cluster == cluster.name]:
             fault = find(CATALOGUE, planned.fault)
             # The witness and the services serve all clusters: what is done to them, is done to all of those.
             is_shared = fault.family == "services" or fault.scope == "witness" or fault.stops_witness
@@ -140,14 +140,14 @@ class _Campaign:
 
     @property
     def is_over(self) -> bool:
-        """Whether no further trial is to start."""
+        """Whether no more trials may start: the duration or drill window is over, or a failure stops the run."""
         late = self.end is not None and time.monotonic() >= self.end
         topology = self.deployment.topology
         late |= not (topology.environment.is_disposable or is_in_window(topology, datetime.now(UTC)))
         return late or (self.failed and self.todo.stop_on_failure)
 
     def left(self) -> str:
-        """Say how much is left."""
+        """Return the estimated remaining time as text for the progress line."""
         predicted = predicted_s(self.deployment.topology, CATALOGUE, self.undone.values())
         seconds = left_s(self.undone.values(), predicted, durations(self.history.events), parallel=self.parallel)
         if self.end is not None:
@@ -155,6 +155,7 @@ class _Campaign:
         return f"about {format_duration(seconds)} left"
 
     async def _try(self, cluster: Cluster, planned: Planned, fault: Fault) -> None:
+        """Run and judge one trial; save diagnostics if it fails, and roll back if the cluster stays unhealthy."""
         number, begin = planned.number, len(self.history.events)
         title = f"trial {number}" if self.todo.options.duration_s else f"trial {number} of {self.last}"
         with self.progress.step(title, cluster.name) as note:
@@ -164,7 +165,7 @@ class _Campaign:
             note(f"{fault.name} on {trial.target.name}; {self.left()}")
             healthy = await run_trial(self.deployment, trial, self.history, self.progress)
             verdicts = judge(self.history.events[begin:], stack_of(cluster).event_rules)
-            (verdict,) = [one for one in verdicts if one.subject.trial == number]
+            (verdict,) = [judged for judged in verdicts if judged.subject.trial == number]
             if not verdict.recovered:
                 self.failed = True
                 await self._keep(cluster, number)
@@ -176,10 +177,11 @@ class _Campaign:
 
     @property
     def last(self) -> int:
-        """The highest number of the plan."""
+        """The number of the last trial to run."""
         return self.todo.trials[-1].number
 
     async def _arrange(self, cluster: Cluster, planned: Planned, fault: Fault) -> Trial:
+        """Resolve a planned trial's target from the current roles, and return the trial with its predictions."""
         deployment, instance = self.deployment, cluster.instance(planned.instance)
         copies = await stack_of(cluster).read_roles(deployment, cluster, instance)
         draw = dice(self.todo.options.seed, planned)
@@ -188,12 +190,12 @@ class _Campaign:
         if isinstance(deployment, Lab):
             target = make_target(deployment, cluster, instance, fault, name, primary_of(copies))
         else:
-            hit_ones = map(deployment.machine, machines_of(deployment.topology, cluster, fault.scope, name))
-            target = Spot(deployment, name, tuple(hit_ones), cluster, instance, primary_of(copies))
+            machines = map(deployment.machine, machines_of(deployment.topology, cluster, fault.scope, name))
+            target = Spot(deployment, name, tuple(machines), cluster, instance, primary_of(copies))
         target = replace(target, record=self.history.add, trial=planned.number)
-        hit = {copies.get(machine.name, "witness") for machine in target.machines}
+        hit_roles = {copies.get(machine.name, "witness") for machine in target.machines}
         neither = "service" if fault.scope == "service" else "witness"
-        role = next((one for one in ("primary", "standby") if one in hit), neither)
+        role = next((candidate for candidate in ("primary", "standby") if candidate in hit_roles), neither)
         prediction = fault.predicts and stack_of(cluster).predict(deployment.topology, cluster, fault.predicts)
         failover = stack_of(cluster).predict(deployment.topology, cluster, "failover") or Prediction("failover", ())
         return Trial(
@@ -213,7 +215,7 @@ class _Campaign:
         )
 
     async def _healthy(self, cluster: Cluster, number: int) -> None:
-        """Bring the cluster up; where that fails, once more from its snapshot. Servers have to be healthy."""
+        """Make a lab's cluster healthy before a trial, by a rollback if need be; on servers, raise unless it is."""
         if not isinstance(self.deployment, Lab):
             state = await stack_of(cluster).observe(self.deployment, cluster, thorough=True)
             if problems := list_problems(state, cluster):
@@ -228,19 +230,20 @@ class _Campaign:
             await self._roll_back(cluster, number)
 
     async def _keep(self, cluster: Cluster, number: int) -> None:
+        """Save the machines' diagnostics for trial ``number``, and record their directory in the history."""
         with self.progress.step("evidence", cluster.name):
-            kept = await keep_evidence(self.deployment, cluster, self.history.folder, number)
-        self.history.add(EvidenceKept(time.monotonic(), number, kept))
+            directory = await keep_evidence(self.deployment, cluster, self.history.folder, number)
+        self.history.add(EvidenceKept(time.monotonic(), number, directory))
 
     async def _roll_back(self, cluster: Cluster, number: int) -> None:
-        """Go back to the cluster as it was set up, and start it.
+        """Roll the cluster back to the snapshot taken after its setup, and start it.
 
         Raises:
             DeploymentError: there is no way back: it is on servers, or has other nodes or instances by now.
         """
-        then = topology_at(self.deployment.folder, START)
+        at_setup = topology_at(self.deployment.folder, START)
         if not isinstance(self.deployment, Lab) or (
-            then and _members(then, cluster.name) != _members(self.deployment.topology, cluster.name)
+            at_setup and _members(at_setup, cluster.name) != _members(self.deployment.topology, cluster.name)
         ):
             what = f"isn't healthy after trial {number}"
             hint = "run 'tuchanka status' for details"
@@ -258,12 +261,15 @@ class _Campaign:
 
 
 def _members(topology: Topology, name: str) -> set[tuple[str, str]]:
+    """Return all (node, instance) name pairs of the cluster ``name``; none if the topology lacks it."""
     clusters = (cluster for cluster in topology.clusters if cluster.name == name)
-    return {(node.name, one.name) for cluster in clusters for node in cluster.nodes for one in cluster.instances}
+    return {
+        (node.name, instance.name) for cluster in clusters for node in cluster.nodes for instance in cluster.instances
+    }
 
 
 def outcome(verdict: Verdict) -> str:
-    """Say in a few words how a trial came out."""
+    """Return a trial's result for the progress line: why it failed, or its outages and time to redundancy."""
     if not verdict.recovered:
         return f"failed: {verdict.problem}"
     service = verdict.service

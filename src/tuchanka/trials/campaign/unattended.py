@@ -19,7 +19,7 @@ FAILURES_EXPIRE_S = 120.0
 
 
 async def wait_for_rejoin(deployment: Deployment, cluster: Cluster, note: Note = lambda _: None) -> str:
-    """Wait until the cluster is healthy, without repairing it. Return why it needs a command; empty if it doesn't."""
+    """Wait for automatic rejoin, without repairing; return "" if the cluster becomes healthy, else the reasons."""
     reasons: tuple[str, ...] = ()
     reached: Hashable = None
     servers = ServerProgress(deployment, cluster)

@@ -22,8 +22,8 @@ def _of_patroni(target: Target) -> list[Cluster]:
 
 
 async def _others(target: Target) -> list[Machine]:
-    """Return the machines of the members, those with a primary last."""
-    found: list[Machine] = []
+    """Return the machines of the etcd members of the target's Patroni clusters, each cluster's primaries last."""
+    machines: list[Machine] = []
     for cluster in _of_patroni(target):
         voters = [member.name for member in members(target.deployment.topology, cluster)]
         roles = [
@@ -31,12 +31,12 @@ async def _others(target: Target) -> list[Machine]:
         ]
         primaries = {primary_of(copies) for copies in roles}
         voters.sort(key=lambda name: name in primaries)
-        found += [target.deployment.machine(name) for name in voters]
-    return found
+        machines += [target.deployment.machine(name) for name in voters]
+    return machines
 
 
 async def freeze_most(target: Target) -> float:
-    """Freeze etcd on more than half of its members, but not beside the primary if others will do."""
+    """Freeze a majority of the etcd members, preferably not on a primary's node; return the monotonic time."""
     machines = await _others(target)
     hit = machines[: len(machines) // 2 + 1]
     moments = await together(*(signal(machine, "freeze", ETCD(target)) for machine in hit))
@@ -44,7 +44,7 @@ async def freeze_most(target: Target) -> float:
 
 
 async def wake_all(target: Target) -> None:
-    """Wake etcd everywhere."""
+    """Resume the frozen etcd processes on all members that are powered on."""
     for cluster in _of_patroni(target):
         for member in members(target.deployment.topology, cluster):
             machine = target.deployment.machine(member.name)
@@ -53,27 +53,27 @@ async def wake_all(target: Target) -> None:
 
 
 async def lose_data(target: Target) -> float:
-    """Delete the data of etcd on the machines of the target."""
+    """Kill etcd and delete its data on the target's machines; return the monotonic time of the start."""
     began = time.monotonic()
     await together(*(machine.run(["sh", "-c", LOSE, "lose", ETCD_DATA]) for machine in target.machines))
     return began
 
 
 async def slow_disk(target: Target) -> float:
-    """Let the disk with etcd's data take few writes a second."""
+    """Limit the disk with etcd's data to ``WRITES`` writes per second; return the monotonic time of the start."""
     slowed = [machine.slow_system_disk(WRITES) for machine in target.machines if isinstance(machine, SlowSystemDisk)]
     return min(await together(*slowed))
 
 
 async def free_disk(target: Target) -> None:
-    """Let it take what it can."""
+    """Remove the write limit from the system disks of the target's machines."""
     await together(
         *(machine.free_system_disk() for machine in target.machines if isinstance(machine, SlowSystemDisk))
     )
 
 
 async def nothing(target: Target) -> None:
-    """Leave it to the restore, which makes the node a new member."""
+    """Heal nothing: the later ``restore`` adds the node to etcd as a new member."""
 
 
 QUORUM_LOST = Fault(

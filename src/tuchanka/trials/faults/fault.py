@@ -55,7 +55,7 @@ class HealRank(IntEnum):
 
 
 def drop_event(event: Event) -> None:
-    """Leave an event out: there is no history outside a trial."""
+    """Discard the event. This is the default of ``Spot.record``, as there is no history outside a trial."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,12 +83,12 @@ class Spot:
 
     @property
     def clusters(self) -> tuple[Cluster, ...]:
-        """Its cluster; where it is of none alone (a whole site), every one that has a machine in it."""
+        """The clusters that the fault hits: ``cluster`` if set, else (for a site) all with a node in ``machines``."""
         if self.cluster is not None:
             return (self.cluster,)
-        mine = set(self.machine_names)
+        names = set(self.machine_names)
         return tuple(
-            cluster for cluster in self.deployment.topology.clusters if mine & {node.name for node in cluster.nodes}
+            cluster for cluster in self.deployment.topology.clusters if names & {node.name for node in cluster.nodes}
         )
 
 
@@ -105,17 +105,17 @@ Heal = Callable[[Target], Awaitable[None]]
 
 
 def comes_back(target: Target) -> bool:
-    """Say that the service is to come back while the fault lasts."""
+    """Return true, the default of ``Fault.returns``: the service should recover while the fault lasts."""
     return True
 
 
 def waits_for_healing(target: Target) -> bool:
-    """Say that the service can't come back before the fault is healed."""
+    """Return false, as ``Fault.returns`` of a fault that keeps the service down until it is healed."""
     return False
 
 
 def fits_all(cluster: Cluster) -> str:
-    """Say that nothing keeps the fault from being tried on a cluster."""
+    """Return "", the default of ``Fault.unfit``: there is no reason to skip the fault on any cluster."""
     return ""
 
 
@@ -164,11 +164,7 @@ class Fault:
 
 
 def find(catalogue: dict[str, Fault], name: str) -> Fault:
-    """Return the fault called ``name``.
-
-    Raises:
-        UnknownName: there is none.
-    """
+    """Return the fault called ``name``, or raise ``UnknownName``."""
     if name not in catalogue:
         raise UnknownName("fault", name, sorted(catalogue), listed_by="tuchanka fault list")
     return catalogue[name]

@@ -16,7 +16,7 @@ def clocks(target: Target) -> list[OwnClock]:
 
 
 async def correct_clocks(target: Target) -> None:
-    """Let the clocks of the machines agree with ours again."""
+    """Set the clocks of the target's machines back in step with this host's."""
     await together(*(machine.correct_clock() for machine in clocks(target)))
 
 
@@ -37,7 +37,7 @@ def step_by(seconds: float) -> Apply:
 
 
 async def distrust_witness(target: Target) -> float:
-    """Set the clocks back, and let the nodes connect to the quorum device anew: they believe no certificate now."""
+    """Set the clocks before the certificates' validity, and reconnect to qnetd; return the monotonic time."""
     when = await step_by(-YEARS_S)(target)
     await together(*(machine.run(RECONNECT) for machine in target.machines))
     return when
@@ -58,22 +58,22 @@ def skew_by(ppm: int) -> Apply:
 
 
 async def pause(target: Target) -> float:
-    """Pause the machines with their watchdogs, as a hypervisor does."""
+    """Pause the machines with their watchdogs, as a hypervisor does; return the monotonic time of the first."""
     return min([await machine.pause() for machine in target.machines])
 
 
 async def resume(target: Target) -> None:
-    """Let the machines go on."""
+    """Resume the target's paused machines."""
     await together(*(machine.resume() for machine in target.machines))
 
 
 async def panic(target: Target) -> float:
-    """Let the kernels of the machines panic."""
+    """Cause a kernel panic on the target's machines; return the monotonic time of the first."""
     return min(await together(*(machine.panic() for machine in target.machines if isinstance(machine, Panic))))
 
 
 async def boot(target: Target) -> None:
-    """Reset the machines that are still in their panic: no watchdog did."""
+    """Wait for the machines to boot after a kernel panic, and reset those that no watchdog has reset."""
 
     async def on_machine(machine: Machine) -> None:
         if not isinstance(machine, Panic) or await machine.power_state() == "off":
@@ -88,12 +88,12 @@ async def boot(target: Target) -> None:
 
 
 async def stall(target: Target) -> float:
-    """Stall the machines; the watchdogs go on counting."""
+    """Freeze the machines while their watchdogs keep counting; return the monotonic time of the first."""
     return min([await machine.stall() for machine in target.machines])
 
 
 async def end_stall(target: Target) -> None:
-    """Let the machines go on that their watchdogs haven't reset."""
+    """Resume the stalled machines that their watchdogs haven't reset."""
     await together(*(machine.end_stall() for machine in target.machines))
 
 

@@ -105,7 +105,7 @@ class Servers:
 
     @property
     def clients(self) -> tuple[Proxy, ...]:
-        """The proxies that a fault of the primary affects alike."""
+        """The proxies through which clients reach the primary: the application's, the heartbeat's and its node's."""
         return self.application, self.heartbeat, self.nodes[self.primary.node]
 
     @property
@@ -159,7 +159,7 @@ class Servers:
         self.replica.forward_to(standby.address)
 
     async def complete_setup(self) -> None:
-        """Replicate the user's setup, restart both servers if it has used ALTER SYSTEM, and forget its traffic."""
+        """After ``--setup``: sync the standby, restart both servers after any ALTER SYSTEM, and reset counters."""
         standby = await self.prepare_standby()
         if await self.primary.ask(IS_ALTERED):
             await self._stop(self.primary)
@@ -208,13 +208,13 @@ class Servers:
         self._stopped.append(self.primary.data)
 
     async def demote(self) -> Server:
-        """Restart the primary as a standby, which will follow the next primary."""
+        """Restart the primary as a standby and return it; replication is refused until there is a new primary."""
         await self._stop(self.primary)
         await self.replication.refuse()
         return await self._start_standby(self.primary.data, self.primary.node)
 
     async def promote(self, standby: Server) -> None:
-        """Make a standby the primary; only its node's proxy leads to it yet."""
+        """Promote a standby. Clients of the primary's proxies reach it only after ``lead_to_primary``."""
         await standby.ask("SELECT pg_promote(false)")
         await standby.wait_for("SELECT NOT pg_is_in_recovery()", "the promotion")
         self.primary = standby
@@ -237,7 +237,7 @@ class Servers:
         self.traffic.clear()
 
     def count_statements(self) -> int:
-        """Return the application's successful statements. Standbys count only if they have refused no write."""
+        """Count the application's successful statements; only the primary's, if a standby has refused a write."""
         succeeded = self.traffic.succeeded
         return succeeded[self.primary.address] if self.traffic.refused else succeeded.total()
 
@@ -254,7 +254,7 @@ class Servers:
         return self._seen_executing + self.traffic.replied.total()
 
     def lead_to_primary(self) -> None:
-        """Lead all new connections to the primary."""
+        """Point the clients' proxies and the replication proxy at the current primary, for new connections."""
         for proxy in (*self.clients, self.replication):
             proxy.forward_to(self.primary.address)
 
@@ -307,6 +307,7 @@ class Servers:
         await self._run("cp", self.workspace.write("pg_hba.conf", self._options.render_hba(ADMIN)), data)
 
     async def _run(self, *argv: str | Path) -> None:
+        """Run a program as an unprivileged user, and raise ``CommandFailed`` with its log if it fails."""
         name = Path(argv[0]).name
         process = self.workspace.start_unprivileged(argv, FINISH, f"{name}.log", {"PGPASSWORD": self.password})
         if status := await self.workspace.wait_for(process, name, STEP_S, self.replication.traffic.replied.total):
@@ -324,6 +325,7 @@ class Servers:
         return self.standby
 
     async def _start(self, data: Path, node: int) -> Server:
+        """Start PostgreSQL on a free port as node 0 or 1, and return the server once it accepts connections."""
         port = find_free_port()
         settings = {
             "listen_addresses": HOST,
@@ -352,7 +354,7 @@ class Servers:
 
 @asynccontextmanager
 async def run_servers(programs: Path, options: ServerOptions) -> AsyncIterator[Servers]:
-    """Run a new pair inside the block."""
+    """Create a throwaway primary and standby with their proxies, and remove them after the block."""
     async with AsyncExitStack() as stack:
         workspace = stack.enter_context(open_workspace())
         servers = Servers(workspace, await stack.enter_async_context(open_lifeline()), programs, options)

@@ -48,14 +48,14 @@ class Stream:
         await self._flush()
 
     async def receive(self, most: int = CHUNK) -> bytes:
-        """Return the next bytes; none at the end of the stream."""
+        """Return up to ``most`` bytes, decrypted if TLS is on; empty bytes at the end of the stream."""
         await asyncio.sleep(0)  # sock_recv doesn't yield while there is data, and a bulk load would starve the others
         if tls := self._tls:
             return await self._complete(lambda: tls.read(most))
         return await asyncio.get_running_loop().sock_recv(self.socket, most)
 
     async def receive_exactly(self, size: int) -> bytes:
-        """Return so many bytes."""
+        """Return exactly ``size`` bytes; raise ``ConnectionResetError`` if the stream ends before."""
         data = b""
         while len(data) < size:
             if not (chunk := await self.receive(size - len(data))):
@@ -74,6 +74,7 @@ class Stream:
                 await asyncio.get_running_loop().sock_sendall(self.socket, self._outgoing.read())
 
     async def _complete(self, operation: Callable[[], T]) -> T:
+        """Retry a TLS operation, exchanging bytes with the socket whenever it needs input; return its result."""
         while True:
             try:
                 return operation()

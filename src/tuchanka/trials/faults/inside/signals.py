@@ -30,7 +30,7 @@ class Processes(TypedDict):
 
 
 def matches(process: Path, one: Processes) -> bool:
-    """Say whether a process is one of those meant."""
+    """Return whether the process at this ``/proc`` path has the program, directory and title given in ``one``."""
     try:
         # An upgraded program is shown with " (deleted)" behind its name.
         if (process / "exe").readlink().as_posix().removesuffix(" (deleted)") != os.path.realpath(one["program"]):
@@ -44,9 +44,9 @@ def matches(process: Path, one: Processes) -> bool:
 
 
 def find(chosen: list[Processes]) -> set[int]:
-    """Return the PIDs that are meant, without this process."""
+    """Return the PIDs of the processes that match any selector in ``chosen``, except this process."""
     numbers = [entry for entry in PROC.iterdir() if entry.name.isdigit() and int(entry.name) != os.getpid()]
-    return {int(entry.name) for entry in numbers for one in chosen if matches(entry, one)}
+    return {int(entry.name) for entry in numbers for selector in chosen if matches(entry, selector)}
 
 
 def state(pid: int) -> str:
@@ -65,13 +65,13 @@ def send(pids: set[int], number: signal.Signals) -> None:
 
 
 def freeze(chosen: list[Processes]) -> set[int]:
-    """Stop them until every one has stopped, also those that were forked meanwhile; return them, or raise."""
+    """SIGSTOP the matching processes, including new forks; return their PIDs, or raise ``TimeoutError``."""
     end = time.monotonic() + DEADLINE_S
     while True:
-        found = find(chosen)
-        running = {pid for pid in found if state(pid) not in "TtZX"}
+        pids = find(chosen)
+        running = {pid for pid in pids if state(pid) not in "TtZX"}
         if not running:
-            return found
+            return pids
         if time.monotonic() > end:
             raise TimeoutError
         send(running, signal.SIGSTOP)
@@ -79,24 +79,24 @@ def freeze(chosen: list[Processes]) -> set[int]:
 
 
 def main() -> int:
-    """Do as the arguments say."""
+    """Freeze, kill or wake the processes in ``argv``, print their count and the seconds since; return the status."""
     verb, chosen = sys.argv[1], json.loads(sys.argv[2])
     started = time.monotonic()
     if verb == "wake":
-        found = {pid for pid in find(chosen) if state(pid) == "T"}
-        send(found, signal.SIGCONT)
+        pids = {pid for pid in find(chosen) if state(pid) == "T"}
+        send(pids, signal.SIGCONT)
     else:
         try:
-            found = freeze(chosen)
+            pids = freeze(chosen)
         except TimeoutError:
             return NOT_STOPPED
         if verb == "kill":
             # All of them are frozen, so that no parent starts another between two deaths.
             started = time.monotonic()
-            send(found, signal.SIGKILL)
-        if not found:
+            send(pids, signal.SIGKILL)
+        if not pids:
             return NOT_FOUND
-    sys.stdout.write(f"{len(found)} {time.monotonic() - started}\n")
+    sys.stdout.write(f"{len(pids)} {time.monotonic() - started}\n")
     return 0
 
 

@@ -46,14 +46,14 @@ def ask(settings: dict[str, Any], method: str, name: str) -> int:
 
 
 def files(bucket: str) -> Iterator[tuple[str, str, Path]]:
-    """Yield the files of the log in the bucket: without their folder, as objects, and on the disk."""
+    """Yield the segment name, object key and disk path of each WAL file in the Swift store's bucket."""
     for path in map(Path, glob.glob(f"{OBJECTS}/*/*/*/*.data")):  # noqa: PTH207 - skips directories that vanish
         with contextlib.suppress(OSError):
             name: str = pickle.loads(os.getxattr(path, "user.swift.metadata"))[b"name"].decode()  # noqa: S301 - its own
-            _, _, own, key = name.split("/", 3)
-            found = LOG.fullmatch(key)
-            if own == bucket and found and path.stat().st_size:
-                yield found[1], key, path
+            _, _, container, key = name.split("/", 3)
+            segment = LOG.fullmatch(key)
+            if container == bucket and segment and path.stat().st_size:
+                yield segment[1], key, path
 
 
 def flip(path: Path) -> None:
@@ -68,7 +68,7 @@ def flip(path: Path) -> None:
 
 
 def damage(settings: dict[str, Any]) -> int:
-    """Damage the newest file, and read it."""
+    """Corrupt the newest archived WAL file, and read it until the store quarantines it; return the exit status."""
     newest = max(files(settings["bucket"]), default=None)
     if newest is None:
         return NOTHING_TO_DAMAGE
@@ -92,7 +92,7 @@ def damage(settings: dict[str, Any]) -> int:
 
 
 def forget(settings: dict[str, Any]) -> int:
-    """Delete the object that was damaged."""
+    """Delete the object that ``damage`` has corrupted, if there is one; return the exit status."""
     try:
         name = MARK.read_text(encoding="utf-8")
     except FileNotFoundError:

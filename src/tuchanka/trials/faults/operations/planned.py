@@ -27,18 +27,18 @@ NODE = (Runner,)
 
 
 def instances(target: Spot, cluster: Cluster) -> tuple[Instance, ...]:
-    """Return the instances that are meant: the one that is watched, or every one of the cluster."""
+    """Return the instance that the trial watches, or outside a trial all instances of the cluster."""
     return (target.instance,) if target.instance else cluster.instances
 
 
 def nodes(target: Target, cluster: Cluster) -> list[str]:
-    """Return the cluster's nodes that are hit."""
+    """Return the names of the cluster's nodes that belong to the fault's target."""
     return [node.name for node in cluster.nodes if node.name in target.machine_names]
 
 
 @contextmanager
 def _under_way(target: Target, work: Unfinished, hit: str) -> Iterator[None]:
-    """Mark work for the healing, unless it is refused."""
+    """Record ``work`` on the node or cluster ``hit`` for the healing to undo, unless the block is refused."""
     mark(target.deployment, work, hit)
     try:
         yield
@@ -48,7 +48,7 @@ def _under_way(target: Target, work: Unfinished, hit: str) -> Iterator[None]:
 
 
 async def take_back(target: Target) -> None:
-    """Take back what an operation that was begun, and not ended, has left in the stack's configuration."""
+    """Heal planned operations: end each update, standby mode, maintenance or restart that a trial has begun."""
     deployment = target.deployment
     for cluster in target.clusters:
         if has_mark(deployment, "update", cluster.name):
@@ -65,7 +65,7 @@ async def take_back(target: Target) -> None:
 
 
 async def stop_and_start(target: Target) -> float:
-    """Stop the cluster on every node in good order, and start it again; returns when the stop began."""
+    """Stop the cluster cleanly on every node, and start it again; return the monotonic time of the beginning."""
     began = time.monotonic()
     for cluster in target.clusters:
         await up.stop_cluster(target.deployment, cluster, Silent())
@@ -76,7 +76,7 @@ async def stop_and_start(target: Target) -> float:
 
 
 async def keep_hands_off(target: Target) -> float:
-    """Put the cluster in maintenance."""
+    """Put the target's clusters in maintenance mode; return the monotonic time at which that is done."""
     for cluster in target.clusters:
         with _under_way(target, "maintenance", cluster.name):
             await standby.set_maintenance(target.deployment, cluster, "on", Silent())
@@ -84,7 +84,7 @@ async def keep_hands_off(target: Target) -> float:
 
 
 async def restart(target: Target) -> float:
-    """Restart the instance on all nodes by one command."""
+    """Restart PostgreSQL on all nodes at once; return the monotonic time of the beginning."""
     began = time.monotonic()
     for cluster in target.clusters:
         for instance in instances(target, cluster):
@@ -106,7 +106,7 @@ async def restart_rolling(target: Target) -> float:
 
 
 async def reinitialise(target: Target) -> float:
-    """Have Patroni copy the standbys of the target anew; returns when the first one was to begin."""
+    """Have Patroni rebuild the target's standbys from a base backup; return the monotonic time of the start."""
     began = time.monotonic()
     for cluster in target.clusters:
         for instance in instances(target, cluster):
@@ -118,14 +118,14 @@ async def reinitialise(target: Target) -> float:
 
 
 async def shut_down(target: Target) -> float:
-    """Have every machine of the target stop in good order; returns when they were asked, after they are off."""
+    """Shut the target's machines down cleanly and wait; return the monotonic time of the request."""
     asked = time.monotonic()
     await together(*(machine.shut_down() for machine in target.machines))
     return asked
 
 
 async def put_in_standby(target: Target) -> float:
-    """Have the nodes give everything away, one after another; returns when the first one was asked."""
+    """Put the target's nodes in standby mode one by one; return the monotonic time of the beginning."""
     began = time.monotonic()
     for cluster in target.clusters:
         for node in nodes(target, cluster):
@@ -146,7 +146,7 @@ async def switch_over(target: Spot) -> float:
 
 
 async def update(target: Target) -> float:
-    """Take the nodes through an update, one after another; returns when the first one was to begin."""
+    """Run the steps of a rolling update on every node; return the monotonic time of the beginning."""
     began = time.monotonic()
     for cluster in target.clusters:
         mark(target.deployment, "update", cluster.name)

@@ -33,11 +33,7 @@ BACKUP_S = 180.0
 
 
 def store_of(target: Target) -> Machine:
-    """Return the machine that is the store of the archive.
-
-    Raises:
-        DeploymentError: the archive has another one.
-    """
+    """Return the lab's machine that stores the archive, or raise ``DeploymentError`` if there is none."""
     archive = target.deployment.topology.archive
     name = archive and (archive.store or archive.host)
     if not name:
@@ -46,7 +42,7 @@ def store_of(target: Target) -> Machine:
 
 
 async def wait_for_backup(target: Target, machine: Machine, instance: Instance) -> None:
-    """Wait for the first backup of an instance, as a machine is told: a new lab's archive begins with it.
+    """Wait until pgBackRest on ``machine`` lists a backup of the instance; a new lab's archive begins with it.
 
     Raises:
         DeploymentError: the instance isn't archived.
@@ -98,16 +94,16 @@ GONE_S = 180.0
 
 
 async def stay_away(target: Target) -> float:
-    """Cut a standby's power, and write on the primary until it has removed what the standby needs next."""
-    went = await power_off(target)
+    """Power off a standby, and write until the primary has removed the WAL it needs; return the power cut's time."""
+    cut_at = await power_off(target)
     for machine in target.machines:
         for instance, _ in copies(target, machine):
             await outrun(await primary_machine(target, machine, instance), instance, machine.name)
-    return went
+    return cut_at
 
 
 async def outrun(primary: Machine, instance: Instance, standby: str) -> None:
-    """Write WAL until the primary hasn't the file any more that it writes now."""
+    """Write WAL, drop the standby's slot and checkpoint, until the primary has removed its current segment."""
     _, file = await ask(primary, instance, FILE)
     _, chunks = await ask(primary, instance, CHUNKS)
     for _ in range(int(chunks)):
@@ -143,25 +139,25 @@ async def damage_object(target: Target) -> float:
 
 
 async def delete_damaged(target: Target) -> None:
-    """Delete the damaged object, and have the keepers look again at all since the last backup; safe to repeat.
+    """Delete the corrupted object, and have archive-keeper recheck all WAL since the last backup; idempotent.
 
-    Nothing brings the object back, but the primary may still have the file, and gives it to the archive then;
-    otherwise its keeper makes a new backup.
+    The primary archives the segment again if it still has it; otherwise archive-keeper takes a new backup.
     """
-    forgotten = False
+    was_deleted = False
     for machine in await that_run(STORE, target):
-        forgotten = bool((await _tell(machine, "forget")).strip()) or forgotten
-    if not forgotten:
+        was_deleted = bool((await _tell(machine, "forget")).strip()) or was_deleted
+    if not was_deleted:
         return
     topology = target.deployment.topology
     for cluster in topology.clusters:
         # Up to where the archive is whole, as a keeper remembers it.
-        known = [f"{PG_SOCKETS}/{instance.name}.archive-whole" for instance in cluster.instances]
+        progress_files = [f"{PG_SOCKETS}/{instance.name}.archive-whole" for instance in cluster.instances]
         for node in await machines_on(target.deployment.nodes(cluster)):
-            await node.run(["rm", "-f", *known])
+            await node.run(["rm", "-f", *progress_files])
 
 
 async def _tell(machine: Machine, verb: str) -> str:
+    """Run ``store_object.py damage|forget`` on the store's machine, and return the object name that it prints."""
     done = await run_inside(machine, "store_object", verb, timeout=DONE_S)
     if done.status != 0:
         why = NOT_DAMAGED.get(done.status) or done.stderr.strip().rpartition("\n")[2] or "it doesn't say why"
@@ -213,7 +209,7 @@ SWITCH = "SELECT pg_switch_wal()"
 
 
 async def store_then_primary(target: Target) -> float:
-    """Cut the store's power, have the primary begin a new WAL file, and cut its power some seconds later."""
+    """Power off the archive store, switch WAL, then power off the primary; return the time of that power cut."""
     await store_of(target).power_off()
     for machine in target.machines:
         for instance, _ in copies(target, machine):
@@ -224,7 +220,7 @@ async def store_then_primary(target: Target) -> float:
 
 
 async def both_on(target: Target) -> None:
-    """Switch the store and the node on."""
+    """Power on the archive's store, and then the target's node."""
     await make_ready(store_of(target))
     await power_on(target)
 
@@ -246,7 +242,7 @@ MOST_S = 300.0
 
 
 async def lose_everything(target: Target) -> float:
-    """Remove every data directory of the cluster, once WAL that is written now is old enough to be archived."""
+    """Wait for a backup and ``archive_timeout``, then delete all data directories; return the time of the loss."""
     archive = target.deployment.topology.archive
     timeout = float(archive.timeout_s) if archive else 0.0
     for cluster in target.clusters:
@@ -255,15 +251,15 @@ async def lose_everything(target: Target) -> float:
         await asyncio.sleep(min(timeout, MOST_S))
         mark(target.deployment, TOTAL_LOSS, cluster.name)
     # All instances: a cluster of which a copy is left isn't lost.
-    lost = await on_data(LOSE)(replace(target, instance=None))
+    lost_at = await on_data(LOSE)(replace(target, instance=None))
     for cluster in target.clusters:
         for instance in cluster.instances:
-            target.record(CopiesLost(lost, instance.name, timeout))
-    return lost
+            target.record(CopiesLost(lost_at, instance.name, timeout))
+    return lost_at
 
 
 async def bring_back(target: Target) -> None:
-    """Restore clusters from their archives of which nothing is left; one with a copy is left to its own restore."""
+    """Heal ``total-loss``: recover each cluster from its archive, unless a copy has survived for a normal restore."""
     deployment = target.deployment
     for cluster in target.clusters:
         if not has_mark(deployment, TOTAL_LOSS, cluster.name):
