@@ -48,7 +48,7 @@ def execute(
 
 
 def _status(returned: int) -> int:
-    """Return the exit status as a shell would: 128 + N for what signal N ended."""
+    """Convert a subprocess's return code to a shell's exit status: 128 + N after signal N."""
     return returned if returned >= 0 else 128 - returned
 
 

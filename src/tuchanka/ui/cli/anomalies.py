@@ -66,11 +66,7 @@ def anomalies(
 
 
 def _find_histories(path: Path) -> list[Path]:
-    """Return a file itself, or the histories of transactions in the directory of a run, in the order of its trials.
-
-    Raises:
-        InputError: the directory has none.
-    """
+    """Return a file itself, or a run directory's transaction histories in trial order; ``InputError`` if none."""
     if not path.is_dir():
         return [path]
     files = [file for pattern in IN_A_RUN for file in path.glob(pattern)]

@@ -92,11 +92,11 @@ class TerminalReviewer:
             show_plan(proposal)
 
     def confirm_plan(self, proposal: Proposal, clusters: Sequence[str], confirmed: Sequence[str]) -> bool:
-        """Have the user type the name of each cluster that ``--yes`` doesn't name."""
+        """Have the user type each cluster name that ``--yes`` lacks, or raise; return whether one was asked for."""
         return confirm(clusters, confirmed, "change")
 
     def offer_measurement(self, nodes: Sequence[str]) -> bool:
-        """Ask at a terminal. ``--yes`` is no consent to a reset, and means that no question is expected."""
+        """Ask whether to reset the nodes to time their watchdogs; false if unattended: ``--yes`` is no consent."""
         if self.is_unattended or not sys.stdin.isatty():
             return False
         question = (
@@ -111,6 +111,7 @@ class _ApplyOutput(Output):
         self.reviewer = TerminalReviewer(as_json, is_unattended)
 
     def show_applied(self, done: ApplyResult) -> None:
+        """Print the result of ``apply``: each instance's outage, and the differences that remain."""
         left, gaps, outcome = done.left, done.gaps, done.outcome
         if self.as_json:
             after = {
@@ -122,8 +123,8 @@ class _ApplyOutput(Output):
             show_json(plan_data(done.proposal) | after)
             return
         for name, gap in gaps.items():
-            was, now = done.proposal.plan.primaries.get(name), outcome and outcome.plan.primaries.get(name)
-            show(f"{name}: {'' if was in {now, None} else f'{was} → {now}, '}{words(gap)}")
+            source, target = done.proposal.plan.primaries.get(name), outcome and outcome.plan.primaries.get(name)
+            show(f"{name}: {'' if source in {target, None} else f'{source} → {target}, '}{words(gap)}")
         for difference in left:
             how = (
                 "pass --take-over to overwrite it"

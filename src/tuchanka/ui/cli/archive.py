@@ -68,7 +68,7 @@ def _print(
     *,
     lists_backups: bool = False,
 ) -> None:
-    """Show the archives; ``failed`` is why others can't be shown."""
+    """Print the archives' status and the errors of unreadable ones; exit with status 1 if there is a finding."""
     if failed and not seen:
         tell(failed)
     if settings(context).json:
@@ -107,6 +107,7 @@ def _print_details(status: ArchiveStatus) -> None:
 
 
 def _judge_backup(status: ArchiveStatus, backup: pgbackrest.Backup) -> str:
+    """Return a backup's note for the listing: why it is of limited use, or else its stored size."""
     states = {"damaged": backup.damaged, "before an upgrade": backup in status.earlier}
     states["abandoned timeline"] = backup.label in status.given_up
     return next((state for state, holds in states.items() if holds), size(backup.stored))
@@ -278,6 +279,7 @@ def archive_restore(
 
 
 def _aside(cluster: Cluster, instance: Instance, words: str) -> Aside:
+    """Parse ``NODE:PORT`` of ``--aside`` into the place of a temporary server for PITR."""
     node, separator, port = words.partition(":")
     if not separator or not port.isdecimal() or not 1024 <= int(port) <= 65535:
         raise InputError(f"{words!r} isn't NODE:PORT", hint=f"pass a value such as {instance.home}:5499")
@@ -296,6 +298,7 @@ def _restore_aside(
     *,
     dry_run: bool,
 ) -> None:
+    """Run a PITR to a temporary server, and print how to use it; ``path`` selects another deployment's archive."""
     began = time.monotonic()
     if dry_run:
         with TerminalProgress() as progress:
@@ -305,9 +308,9 @@ def _restore_aside(
         return
     with TerminalProgress() as progress:
         result = run(archive.restore_aside(deployment, instance, target, aside, progress, path=path))
-    took, kept = time.monotonic() - began, result.point.kept
+    took, commit = time.monotonic() - began, result.point.kept
     if settings(context).json:
-        last = f"{kept.time}+00" if kept else ""
+        last = f"{commit.time}+00" if commit else ""
         aside = replace(aside, postgresql=result.point.version)
         show_json({**asdict(aside), **_summarize(result), "last_commit": last, "seconds": round(took, 2)})
         return
@@ -329,6 +332,7 @@ def _restore_all(
     dry_run: bool,
     yes: bool,
 ) -> None:
+    """Plan a PITR that replaces the instance's data; print the steps, or confirm and run them."""
     with TerminalProgress() as progress:
         plan = run(recovery.plan_point_in_time(deployment, instance, target, options, progress, dry_run=dry_run))
     steps = plan.steps

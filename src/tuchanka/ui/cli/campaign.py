@@ -79,10 +79,10 @@ from tuchanka.ui.report.write import write_reports
 
 
 def show_plan(context: typer.Context, topology: Topology, todo: Todo, done: Sequence[Event]) -> None:
-    """Show how often each fault is to be tried on each cluster, and how long all of it should take."""
+    """Print the campaign's trials by fault and cluster, and a time estimate based on the events in ``done``."""
     options, trials = todo.options, todo.trials
-    names = list(dict.fromkeys(one.cluster for one in trials))
-    faults = list(dict.fromkeys(one.fault for one in trials))
+    names = list(dict.fromkeys(trial.cluster for trial in trials))
+    faults = list(dict.fromkeys(trial.fault for trial in trials))
     predicted = predicted_s(topology, CATALOGUE, trials)
     measured = durations(done)
     parallel = side_by_side(len(names))
@@ -99,14 +99,14 @@ def show_plan(context: typer.Context, topology: Topology, todo: Todo, done: Sequ
                 "duration_s": options.duration_s,
                 "estimate_s": round(seconds, 1),
                 "trials": [
-                    asdict(one) | {"estimate_s": round(trial_s(one, predicted.get(one.fault), measured), 1)}
-                    for one in trials
+                    asdict(trial) | {"estimate_s": round(trial_s(trial, predicted.get(trial.fault), measured), 1)}
+                    for trial in trials
                 ],
             }
         )
         return
     table = Table("fault", *names, title="The plan", title_justify="left")
-    counts = Counter((one.fault, one.cluster) for one in trials)
+    counts = Counter((trial.fault, trial.cluster) for trial in trials)
     for fault in faults:
         cells = [counts[fault, name] for name in names]
         table.add_row(fault, *("once, then at random" if count and endless else str(count or "") for count in cells))
@@ -245,11 +245,7 @@ def _options_of(
     seed: int | None,
     load_: str | None,
 ) -> CampaignOptions:
-    """Return what was asked for, checked as far as it can be before any machine is touched.
-
-    Raises:
-        UnknownName: there is no such cluster, fault or target.
-    """
+    """Build the campaign's options before any machine is touched; raise for an unknown cluster, fault or target."""
     wanted = None if load_ is None else Load.of(load_)
     if wanted:
         wanted.check_room(topology.limits.data_disk_bytes)
@@ -271,24 +267,21 @@ def _options_of(
 
 
 def _available(topology: Topology, named: list[str] | None) -> tuple[str, ...]:
-    """Return the faults of these names, or all that this host can inject.
-
-    Raises:
-        UnknownName: there is no such fault.
-        HostError: one was named that this host can't inject.
-    """
+    """Return the ``named`` faults, by default all that work here; raise if one is unknown or unavailable."""
     if topology.on_servers:
         return tuple(dict.fromkeys(find(CATALOGUE, name).name for name in named or topology.drills.allow))
     lacking = registry.kind(topology.provider).missing()
     for name in named or ():
         require_available(find(CATALOGUE, name), lacking)
     return tuple(
-        dict.fromkeys(named or (one.name for one in CATALOGUE.values() if not explain_unavailable(one, lacking)))
+        dict.fromkeys(
+            named or (fault.name for fault in CATALOGUE.values() if not explain_unavailable(fault, lacking))
+        )
     )
 
 
 def _around(topology: Topology, target: str) -> list[str] | None:
-    """Return the clusters that a named target belongs to; ``None``: all of them."""
+    """Return the clusters of the node or site ``target``; ``None``, meaning all clusters, if it is a role."""
     if target in ROLES:
         return None
     if kind_of(topology, target) == "site":
@@ -297,7 +290,7 @@ def _around(topology: Topology, target: str) -> list[str] | None:
 
 
 def command_line(options: CampaignOptions) -> str:
-    """Return the command that does the same again."""
+    """Return the ``tuchanka test`` command that repeats a campaign with these options."""
     words = ["tuchanka", "test", *options.clusters]
     for fault in options.faults:
         words += ["--fault", fault]
@@ -310,11 +303,7 @@ def command_line(options: CampaignOptions) -> str:
 
 
 def _left_of(folder: Path, topology: Topology, application: Application | None, *, stop_on_failure: bool) -> Todo:
-    """Return what is left of an interrupted run.
-
-    Raises:
-        InputError: there is none, or it can't be continued.
-    """
+    """Return the remaining trials of the interrupted run in ``folder``; raise ``InputError`` if it can't resume."""
     events = load_history(folder / FILE)
     options, plan = plan_of(events, where=str(folder))
     check_clock(events, time.monotonic(), where=str(folder))
@@ -336,7 +325,7 @@ def _left_of(folder: Path, topology: Topology, application: Application | None, 
 
 
 def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool = False) -> bool:
-    """Run the trials and write and show the reports; return whether all of them recovered."""
+    """Run the trials, after printing their ``plan`` if asked, and write the report; return whether all passed."""
     on_servers = load_topology(call_of(context))[0].on_servers
     with (
         lock_deployment(call_of(context)) if on_servers else lock_lab(call_of(context), create=True) as deployment,
@@ -355,11 +344,11 @@ def _carry_out(context: typer.Context, todo: Todo, folder: Path, *, plan: bool =
         with History(folder / FILE) as history, on_the_page(context, folder, duration_s=time_left):
             # The report draws the clusters, and it is needed to repeat the run.
             (folder / TOPOLOGY).write_text(deployment.folder.read_topology(), encoding="utf-8")
-            again = bool(history.events)
+            is_resumed = bool(history.events)
             try:
                 if todo.trials:
                     history.add(Clock(time.monotonic(), time.time()))
-                    if not again:
+                    if not is_resumed:
                         history.add(to_event(time.monotonic(), todo.options, todo.trials, todo.command))
                     run(run_campaign(deployment, todo, history, progress))
             except KeyboardInterrupt as interrupt:

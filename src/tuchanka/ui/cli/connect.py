@@ -117,7 +117,7 @@ def _open_state(call: Call, topology: Topology) -> StateFolder:
 
 
 def _find_authority(folder: StateFolder) -> str:
-    """Return the local file of the deployment's CA, if this user has it."""
+    """Return the path of the deployment's CA certificate; empty if this user can't read it."""
     file = folder.secrets / "ca.pem"
     return str(file) if os.access(file, os.R_OK) else ""
 

@@ -57,6 +57,7 @@ def diagram(
 
 
 async def _seen(deployment: Deployment, chosen: tuple[Cluster, ...]) -> list[Picture]:
+    """Observe the clusters, and return a diagram of each one's current state."""
     states = await together(*(stack_of(cluster).observe(deployment, cluster) for cluster in chosen))
     when = f"{datetime.now():%Y-%m-%d %H:%M:%S}"  # noqa: DTZ005 - local
     return [
@@ -66,7 +67,7 @@ async def _seen(deployment: Deployment, chosen: tuple[Cluster, ...]) -> list[Pic
 
 
 def _write(folder: Path, pictures: list[Picture]) -> list[Path]:
-    """Write the pictures; one that is there already is a former one of the same cluster."""
+    """Write each diagram to ``CLUSTER.svg``, overwriting an earlier one, and return the paths."""
     files = {f"{picture.title}.svg": svg(picture) for picture in pictures}
     write_files(folder, files)
     return [folder / name for name in files]

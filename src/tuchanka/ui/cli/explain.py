@@ -77,6 +77,7 @@ async def _examine(deployment: Deployment, instance: str, since: float) -> tuple
 
 
 def _explain_failovers(context: typer.Context, since: float) -> None:
+    """Print each instance's last failover since the Unix time ``since``, and the commits that it discarded."""
     deployment = open_as_described(call_of(context))
     clusters = omit_uncreated(deployment, deployment.topology.clusters)
     data = []
@@ -87,21 +88,22 @@ def _explain_failovers(context: typer.Context, since: float) -> None:
             typer.echo(f"tuchanka: warning: a journal is missing: {error}", err=True)
         for instance, points in failovers.items():
             began = min((entry.t for entry in points.values()), default=None)
-            told = _failover_story(instance, points, began or 0.0)
+            account = _failover_story(instance, points, began or 0.0)
             losses, pair = run_to_end(_examine(deployment, instance, began or since))
-            found = {"lost": [*map(asdict, losses)], "pair": pair and dump_state(pair)}
-            data.append({"instance": instance, "began": began, **asdict(told), **found})
+            consequences = {"lost": [*map(asdict, losses)], "pair": pair and dump_state(pair)}
+            data.append({"instance": instance, "began": began, **asdict(account), **consequences})
             if not settings(context).json:
                 when = f"{datetime.fromtimestamp(began or since, UTC):%Y-%m-%d %H:%M:%S} UTC"
                 what = f"its last promotion, from {when}" if began else f"no promotion in the journals since {when}"
                 show(Text(f"{instance}: {what}", "bold"))
-                _show(told)
+                _show(account)
                 _show_consequences(instance, losses, pair)
     if settings(context).json:
         show_json(data)
 
 
 def _show_consequences(instance: str, losses: list[Loss], pair: PairState | None) -> None:
+    """Print the commits that a failover removed, as lost or as never acknowledged, and a synchronous pair's state."""
     for loss in losses:
         where = f"{loss.amount}; their WAL is in {loss.directory} on {loss.node}"
         if pair is None or loss.node in pair.sole:
@@ -113,6 +115,7 @@ def _show_consequences(instance: str, losses: list[Loss], pair: PairState | None
 
 
 def _failover_story(instance: str, points: Mapping[str, Entry], began: float) -> Story:
+    """Build a failover's timeline from its journal entries (milestone → entry), in seconds since ``began``."""
     names = {"instance": instance, "target": "the lost node"}
     happened = (
         Happening(
@@ -134,21 +137,23 @@ def _latest() -> Path:
 
 
 def _choose(trials: tuple[ReportedTrial, ...], number: int | None) -> ReportedTrial:
+    """Return the trial with this number; by default the first failed trial, or else the first."""
     if number is None:
-        return next((one for one in trials if not one.verdict.recovered), trials[0])
-    for one in trials:
-        if one.own == number:
-            return one
-    raise UnknownName("trial", str(number), [str(one.own) for one in trials])
+        return next((trial for trial in trials if not trial.verdict.recovered), trials[0])
+    for trial in trials:
+        if trial.own == number:
+            return trial
+    raise UnknownName("trial", str(number), [str(trial.own) for trial in trials])
 
 
 def _show(told: Story) -> None:
+    """Print a trial's or failover's timeline, the causes of its downtime, and any reasons for its failure."""
     table = Table(box=None, padding=(0, 1), show_header=False)
     table.add_column(justify="right")
-    for one in told.happened:
-        table.add_row(f"{one.at:.2f} s", Text(one.who, "bold"), Text(one.what))
-        if one.line:
-            table.add_row("", "", Text(one.line, "dim"))
+    for happening in told.happened:
+        table.add_row(f"{happening.at:.2f} s", Text(happening.who, "bold"), Text(happening.what))
+        if happening.line:
+            table.add_row("", "", Text(happening.line, "dim"))
     if told.happened:
         show(table)
     if told.waited:
@@ -161,5 +166,5 @@ def _show(told: Story) -> None:
             show(f"  {problem}")
     if told.look_at:
         show(Text("\nWhat to investigate first", "bold"))
-        for one in told.look_at:
-            show(Text(f"  {one.at:.2f} s  {one.who}  {one.line}"))
+        for happening in told.look_at:
+            show(Text(f"  {happening.at:.2f} s  {happening.who}  {happening.line}"))

@@ -42,10 +42,11 @@ def fault_list(context: typer.Context) -> None:
 
 
 def _fields(fault: Fault, reasons: Mapping[str, str], provider: str) -> dict[str, Any]:
-    words = ("name", "family", "scope", "needs", "does", "expect", "proves", "needs_command")
+    """Return a fault as JSON data; ``reasons`` maps each provider to why it can't inject the fault, or to ""."""
+    keys = ("name", "family", "scope", "needs", "does", "expect", "proves", "needs_command")
     absent = reasons[provider]
     return {
-        **{word: getattr(fault, word) for word in words},
+        **{key: getattr(fault, key) for key in keys},
         "needs": [need.__name__ for need in fault.needs],
         "available": not absent,
         "why_not": absent,

@@ -40,22 +40,23 @@ def fence(
 
 
 def _try(context: typer.Context, deployment: Deployment, node: str) -> bool:
-    """Ask the device, and say whether at least one node reaches it and each is told what is true."""
+    """Print what the node's fencing device reports; return whether it is reachable and gives no wrong state."""
     cluster = deployment.topology.cluster_of(node)
     with TerminalProgress() as progress:
         test = run(fencing.try_device(deployment, cluster, node, progress))
-    agent, answers, true, told, holds = test.agent, test.answers, test.true, test.states, test.holds
+    agent, answers, true, states, holds = test.agent, test.answers, test.true, test.states, test.holds
     if settings(context).json:
         show_json({"node": node, "true": true, "holds": holds, "asked": [asdict(answer) for answer in answers]})
     else:
         show(_table(answers, true))
-        wrong = f"its device says {'/'.join(sorted(told))}" if told else "no node can reach its fencing device"
-        right = f"reports the correct state: {true}" if true else f"says {'/'.join(sorted(told))}"
+        wrong = f"its device says {'/'.join(sorted(states))}" if states else "no node can reach its fencing device"
+        right = f"reports the correct state: {true}" if true else f"says {'/'.join(sorted(states))}"
         show(f"{node}: {agent} {right}" if holds else f"{node}: {wrong}, and the node is {true or 'unknown'}")
     return holds
 
 
 def _table(answers: tuple[DeviceAnswer, ...], true: str) -> Table:
+    """Tabulate the fencing device's answer to each node, in red if it differs from the ``true`` power state."""
     table = Table("asked by", "says", "took", box=None, padding=(0, 1), header_style="dim")
     for answer in answers:
         says = Text(answer.says, "" if answer.says == true else "red") if answer.says else Text(answer.problem, "red")
@@ -64,7 +65,7 @@ def _table(answers: tuple[DeviceAnswer, ...], true: str) -> Table:
 
 
 def _fence(context: typer.Context, deployment: Deployment, node: str, *, yes: bool) -> bool:
-    """Fence the node, and say whether it was off or reset for certain."""
+    """Confirm and fence the node; return false only if the machine is known not to have stopped."""
     cluster = deployment.topology.cluster_of(node)
     plan = run(fencing.plan_fencing(deployment, cluster, node))
     sure(f"fence {node}{_cost(deployment, plan.primaries, node)}", yes=yes)
@@ -79,6 +80,7 @@ def _fence(context: typer.Context, deployment: Deployment, node: str, *, yes: bo
 
 
 def _cost(deployment: Deployment, primaries: tuple[str, ...], node: str) -> str:
+    """Return the prompt's clause on the primaries and the outage that fencing costs; empty without primaries."""
     if not primaries:
         return ""
     cluster = deployment.topology.cluster_of(node)
@@ -92,6 +94,7 @@ def _as_data(seen: Fencing | None) -> dict[str, Any] | None:
 
 
 def _words(node: str, seen: Fencing | None, stopped: tuple[str, ...] | None) -> str:
+    """Describe a fencing; ``stopped`` has the reasons of the machine's actual stops, or is ``None`` if unknown."""
     how = "" if seen is None else f" by {seen.by}, through {seen.how or 'an unknown method'}"
     took = "" if seen is None or seen.seconds is None else f", in {seen.seconds:.2f} s"
     truth = "" if stopped is None else ": Pacemaker considers the node fenced, but it never stopped"

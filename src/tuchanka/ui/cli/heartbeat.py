@@ -28,7 +28,7 @@ REDRAW_S = 0.25
 
 
 async def watch_heartbeat(deployment: Deployment, config: Config, count: Callable[[Event], None]) -> None:
-    """Record until the config's duration is over; ``count`` gets every event, too."""
+    """Run the heartbeat client with a live view for ``config``'s duration, and pass each event to ``count``."""
     beats = Beats(config)
     console = Console()
 
@@ -58,13 +58,13 @@ class _Tally:
         self.shown = time.monotonic()
 
     def feed(self, event: Event) -> None:
-        """Count an event, and show the line when its second is over."""
+        """Count an event, and print the totals at most once a second."""
         self.count(event)
         if time.monotonic() - self.shown >= 1:
             self.show()
 
     def count(self, event: Event) -> None:
-        """Count an event."""
+        """Count a write or a read by its outcome, and track the age of the stalest read."""
         match event:
             case Write():
                 self.writes[event.instance][WORDS.get(event.outcome, event.outcome)] += 1

@@ -99,12 +99,11 @@ def _show_recoveries(recoveries: Mapping[str, Mapping[str, CrashRecovery | None]
 
 
 def _dump_rule(result: RuleResult) -> dict[str, Any]:
-    """Return the result of a timing rule as the data of ``--json``."""
     return {"instead" if key == "hint" else key: value for key, value in asdict(result).items()}
 
 
 def as_data(sheet: TimingSheet) -> dict[str, Any]:
-    """Return everything about clusters that share their timeouts, as JSON has it."""
+    """Return the timeouts, rule results and predicted outages of a timing sheet as the data of ``--json``."""
     return {
         "timing": sheet.values,
         "rules": [*map(_dump_rule, sheet.rules)],
@@ -122,7 +121,7 @@ def _seconds(predictions: Mapping[str, Prediction]) -> dict[str, dict[str, float
 
 
 def tables(sheet: TimingSheet) -> tuple[Table, ...]:
-    """Return the values, the rules, the phases of a power loss, and all reactions."""
+    """Return the tables of ``tuchanka timing``: timeouts, rules, and any predicted phases and outages."""
     values = Table(sheet.word, "value", title=f"{', '.join(sheet.clusters)}: {sheet.title}", title_justify="left")
     for row in sheet.shown.items():
         values.add_row(*row)
@@ -157,11 +156,11 @@ def _phases(prediction: Prediction) -> Table:
 
 
 def _cell(predictions: Mapping[str, Prediction], fault: str) -> str:
-    """Return the seconds, ``none`` where no client notices, ``?`` where nothing can be said."""
-    one = predictions.get(fault)
-    if one is None:
+    """Return a fault's predicted outage in seconds; ``none`` if clients don't notice, ``?`` without a prediction."""
+    prediction = predictions.get(fault)
+    if prediction is None:
         return "?"
-    return f"{one.seconds:.1f}" if one.phases else "none"
+    return f"{prediction.seconds:.1f}" if prediction.phases else "none"
 
 
 COLOURS = {"error": "bold red", "warning": "yellow"}
@@ -239,7 +238,7 @@ def _download(context: typer.Context, host: str, ssh_config: Path | None) -> tup
 
 
 def _differ(context: typer.Context, read: Topology) -> None:
-    """Print a line for every key that differs from the lab's copy; exit status 1 if one does."""
+    """Print each key in which ``read`` differs from the lab's applied topology; exit with status 1 if any does."""
     lines = differences(load_applied(StateFolder(locate_lab(call_of(context)))), read)
     if settings(context).json:
         show_json(lines)
@@ -285,7 +284,6 @@ def check(
 
 
 def _dump_problem(problem: Problem, file: str) -> dict[str, str]:
-    """Return a problem of a topology file as the data of ``--json``."""
     words = {"what": problem.what, "instead": problem.hint}
     return {"severity": problem.severity, "file": file, "key": problem.where, **words}
 

@@ -52,18 +52,23 @@ def jobs(
 
 
 def _chosen(deployment: Deployment, name: str | None) -> list[tuple[Cluster, Instance]]:
+    """Return the created instances with pg_cron, or only ``name``, with their clusters; raise if none has pg_cron."""
     clusters = deployment.topology.clusters if name is None else (deployment.topology.cluster_with_instance(name),)
-    every = [
-        (cluster, one)
+    with_cron = [
+        (cluster, instance)
         for cluster in clusters
-        for one in cluster.instances
-        if CRON in one.extensions and name in {None, one.name}
+        for instance in cluster.instances
+        if CRON in instance.extensions and name in {None, instance.name}
     ]
-    if not every:
+    if not with_cron:
         raise DeploymentError(
             "has no pg_cron", where=name or deployment.topology.source, hint='set extensions = ["pg_cron"]'
         )
-    return [(cluster, one) for cluster, one in every if any(deployment.made(node.name) for node in cluster.nodes)]
+    return [
+        (cluster, instance)
+        for cluster, instance in with_cron
+        if any(deployment.made(node.name) for node in cluster.nodes)
+    ]
 
 
 def _show(found: list[JobStatus]) -> None:

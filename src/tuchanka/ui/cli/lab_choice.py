@@ -26,14 +26,14 @@ def list_labs() -> list[Path]:
 
 
 def can_use_only_lab(command: str, options: Mapping[str, object], *, has_terminal: bool) -> bool:
-    """Return whether a command may work on a lab that the user has not named. Pure."""
+    """Return whether a command may default to the only existing lab; one that deletes must be able to ask. Pure."""
     if command in DELETING:
         return has_terminal and not options.get("yes")
     return command not in OF_BUILT_IN or bool(options.get("live") or options.get("diff"))
 
 
 def choose_lab(call: Call, options: Mapping[str, object]) -> None:
-    """Without the built-in lab, make the call refer to the only lab, or tell the user how to name a lab."""
+    """If no lab is named and the built-in lab is absent, set ``call.lab`` to the only lab, or list the choices."""
     if call.lab or call.topology or os.path.lexists(DEFAULT_ROOT / BUILT_IN_LAB):
         return
     labs = list_labs()

@@ -158,23 +158,26 @@ def rollback(
 
 
 def _lab_at(lab: Lab, snapshot: str) -> tuple[Lab, list[str]]:
-    """Return the lab with the machines that it had at a snapshot, and those that have come since.
+    """Return the lab with the machines that it had at a snapshot, and the names of the machines created since.
 
     Raises:
         DeploymentError: one that has left since is gone for good.
     """
     topology = topology_at(lab.folder, snapshot)
-    now, had = ({machine.name for machine in one.machines} for one in (lab.topology, topology or lab.topology))
-    if topology is None or now == had:
+    current, former = (
+        {machine.name for machine in described.machines} for described in (lab.topology, topology or lab.topology)
+    )
+    if topology is None or current == former:
         return lab, []
-    for name in sorted(had - now):
+    for name in sorted(former - current):
         if topology.is_node(name) and not lab.made(name) and snapshot not in STAGES:
             what = f"{name} was purged after the snapshot {snapshot!r}"
             raise DeploymentError(what, where=str(lab.path), hint="choose a later snapshot", code="snapshot-too-old")
-    return with_topology(lab, topology), sorted(name for name in now - had if lab.made(name))
+    return with_topology(lab, topology), sorted(name for name in current - former if lab.made(name))
 
 
 async def _go_on(lab: Lab, targets: dict[str, str], progress: Progress) -> None:
+    """After a rollback, clear faults and unfinished operations, and resume the machines whose memory was saved."""
     # What is left of faults is outside the disks: links and traffic. The machines are off.
     await heal_all(lab, power=False)
     forget(lab)
@@ -197,16 +200,16 @@ def destroy(
 
 
 def _machines(lab: Lab, names: list[str] | None) -> tuple[Machine, ...]:
-    """Return the machines of these names; a cluster's name stands for its nodes."""
+    """Return the named machines, by default all that exist; a cluster's name stands for its nodes."""
     if not names:
         return tuple(lab.machine(machine.name) for machine in lab.topology.machines if lab.made(machine.name))
     clusters = {cluster.name: cluster for cluster in lab.topology.clusters}
-    found = dict.fromkeys(
+    selected = dict.fromkeys(
         machine
         for name in names
         for machine in ([node.name for node in clusters[name].nodes] if name in clusters else [name])
     )
-    return tuple(lab.machine(name) for name in found)
+    return tuple(lab.machine(name) for name in selected)
 
 
 def power_on(context: typer.Context, targets: Targets = None) -> None:
@@ -217,7 +220,7 @@ def power_on(context: typer.Context, targets: Targets = None) -> None:
 
 
 def _say_power(context: typer.Context, lab: Lab, names: list[str] | None) -> None:
-    """Print for programs how the machines are now."""
+    """With ``--json``, print the power state of the named machines."""
     if settings(context).json:
 
         async def look() -> dict[str, str]:

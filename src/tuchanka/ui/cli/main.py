@@ -170,10 +170,7 @@ def outline_program() -> typer.Typer:
 
 
 def program(command: str = "") -> typer.Typer:
-    """Return the program with the commands of one module, that of ``command``: it starts sooner without the others.
-
-    Without a command, or with an unknown command, it has all commands.
-    """
+    """Return the Typer app with only ``command``, for a faster start; with all commands if it is empty or unknown."""
     app = _create_app()
     for modules in COMMANDS.values():
         for module, names in modules.items():
@@ -183,7 +180,6 @@ def program(command: str = "") -> typer.Typer:
 
 
 def _add_commands(app: typer.Typer, module: ModuleType, names: Sequence[str]) -> None:
-    """Add the module's commands and groups of commands with these names to the program."""
     for name in names:
         if group := getattr(module, f"{name}_app", None):
             app.add_typer(group, name=name)
@@ -252,16 +248,17 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _outcome(arguments: list[str]) -> int:
-    ours = Globals()
+    """Run the command line and return its exit status; print errors and interruptions instead of raising them."""
+    global_options = Globals()
     try:
-        status = _run_command(globals_first(arguments), ours)
+        status = _run_command(globals_first(arguments), global_options)
         sys.stdout.flush()
     except TyperException as error:
         what = error.format_message().rstrip(".") or "a command is missing"
         command = getattr(getattr(error, "ctx", None), "command_path", None) or "tuchanka"
         return _say(InputError(what, hint=f"see '{command} --help'"), arguments)
     except TuchankaError as error:
-        error.hint = worded(ours, error.hint)
+        error.hint = worded(global_options, error.hint)
         return _say(error, arguments)
     except BrokenPipeError:
         # The reader of the output has closed it; nothing more is to be written at the interpreter's end.
@@ -282,9 +279,9 @@ def _outcome(arguments: list[str]) -> int:
 
 
 def _run_command(arguments: list[str], ours: Globals) -> int:
-    """Run a command, and leave the program's own options in ``ours``.
+    """Run a command and return its exit status; the global options are stored in ``ours``.
 
-    Not by calling the app, which would make of Ctrl-C and a closed pipe a status of its own.
+    Calling the Typer app instead would turn Ctrl-C and a closed pipe into Typer's own exit statuses.
     """
     needs_no_command = len(arguments) == 1 and arguments[0] in {*HELP, "--version"}
     command = get_command(outline_program() if needs_no_command else program(_command_of(arguments)))
@@ -300,7 +297,7 @@ def _run_command(arguments: list[str], ours: Globals) -> int:
 
 
 def _without_types_of_flags(command: Any) -> None:
-    """Have the help show ``--yes`` as what is typed, not with the type of a value that it doesn't take."""
+    """Remove the type placeholder from the help of all flags, such as ``--yes``, in a command and its subcommands."""
     for option in command.get_params(typer.Context(command, help_option_names=HELP)):
         if getattr(option, "is_flag", False):
             option.metavar = ""
@@ -320,37 +317,34 @@ def _command_of(arguments: list[str]) -> str:
 
 
 def globals_first(arguments: list[str]) -> list[str]:
-    """Move the program's own options in front of the command, wherever they stand before ``--``.
-
-    Raises:
-        InputError: an option that stands last lacks its value.
-    """
+    """Move global options before ``--`` to the front, and expand aliases; raise if an option lacks its value."""
     end = arguments.index("--") if "--" in arguments else len(arguments)
-    ours, rest = [], []
+    global_words, rest = [], []
     words = iter(arguments[:end])
     for word in words:
         if word in WITH_VALUE:
             value = next(words, None)
             if value is None:
                 raise InputError(f"Option {word!r} requires an argument", hint="see 'tuchanka --help'")
-            ours += [word, value]
+            global_words += [word, value]
         elif word in FLAGS or word.startswith(tuple(f"{name}=" for name in WITH_VALUE)):
-            ours.append(word)
+            global_words.append(word)
         else:
             rest.append(word)
-    return [*ours, *_translated(rest), *arguments[end:]]
+    return [*global_words, *_translated(rest), *arguments[end:]]
 
 
 def _translated(words: list[str]) -> list[str]:
-    """Return the words of a command as the program has them; a snapshot may be called ``take`` or ``back``."""
-    for new, old in WORDS.items():
-        named = any(not word.startswith("-") or word in HELP for word in words[len(new) :])
-        if tuple(words[: len(new)]) == new and (named or new[-1] not in {"take", "back"}):
-            return [*old, *words[len(new) :]]
+    """Expand a command alias; ``snapshot take`` or ``snapshot back`` without a name is left as a snapshot's name."""
+    for alias, command in WORDS.items():
+        named = any(not word.startswith("-") or word in HELP for word in words[len(alias) :])
+        if tuple(words[: len(alias)]) == alias and (named or alias[-1] not in {"take", "back"}):
+            return [*command, *words[len(alias) :]]
     return words
 
 
 def _say(error: TuchankaError, arguments: list[str]) -> int:
+    """Print an error to standard error, with the log's path if that may help, and return its exit status."""
     files = [word for word in arguments if word.endswith(".toml") and word in error.what]
     if files and isinstance(error, InputError):  # a topology where something else is expected
         error.hint = f"pass a topology file as --topology {files[0]}"

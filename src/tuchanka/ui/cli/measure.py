@@ -69,7 +69,7 @@ class Terminal:
         self._lines.put(f"\r\x1b[K{line}" if self._live else line)
 
     def show(self, status: str) -> None:
-        """Show how it is just now; the next line takes its place."""
+        """On a terminal, show a temporary status line, which the next output overwrites."""
         if self._live:
             width = shutil.get_terminal_size().columns - 1
             self._lines.put(f"\r\x1b[K{status[:width]}\x1b[1A")
@@ -196,11 +196,7 @@ def measure(
 def _run_measurement(
     context: typer.Context, options: MeasureOptions, *, out: Path | None, yes: bool, workload: Work | None
 ) -> None:
-    """Measure, show the progress in the terminal and on the live page, and write the report.
-
-    Raises:
-        typer.Exit: a trial failed, or ``--heal`` did.
-    """
+    """Measure with live progress, and write the report; exit with status 1 if a trial or ``--heal`` failed."""
     screen = Terminal(errors=settings(context).json)
     work: Rounds | None = None
     try:
@@ -230,7 +226,7 @@ def _run_measurement(
 
 
 def _agree(session: Session, about: About, *, yes: bool) -> None:
-    """Ask whether a table may be made, and say what is done."""
+    """Unless the measurement is read-only, have the user confirm the writes to its table."""
     table = session.visit.table
     if not session.options.read_only:
         what = f"{'create the table' if table.own else 'write to'} {table.name} in database {about.database}"
@@ -238,11 +234,8 @@ def _agree(session: Session, about: About, *, yes: bool) -> None:
 
 
 def _report(context: typer.Context, folder: Path, events: Sequence[Event], *, commands: bool) -> None:
-    """Write the report, and say what isn't as it should be.
-
-    What only that needs is loaded when everything is measured: the first figure comes sooner.
-    """
-    try:
+    """Write and print the report, with tables after ``--run`` (``commands``); exit with 1 if a trial failed."""
+    try:  # imported only now, so that the measurement starts sooner
         from tuchanka.ui.cli.reports import show_report  # noqa: PLC0415
         from tuchanka.ui.report.write import write_reports  # noqa: PLC0415
 
@@ -255,11 +248,7 @@ def _report(context: typer.Context, folder: Path, events: Sequence[Event], *, co
 
 
 def as_node(text: str) -> tuple[str, Target]:
-    """Read ``NAME=CONNINFO``.
-
-    Raises:
-        InputError: it isn't that.
-    """
+    """Parse ``NAME=CONNINFO`` of ``--node`` into a name and a connection target, or raise ``InputError``."""
     name, _, conninfo = text.partition("=")
     if not name or not re.search("=|://", conninfo):
         raise InputError(
@@ -269,7 +258,7 @@ def as_node(text: str) -> tuple[str, Target]:
 
 
 async def run_session(session: Session, rounds: Rounds, about: About, work: Work | None, folder: Path) -> None:
-    """Run the measurement; the first signal ends it in an orderly way, and a second signal skips the last count."""
+    """Run the measurement; a signal ends it cleanly, and another skips the final count of lost commits."""
     loop = asyncio.get_running_loop()
 
     def end() -> None:
@@ -286,14 +275,14 @@ async def run_session(session: Session, rounds: Rounds, about: About, work: Work
 
 
 async def _clean(options: MeasureOptions, screen: Terminal) -> None:
-    """Remove what is left of measurements that were killed."""
+    """Drop the tables that killed measurements have left, and print which were dropped or kept."""
     session = Session(options, lambda _: None, screen)
     await session.visit.open()
-    removed, kept = await session.visit.clear()
+    removed, remarks = await session.visit.clear()
     await session.visit.close()
     for name in removed:
         screen.say(f"removed {name}")
-    for line in kept:
+    for line in remarks:
         screen.say(line)
-    if not removed and not kept:
+    if not removed and not remarks:
         screen.say(f"no measurement has left a table at {options.target.place}")

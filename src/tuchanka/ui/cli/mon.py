@@ -30,11 +30,7 @@ def mon(context: typer.Context, clusters: Clusters = None) -> None:
 
 
 def watch(look: Look, names: list[str], *, as_json: bool) -> None:
-    """Show the named clusters until Ctrl-C or ``q``: as a live view on a terminal, and otherwise as lines.
-
-    Raises:
-        TuchankaError: looking failed.
-    """
+    """Show the clusters that ``look`` observes until Ctrl-C or ``q``: live on a terminal, otherwise as lines."""
     on_terminal = sys.stdout.isatty() and sys.stdin.isatty() and not as_json
     try:
         run(_show_live(look, names) if on_terminal else _print_changes(look, as_json=as_json))
@@ -43,7 +39,7 @@ def watch(look: Look, names: list[str], *, as_json: bool) -> None:
 
 
 async def _show_live(look: Look, names: list[str]) -> None:
-    """Show the view until ``q`` is pressed or looking fails."""
+    """Show the full-screen view of the named clusters until ``q`` is pressed or the observer ``look`` raises."""
     keys: asyncio.Queue[str] = asyncio.Queue()
     console = Console()
     with Live(console=console, screen=True, auto_refresh=False) as live, keys_pressed(keys.put_nowait):
@@ -54,11 +50,7 @@ async def _show_live(look: Look, names: list[str]) -> None:
 async def drive(
     mon: Mon, look: Look, keys: asyncio.Queue[str], draw: Callable[[Mon], None], *, interval_s: float = INTERVAL_S
 ) -> None:
-    """Look again and again, hand the keys to the view, and draw it after each, until ``q`` or a failed look.
-
-    Raises:
-        TuchankaError: looking failed.
-    """
+    """Run the view's loop: poll ``look``, handle keys, and redraw, until ``q``; an error of ``look`` is raised."""
 
     async def look_again() -> None:
         while True:
@@ -67,19 +59,19 @@ async def drive(
                 keys.put_nowait(_REDRAW)
             await asyncio.sleep(interval_s)
 
-    looking = asyncio.create_task(look_again())
-    looking.add_done_callback(lambda _: keys.put_nowait(_REDRAW))
+    poller = asyncio.create_task(look_again())
+    poller.add_done_callback(lambda _: keys.put_nowait(_REDRAW))
     try:
-        while not looking.done():
+        while not poller.done():
             draw(mon)
             key = await keys.get()
             if key in {"q", HANG_UP}:
                 return
             mon.press(key)
-        await looking
+        await poller
     finally:
-        looking.cancel()
-        await asyncio.wait([looking])
+        poller.cancel()
+        await asyncio.wait([poller])
 
 
 async def _print_changes(look: Look, *, as_json: bool) -> None:

@@ -36,7 +36,6 @@ COLOURS = {"critical": "bold red", "warning": "yellow"}
 
 
 def _dump_alarm(judged: Judged) -> dict[str, object]:
-    """Return an active alarm and its rule as the data of ``--json``."""
     alarm = judged.alarm
     rule = {"figure": alarm.metric, "compares": alarm.compares, "with_": alarm.threshold, "seconds": alarm.seconds}
     advice = {"says": alarm.says, "advice": alarm.advice, "unless": alarm.unless}
@@ -45,9 +44,9 @@ def _dump_alarm(judged: Judged) -> dict[str, object]:
 
 
 async def _figures(watching: ClusterWatch, *, once: bool = True) -> tuple[Metric, ...]:
-    """Return what there is to tell of the clusters; one that can't be read hides no other.
+    """Return the clusters' metrics; an unreadable cluster is reported as such, and hides no other.
 
-    Prometheus looks ``once`` each time, and waits itself whether a finding lasts.
+    Unless ``once``, a doubtful problem is observed again; Prometheus itself waits to see whether a problem lasts.
     """
     try:
         seen = await (watching.look() if once else watching.look_twice())
@@ -62,22 +61,24 @@ async def _figures(watching: ClusterWatch, *, once: bool = True) -> tuple[Metric
             name = watching.chosen[0].name
             typer.echo(f"{name} can't be read: {str(error) or type(error).__name__}", err=True)
             return measure_clusters((), {}, {}, unread=[name])
-    each = [await _figures(ClusterWatch(watching.deployment, (cluster,)), once=once) for cluster in watching.chosen]
-    return tuple(chain.from_iterable(each))
+    by_cluster = [
+        await _figures(ClusterWatch(watching.deployment, (cluster,)), once=once) for cluster in watching.chosen
+    ]
+    return tuple(chain.from_iterable(by_cluster))
 
 
 async def stuck_jobs(deployment: Deployment, seen: Iterable[tuple[Cluster, ClusterState]]) -> dict[str, int]:
-    """Return instance → how many of its jobs are stuck, where there are jobs and a primary that knows of them."""
+    """Return instance → its number of stuck pg_cron jobs, where a primary answers; 1 if the query fails."""
 
     async def one(instance: Instance, primary: str) -> tuple[str, int] | None:
         zone = ZoneInfo(deployment.topology.timezone)
         try:
-            told = await jobs(deployment.machine(primary), instance.port, instance.name, zone, timeout=JOBS_S)
+            statuses = await jobs(deployment.machine(primary), instance.port, instance.name, zone, timeout=JOBS_S)
         except (MachineError, DeadlineExceeded) as error:
             # Of a server that is lost the other figures tell.
             failed = isinstance(error, CommandFailed) and error.status != NOT_CONNECTED
             return (instance.name, 1) if failed else None
-        return instance.name, stuck(told)
+        return instance.name, stuck(statuses)
 
     asked = [
         one(instance, primary)

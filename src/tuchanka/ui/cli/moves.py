@@ -168,6 +168,7 @@ def move_back(context: typer.Context, what: What, budget: Budget = 2.0, yes: Los
 
 
 def _hand(context: typer.Context, what: str, budget: float, *, back: bool, yes: bool, take_vip: bool = False) -> None:
+    """Cut a move over to its target, or ``back`` to its source, within ``budget`` seconds, and print the result."""
     call = call_of(context, yes=yes)
     with lock_deployment(call) as deployment:
         done = run_planned_work(
@@ -180,7 +181,7 @@ def _hand(context: typer.Context, what: str, budget: float, *, back: bool, yes: 
 
 
 def _tell(context: typer.Context, move: Move, handed: Handed) -> None:
-    """Say what a hand-over has cost, and what the comparison has found."""
+    """Print a cutover's outage and the comparison of both sides; exit with status 1 if a table differs."""
     if settings(context).json:
         show_json({**asdict(move), **asdict(handed)})
     else:
@@ -195,7 +196,7 @@ def _tell(context: typer.Context, move: Move, handed: Handed) -> None:
 
 
 def show_comparison(rows: int, differences: Sequence[Difference]) -> None:
-    """Print what a comparison of both sides has found."""
+    """Print the tables that differ between a move's source and target, and the number of rows compared."""
     for difference in differences:
         show(Text(str(difference), "red"))
     differ = "1 table differs" if len(differences) == 1 else f"{len(differences) or 'no'} tables differ"

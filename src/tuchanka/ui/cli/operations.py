@@ -69,7 +69,7 @@ class _SwitchoverOutput(Output):
 
 
 def words(gap: Gap) -> str:
-    """Return a gap in words."""
+    """Describe an operation's write and read outages, and the fate of the test commits, in one line."""
     writes = "writes did not come back" if gap.write_s is None else f"write outage {gap.write_s:.2f} s"
     reads = "reads did not come back" if gap.read_s is None else f"read outage {gap.read_s:.2f} s"
     if "writes" in gap.unobserved:

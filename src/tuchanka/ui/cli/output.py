@@ -28,9 +28,9 @@ JSON_KEYS = {"code": "kind", "hint": "todo"}
 
 
 def fitted(what: RenderableType, console: Console) -> RenderableType:
-    """Return what is shown, tables with widths in which every word has room, or else row by row."""
+    """Fit tables to the console: set column widths that break no word, or else lay them out row by row."""
     if isinstance(what, Group):
-        return Group(*(fitted(one, console) for one in what.renderables))
+        return Group(*(fitted(part, console) for part in what.renderables))
     if not isinstance(what, Table) or not what.columns:
         return what
     room = console.width - _frame(what)
@@ -55,7 +55,7 @@ def fitted(what: RenderableType, console: Console) -> RenderableType:
 
 
 def _frame(table: Table) -> int:
-    """Return how many characters of a line are no cell's."""
+    """Return the width that a table's borders and padding take."""
     _, right, _, left = table.padding
     lines = len(table.columns) + 1 if table.box else 0
     return lines + (left + right) * len(table.columns) - (0 if table.pad_edge else left + right)
@@ -64,16 +64,16 @@ def _frame(table: Table) -> int:
 def _span(table: Table, column: Column, console: Console) -> Measurement:
     """Return the lengths of a column's longest word and of its longest line."""
     cells = [*([column.header] if table.show_header else []), *column.cells]
-    found = [Measurement.get(console, console.options.update(width=1000), cell) for cell in cells]
-    longest = max(one.minimum for one in found)
+    widths = [Measurement.get(console, console.options.update(width=1000), cell) for cell in cells]
+    longest = max(width.minimum for width in widths)
     # Where a word may go on in the next line, it takes no more room than a text.
     return Measurement(
-        min(longest, READABLE) if column.overflow == "fold" else longest, max(one.maximum for one in found)
+        min(longest, READABLE) if column.overflow == "fold" else longest, max(width.maximum for width in widths)
     )
 
 
 def _by_rows(table: Table, console: Console) -> Iterator[RenderableType]:
-    """Yield each row by itself: its words in a line, its figures with their names below, then long texts."""
+    """Lay out a table that is too wide, row by row: short texts in a line, then labelled figures, then long texts."""
     if table.title:
         yield Text(str(table.title), "italic")
     names = [_heading(_cell_text(column.header, console)) for column in table.columns]
@@ -96,6 +96,7 @@ def _by_rows(table: Table, console: Console) -> Iterator[RenderableType]:
 
 
 def _pair(name: Text, value: Text, longest_name: int, longest: int) -> Text:
+    """Join a column's name and a figure, padded so that figures align; the integers are the longest widths."""
     return Text.assemble(
         (name.plain, "dim"), " " * (longest_name - name.cell_len + longest - value.cell_len + 1), value
     )
@@ -106,7 +107,7 @@ def _cell_text(cell: RenderableType, console: Console) -> Text:
 
 
 def _heading(text: Text) -> Text:
-    """Return a heading that was broken by hand in one line."""
+    """Join a column heading with manual line breaks into one line."""
     return Text(text.plain.replace("-\n", "").replace("\n", " "))
 
 
@@ -128,7 +129,7 @@ def show(what: RenderableType) -> None:
 
 
 def show_json(value: Any) -> None:
-    """Print something for programs."""
+    """Print a value as indented JSON on standard output."""
     _Console(highlight=False, soft_wrap=True, markup=False).print(json.dumps(value, indent=1, default=str))
 
 
@@ -144,13 +145,9 @@ def dump_state(state: Any) -> dict[str, Any]:
 
 
 def write_files(folder: Path, files: Mapping[str, str]) -> None:
-    """Write path → text below a folder, scripts executable; a new folder is there whole or not at all.
-
-    Raises:
-        InputError: a file can't be written.
-    """
-    there = folder.is_dir()
-    new = not folder.exists() or (there and not any(folder.iterdir()))
+    """Write path → text below ``folder``, scripts executable; on failure, undo a new folder and raise."""
+    existed = folder.is_dir()
+    new = not folder.exists() or (existed and not any(folder.iterdir()))
     file = folder
     try:
         for path, text in files.items():
@@ -161,7 +158,7 @@ def write_files(folder: Path, files: Mapping[str, str]) -> None:
     except OSError as error:
         if new:
             shutil.rmtree(folder, ignore_errors=True)
-        if there:
+        if existed:
             folder.mkdir(exist_ok=True)
         hint = "free disk space, or choose another directory"
         what = f"can't be written: {error.strerror}"
@@ -169,7 +166,7 @@ def write_files(folder: Path, files: Mapping[str, str]) -> None:
 
 
 def new_folder(out: Path | None, what: str) -> Path:
-    """Return the report's folder; a measurement is never overwritten."""
+    """Return ``out``, or a dated path for the report of command ``what``; raise unless it is absent or empty."""
     folder = (out or Path("tuchanka-reports") / f"{datetime.now():%Y%m%d-%H%M%S}-{what}").absolute()  # noqa: DTZ005 - local
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
         from tuchanka.measure.events.history import FILE  # noqa: PLC0415 - status would load every kind of event
@@ -199,10 +196,9 @@ Agreed = Annotated[
 
 
 def confirm(clusters: Sequence[str], agreed: Collection[str], verb: str) -> bool:
-    """Go on only if the user has named each of the clusters, with ``--yes`` or when asked; say whether one was.
+    """Require each cluster's name, in ``agreed`` (``--yes``) or typed at a prompt, or raise ``InputError``.
 
-    Raises:
-        InputError: not so.
+    Return whether the user was prompted. ``verb`` is the action that the prompt names.
     """
     missing = [name for name in clusters if name not in agreed]
     if missing and not sys.stdin.isatty():
@@ -216,12 +212,7 @@ def confirm(clusters: Sequence[str], agreed: Collection[str], verb: str) -> bool
 
 
 def sure(what: str, *, yes: bool) -> None:
-    """Go on only if the user said so: with ``--yes``, or at the terminal.
-
-    Raises:
-        InputError: there is no terminal to ask at.
-        typer.Exit: the answer was no.
-    """
+    """Confirm the action ``what`` unless ``yes``; exit if declined, and raise ``InputError`` without a terminal."""
     if yes:
         return
     if not sys.stdin.isatty():

@@ -60,24 +60,24 @@ class _PlanOutput(Output):
 
 
 def plan_data(proposal: Proposal) -> dict[str, Any]:
-    """Return a plan as JSON has it."""
-    found, steps, topology = proposal.plan, proposal.steps, proposal.topology
+    """Return the plan of ``apply`` as the data of ``--json``."""
+    plan, steps, topology = proposal.plan, proposal.steps, proposal.topology
     return {
-        "topology": found.keys,
-        "differences": differences_data(found.differences),
-        "bare": found.bare,
-        "obstacles": [asdict(obstacle) for obstacle in found.obstacles],
-        "warnings": [asdict(warning) for warning in found.warnings],
-        "sizing": [asdict(sizing) for sizing in found.sizings],
-        "takeovers": [asdict(takeover) for takeover in found.takeovers],
-        "versions": {machine: asdict(stamp) for machine, stamp in found.stamps.items()},
+        "topology": plan.keys,
+        "differences": differences_data(plan.differences),
+        "bare": plan.bare,
+        "obstacles": [asdict(obstacle) for obstacle in plan.obstacles],
+        "warnings": [asdict(warning) for warning in plan.warnings],
+        "sizing": [asdict(sizing) for sizing in plan.sizings],
+        "takeovers": [asdict(takeover) for takeover in plan.takeovers],
+        "versions": {machine: asdict(stamp) for machine, stamp in plan.stamps.items()},
         "migrations": [
             {"cluster": cluster, "title": migration.title, "consequence": migration.consequence}
-            for cluster, migration in found.migrations
+            for cluster, migration in plan.migrations
         ],
         "not_compared": proposal.list_uncompared(),
         "steps": [step.describe(topology) for step in steps],
-        "writes": words.predict_outages(found, steps, topology),
+        "writes": words.predict_outages(plan, steps, topology),
     }
 
 
@@ -108,6 +108,7 @@ def _show_lines(lines: Iterable[str]) -> None:
 
 
 def _show_log(context: typer.Context) -> None:
+    """Print the history of applied changes, for ``plan --log``."""
     changes, (topology, _) = [], load_topology(call_of(context))
     if topology.environment.shares_state:
         changes = [] if topology.adopted else read_changes(open_servers(call_of(context)).path)

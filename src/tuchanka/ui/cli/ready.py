@@ -48,30 +48,30 @@ def ready(
 
 
 def lines(found: Readiness) -> list[str]:
-    """Return it for people: a line for each node, below it what to do."""
-    width = max(map(len, (*found.primaries, *(one.name for one in found.standbys))), default=0)
-    told: list[str] = []
+    """Format the result of ``ready``: each node's verdict and remedy, then problems and unchecked points."""
+    width = max(map(len, (*found.primaries, *(entry.name for entry in found.standbys))), default=0)
+    output: list[str] = []
 
     def tell(name: str, verdict: str, reasons: Iterable[Finding]) -> None:
         for reason in reasons:
-            told.extend((f"{name:<{width}}  {verdict}: {reason.says}", f"{'':<{width}}  {reason.hint}"))
+            output.extend((f"{name:<{width}}  {verdict}: {reason.says}", f"{'':<{width}}  {reason.hint}"))
 
     for name in found.primaries:
-        told.append(f"{name:<{width}}  primary{_also(found, name)}")
+        output.append(f"{name:<{width}}  primary{_also(found, name)}")
         tell("", "WRONG", found.primary_reasons)
         tell("", "CAN'T TELL", found.primary_unknown)
-    for one in found.standbys:
-        if not one.reasons and not one.unknown:
-            told.append(f"{one.name:<{width}}  ready{_details(one)}{_also(found, one.name)}")
-        tell(one.name, "NOT READY", one.reasons)
-        tell(one.name, "CAN'T TELL", one.unknown)
+    for entry in found.standbys:
+        if not entry.reasons and not entry.unknown:
+            output.append(f"{entry.name:<{width}}  ready{_details(entry)}{_also(found, entry.name)}")
+        tell(entry.name, "NOT READY", entry.reasons)
+        tell(entry.name, "CAN'T TELL", entry.unknown)
     for problem in found.problems:
-        told += [problem.says, f"  {problem.hint}"]
+        output += [problem.says, f"  {problem.hint}"]
     for warning in found.warnings:
-        told += [f"WARNING: {warning.says}", f"  {warning.hint}"]
+        output += [f"WARNING: {warning.says}", f"  {warning.hint}"]
     if found.crash_recovery:
-        told += [HEADING, *(f"- {recovery}" for recovery in found.crash_recovery)]
-    return [*told, "Not seen from here:", *(f"- {one}" for one in found.unseen)]
+        output += [HEADING, *(f"- {recovery}" for recovery in found.crash_recovery)]
+    return [*output, "Not seen from here:", *(f"- {entry}" for entry in found.unseen)]
 
 
 def _also(found: Readiness, name: str) -> str:

@@ -31,11 +31,11 @@ NEIGHBOUR_CODES = ("boot", "other-server")
 def check_servers(
     context: typer.Context, topology: Topology, conninfo: str, nodes: Sequence[tuple[str, Target]]
 ) -> Readiness:
-    """Check the instance that ``conninfo`` selects; only hosts that the user names are connected to directly."""
+    """Return whether the standbys of ``conninfo``'s instance could take over; by SSH, unless the user names hosts."""
     instance, rest = choose_instance(topology, conninfo)
     servers = open_as_described(call_of(context))
     if instance is None or nodes:
-        found = run(look(nodes or Target.of(rest).every()))
+        readiness = run(look(nodes or Target.of(rest).every()))
     else:
         database = str(conninfo_to_dict(rest).get("dbname", "postgres"))
         visits = [
@@ -44,13 +44,13 @@ def check_servers(
             )
             for node in instance.nodes
         ]
-        found = run(examine(visits, instance))
+        readiness = run(examine(visits, instance))
         running = [visit.seen.name for visit in visits if visit.seen.identity]
         inventories = run(together(*(read_inventory(servers.machine(node), instance) for node in running)))
-        found = add_dependencies(
-            found, next(iter(found.primaries), None), dict(zip(running, inventories, strict=True))
+        readiness = add_dependencies(
+            readiness, next(iter(readiness.primaries), None), dict(zip(running, inventories, strict=True))
         )
-    problems = list(found.problems)
+    problems = list(readiness.problems)
     for cluster in () if topology.adopted else topology.clusters:
         state = run(stack_of(cluster).observe(servers, cluster, thorough=True))
         problems += (finding for observed in state.instances for finding in _find_neighbours(observed))
@@ -62,11 +62,11 @@ def check_servers(
                 for problem in list_problems(narrowed, cluster)
                 if problem.code not in NEIGHBOUR_CODES
             )
-    return replace(found, problems=tuple(problems))
+    return replace(readiness, problems=tuple(problems))
 
 
 def _find_neighbours(instance: InstanceState) -> Iterator[Finding]:
-    """Yield the programs that have a port of the instance, or would take one at a boot."""
+    """Yield a finding for each other server that uses the instance's port on a node, or would take it at boot."""
     for copy in instance.copies:
         reasons = [reason for reason in copy.found if reason.code == "boot"]
         if copy.other_server:

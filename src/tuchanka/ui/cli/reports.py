@@ -55,7 +55,7 @@ def show_report(context: typer.Context, report: Report, *, tables: bool = True, 
 
 @contextmanager
 def signs_of_life(every_s: float = 2.0) -> Iterator[Note]:
-    """Print the last note so often, on a terminal in one line; work that is done sooner prints nothing."""
+    """Yield a function that sets a progress note; a thread prints the latest note to stderr every ``every_s``."""
     notes, done, began = deque(["reading"], maxlen=1), threading.Event(), time.monotonic()
     wipe, end = ("\r\x1b[K", "") if sys.stderr.isatty() else ("", "\n")
 
@@ -108,13 +108,9 @@ def report(
 
 
 def _left_out(made: Report, others: Iterable[OtherSystem], file: str) -> Iterator[str]:
-    """Yield the clusters whose figures nothing in the report stands beside.
-
-    Raises:
-        UnknownName: the file names a fault that there isn't.
-    """
-    faults = list(dict.fromkeys((*CATALOGUE, *(one.subject.fault for one in made.verdicts))))
-    clusters = {one.subject.cluster for one in made.verdicts}
+    """Yield a warning for each cluster in ``--other-systems`` that no trial has; raise for an unknown fault."""
+    faults = list(dict.fromkeys((*CATALOGUE, *(verdict.subject.fault for verdict in made.verdicts))))
+    clusters = {verdict.subject.cluster for verdict in made.verdicts}
     for system in others:
         for name in system.named_faults:
             if name not in faults:

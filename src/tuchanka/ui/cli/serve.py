@@ -105,7 +105,7 @@ def _deployment(context: typer.Context, names: list[str] | None) -> tuple[StateF
 
 
 def _open(context: typer.Context, folder: StateFolder, names: list[str] | None) -> Opened:
-    """Return what is in the folder now, the clusters to watch, and the machines' pace."""
+    """Open the lab, and return it with the clusters to watch and the factor that stretches its timeouts."""
     provider = folder.read_marker().provider
     if os.geteuid() != 0 and registry.needs_root(provider):
         hint = "start 'tuchanka serve' again"

@@ -37,6 +37,7 @@ def _open_copy(
     port: int | None = None,
     networks: tuple[str, ...] = (),
 ) -> tuple[Deployment, StagingCopy]:
+    """Open the deployment, and describe the staging copy of instance ``name`` on ``host``; servers only."""
     topology, _ = load_topology(call_of(context))
     if not topology.on_servers or topology.adopted:
         what = "a staging copy needs a deployment that tuchanka has made on servers"

@@ -45,6 +45,7 @@ class _StatusOutput(Output):
         self.options, self.shows_age = options, not is_fresh
 
     def reword(self, problem: str) -> str:
+        """Adapt the commands that a problem's text suggests to this invocation; JSON output keeps the text."""
         return problem if self.options.json else worded(self.options, problem)
 
     def show_status(self, seen: Seen) -> None:

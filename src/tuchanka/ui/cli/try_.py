@@ -203,7 +203,7 @@ class _StatusLine:
         """Drop a line about the heartbeat; the report has its figures."""
 
     def show(self, status: str) -> None:
-        """Show the current state."""
+        """Show a temporary status line on the terminal."""
         self.terminal.show(status)
 
 
@@ -239,6 +239,7 @@ class _Runner:
         return all(result.has_passed for result in applicable)
 
     def _run(self, plan: TrialPlan, folder: Path) -> TrialResult:
+        """Run one fault trial on a new primary and standby, write its report to ``folder``, and return its result."""
         with run_in_background(self.programs, self.options) as pair:
             self._set_up(pair)
             terminal = Terminal(errors=settings(self.context).json, live=not plan.command and not plan.check)
@@ -256,7 +257,7 @@ class _Runner:
         return TrialResult(plan.fault.name, report.trials[0], is_applicable, has_check=bool(plan.check))
 
     async def _can_finish(self, limit_s: float) -> bool:
-        """Return whether the client exits by itself on a new pair; the trial's heartbeat keeps running meanwhile."""
+        """Return whether the client exits cleanly within ``limit_s`` on a second pair, while the heartbeat runs."""
         if self.application is None:
             return False
         async with run_servers(self.programs, self.options) as servers:
@@ -266,7 +267,7 @@ class _Runner:
             return await can_finish(servers, self.application, limit_s)
 
     def _set_up(self, pair: BackgroundPair) -> None:
-        """Run ``--setup``. If it fails, nothing has been tested, so the exit status is not that of a finding."""
+        """Run ``--setup`` on the pair; its failure is an error, not a failed test, because nothing was tested."""
         if self.setup is None:
             return
         try:
@@ -307,6 +308,7 @@ def _name_report(folder: Path) -> str:
 
 
 def _repeat(context: typer.Context, plan: TrialPlan) -> str:
+    """Return the ``tuchanka try`` command line that repeats this trial, with secrets masked."""
     options = repeat_command(context, {"command": None, "fault": plan.fault.name})
     return f"{options} -- {mask_secrets(shlex.join(plan.command.argv))}" if plan.command else options
 

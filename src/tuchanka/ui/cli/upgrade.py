@@ -73,6 +73,7 @@ def upgrade(
 def _by_link(
     context: typer.Context, deployment: Deployment, request: UpgradeRequest, *, dry_run: bool, yes: bool
 ) -> None:
+    """Check, confirm and run an upgrade by ``pg_upgrade --link``; exit with status 1 if a commit was lost."""
     began = time.monotonic()
     with TerminalProgress() as progress:
         plan = run(upgrading.plan_link(deployment, request, progress))
@@ -101,6 +102,7 @@ def _by_link(
 
 
 def _online(context: typer.Context, deployment: Deployment, request: UpgradeRequest) -> None:
+    """Upgrade by logical replication and print the result; exit with status 1 if data differs or was lost."""
     began, name = time.monotonic(), request.instance.name
     done = run_planned_work(call_of(context), partial(upgrading.upgrade_online, deployment, request))
     (_, handed), gap = done.result, done.gap

@@ -64,23 +64,24 @@ def show_watchdogs(
 
 
 def _report(context: typer.Context, servers: Deployment) -> None:
-    topology, found = servers.topology, run(watchdogs.rate_watchdogs(servers))
+    """Print the nodes' watchdogs; exit with 1 if one is unusable or too slow, or with 3 if a node doesn't answer."""
+    topology, rated = servers.topology, run(watchdogs.rate_watchdogs(servers))
     applied, needed = (
         factors_of(topology),
-        rules.find_needed_factors(topology, found, read_record(servers.path).applied),
+        rules.find_needed_factors(topology, rated, read_record(servers.path).applied),
     )
     used = [node.name for cluster in topology.clusters if rules.uses_watchdogs(cluster) for node in cluster.nodes]
-    silent = [name for name in used if name not in {watchdog.node for watchdog in found}]
+    silent = [name for name in used if name not in {watchdog.node for watchdog in rated}]
     conflicts = [
-        conflict for watchdog in found for conflict in rules.find_conflicts(topology, watchdog, is_bare=False)
+        conflict for watchdog in rated for conflict in rules.find_conflicts(topology, watchdog, is_bare=False)
     ]
-    notes = [*conflicts, *rules.explain_factors(topology, found, applied, needed)]
+    notes = [*conflicts, *rules.explain_factors(topology, rated, applied, needed)]
     if settings(context).json:
         clusters = {name: {"applied_factor": applied[name], "needed_factor": needed[name]} for name in applied}
-        nodes, warnings = [asdict(watchdog) for watchdog in found], [asdict(note) for note in notes]
+        nodes, warnings = [asdict(watchdog) for watchdog in rated], [asdict(note) for note in notes]
         show_json({"nodes": nodes, "silent": silent, "clusters": clusters, "warnings": warnings})
     else:
-        show(_table(found, silent) if used else "no cluster uses a watchdog")
+        show(_table(rated, silent) if used else "no cluster uses a watchdog")
         for note in notes:
             show(Text(f"{note.where}: {note.what}\n  {worded(settings(context), note.hint)}"))
     if conflicts or any(rules.is_too_short(topology, name, applied[name], needed[name]) for name in applied):

@@ -28,7 +28,7 @@ ROLES: dict[str, Role] = {"primary": "primary", "standby": "standby", "unknown":
 def seen(
     topology: Topology, cluster: Cluster, state: ClusterState, problems: Sequence[Finding], *, when: str
 ) -> Picture:
-    """Return the picture of a state with its problems; ``when`` is the time for the caption."""
+    """Return the diagram of a cluster's observed state and problems; ``when`` is the time for the caption."""
     quorum = state.quorum
     machines = {node.name: _machine(cluster, node, state) for node in cluster.nodes}
     voter = {True: "gives the deciding vote", False: "gives no vote", None: ""}[quorum.device]
@@ -77,22 +77,22 @@ def _machine(cluster: Cluster, node: Node, state: ClusterState) -> MachineBox:
 
 
 def _device(cluster: Cluster, node: Node, state: ClusterState) -> DeviceTag | None:
-    """Return the node's device with who asks it."""
+    """Return the label of the node's fencing device, noting which nodes monitor it; ``None`` without a device."""
     tag = device(cluster, node)
-    its = next((one for one in state.devices if one.node == node.name), None)
-    if tag is None or its is None:
+    observed = next((candidate for candidate in state.devices if candidate.node == node.name), None)
+    if tag is None or observed is None:
         return tag
-    if its.nodes:
-        return replace(tag, note=f"asked by {', '.join(its.nodes)}")
+    if observed.nodes:
+        return replace(tag, note=f"asked by {', '.join(observed.nodes)}")
     return (
         replace(tag, note="does not answer", tone="bad")
-        if its.silent
+        if observed.silent
         else replace(tag, note="not monitored by any node")
     )
 
 
 def _condition(node: NodeState, *, watchdog: bool) -> tuple[str, Tone]:
-    """Return what is unusual about a node, the worst first; ``watchdog``: whether its watchdog is to fence it."""
+    """Return a node's worst abnormal condition ("" if none) and its tone; ``watchdog``: the node should have one."""
     conditions: tuple[tuple[bool, str], ...] = (
         (node.power == "off", "is off"),
         (node.unclean, "waits to be fenced"),
@@ -117,6 +117,7 @@ def _detail(copy: Copy) -> str:
 
 
 def _links(instance: InstanceState) -> Iterator[ReplicationLink]:
+    """Yield an arrow from the primary to each standby, labelled with its replication state and lag."""
     if instance.primary is None:
         return
     for copy in instance.copies:
@@ -124,7 +125,7 @@ def _links(instance: InstanceState) -> Iterator[ReplicationLink]:
             kind: Kind = "broken"
             label = copy.state or "not streaming"
             if copy.state == "streaming":
-                kind = next((one for one in get_args(Kind) if one == copy.sync_state), "async")
+                kind = next((name for name in get_args(Kind) if name == copy.sync_state), "async")
                 label = kind + (f", {size(copy.lag_bytes)} behind" if copy.lag_bytes else "")
             if copy.node != instance.primary:
                 yield ReplicationLink(instance.name, instance.primary, copy.node, kind, label)

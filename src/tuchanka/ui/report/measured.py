@@ -62,16 +62,16 @@ class Measured:
 
 
 def is_measured(report: Report) -> bool:
-    """Whether all of it is of clusters that were measured by their connection string."""
+    """Return whether the report has only runs that measured by a connection string, and compares nothing."""
     own = not report.compare and not report.other_systems
     return own and bool(report.trials) and all(run.started and not run.started.provider for run in report.runs)
 
 
 def measured(report: Report) -> Measured:
-    """Return what is shown."""
+    """Return the content of a ``tuchanka measure`` report: outages, commit counts, problems and headline."""
     aways = tuple(away for run in report.runs for away in _aways(run))
     commits = [verdict.commits for verdict in report.verdicts]
-    lost = None if any(one.lost is None for one in commits) else sum(one.lost or 0 for one in commits)
+    lost = None if any(counts.lost is None for counts in commits) else sum(counts.lost or 0 for counts in commits)
     wrote = not all(service_beats(trial.recorded) and not trial.recorded.writes for trial in report.trials)
     loss = describe_loss(lost)
     if any(trial.recorded.connections or trial.recorded.application_log for trial in report.trials):
@@ -80,15 +80,15 @@ def measured(report: Report) -> Measured:
     return Measured(
         aways,
         (
-            ("acknowledged", count(sum(one.acknowledged for one in commits))),
+            ("acknowledged", count(sum(counts.acknowledged for counts in commits))),
             ("lost", "unknown: no primary could be queried" if lost is None else count(lost)),
-            ("unclear", count(sum(one.indeterminate for one in commits))),
-            ("refused", count(sum(one.refused for one in commits))),
+            ("unclear", count(sum(counts.indeterminate for counts in commits))),
+            ("refused", count(sum(counts.refused for counts in commits))),
         )
         * wrote,
         tuple(dict.fromkeys(_list_problems(report))),
         _headline(report, [away for away in aways if away.is_outage], loss if wrote else ""),
-        tuple(found for trial in report.trials for found in transactions(trial.recorded.transactions)),
+        tuple(workload for trial in report.trials for workload in transactions(trial.recorded.transactions)),
         tuple(node_rows(report.trials[-1].recorded.probes)),
     )
 
@@ -102,35 +102,37 @@ def _list_problems(report: Report) -> Iterator[str]:
 
 def _headline(report: Report, aways: Sequence[Away], loss: str) -> str:
     """Return the outcome in one sentence, which begins with the verdict of ``try`` and the worst finding."""
-    over = [away.length_s for away in aways if away.length_s is not None]
-    told = f"{len(aways) or 'no'} outage{'' if len(aways) == 1 else 's'}"
-    if len(over) == 1 and len(aways) == 1:
-        told += f" of {seconds(over[0])}"
-    elif over:
-        told += f", {seconds(sum(over))} in all, the longest {seconds(max(over))}"
-    told += ", one isn't over" if len(over) < len(aways) else ""
+    lengths = [away.length_s for away in aways if away.length_s is not None]
+    summary = f"{len(aways) or 'no'} outage{'' if len(aways) == 1 else 's'}"
+    if len(lengths) == 1 and len(aways) == 1:
+        summary += f" of {seconds(lengths[0])}"
+    elif lengths:
+        summary += f", {seconds(sum(lengths))} in all, the longest {seconds(max(lengths))}"
+    summary += ", one isn't over" if len(lengths) < len(aways) else ""
     if slowest := slowest_application(report.trials):
         alone = len(aways) == 1 and slowest.verdict.recovery.database_s != 0
-        told = compare_with_database(slowest.verdict) if alone else f"{told}; {describe_application(slowest.verdict)}"
-    sentence = "; ".join(filter(None, (worst_finding(report.trials), told, loss)))
+        summary = (
+            compare_with_database(slowest.verdict) if alone else f"{summary}; {describe_application(slowest.verdict)}"
+        )
+    sentence = "; ".join(filter(None, (worst_finding(report.trials), summary, loss)))
     if all(trial.recorded.drill and trial.recorded.drill.is_simulated for trial in report.trials):
         return f"{'PASS' if all(verdict.recovered for verdict in report.verdicts) else 'FAIL'}: {sentence}"
     return sentence[0].upper() + sentence[1:]
 
 
 def _aways(run: Run) -> Iterator[Away]:
-    """Yield the outages of a run, and the losses that came without an outage, in order of time.
+    """Yield a row for each outage of a run, and for each loss of commits without an outage, in order of time.
 
-    As in the terminal, an outage has lost what the first count after it missed for the first time.
+    As in the terminal, an outage is charged with the commits that the first check after it found newly missing.
     """
     losses = sorted((loss for trial in run.trials for loss in trial.recorded.losses), key=lambda loss: loss.t)
     # The last count is recorded for every trial.
     counts = [max(same, key=lambda loss: loss.trial) for _, same in groupby(losses, key=lambda loss: loss.t)]
     rows: list[tuple[float, Away]] = []
     for trial in run.trials:
-        every = outages(service_beats(trial.recorded))
-        chart = timeline(trial.recorded, trial.verdict) if every else None
-        for outage in every:
+        trial_outages = outages(service_beats(trial.recorded))
+        chart = timeline(trial.recorded, trial.verdict) if trial_outages else None
+        for outage in trial_outages:
             loss = next((loss for loss in counts if loss.t >= (outage.over or outage.began)), None)
             counts = [other for other in counts if other is not loss]
             rows.append((outage.began, _outage_row(run, trial, outage, loss, chart)))

@@ -87,7 +87,7 @@ def read_report(
     other_systems: tuple[OtherSystem, ...] = (),
     note: Note = str,
 ) -> Report:
-    """Read the runs of these folders; ``rules`` say what the lines of their journals mean.
+    """Read the runs in ``folders`` into a report for the directory ``out``; ``rules`` classify journal lines.
 
     Raises:
         InputError: a folder holds no history that can be read, or no trial.
@@ -102,11 +102,7 @@ def read_report(
 
 
 def read_events(file: Path, note: Note = str) -> list[Event]:
-    """Read a history with at least one trial.
-
-    Raises:
-        InputError: it can't be read, or holds none.
-    """
+    """Read a history file, with progress to ``note``; raise ``InputError`` if it is unreadable or has no trial."""
     events = []
     for event in stream_history(file):
         events.append(event)
@@ -127,11 +123,11 @@ def run_of(
     first: int | None = None,
     note: Note = str,
 ) -> Run:
-    """Return the run that was recorded into a folder; its trials are numbered from ``first``, or as they were."""
-    every = tuple(events)
+    """Split a run's events into trials and judge each; the trials are renumbered from ``first``, if given."""
+    history = tuple(events)
     trials = []
-    note(f"sorting {len(every)} events into trials")
-    records = trial_records(every)
+    note(f"sorting {len(history)} events into trials")
+    records = trial_records(history)
     for index, recorded in enumerate(records):
         note(f"judging trial {index + 1} of {len(records)}")
         verdict = judge_trial(recorded, rules)
@@ -148,20 +144,16 @@ def run_of(
         )
     return Run(
         name=name,
-        started=next((one for one in every if isinstance(one, RunStarted)), None),
-        began=_wall_clock(every),
+        started=next((event for event in history if isinstance(event, RunStarted)), None),
+        began=_wall_clock(history),
         topology=load_recorded_topology(folder / TOPOLOGY),
         trials=tuple(trials),
-        wall_offset_s=next((one.wall - one.t for one in every if isinstance(one, Clock)), 0.0),
+        wall_offset_s=next((event.wall - event.t for event in history if isinstance(event, Clock)), 0.0),
     )
 
 
 def _names(folders: Sequence[Path]) -> list[str]:
-    """Return a name for each folder, as short as it can be and still tell them apart; none for only one.
-
-    Raises:
-        InputError: a folder is named twice, whose trials would count twice.
-    """
+    """Return a short, distinct name for each run's directory ("" for one run); refuse to count a run twice."""
     if len(folders) == 1:
         return [""]
     absolute = [folder.resolve() for folder in folders]
@@ -178,7 +170,8 @@ def _files(folder: Path) -> tuple[Path, ...]:
 
 
 def _wall_clock(events: tuple[Event, ...]) -> str:
-    clock = next((one for one in events if isinstance(one, Clock)), None)
+    """Return when the run began, as text in UTC; empty if its events have no valid ``Clock``."""
+    clock = next((event for event in events if isinstance(event, Clock)), None)
     if clock is None:
         return ""
     try:

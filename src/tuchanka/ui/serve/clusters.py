@@ -52,7 +52,7 @@ class Past:
     journal: deque[Journal] = field(default_factory=lambda: deque(maxlen=MOST_KEPT))
 
     def record_changes(self, wall: float, before: Findings, after: Findings, *, is_adopted: bool = False) -> bool:
-        """Record the changes between two judgements of a cluster, and return whether there were any."""
+        """Record how a cluster's findings changed at the Unix time ``wall``; return whether anything changed."""
         changes = []
         if is_adopted and before.state and after.state:
             changes += compare_primaries(before.state, after.state)
@@ -86,7 +86,7 @@ class Watch:
         self._changed = self._examined = -math.inf
 
     def _make_pulse(self, machine: Node) -> Pulse:
-        """Return the pulse of a machine; that of a node also follows the node's events."""
+        """Return a machine's liveness stream (pulse); on a node, it also carries the node's events."""
         source = EventSource(self._cluster, machine.name)
         is_node = any(node.name == machine.name for node in self._cluster.nodes)
         script = source.render_follower() if is_node else "true"
@@ -94,11 +94,11 @@ class Watch:
 
     @property
     def signs(self) -> dict[str, Sign]:
-        """What the pulse of each machine says."""
+        """Machine → its liveness: alive, silent, off or unknown."""
         return {name: pulse.sign for name, pulse in self._pulses.items()}
 
     async def run(self) -> None:
-        """Watch until this is cancelled."""
+        """Keep the cluster's findings, timeline and machine liveness up to date until cancelled."""
         try:
             await together(
                 self._look_forever(), self._follow_events(), *(pulse.listen() for pulse in self._pulses.values())
@@ -107,18 +107,18 @@ class Watch:
             self._show(Findings(self._cluster.name, "unknown", "not watched"))
 
     def stir(self, *, thorough: bool = False) -> None:
-        """Ask for an early look at the cluster; a ``thorough`` look also checks readiness and services."""
+        """Request an early poll of the cluster; a ``thorough`` poll also checks readiness and services."""
         if thorough:
             self._examined = -math.inf
         self._due.set()
 
     def _take_sign(self) -> None:
-        """Show at once that a machine's pulse has stopped or returned, and ask for an early look."""
+        """Publish a change of a machine's liveness at once, and request an early poll of the cluster."""
         self._judge()
         self.stir()
 
     def _take_line(self, source: EventSource, line: str) -> None:
-        """Keep the steps of a failover in a line of a node's events, and look at the cluster after any event."""
+        """Parse a line of a node's events, record any failover step, and request an early poll of the cluster."""
         for event in source.parse_line(line):
             if event.kind == STEP:
                 self._past.journal.append(Journal(time.monotonic(), event.node, event.program, event.text))
@@ -127,7 +127,7 @@ class Watch:
             self.stir()
 
     async def _look_forever(self) -> None:
-        """Look at the cluster when ``stir`` asks for it, and otherwise at intervals that are short after a change."""
+        """Poll the cluster when ``stir`` requests it, and otherwise at intervals that are short after a change."""
         while True:
             self._due.clear()
             try:
@@ -137,9 +137,9 @@ class Watch:
                 why = f"can't be read: {str(error) or type(error).__name__}"
                 self._show(Findings(self._cluster.name, "critical", why, "run 'tuchanka status' for details"))
             await asyncio.sleep(paced(REST_S))
-            stirred = time.monotonic() - self._changed < paced(STIRRED_S)
+            has_changed = time.monotonic() - self._changed < paced(STIRRED_S)
             with suppress(TimeoutError):
-                async with asyncio.timeout(paced((OFTEN_S if stirred else CALM_S) - REST_S)):
+                async with asyncio.timeout(paced((OFTEN_S if has_changed else CALM_S) - REST_S)):
                     await self._due.wait()
 
     async def _follow_events(self) -> None:
@@ -154,7 +154,7 @@ class Watch:
                 self._on_news()
 
     async def _look(self) -> None:
-        """Observe the cluster once and judge it; when a thorough look is due, also check its services and jobs."""
+        """Poll the cluster once and publish its findings; periodically also check readiness, services and jobs."""
         deployment, cluster, now = self._deployment, self._cluster, time.monotonic()
         # What a thorough look has found goes away only with the next one. None is made in the middle of a failover.
         every_s = THOROUGH_S if self.findings.level == "good" else CALM_S
@@ -173,7 +173,7 @@ class Watch:
             self._judge()
 
     def _judge(self) -> None:
-        """Judge the state of the last look together with the machines' present pulses, and show the result."""
+        """Publish findings from the last polled state and the machines' current liveness; nothing without a state."""
         if self._state is None:
             return
         signs = self.signs
@@ -204,6 +204,7 @@ class _Silent:
     error: TuchankaError | None
 
     async def run(self, *_: object, **__: object) -> Completed:
+        """Raise the machine's connection error at once, instead of running a command that would time out."""
         raise (self.error or DeadlineExceeded("does not answer", where=self.name)).with_traceback(None)
 
 
@@ -224,6 +225,7 @@ class _WithoutSilent:
         return getattr(self._deployment, name)
 
     def machine(self, name: str) -> Node | _Silent:
+        """Return the machine or, if it has stopped answering, a stand-in whose commands fail at once."""
         machine, pulse = self._deployment.machine(name), self._pulses.get(name)
         if pulse is None or pulse.sign != "silent":
             return machine

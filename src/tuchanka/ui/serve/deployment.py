@@ -39,7 +39,7 @@ class Clusters:
         self._ended: dict[Path, Hashable] = {}
 
     async def run(self) -> None:
-        """Watch until this is cancelled; anew when the deployment is made, changed or destroyed."""
+        """Watch the clusters until cancelled, and start over when the deployment is created, changed or destroyed."""
         while source := self._source:
             folder, lock = source.folder, lock_file(source.folder.path)
             files = (folder.marker, folder.topology_file, folder.stages_file)
@@ -55,6 +55,7 @@ class Clusters:
                     task.cancel()
 
     def _open(self, source: Source) -> float:
+        """Create a watch for each cluster, or set ``why_none``; return the factor that stretches their timeouts."""
         try:
             deployment, clusters, pace = source.open()
         except (TuchankaError, OSError) as error:
@@ -66,6 +67,7 @@ class Clusters:
         return pace
 
     def _note_work(self, folder: Path, lock: Path) -> None:
+        """Refresh the list of running operations; if it changed, have the clusters polled and the page updated."""
         try:
             work = list(self._work(folder, lock)) if self.watches else []
         except (TuchankaError, OSError, ValueError, TypeError) as error:
@@ -77,15 +79,16 @@ class Clusters:
             self._on_news()
 
     def _work(self, folder: Path, lock: Path) -> Iterator[str]:
+        """Yield a line for each running command that holds a lock, and for each unfinished move or upgrade."""
         # A lock is only read: to try it would refuse a command that comes at that moment.
         for file in (lock, *sorted(folder.glob("*.lock"))):
-            now = stamp(file)
-            if self._ended.get(file) != now:
+            fingerprint = stamp(file)
+            if self._ended.get(file) != fingerprint:
                 holder = re.fullmatch(r"'(.*)' \(PID (\d+)\)", file.read_text()) if file.exists() else None
                 if holder and Path("/proc", holder[2]).exists():
                     yield f"{holder[1]} (PID {holder[2]})"
                 else:
-                    self._ended[file] = now
+                    self._ended[file] = fingerprint
         for move in record.read_all(folder):
             what = "upgrade" if move.upgrades else "move"
             yield f"{what} of {move.name} from {move.source} to {move.target}: {move.state}, {move.serving} serves"

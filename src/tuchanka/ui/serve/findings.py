@@ -52,18 +52,18 @@ class Findings:
 
 
 def with_signs(state: ClusterState, signs: Mapping[str, Sign]) -> ClusterState:
-    """Return the state of the last look without what those nodes said that have fallen silent since."""
+    """Return the state without the stale answers of the nodes that ``signs`` (liveness) shows as silent or off."""
     lost = {name for name, sign in signs.items() if sign in {"silent", "off"}}
 
     def silence_node(node: NodeState) -> NodeState:
-        """Return the node as off or silent if its pulse is lost."""
+        """Mark the node as off or silent if it is lost."""
         if node.name not in lost:
             return node
         is_off = "off" in {signs[node.name], node.power}
         return replace(node, power="off" if is_off else "on", silent=not is_off, stack_running=False)
 
     def silence_copy(copy: Copy) -> Copy:
-        """Return the copy without its server's answers if its node's pulse is lost."""
+        """Drop the answers of the copy's server if its node is lost."""
         return replace(copy, in_recovery=None, refused="", found=()) if copy.node in lost else copy
 
     instances = (replace(instance, copies=tuple(map(silence_copy, instance.copies))) for instance in state.instances)
@@ -77,7 +77,7 @@ def findings(
     services: Mapping[str, Sequence[str]],
     jobs: Mapping[str, int],
 ) -> Findings:
-    """Judge a state as ``status`` and ``alarms`` do; ``services`` and ``jobs`` are as for ``measure_clusters``."""
+    """Rate a cluster's state for the web page; ``services`` maps machines to problems, ``jobs`` counts stuck jobs."""
     problems = (*list_findings(state, cluster), *list_service_findings(services))
     active = (alarm for alarm in judge_alarms(measure_clusters([(cluster, state)], services, jobs)) if alarm.on)
     alarms = [_reword_no_primary(alarm, state) for alarm in active]
@@ -130,7 +130,7 @@ def _is_served(instance: InstanceState) -> bool:
 
 
 def _list_hindrances(state: ClusterState, instance: InstanceState, copy: Copy) -> tuple[Finding, ...]:
-    """Return why a copy would not take over now."""
+    """Return the reasons why a copy could not be promoted now; empty if it could."""
     if not state.running:
         return (Finding("node", "waits for the cluster", ""),)
     reasons = tuple(find_promotion_obstacles(state, instance.name, copy))
@@ -143,5 +143,5 @@ def _list_hindrances(state: ClusterState, instance: InstanceState, copy: Copy) -
 
 
 def split_commands(text: str) -> list[str]:
-    """Return a text in pieces, of which every second one is a command that it suggests."""
+    """Split a text at the quoted commands that it suggests; the commands are at the odd indexes."""
     return QUOTED_COMMAND.split(text)

@@ -74,11 +74,11 @@ class Page:
         self._templates.globals |= {"NODES_HEAD": NODES_HEAD}
 
     async def watch(self) -> None:
-        """Keep the board up to date until this is cancelled."""
+        """Watch the clusters and the runs, and refresh the page's parts, until cancelled."""
         await together(self.clusters.run(), self.runs.run())
 
     def render(self, name: str, **values: object) -> str:
-        """Return a template as things are now."""
+        """Render the template ``name`` as HTML, with ``values`` and the clusters' current findings."""
         worst_first = sorted(
             (watch.findings for watch in self.clusters.watches), key=lambda found: LEVELS.index(found.level)
         )
@@ -87,6 +87,7 @@ class Page:
         return wording.clean(text).strip()
 
     def _with_commands(self, text: str) -> Markup:
+        """Escape a text as HTML, and turn each command that it suggests into a button that copies the command."""
         return Markup().join(
             _COPY.format(self._worded(f"'{piece}'")[1:-1]) if number % 2 else self._worded(piece)
             for number, piece in enumerate(split_commands(self._here(text)))

@@ -44,7 +44,7 @@ class Pulse:
         self._timer: asyncio.TimerHandle | None = None
 
     async def listen(self) -> None:
-        """Keep the command running, until this is cancelled."""
+        """Keep the liveness program running on the machine, restarting it with backoff, until cancelled."""
         while True:
             try:
                 if isinstance(self._machine, Power) and await self._machine.power_state() == "off":
@@ -58,7 +58,7 @@ class Pulse:
             self._retry_s = min(1.5 * self._retry_s, WHILE_OFF_S if self.sign == "off" else LAST_RETRY_S)
 
     async def _run(self, command: list[str]) -> None:
-        """Run the command until it ends or stays silent for ``GIVE_UP_S``, and then set the sign."""
+        """Run the liveness program until it ends or is silent for ``GIVE_UP_S``; then update ``sign``."""
         transport, output = await asyncio.get_running_loop().subprocess_exec(
             lambda: _Output(self._hear),
             *command,
@@ -84,7 +84,7 @@ class Pulse:
                 self._timer.cancel()
 
     def _hear(self, lines: list[bytes]) -> None:
-        """Take any output as a sign of life, and pass on the lines that are not empty."""
+        """Mark the machine as alive, restart the silence timer, and pass on the lines that are not empty."""
         if self._timer:
             self._timer.cancel()
         self._timer = asyncio.get_running_loop().call_later(paced(SILENT_S), self._miss)

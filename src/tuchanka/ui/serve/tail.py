@@ -13,15 +13,15 @@ AT_ONCE = 1 << 17
 
 
 def stamp(*paths: Path) -> Hashable:
-    """Return what is different when one of the files was written, made or removed."""
-    found: list[Hashable] = []
+    """Return a fingerprint that changes when any of the files is written, created or removed."""
+    parts: list[Hashable] = []
     for path in paths:
         try:
             status = path.stat()
-            found.append((status.st_ino, status.st_mtime_ns, status.st_size))
+            parts.append((status.st_ino, status.st_mtime_ns, status.st_size))
         except OSError as error:
-            found.append(error.errno)
-    return tuple(found)
+            parts.append(error.errno)
+    return tuple(parts)
 
 
 class Tail:
@@ -32,7 +32,7 @@ class Tail:
         self._path, self._offset = path, 0
 
     def read(self) -> list[Event]:
-        """Return the next whole lines; a file that has become shorter is read from its beginning.
+        """Return the events appended since the last call; a file that has shrunk is read from its beginning.
 
         Raises:
             InputError, OSError: it is no history, or can't be read.

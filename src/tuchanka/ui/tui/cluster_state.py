@@ -75,7 +75,7 @@ def _omit_quoted(problems: Mapping[Finding, str]) -> list[str]:
 
 
 def _fencing(state: ClusterState) -> list[RenderableType]:
-    """Return the devices, and the last fencings: who, by whom, how, when, how long."""
+    """Return tables of the fencing devices and of the recent fencings, omitting an empty table."""
     shown: list[RenderableType] = []
     if state.devices:
         table = _table("fencing device", "of", "asked by")
@@ -87,13 +87,15 @@ def _fencing(state: ClusterState) -> list[RenderableType]:
         shown.append(table)
     if state.fenced:
         table = _table("fenced", "by", "for", "how", "at", "took")
-        for one in state.fenced:
-            at = datetime.fromtimestamp(one.requested, tz=UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
-            took = Text("under way", "yellow") if one.seconds is None else Text(f"{one.seconds:.2f} s")
-            if one.ended is not None and not one.well:
-                took = Text(f"failed after {one.seconds:.2f} s", "red")
-            wanted_by = WANTED_BY.get(one.client, one.client)
-            table.add_row(one.target, "itself" if one.itself else one.by, wanted_by, one.how or "-", at, took)
+        for fencing in state.fenced:
+            at = datetime.fromtimestamp(fencing.requested, tz=UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
+            took = Text("under way", "yellow") if fencing.seconds is None else Text(f"{fencing.seconds:.2f} s")
+            if fencing.ended is not None and not fencing.well:
+                took = Text(f"failed after {fencing.seconds:.2f} s", "red")
+            wanted_by = WANTED_BY.get(fencing.client, fencing.client)
+            table.add_row(
+                fencing.target, "itself" if fencing.itself else fencing.by, wanted_by, fencing.how or "-", at, took
+            )
         shown.append(table)
     return shown
 
@@ -128,6 +130,7 @@ def _list_links(state: ClusterState) -> Table:
 
 
 def _membership(node: NodeState, *, known: bool) -> Text:
+    """Return a node's cluster membership as a table cell; ``known``: the cluster's state could be read."""
     flags = [flag for flag in ("standby", "maintenance", "unclean") if getattr(node, flag)]
     if node.silent:
         return Text("does not answer", "red")
@@ -182,18 +185,18 @@ def _vips(state: ClusterState) -> Table:
 
 
 def service_table(machines: Sequence[MachineHealth]) -> Group:
-    """Return a row for each machine: where it is, what runs there, and whether that is well or why not."""
+    """Return a table of the service machines, with each one's site, services, power and problems."""
     columns = ("machine", "site", "address", "runs", "power", "services")
     table = Table(*columns, box=None, padding=(0, 1), header_style="dim")
-    for one in machines:
+    for machine in machines:
         # Each line begins with the machine's name, which stands in the row already.
-        wrong = "\n".join(line.removeprefix(f"{one.name}: ") for line in one.problems)
+        wrong = "\n".join(line.removeprefix(f"{machine.name}: ") for line in machine.problems)
         table.add_row(
-            one.name,
-            one.site,
-            one.address,
-            ", ".join(one.runs) or "-",
-            Text(one.power, "" if one.power == "on" else "red"),
-            Text(wrong, "red") if wrong else Text("ok" if one.runs else "-"),
+            machine.name,
+            machine.site,
+            machine.address,
+            ", ".join(machine.runs) or "-",
+            Text(machine.power, "" if machine.power == "on" else "red"),
+            Text(wrong, "red") if wrong else Text("ok" if machine.runs else "-"),
         )
     return Group(Text("services", "bold"), table, Text())

@@ -92,7 +92,7 @@ class ChangeWatch:
         self._last: Seen | None = None
 
     async def look(self) -> tuple[Seen, list[Change]]:
-        """Observe the clusters, and return the changes since the last look; the first look has only events."""
+        """Observe the clusters; return their state, and the events and changes since the previous call."""
         seen, events = await both(self._watch.look(), together(*(feed.read_new() for feed in self._feeds.values())))
         changes = [
             describe_event(cluster, event)
@@ -140,7 +140,7 @@ class Pane:
 
     @property
     def last(self) -> int:
-        """The line at the top when the end is shown."""
+        """The largest scroll offset: the index of the top line when the end of the content is shown."""
         return max(0, self.length - self.height)
 
     def scroll(self, key: str) -> None:
@@ -178,7 +178,7 @@ class Mon:
         self._scrolled = 0
 
     def show(self, seen: Seen, changes: Iterable[Change], when: str) -> None:
-        """Show a look that was taken at the time ``when``, and append its changes to the log."""
+        """Store the clusters' state observed at ``when`` for the next ``draw``, and append the changes to the log."""
         for state in seen.states:
             self._clusters[state.name] = state_view(state, seen.map_texts(state.name))
         self._services = service_table(seen.services) if seen.services else Group()
@@ -186,7 +186,7 @@ class Mon:
         self._when = when
 
     def press(self, key: str) -> None:
-        """Take a key; one that means nothing here does nothing."""
+        """Handle a key: pause, resize the log, switch panes, or scroll. Other keys are ignored."""
         match key:
             case "space":
                 self.paused = not self.paused
