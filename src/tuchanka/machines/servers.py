@@ -69,7 +69,7 @@ def without_login_retries() -> Iterator[None]:
 
 
 def login_error(name: str, ssh: str, said: str) -> MachineError:
-    """Return the error for a login that has failed with these words; ``ssh`` is the user's own way there. Pure."""
+    """Turn the output ``said`` of a failed login into an error with a hint; ``ssh`` is the user's command. Pure."""
     if NO_SUDO.search(said):
         return NoRoot("sudo is not installed", where=name, hint="install sudo, or log in as root")
     if refusal := SUDO.search(said):
@@ -103,7 +103,7 @@ class Server(SshNode):
         self._admitted: Master | None = None
 
     async def log_in(self) -> None:
-        """Connect, and see that commands are run there.
+        """Open the shared SSH connection unless it is open, and verify that it can run commands.
 
         Raises:
             NoRoot: sudo is refused.
@@ -132,7 +132,10 @@ class Server(SshNode):
         raise self._explain_failure()
 
     async def _wait_for_keeper(self, master: Master, *, again: bool) -> bool:
-        """Return whether the keeper has answered; on a busy server, the shell and sudo take long to start it."""
+        """Say whether the login's remote script answers; on a busy server, the shell and sudo are slow to start it.
+
+        ``again`` means that a login has just failed; the wait is then short, unless the server is only slow.
+        """
         if again and not await can_wait_for(self):
             return await master.end((), seconds=AGAIN_S)
         answer = master.end((), seconds=UNLIMITED_S)
@@ -149,7 +152,7 @@ class Server(SshNode):
 
     @property
     def login(self) -> str:
-        """The mark of the last login; its keeper has it as an argument."""
+        """The unique mark of the last SSH login, which its remote script has as an argument; empty if none."""
         return self._admitted.mark if self._admitted else ""
 
     def has_login(self, mark: str) -> bool:
@@ -158,10 +161,10 @@ class Server(SshNode):
 
     @asynccontextmanager
     async def forwarded(self, addresses: Sequence[str], port: int) -> AsyncIterator[tuple[dict[str, str], int]]:
-        """Have a port of addresses of this host's loopback lead through the server to these; give which.
+        """Forward ``port`` of these addresses through the server; yield address → loopback address, and the port.
 
         Raises:
-            NoWay: none of them can be reached so.
+            NoWay: the server can't forward a connection to any of them.
         """
         await self.log_in()
         master = self._connection.master()
@@ -216,7 +219,7 @@ def _sockets() -> Path:
 
 @cache
 def server(name: str, host: str, config: str | None, *, root: bool = True) -> Server:
-    """Return the server that ``ssh host`` reaches, with the file ``config`` or else with the user's own.
+    """Return the cached server for ``ssh host``, with ``config`` or the user's own; ``root`` asks for sudo.
 
     Raises:
         HostError: there is no ssh.
@@ -231,8 +234,8 @@ def server(name: str, host: str, config: str | None, *, root: bool = True) -> Se
     to = Destination(
         name, Path(config or os.devnull), _sockets() / "ssh", (), become, host, own=not config, foreign=True
     )
-    told = run_now([*to.ssh, "-TG", host], seconds=60, where=name, hint="correct the SSH configuration").stdout
-    login_s = max([LOGIN_S, *map(int, re.findall(r"^connecttimeout (\d+)", told, re.MULTILINE))])
+    effective = run_now([*to.ssh, "-TG", host], seconds=60, where=name, hint="correct the SSH configuration").stdout
+    login_s = max([LOGIN_S, *map(int, re.findall(r"^connecttimeout (\d+)", effective, re.MULTILINE))])
     limits = (f"ServerAliveCountMax={login_s - 2}",)
-    route = [config or "", *re.findall(r"^(?:hostname|port|proxyjump) (.*)", told, re.MULTILINE)]
+    route = [config or "", *re.findall(r"^(?:hostname|port|proxyjump) (.*)", effective, re.MULTILINE)]
     return Server(replace(to, limits=limits, patience_s=PATIENCE * login_s), login_s, " ".join(route))

@@ -58,7 +58,7 @@ def sum_timeouts(timeout_s: float) -> float:
 
 
 async def can_wait_for(machine: Runner) -> bool:
-    """Say whether the command waits for slow machines, and this machine is known to be alive."""
+    """Say whether timeouts may be extended: within ``wait_for_slow_machines``, for a machine known to be alive."""
     return bool(_POLICY.get(_Policy()).stretches) and isinstance(machine, Liveness) and await machine.is_alive()
 
 

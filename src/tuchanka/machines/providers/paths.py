@@ -45,7 +45,7 @@ class MachinePaths:
 
     @property
     def log(self) -> Path:
-        """What became of it, a JSON object a line: see ``providers.powerlog``."""
+        """The log of the machine's boots and power cuts, as JSON lines; see ``providers.powerlog``."""
         return self.disk / "supervisor.log"
 
     @property
@@ -55,21 +55,21 @@ class MachinePaths:
 
     @property
     def unlinked(self) -> Path:
-        """The file that is there while the machine's link is set down."""
+        """The marker file that exists while a fault keeps the machine's network links down."""
         return self.run / "unlinked"
 
     def locate_unplugged(self, port: str) -> Path:
-        """Return the file that is there while only the cable at this port is pulled."""
+        """Return the marker file that exists while a fault keeps only the link at this bridge port down."""
         return Path(f"{self.unlinked}.{port}")
 
     @property
     def watchdog_fails(self) -> Path:
-        """The file that is there while the machine's watchdog never fires."""
+        """The marker file that exists while a fault keeps the machine's watchdog from firing."""
         return self.run / "watchdog-fails"
 
     @property
     def bmc_password(self) -> Path:
-        """The password of the machine's BMC."""
+        """The file with the password of the machine's emulated BMC."""
         return self.disk / "bmc.password"
 
     @property
@@ -102,7 +102,7 @@ class LabPaths:
 
     @property
     def run(self) -> Path:
-        """Sockets and FIFOs."""
+        """The lab's runtime directory, for sockets and FIFOs; a reboot of the host removes it."""
         return RUN / self.label
 
     @property
@@ -117,22 +117,22 @@ class LabPaths:
 
     @property
     def libvirt(self) -> Path:
-        """What the lab's own libvirt has, where virtual machines need one."""
+        """The runtime directory of the lab's private libvirt, if its virtual machines need one."""
         return self.run / "libvirt"
 
     @property
     def bmcs(self) -> Path:
-        """What the machines' BMCs need and leave."""
+        """The runtime directory of the machines' emulated BMCs."""
         return self.run / "bmcs"
 
     @property
     def ports(self) -> Path:
-        """The script that shapes each port of the bridge, and the marks of the ports that a fault delays."""
+        """The directory with each bridge port's traffic-shaping script, and markers for delayed ports."""
         return self.run / "ports"
 
     @property
     def image_versions(self) -> Path:
-        """The major versions of PostgreSQL in the machines' image, where the topology asks for others by now."""
+        """The file with the PostgreSQL versions of the machines' image, if the topology now names others."""
         return self.folder / "image-versions"
 
     def machine(self, name: str) -> MachinePaths:

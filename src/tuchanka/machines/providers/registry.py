@@ -50,11 +50,12 @@ class Kind:
 
 
 def image_findings(topology: Topology) -> tuple[Problem, ...]:
-    """Return everything that the image hasn't got, or the network can't name."""
+    """Return a problem for each PostgreSQL version that a lab's image lacks, and each too long machine name."""
     return tuple(Problem(key, what, hint) for key, what, hint in (*_versions(topology), *_names(topology)))
 
 
 def _versions(topology: Topology) -> Iterator[tuple[str, str, str]]:
+    """Yield the topology key, problem and hint for each PostgreSQL version that the image can't have."""
     for version in topology.versions:
         if version not in POSTGRESQL:
             what = f"PostgreSQL {version} is not available for the machines' image"
@@ -63,7 +64,7 @@ def _versions(topology: Topology) -> Iterator[tuple[str, str, str]]:
 
 
 def _keys(topology: Topology, version: int) -> Iterator[str]:
-    """Yield the keys that ask for a version: the highest ones that stand for nothing else."""
+    """Yield the topology keys that select a PostgreSQL version, at the widest level where all instances use it."""
     if topology.versions == (version,):
         yield "postgresql"
         return
@@ -76,9 +77,14 @@ def _keys(topology: Topology, version: int) -> Iterator[str]:
 
 
 def _names(topology: Topology) -> Iterator[tuple[str, str, str]]:
+    """Yield the topology key, problem and hint for each machine whose name is too long for a socket path."""
     keys = {node.name: f"clusters.{c.name}.nodes.{node.name}" for c in topology.clusters for node in c.nodes}
     keys |= {machine.name: f"services.{machine.name}" for machine in topology.services}
-    keys |= {own.name: f"clusters.{c.name}.replicas.{own.name}" for c in topology.clusters for own in c.replicas}
+    keys |= {
+        replica.name: f"clusters.{c.name}.replicas.{replica.name}"
+        for c in topology.clusters
+        for replica in c.replicas
+    }
     for machine in topology.machines:
         if len(machine.name) > NAME_LONGEST:
             what = "the machine's socket paths would exceed Linux's length limit"
@@ -96,21 +102,17 @@ def _absent(name: str) -> tuple[str, str]:
 
 
 def kind(name: str) -> Kind:
-    """Return the provider called ``name``.
-
-    Raises:
-        TopologyError: there is none.
-    """
+    """Import and return the provider called ``name``; raise ``TopologyError`` if there is none."""
     if name not in NAMES:
         what, hint = _absent(name)
         raise TopologyError(what, where="provider", hint=hint)
     # Imported only now: most commands are about one provider, and start sooner without the others.
-    found: Kind = import_module(f"tuchanka.machines.providers.{name}.provider").KIND
-    return found
+    provider: Kind = import_module(f"tuchanka.machines.providers.{name}.provider").KIND
+    return provider
 
 
 def needs_root(name: str) -> bool:
-    """Say whether only root can have labs of the provider; of one that isn't there, too: it is refused elsewhere."""
+    """Say whether the provider needs root. True for an unknown name, which is refused elsewhere."""
     return kind(name).needs_root if name in NAMES else name != SERVERS
 
 
@@ -120,17 +122,17 @@ def make(folder: Path, topology: Topology, *, watchdog_s: float) -> Provider:
 
 
 def findings(topology: Topology) -> tuple[Problem, ...]:
-    """Return what of the topology its provider can't do. Of the host it asks the machines' pace and watchdogs."""
+    """Return why the topology's provider can't run it on this host; nothing for existing servers."""
     if not topology.environment.owns_machines:
         return ()
     if topology.provider not in NAMES:
         return (Problem("provider", *_absent(topology.provider)),)
-    found = kind(topology.provider)
-    return (*found.findings(topology), *too_fast(topology, found.pace(topology)))
+    provider = kind(topology.provider)
+    return (*provider.findings(topology), *too_fast(topology, provider.pace(topology)))
 
 
 def too_fast(topology: Topology, pace: float) -> tuple[Problem, ...]:
-    """Return why the topology's timeouts are nothing for machines of this pace. Pure."""
+    """Return a problem if the profile ``fast`` meets emulated machines, which are ``pace`` times slower. Pure."""
     if topology.profile != FASTEST or pace <= 1:
         return ()
     what = (
@@ -142,11 +144,7 @@ def too_fast(topology: Topology, pace: float) -> tuple[Problem, ...]:
 
 
 def refuse_impossible(topology: Topology) -> None:
-    """Go on only where the provider can do what the topology asks for.
-
-    Raises:
-        TopologyError: it can't; the first reason.
-    """
+    """Raise ``TopologyError`` for the first reason why the topology's provider can't run it."""
     for problem in findings(topology):
         if problem.severity == "error":
             raise TopologyError(problem.what, where=f"{topology.source}: {problem.where}", hint=problem.hint)

@@ -24,5 +24,5 @@ def render_router(topology: Topology) -> str:
 
 
 async def start_router(topology: Topology, enter: Sequence[str]) -> None:
-    """Route between the subnets; ``enter`` leads into the lab's network namespace and control group."""
+    """Set up routing between a lab's subnets; the command prefix ``enter`` joins the lab's namespace and cgroup."""
     await programs.run([*enter, "sh", "-ec", render_router(topology)], seconds=ANSWER_S)

@@ -23,13 +23,13 @@ NEVER: Missing = {
 
 
 def missing() -> Missing:
-    """Return what containers on this host don't have."""
+    """Return each capability that containers lack on this host → the reason."""
     return {**NEVER, **host.missing()}
 
 
 def host_checks(state: Path) -> tuple[HostCheck, ...]:
-    """Look at the kernel; ``state`` is where the machines' layers will be. What needs root is left out without it."""
-    tried = (
+    """Check the kernel's features, with trial mounts in the directory ``state``; only root gets all checks."""
+    root_checks = (
         (
             of_kernel("namespaces", host.try_namespaces(), "the machines"),
             of_kernel("bridge and veth", host.try_links(), "the lab's networks", "-a bridge veth"),
@@ -40,7 +40,7 @@ def host_checks(state: Path) -> tuple[HostCheck, ...]:
         else ()
     )
     return (
-        *tried,
+        *root_checks,
         of_cgroups(read("/proc/self/mountinfo"), read("/sys/fs/cgroup/cgroup.controllers")),
         of_inotify(read("/proc/sys/fs/inotify/max_user_instances")),
         of_fuse(there=watchdog.FUSE.exists()),
@@ -48,13 +48,13 @@ def host_checks(state: Path) -> tuple[HostCheck, ...]:
 
 
 def of_fuse(*, there: bool) -> HostCheck:
-    """What Patroni's machines have as a watchdog; no lab is refused without it."""
-    found = "there" if there else "missing: machines with Patroni have no watchdog ('modprobe fuse')"
-    return HostCheck(str(watchdog.FUSE), ok=True, found=found, needed_for="the watchdog of machines with Patroni")
+    """Report whether /dev/fuse is ``there``, which emulates Patroni's watchdog; the check passes either way."""
+    verdict = "there" if there else "missing: machines with Patroni have no watchdog ('modprobe fuse')"
+    return HostCheck(str(watchdog.FUSE), ok=True, found=verdict, needed_for="the watchdog of machines with Patroni")
 
 
 def findings(topology: Topology) -> tuple[Problem, ...]:
-    """Return what containers can't do of the topology, on this host where it matters."""
+    """Return why containers can't run the topology: the image's limits, or a required watchdog without FUSE."""
     needing = [
         cluster
         for cluster in topology.clusters
@@ -67,7 +67,7 @@ def findings(topology: Topology) -> tuple[Problem, ...]:
     lacking = () if watchdog.FUSE.exists() else needing
     return (
         *registry.image_findings(topology),
-        *(Problem(f"clusters.{one.name}.patroni.watchdog", what, hint) for one in lacking),
+        *(Problem(f"clusters.{affected.name}.patroni.watchdog", what, hint) for affected in lacking),
     )
 
 

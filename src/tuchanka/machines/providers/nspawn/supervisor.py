@@ -36,12 +36,12 @@ LIMIT_BYTES = 2 << 20
 
 
 def older_console(path: Path) -> Path:
-    """Return the file with what was written before the current one."""
+    """Return the path of the rotated console log, which precedes the current log at ``path``."""
     return path.with_name(f"{path.name}.1")
 
 
 def read_console(path: Path) -> bytes:
-    """Return what is kept, the oldest first."""
+    """Return a machine's console output: the rotated log, and then the current log."""
     return b"".join(file.read_bytes() for file in (older_console(path), path) if file.exists())
 
 
@@ -54,7 +54,7 @@ class ConsoleLog:
         self.file = path.open("ab", buffering=0)
 
     def write(self, data: bytes) -> None:
-        """Append, first in a new file where the current one is full."""
+        """Append to the log, after rotating it if it has reached its size limit."""
         if self.file.tell() >= self.limit:
             self.file.close()
             self.path.replace(older_console(self.path))
@@ -81,7 +81,7 @@ class Freezer:
         self.groups = groups
 
     async def freeze(self) -> float:
-        """Freeze, and return when everything is frozen, in monotonic seconds.
+        """Freeze the machine's cgroups, and return the monotonic time at which all were frozen.
 
         Raises:
             DeadlineExceeded: a process that waits for its disk didn't stop within 5 s; everything is thawed again.
@@ -101,7 +101,7 @@ class Freezer:
         return time.monotonic()
 
     def thaw(self) -> float:
-        """Let everything go on, and return when, in monotonic seconds; safe to repeat."""
+        """Thaw the machine's cgroups, and return the monotonic time of that; safe to repeat."""
         for group in self.groups:
             with contextlib.suppress(OSError):  # the group has gone with its machine
                 (group / "cgroup.freeze").write_text("0")
@@ -172,7 +172,7 @@ class Supervisor:
         self.watchdog.works = not Path(spec.watchdog_fails).exists()
 
     def make_watchdog(self) -> Watchdog:
-        """Return the machine's watchdog; one without a file where this host can't make the one that is asked for."""
+        """Return the emulated watchdog: a FIFO for a fixed timeout, else a device; a dummy if that can't be made."""
         if self.spec.watchdog_s is not None:
             settings = Path(self.spec.mounts, "root", SBD_SETTINGS)
             return WatchdogFifo(Path(self.spec.watchdog), self.watchdog_expired, self.spec.watchdog_s, settings)
@@ -184,16 +184,16 @@ class Supervisor:
 
     @property
     def link_up(self) -> bool:
-        """Whether the link is set up; kept in a file, so that it stays as it was set when the machine is off."""
+        """Whether the machine's network is connected; a file records that, so it outlasts a power-off."""
         return not Path(self.spec.unlinked).exists()
 
     @property
     def ports(self) -> list[str]:
-        """The host's ends of the machine's cables."""
+        """The names of the host's ends of the machine's veth pairs."""
         return [self.interface, self.second_port] if self.has_second_link else [self.interface]
 
     def is_plugged(self, port: str) -> bool:
-        """Say whether neither this cable nor all cables are pulled."""
+        """Say whether the link at this port is to be up: no fault has cut it, or all of the machine's links."""
         return self.link_up and not Path(f"{self.spec.unlinked}.{port}").exists()
 
     async def add_second_link(self) -> None:
@@ -303,7 +303,7 @@ class Supervisor:
             log.close()
 
     async def ip(self, *arguments: str) -> int:
-        """Run ip in the lab's namespace, where this process is."""
+        """Run iproute2 in the lab's network namespace, where this process is, and return its exit status."""
         return await self.command("ip", *arguments)
 
     async def command(self, *argv: str) -> int:
@@ -312,7 +312,7 @@ class Supervisor:
         return await process.wait()
 
     async def cut_power(self, reason: str) -> float:
-        """Take the link down, kill the machine, and discard its unsynced writes; return when the link went."""
+        """Take the links down, kill the machine, discard its unsynced writes; return the cut's monotonic time."""
         await asyncio.gather(*(self.ip("link", "set", port, "down") for port in self.ports))
         moment = time.monotonic()
         self.watchdog.disarm()
@@ -356,7 +356,7 @@ class Supervisor:
             writer.close()
 
     def verbs(self) -> dict[str, Callable[[dict[str, Any]], Awaitable[dict[str, Any]]]]:
-        """Return what can be asked of a supervisor."""
+        """Return each verb of the control socket → the method that handles it."""
         return {
             "status": self.do_status,
             "power-off": self.do_power_off,
@@ -372,7 +372,7 @@ class Supervisor:
         }
 
     async def do_status(self, _: dict[str, Any]) -> dict[str, Any]:
-        """Answer with the machine's first process, its boots and its watchdog."""
+        """Answer with the PID of the machine's init, its boot count, and its watchdog, link and freezer states."""
         return {
             "leader": self.leader,
             "boots": self.boots,
@@ -382,16 +382,16 @@ class Supervisor:
         }
 
     async def do_power_off(self, request: dict[str, Any]) -> dict[str, Any]:
-        """Cut the power for good."""
+        """Cut the power and keep the machine off; answer with the monotonic time ``t`` of the cut."""
         self.keep_on = False
         return {"t": await self.cut_power(request.get("reason", "power-off"))}
 
     async def do_reset(self, request: dict[str, Any]) -> dict[str, Any]:
-        """Cut the power; the machine boots again."""
+        """Cut the power and let the machine boot again; answer with the monotonic time ``t`` of the cut."""
         return {"t": await self.cut_power(request.get("reason", "reset"))}
 
     async def do_watchdog(self, request: dict[str, Any]) -> dict[str, Any]:
-        """Let the watchdog fail, or work again; a file keeps it, so that it stays so when the machine is off."""
+        """Set whether the watchdog fires (``works``), and answer with the time. A file keeps that while off."""
         self.watchdog.works = request["works"]
         self.record("watchdog works" if request["works"] else "watchdog fails")
         return {"t": time.monotonic()}
@@ -409,7 +409,7 @@ class Supervisor:
         return {}
 
     async def do_link(self, _: dict[str, Any]) -> dict[str, Any]:
-        """Set the link as the file has it; every boot to come does so, too."""
+        """Set the links up or down as their marker files say, as each boot does; answer with the time."""
         await self.set_link()
         return {"t": time.monotonic()}
 
@@ -422,7 +422,7 @@ class Supervisor:
         return {}
 
     async def set_link(self) -> None:
-        """Set the host's end of each veth."""
+        """Set the host's end of each veth up, or down if a fault has unplugged it."""
         states = {port: "up" if self.is_plugged(port) else "down" for port in self.ports}
         await asyncio.gather(*(self.ip("link", "set", *state) for state in states.items()))
         if self.freezer.frozen():  # a link that comes up forwards
@@ -439,7 +439,7 @@ class Supervisor:
             await self.command("bridge", "link", "set", "dev", port, "state", "3" if on else "0")
 
     async def do_freeze(self, request: dict[str, Any]) -> dict[str, Any]:
-        """Freeze the machine, and its watchdog with it unless that one is to run on."""
+        """Freeze the machine, and its watchdog unless ``watchdog_runs``; answer with the time or an error."""
         if self.leader is None:
             return {"error": "has not booted yet, so it can't be frozen"}
         if not self.freezer.groups:
@@ -466,7 +466,7 @@ class Supervisor:
         return {"t": moment}
 
     async def do_hang_disk(self, _: dict[str, Any]) -> dict[str, Any]:
-        """Let everything that is written to the data disk from now on wait."""
+        """Freeze the data disk's file system, so that all writes block; answer with the time or an error."""
         if self.leader is None:
             return {"error": "has not booted yet, so its disk can't hang"}
         if self.hung is None:
@@ -478,12 +478,12 @@ class Supervisor:
         return {"t": time.monotonic()}
 
     async def do_release_disk(self, _: dict[str, Any]) -> dict[str, Any]:
-        """Let the data disk go on."""
+        """Handle the request to unblock the data disk's writes; the answer is empty."""
         self.release_disk()
         return {}
 
     def release_disk(self) -> None:
-        """Let the data disk go on; safe to repeat."""
+        """Thaw the data disk's file system if ``do_hang_disk`` has frozen it; safe to repeat."""
         if self.hung is not None:
             linux.thaw_filesystem(self.hung)
             self.hung = None

@@ -36,17 +36,17 @@ def mac(address: IPv4Address, card: int) -> str:
 
 
 def colons(digits: str) -> str:
-    """Return a hardware address as the system in the machine writes it."""
+    """Format a MAC address as Linux does: ``080027AB…`` becomes ``08:00:27:ab:…``."""
     return ":".join(digits[at : at + 2] for at in range(0, len(digits), 2)).lower()
 
 
 def cards(address: IPv4Address) -> list[str]:
-    """Return the arguments of ``modifyvm`` for the hardware addresses."""
+    """Return the arguments of ``VBoxManage modifyvm`` that set the MAC addresses of both network cards."""
     return [f"--mac-address{card}={mac(address, card)}" for card in (1, 2)]
 
 
 def door(port: int) -> str:
-    """Return the rule by which this host's port leads to the machine's SSH."""
+    """Return the NAT rule that forwards this local port to the virtual machine's SSH port."""
     return f"{DOOR},tcp,127.0.0.1,{port},{GUEST},22"
 
 
@@ -59,7 +59,7 @@ def free_port() -> int:
 
 
 def hardware_files(address: IPv4Address, limits: Limits) -> dict[str, File]:
-    """Return path → file of what a machine with this address in the lab has to know of its hardware."""
+    """Return path → file that configures a VM's watchdog, NAT interface, data disk and process limit."""
     network = f"""\
 [Match]
 MACAddress={colons(mac(address, 2))}
@@ -108,7 +108,7 @@ def group_of(lab: LabPaths) -> str:
 async def make_template(
     lab: LabPaths, image: str, disks: tuple[Path, ...], *, memory_bytes: int, adapter: str
 ) -> None:
-    """Make the template with copies of the raw disks, in this order, unless it is there."""
+    """Create the VM that a lab's machines are cloned from, unless it exists; it gets the raw ``disks`` in order."""
     name = template_name(lab, image)
     if SNAPSHOT in taken(name):
         return
@@ -147,7 +147,7 @@ async def attach_disk(machine: str, port: int, disk: Path) -> None:
 
 
 async def clone_template(lab: LabPaths, image: str, machine: str, seed: Path) -> None:
-    """Make a machine upon the template's disks, with one more that has what it unpacks at its first boot."""
+    """Create a linked clone of the template, and attach ``seed``, which it unpacks at its first boot, as a disk."""
     await manage(
         *("clonevm", template_name(lab, image), f"--snapshot={SNAPSHOT}", "--options=link", f"--name={machine}"),
         *(f"--groups={group_of(lab)}", f"--basefolder={lab.folder / 'machines'}", "--register"),
@@ -186,15 +186,15 @@ class VirtualBoxMachine(GuestMachine):
         return (await info(self.vm)).get("VMState", OFF[0])
 
     async def seed(self, files: Mapping[str, File]) -> None:
-        """Keep the files, and those about its hardware, for its first boot."""
+        """Write the seed disk: a tar of these files and the hardware's configuration, for the first boot."""
         self.paths.disk.mkdir(parents=True, exist_ok=True)
-        own = hardware_files(self.address, self.limits)
-        packed = as_tar(own | dict(files))
+        hardware = hardware_files(self.address, self.limits)
+        packed = as_tar(hardware | dict(files))
         # VirtualBox makes no smaller disks.
         write_atomically(self.seed_file, packed + bytes(-len(packed) % SMALLEST_DISK), mode=0o600)
 
     async def _make(self) -> None:
-        """Clone it, unless VirtualBox knows it already."""
+        """Create the VM as a clone of the lab's template, unless it exists, and take its first snapshot."""
         if NEW in taken(self.vm):
             return
         await self._remove()  # what a killed command has left half made
@@ -210,7 +210,7 @@ class VirtualBoxMachine(GuestMachine):
     # --- Power
 
     async def power_state(self) -> PowerState:
-        """Ask VirtualBox."""
+        """Return whether VirtualBox has the VM on or off; a paused VM is on."""
         return "off" if await self._state() in OFF else "on"
 
     async def power_on(self) -> None:
@@ -226,7 +226,7 @@ class VirtualBoxMachine(GuestMachine):
             await self.resume()
 
     async def _open_door(self) -> None:
-        """Let a free port of this host lead to the machine's SSH."""
+        """Forward a free local port to the VM's SSH port, and write that port into the SSH configuration."""
         if "Forwarding(0)" in await info(self.vm):
             await manage("modifyvm", self.vm, "--nat-pf2", "delete", DOOR)
         port = free_port()
@@ -234,7 +234,7 @@ class VirtualBoxMachine(GuestMachine):
         self.write_ssh_config("127.0.0.1", port)
 
     async def power_off(self, reason: str = "power-off") -> float:
-        """Have VirtualBox end it at once."""
+        """Cut the VM's power, close its SSH connection, and return the monotonic time of the cut."""
         if await self._state() not in OFF:
             powerlog.record(self.paths.log, "power cut", reason=reason)
             await manage("controlvm", self.vm, "poweroff")
@@ -243,7 +243,7 @@ class VirtualBoxMachine(GuestMachine):
         return moment
 
     async def reset(self, reason: str = "reset") -> float:
-        """Press the reset button; a pause ends with it."""
+        """End any pause, hard-reset the VM, and return the monotonic time of the reset."""
         await self.must_be_on()
         await self.resume()
         powerlog.record(self.paths.log, "power cut", reason=reason)
@@ -255,18 +255,18 @@ class VirtualBoxMachine(GuestMachine):
     # --- Link, watchdog
 
     async def link(self, *, up: bool) -> float:
-        """Pull the cable of the lab's network card, or put it back, now and at every boot to come."""
+        """Connect or disconnect the VM's lab network, also for later boots; return the monotonic time."""
         self.keep(self.paths.unlinked, there=not up)
         if await self._state() not in OFF:
             await manage("controlvm", self.vm, "setlinkstate1", "on" if up else "off")
         return time.monotonic()
 
     async def disable_watchdog(self) -> float:
-        """Refuse it."""
+        """Raise ``MachineError``: VirtualBox can't simulate a watchdog that fails to fire."""
         raise MachineError(f"its watchdog can't fail: {NO_BREAKING}", where=self.name)
 
     async def enable_watchdog(self) -> None:
-        """Do nothing: no watchdog here ever failed."""
+        """Do nothing, since ``disable_watchdog`` always refuses under VirtualBox."""
 
     # --- Disks
 
@@ -275,31 +275,31 @@ class VirtualBoxMachine(GuestMachine):
         return tuple(name for name in taken(self.vm) if name != NEW)
 
     async def snapshot(self, name: str) -> None:
-        """Have VirtualBox take it."""
+        """Take a snapshot of the VM, which must be off; the VM is created first if necessary."""
         await self.must_be_off()
         await self._make()
         await manage("snapshot", self.vm, "take", name)
 
     async def rollback(self, name: str | None) -> None:
-        """Have VirtualBox restore it and delete the later ones; the empty disk is a new clone's."""
+        """Restore a snapshot and delete the later ones; ``None`` deletes the VM, which is later cloned anew."""
         await self.must_be_off()
         if name is None:
             await self._remove()
             return
         await manage("snapshot", self.vm, "restore", name)
-        found = self.snapshots()
-        for later in reversed(found[found.index(name) + 1 :]):
+        names = self.snapshots()
+        for later in reversed(names[names.index(name) + 1 :]):
             await manage("snapshot", self.vm, "delete", later)
 
     # --- Console, pause, stall
 
     def console_log(self) -> str:
-        """What came from the console, without what only a terminal understands."""
+        """Return the output of the VM's serial console, without terminal control sequences."""
         return plain(self.paths.console.read_bytes()) if self.paths.console.exists() else ""
 
     async def _set_paused(self, *, paused: bool) -> None:
         await manage("controlvm", self.vm, "pause" if paused else "resume")
 
     async def paused(self) -> bool:
-        """Ask VirtualBox."""
+        """Say whether VirtualBox has the VM paused."""
         return await self._state() == PAUSED

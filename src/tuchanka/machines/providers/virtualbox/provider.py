@@ -39,7 +39,7 @@ NO_BMC = "VirtualBox labs have no BMCs"
 
 
 def missing() -> Missing:
-    """Return what the machines have on no host."""
+    """Return each capability that VirtualBox machines lack on every host → the reason."""
     return {
         Stall: NO_STALL,
         SlowSystemDisk: NO_SLOWING,
@@ -51,7 +51,7 @@ def missing() -> Missing:
 
 
 def experimental(topology: Topology) -> Problem:
-    """Return what is said against every topology for VirtualBox."""
+    """Return the warning, for any topology, that the VirtualBox provider is experimental."""
     what = "'virtualbox' is experimental: no test has booted a VirtualBox machine yet"
     return Problem("provider", what, "see docs/how-to/vms.md, which describes how to report your results", "warning")
 
@@ -63,22 +63,22 @@ class Unbreakable:
     """Refuses to do anything to the network, and has nothing to take back."""
 
     async def block(self, name: str, cuts: Sequence[Cut]) -> float:
-        """Refuse it."""
+        """Raise ``HostError``: VirtualBox's network can't be partitioned."""
         raise HostError(f"the network fault {name!r} ({len(cuts)} cuts) is not possible: {NO_NETWORK}")
 
     async def unblock(self, name: str | None = None) -> None:
-        """Do nothing."""
+        """Do nothing, since ``block`` always refuses under VirtualBox."""
 
     async def blocked(self) -> tuple[str, ...]:
-        """Return nothing."""
+        """Return the names of the active network faults: none, since VirtualBox supports none."""
         return ()
 
     async def delay(self, machine: str, milliseconds: int) -> float:
-        """Refuse it."""
+        """Raise ``HostError``: VirtualBox's network can't add latency."""
         raise HostError(f"can't be delayed by {milliseconds} ms: {NO_NETWORK}", where=machine)
 
     async def undelay(self, machine: str) -> None:
-        """Do nothing."""
+        """Do nothing, since ``delay`` always refuses under VirtualBox."""
 
 
 # --- What stands in VirtualBox's way on this host, and the command that puts it right
@@ -100,7 +100,7 @@ OPTION = "/etc/modprobe.d/tuchanka-virtualbox.conf"
 
 
 def host_checks(_: Path) -> tuple[HostCheck, ...]:
-    """Look at VirtualBox, its driver, KVM, and what networks it may make."""
+    """Check VirtualBox's version and kernel driver, a conflict with KVM, and the permitted host-only networks."""
     version = version_in(attempt_version())
     kvm = any((MODULES / name).exists() for name in ("kvm_intel", "kvm_amd"))
     return (
@@ -112,7 +112,7 @@ def host_checks(_: Path) -> tuple[HostCheck, ...]:
 
 
 def attempt_version() -> str:
-    """Return what VBoxManage says of its version; empty where there is none."""
+    """Return the output of ``VBoxManage --version``; empty if that fails."""
     try:
         return ask("--version")
     except HostError, MachineError:
@@ -126,43 +126,45 @@ def version_in(text: str) -> tuple[int, ...]:
 
 
 def of_version(version: tuple[int, ...]) -> HostCheck:
-    """``version`` is empty where there is no VirtualBox."""
+    """Check that VirtualBox is new enough; ``version`` is empty if it is not installed."""
     ok = version >= OLDEST
-    found = ".".join(map(str, version)) or f"there is no {PROGRAM}"
+    verdict = ".".join(map(str, version)) or f"there is no {PROGRAM}"
     remedy = "" if ok else "install VirtualBox 7.1 or newer from virtualbox.org; it needs no extension pack"
-    return HostCheck("VirtualBox", ok, found, "the virtual machines", remedy)
+    return HostCheck("VirtualBox", ok, verdict, "the virtual machines", remedy)
 
 
 def of_driver(*, there: bool) -> HostCheck:
-    """``there``: the driver's device is."""
-    found = "works" if there else f"there is no {DRIVER}"
+    """Return the check of VirtualBox's kernel driver; ``there`` says whether its device file exists."""
+    verdict = "works" if there else f"there is no {DRIVER}"
     remedy = "" if there else "sudo modprobe vboxdrv, or build it first: sudo /sbin/vboxconfig"
-    return HostCheck("VirtualBox's driver", there, found, "the virtual machines", remedy)
+    return HostCheck("VirtualBox's driver", there, verdict, "the virtual machines", remedy)
 
 
 def of_kvm(version: tuple[int, ...], *, loaded: bool, at_load: str) -> HostCheck:
-    """``at_load`` is KVM's parameter of that name, empty where the kernel hasn't got it: KVM takes nothing then."""
+    """Check that KVM's ``enable_virt_at_load`` suits this VirtualBox; an empty ``at_load`` (old kernel) passes."""
     wanted = "Y" if version >= WITH_KVM else "N"
     ok = not loaded or at_load in {"", wanted}
     if ok:
         return HostCheck("KVM beside VirtualBox", ok=True, found="not in the way", needed_for="the virtual machines")
     if wanted == "N":
-        found = "KVM has claimed the processor's virtualization extensions"
+        verdict = "KVM has claimed the processor's virtualization extensions"
         remedy = f"echo options kvm enable_virt_at_load=0 | sudo tee {OPTION}; then restart this host"
     else:
-        found = "KVM is configured to leave the virtualization extensions off, but this VirtualBox needs them on"
+        verdict = "KVM is configured to leave the virtualization extensions off, but this VirtualBox needs them on"
         remedy = "remove 'enable_virt_at_load=0' from /etc/modprobe.d and the kernel's command line; then restart"
-    return HostCheck("KVM beside VirtualBox", ok=False, found=found, needed_for="the virtual machines", remedy=remedy)
+    return HostCheck(
+        "KVM beside VirtualBox", ok=False, found=verdict, needed_for="the virtual machines", remedy=remedy
+    )
 
 
 def of_networks(allowed: str, wanted: IPv4Network) -> HostCheck:
-    """``allowed`` is the text of ``networks.conf``, empty where there is none: then one range is."""
+    """Check that ``allowed``, the text of networks.conf or empty for the default range, permits ``wanted``."""
     ranges = [ip_network(word) for word in re.findall(r"\d+\.\d+\.\d+\.\d+/\d+", allowed or ALWAYS_ALLOWED)]
-    ok = any(isinstance(one, IPv4Network) and wanted.subnet_of(one) for one in ranges)
-    found = f"{wanted} is {'allowed' if ok else 'not allowed'}"
+    ok = any(isinstance(network, IPv4Network) and wanted.subnet_of(network) for network in ranges)
+    verdict = f"{wanted} is {'allowed' if ok else 'not allowed'}"
     lines = f"* {wanted}" if allowed else f"{ALWAYS_ALLOWED}\\n* {wanted}"
     remedy = "" if ok else f"sudo mkdir -p /etc/vbox; printf '{lines}\\n' | sudo tee -a {ALLOWED}"
-    return HostCheck("host-only networks", ok, found, "the network of examples/virtualbox.toml", remedy)
+    return HostCheck("host-only networks", ok, verdict, "the network of examples/virtualbox.toml", remedy)
 
 
 LOADER = "systemd-boot-efi"
@@ -171,9 +173,9 @@ ADAPTER = "adapter"
 
 
 def with_loader(recipe: Recipe) -> Recipe:
-    """Return the recipe of the same image for machines whose firmware looks for a loader on their disk."""
-    made = with_kernel(recipe)
-    return replace(made, packages=(*made.packages, LOADER))
+    """Return the image recipe plus a kernel and an EFI boot loader, since the VMs boot from their own disks."""
+    bootable = with_kernel(recipe)
+    return replace(bootable, packages=(*bootable.packages, LOADER))
 
 
 class VirtualBoxProvider(LabProvider):
@@ -211,21 +213,21 @@ class VirtualBoxProvider(LabProvider):
             await make_template(self.paths, recipe.name, self._disks(recipe), memory_bytes=memory, adapter=adapter)
 
     async def _adapter(self) -> str:
-        """Return the name of the host-only adapter that has this host's address in the lab; or make one."""
+        """Return the name of the host-only adapter with the host's lab address; create it if necessary."""
         network = self.topology.network
-        there = adapters(await manage("list", "--long", "hostonlyifs"))
-        if str(network.host) in there:
-            return there[str(network.host)]
-        kept = self.paths.folder / ADAPTER
-        if not (kept.exists() and kept.read_text() in there.values()):
-            kept.write_text(created(await manage("hostonlyif", "create")))
-        name = kept.read_text()
+        existing = adapters(await manage("list", "--long", "hostonlyifs"))
+        if str(network.host) in existing:
+            return existing[str(network.host)]
+        record = self.paths.folder / ADAPTER
+        if not (record.exists() and record.read_text() in existing.values()):
+            record.write_text(created(await manage("hostonlyif", "create")))
+        name = record.read_text()
         mask = f"--netmask={network.subnet.netmask}"
         await manage("hostonlyif", "ipconfig", name, f"--ip={network.host}", mask)
         return name
 
     async def tidy(self) -> None:
-        """Do nothing: what a killed command has left running ends with its connection (``ssh.KEEPER``)."""
+        """Do nothing: a killed command's processes in the VMs end with its SSH connection (``ssh.KEEPER``)."""
 
     def machine(self, name: str) -> VirtualBoxMachine:
         """Return the machine called ``name``."""
@@ -233,32 +235,28 @@ class VirtualBoxProvider(LabProvider):
         return VirtualBoxMachine(self.paths, name, self.topology.machine(name).address, image=image, limits=limits)
 
     def inside(self, argv: Sequence[str]) -> list[str]:
-        """Return the command that runs ``argv`` here, where the lab's addresses can be reached."""
+        """Return ``argv`` wrapped to die with its parent; the host reaches the VMs without a namespace."""
         return ["setpriv", "--pdeathsig", "KILL", "--", *argv]
 
 
 def created(answer: str) -> str:
-    """Return the name of the adapter in what ``hostonlyif create`` writes. Pure.
-
-    Raises:
-        HostError: it names none.
-    """
-    found = re.search(r"Interface '(\S+)' was successfully created", answer)
-    if found is None:
+    """Parse the adapter's name from the output of ``hostonlyif create``, or raise ``HostError``. Pure."""
+    match = re.search(r"Interface '(\S+)' was successfully created", answer)
+    if match is None:
         raise HostError(
             f"VirtualBox could not create a host-only adapter: {answer.strip()}", hint="see 'tuchanka doctor'"
         )
-    return found[1]
+    return match[1]
 
 
 def traces(folder: Path) -> tuple[str, ...]:
-    """Return what the lab in the folder has on this host outside of it."""
+    """Describe what the lab with this state folder has elsewhere on the host: its VMs and runtime directory."""
     paths = LabPaths(folder)
     return f"the virtual machines in VirtualBox's group {group_of(paths)}", str(paths.run)
 
 
 async def destroy(folder: Path) -> None:
-    """Remove the lab's machines from VirtualBox, what they are clones of after them, and the lab's adapter."""
+    """Power off and delete a lab's VMs, then its templates, its host-only adapter and its machines' directories."""
     paths = LabPaths(folder)
     known = names(await manage("list", "vms"))
     machines = [name for name in known if name.startswith(f"{paths.label}-")]
@@ -268,14 +266,14 @@ async def destroy(folder: Path) -> None:
             await manage("controlvm", name, "poweroff")
     for name in (*machines, *templates):
         await manage("unregistervm", name, "--delete")
-    kept = folder / ADAPTER
-    if kept.exists():
-        if kept.read_text() in adapters(await manage("list", "--long", "hostonlyifs")).values():
-            await manage("hostonlyif", "remove", kept.read_text())
-        kept.unlink()
-    for left in (paths.run, folder / "machines"):
-        if left.exists():
-            shutil.rmtree(left)
+    record = folder / ADAPTER
+    if record.exists():
+        if record.read_text() in adapters(await manage("list", "--long", "hostonlyifs")).values():
+            await manage("hostonlyif", "remove", record.read_text())
+        record.unlink()
+    for directory in (paths.run, folder / "machines"):
+        if directory.exists():
+            shutil.rmtree(directory)
 
 
 KIND = Kind(
