@@ -69,7 +69,7 @@ def describe_key_drift(actual: Topology, topology: Topology) -> tuple[str, ...]:
 
 
 async def compare_adopted(servers: Deployment) -> tuple[Topology, Plan]:
-    """Return the topology that ``adopt`` would write now, and how it and each running server differ from the file.
+    """Survey adopted clusters; return their actual topology, and its and each server's drift from the file.
 
     Raises:
         TuchankaError: a cluster can't be read.
@@ -92,7 +92,7 @@ async def compare_adopted(servers: Deployment) -> tuple[Topology, Plan]:
 def compare_adopted_settings(instance: Instance, servers: Mapping[str, Server]) -> Iterator[Difference]:
     """Yield each setting that differs from the topology on a server, now or after a reload. Pure.
 
-    A topology says nothing of defaults, nor of what ``settings`` can't have.
+    Default values, and parameters that the topology's ``settings`` can't have, are no differences.
     """
     for node, server in servers.items():
         for name, setting in sorted(server.settings.items()):
@@ -120,7 +120,7 @@ def compare_adopted_settings(instance: Instance, servers: Mapping[str, Server]) 
 
 
 def can_be_changed(topology: Topology) -> bool:
-    """Say whether ``apply`` accepts an adopted topology. Pure."""
+    """Say whether ``apply`` may change an adopted topology: one ``managed`` cluster, run as postgres. Pure."""
     instances = (instance for cluster in topology.clusters for instance in cluster.instances)
     is_known = all(instance.found and instance.found.user == "postgres" for instance in instances)
     return topology.managed and len(topology.clusters) == 1 and is_known
@@ -134,7 +134,10 @@ def list_other_drift(actual: Topology, topology: Topology) -> tuple[str, ...]:
 
 
 def find_topology_obstacles(topology: Topology) -> Iterator[Problem]:
-    """Yield what forbids any change. An error in a table ``found`` is a fact that no timeout makes worse. Pure."""
+    """Yield the lint errors and unrecognized settings that forbid any change of an adopted cluster. Pure.
+
+    Errors in the tables ``found``, which describe the existing setup, are exempt: no timeout makes them worse.
+    """
     for problem in lint(topology):
         if problem.severity == "error" and ".found." not in problem.where:
             yield Problem(f"{topology.source}: {problem.where}", problem.what, problem.hint)
@@ -145,7 +148,7 @@ def find_topology_obstacles(topology: Topology) -> Iterator[Problem]:
 
 
 def assemble_work(topology: Topology, plan: Plan, comparison: Comparison) -> ManagedWork:
-    """Join the drift of the settings with what the stack has compared. Pure."""
+    """Merge an adopted cluster's drift of settings (``plan``) with its stack's adjustments and refusals. Pure."""
     (cluster,) = topology.clusters
     differences = tuple(
         Difference(
@@ -167,11 +170,7 @@ def assemble_work(topology: Topology, plan: Plan, comparison: Comparison) -> Man
 
 
 async def plan_adopted(servers: Deployment) -> ManagedWork:
-    """Compare adopted clusters with their topology; only a managed cluster gets steps.
-
-    Raises:
-        TuchankaError: the cluster can't be read.
-    """
+    """Compare adopted clusters with their topology, or raise if unreadable; only a managed cluster gets steps."""
     topology, cluster = servers.topology, servers.topology.clusters[0]
     actual, plan = await compare_adopted(servers)
     if not can_be_changed(topology):
@@ -193,7 +192,7 @@ async def wait_for_earlier_run(servers: Deployment) -> None:
 
 
 async def apply_managed(servers: Deployment, work: ManagedWork, progress: Progress) -> tuple[str, ManagedWork]:
-    """Take the steps, and return the directory of the replaced files, and what differs afterwards.
+    """Adjust an adopted cluster; return the directory with backups of the replaced files, and a new plan.
 
     Raises:
         DeploymentError: the cluster is not healthy, or a step has failed.

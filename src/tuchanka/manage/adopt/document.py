@@ -41,26 +41,25 @@ class Adoption:
 
     @property
     def unseen(self) -> list[str]:
-        """The notes of what could not be seen."""
+        """The notes about the parts of the cluster that could not be inspected."""
         return [note for note in self.notes if isinstance(note, Unseen)]
 
     @property
     def whole(self) -> bool:
-        """Whether every node has shown everything."""
+        """Whether every server was reached as root, and all parts of the cluster could be inspected."""
         return self.reached and not self.unseen
 
     @property
     def warnings(self) -> list[str]:
-        """All that the user has to know, besides the topology."""
+        """The lines for the user about risks, losses without a failover, and what could not be inspected."""
         doubts = (f"{doubt.what}; {doubt.hint}" for doubt in find_doubts(self.topology))
         return [*(f"{risk.what}; {risk.hint}" for risk in self.risks), *doubts, *self.unseen]
 
 
 def adoption_of(known_as: str, account: Account, config: str | None, *, reached: bool) -> Adoption:
-    """Return the topology of a cluster; ``config`` is the ssh_config by which it was reached.
+    """Render a surveyed cluster (``account``) as a topology file, or raise ``TopologyError`` if none fits it.
 
-    Raises:
-        TopologyError: no topology can say it.
+    ``config`` is the ssh_config that was used; ``reached`` says whether every server granted root access.
     """
     document = _without_gaps(_document(known_as, account, config))
     unread = [member.known_as for member in account.members if not (member.host or account.files)]
@@ -84,6 +83,7 @@ def adoption_of(known_as: str, account: Account, config: str | None, *, reached:
 
 
 def _document(known_as: str, account: Account, config: str | None) -> Table:
+    """Return the tables of a topology file for a surveyed cluster, with one site for each machine."""
     witness = account.top.get("witness")
     machines = [*(member.name for member in account.members), *([witness["name"]] if witness else ())]
     name = plain_name(re.sub(r"^\d+-", "", known_as), machines)
@@ -97,7 +97,7 @@ def _document(known_as: str, account: Account, config: str | None) -> Table:
         }
         for member in account.members
     }
-    found = account.cluster["found"] | {
+    facts = account.cluster["found"] | {
         "files": account.files[FILES].splitlines() if account.files else None,
         "no_failover": {node: printable(why) for node, why in account.no_failover.items()} or None,
     }
@@ -111,13 +111,14 @@ def _document(known_as: str, account: Account, config: str | None) -> Table:
         "sites": {site: {} for site in sites.values()},
         **account.top,
         "witness": witness and witness | {"site": sites[witness["name"]]},
-        "clusters": {name: {"nodes": nodes} | account.cluster | {"found": found}},
+        "clusters": {name: {"nodes": nodes} | account.cluster | {"found": facts}},
     }
 
 
 def _without_gaps(table: Table) -> Table:
-    there = {key: value for key, value in table.items() if value is not None}
-    return {key: _without_gaps(value) if isinstance(value, dict) else value for key, value in there.items()}
+    """Return the table without its ``None`` values, at any depth."""
+    present = {key: value for key, value in table.items() if value is not None}
+    return {key: _without_gaps(value) if isinstance(value, dict) else value for key, value in present.items()}
 
 
 def _take_out_refused(document: Table) -> Iterator[str]:
@@ -134,6 +135,7 @@ def _take_out_refused(document: Table) -> Iterator[str]:
 
 
 def _comment(text: str, first: str = "# ", later: str = "# ") -> list[str]:
+    """Wrap text into TOML comment lines, with one prefix for the ``first`` line and one for ``later`` lines."""
     words = printable(" ".join(text.split()))
     return textwrap.wrap(
         words, 80, initial_indent=first, subsequent_indent=later, break_long_words=False, break_on_hyphens=False
@@ -151,6 +153,7 @@ def as_toml(table: Table) -> str:
 
 
 def _lay_out(value: Any, path: str) -> Any:
+    """Prepare the value at a dotted ``path`` for tomlkit: inline tables, multi-line arrays, no empty tables."""
     if isinstance(value, list):
         (array := tomlkit.array()).extend(_lay_out(entry, path) for entry in value)
         return array.multiline(any(isinstance(entry, str) and " " in entry for entry in value))
@@ -164,18 +167,18 @@ def _lay_out(value: Any, path: str) -> Any:
 
 
 def with_choices_of(file: Topology, found: Sequence[Topology]) -> Topology:
-    """Return what was found of each of a file's clusters, with what only its owner knows: sites, homes, names."""
+    """Merge the surveyed topologies (``found``, one per cluster) with the ``file``'s sites, homes and names."""
     witness = next((topology.witness for topology in found if topology.witness), None)
     if witness and file.witness:
         witness = replace(file.witness, address=witness.address)
     # Every server that has answered has some setting.
-    told = next((topology for topology in found if topology.clusters[0].instances[0].settings), file)
-    of_postgres = {key: value for key, value in told.overrides.items() if key.startswith("wal_")}
+    answered = next((topology for topology in found if topology.clusters[0].instances[0].settings), file)
+    of_postgres = {key: value for key, value in answered.overrides.items() if key.startswith("wal_")}
     return replace(
         file,
         witness=witness,
-        locale=told.locale,
-        timezone=told.timezone,
+        locale=answered.locale,
+        timezone=answered.timezone,
         overrides=of_postgres
         | {key: value for topology in reversed(found) for key, value in topology.overrides.items()},
         clusters=tuple(_with_choices(mine, now.clusters[0]) for mine, now in zip(file.clusters, found, strict=True)),
@@ -183,20 +186,22 @@ def with_choices_of(file: Topology, found: Sequence[Topology]) -> Topology:
 
 
 def _with_choices(mine: Cluster, now: Cluster) -> Cluster:
+    """Return the surveyed cluster ``now`` with the names, sites and homes of the file's cluster ``mine``."""
     sites = {node.name: node.site for node in mine.nodes}
-    found = replace(now.found or FoundCluster(), unknown=mine.found.unknown if mine.found else ())
+    facts = replace(now.found or FoundCluster(), unknown=mine.found.unknown if mine.found else ())
     chosen = {instance.resource: instance for instance in mine.instances}
     return replace(
         now,
         name=mine.name,
-        found=mine.found if found == (mine.found or FoundCluster()) else found,
+        found=mine.found if facts == (mine.found or FoundCluster()) else facts,
         nodes=tuple(replace(node, site=sites.get(node.name, node.site)) for node in now.nodes),
         instances=tuple(_as_chosen(chosen.get(instance.resource, instance), instance) for instance in now.instances),
     )
 
 
 def _as_chosen(mine: Instance, now: Instance) -> Instance:
+    """Return the surveyed instance ``now`` with the name, home and ``accept`` of the file's instance ``mine``."""
     if not now.settings and now.found and mine.found:  # no server has answered, which is no difference
-        found = replace(now.found, sockets=mine.found.sockets, replication=mine.found.replication)
-        now = replace(now, settings=mine.settings, synchronous=mine.synchronous, found=found)
+        facts = replace(now.found, sockets=mine.found.sockets, replication=mine.found.replication)
+        now = replace(now, settings=mine.settings, synchronous=mine.synchronous, found=facts)
     return replace(now, name=mine.name, home=mine.home, accept=mine.accept)

@@ -34,7 +34,7 @@ class Entry:
 
 
 def last_failover(entries: Iterable[Entry], rules: Sequence[EventRule]) -> dict[str, Entry]:
-    """Return point → its line, in order of time, of the last promotion; nothing if there is none. Pure."""
+    """Return each stage of the last failover → its log entry, in order of time; empty without a promotion. Pure."""
     marks = [
         (rule, entry)
         for entry in sorted(entries, key=lambda entry: entry.t)
@@ -54,18 +54,18 @@ def last_failover(entries: Iterable[Entry], rules: Sequence[EventRule]) -> dict[
     ]
     causes = {rule: entry.t for rule, entry in before if rule.point in {TOKEN_LOST, MONITOR}}
     began = min(causes.values(), default=promotion.t - NEAR_S)
-    told: dict[str, Entry] = {}
+    stages: dict[str, Entry] = {}
     for rule, entry in before:
-        if entry.t >= began and (not rule.after or rule.after in told) and rule.point != VIP_UP:
-            told.setdefault(rule.point, entry)
+        if entry.t >= began and (not rule.after or rule.after in stages) and rule.point != VIP_UP:
+            stages.setdefault(rule.point, entry)
     for rule, entry in marks:
         if rule.point == VIP_UP and entry.node == promotion.node and began <= entry.t <= promotion.t + NEAR_S:
-            told.setdefault(VIP_UP, entry)
-    return dict(sorted(told.items(), key=lambda pair: pair[1].t))
+            stages.setdefault(VIP_UP, entry)
+    return dict(sorted(stages.items(), key=lambda pair: pair[1].t))
 
 
 async def _read_steps(node: Node, since: float, rules: Iterable[EventRule]) -> list[Entry]:
-    """Return a node's steps from its event log, which outlasts a reset, and from the journal."""
+    """Return a node's failover log entries from its event log, which outlasts a reset, and from the journal."""
     events = parse_events((await node.run(["sh", "-c", SHOW_LOG])).stdout)
     steps = (event for event in events if event.kind == STEP and event.time >= since)
     logged = (Entry(step.time, node.name, step.program, step.text) for step in steps)
@@ -102,7 +102,7 @@ async def _read_log_file(node: Node, file: str, since: float, rules: Iterable[Ev
 
 
 def read_entry(node: str, line: str) -> Entry:
-    """Read a line of journalctl's JSON, which has a message in colours as bytes, and a very long one not at all."""
+    """Parse a line of journalctl's JSON, where a coloured message is a byte array and a very long one is null."""
     fields = json.loads(line)
     message = fields["MESSAGE"] if isinstance(fields["MESSAGE"], str) else plain(bytes(fields["MESSAGE"] or ()))
     return Entry(int(fields["__REALTIME_TIMESTAMP"]) / 1e6, node, fields.get("SYSLOG_IDENTIFIER", ""), message)
@@ -111,24 +111,30 @@ def read_entry(node: str, line: str) -> Entry:
 async def read_failovers(
     deployment: Deployment, cluster: Cluster, since: float
 ) -> tuple[dict[str, dict[str, Entry]], list[TuchankaError]]:
-    """Return instance → its last failover after a time in seconds since 1970, and why journals are missing."""
+    """Return instance → stages of its last failover after the Unix time ``since``, and errors of unread logs."""
     if (reader := readers().get(cluster.stack)) is None:
         raise InputError(f"the journals of {cluster.stack} can't be read", where=cluster.name)
     rules = {
         instance.name: [rule for rule in reader.failover_rules(instance) if rule.point in JOURNAL_POINTS]
         for instance in cluster.instances
     }
-    every = [rule for own in rules.values() for rule in own]
+    every = [rule for instance_rules in rules.values() for rule in instance_rules]
     journals, failed = await apart(*(_read_steps(node, since, every) for node in deployment.nodes(cluster)))
     if not journals:
         raise failed[0]
     entries = [entry for journal in journals for entry in journal]
     failovers = {}
     for instance in cluster.instances:
-        file, own = instance.found and instance.found.log, rules[instance.name]
+        file, instance_rules = instance.found and instance.found.log, rules[instance.name]
         logs, missing = await apart(
-            *(_read_log_file(deployment.machine(node), file, since, own) for node in instance.nodes if file)
+            *(
+                _read_log_file(deployment.machine(node), file, since, instance_rules)
+                for node in instance.nodes
+                if file
+            )
         )
         failed += missing
-        failovers[instance.name] = last_failover([*entries, *(entry for log in logs for entry in log)], own)
+        failovers[instance.name] = last_failover(
+            [*entries, *(entry for log in logs for entry in log)], instance_rules
+        )
     return failovers, failed

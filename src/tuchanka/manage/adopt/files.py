@@ -46,7 +46,7 @@ def _read(path: Path) -> dict[str, str]:
 
 
 def _resolve_names(hosts_file: str) -> Iterator[tuple[str, str]]:
-    """Yield the sections that a node with this /etc/hosts would show."""
+    """Yield ``resolve NAME`` and the address for each non-loopback IPv4 entry in the text of an /etc/hosts."""
     for address, *names in filter(None, (line.partition("#")[0].split() for line in hosts_file.splitlines())):
         try:
             is_usable = not IPv4Address(address).is_loopback
@@ -56,15 +56,11 @@ def _resolve_names(hosts_file: str) -> Iterator[tuple[str, str]]:
 
 
 async def survey_files(paths: Sequence[Path]) -> Adoption:
-    """Read the cluster that the files describe. No server is contacted.
-
-    Raises:
-        TuchankaError: a file can't be read, or the files don't describe exactly one cluster.
-    """
+    """Read a cluster from copies of its files, offline; raise unless they are readable and describe just one."""
     files = {name: text for path in paths for name, text in _read(path).items()}
     where = ", ".join(map(str, paths))
-    found = [(reader, host) for reader in readers().values() for host in reader.read_files(files)]
-    clusters = [(name, reader, host) for reader, host in found if (name := reader.cluster_name(host))]
+    hosts = [(reader, host) for reader in readers().values() for host in reader.read_files(files)]
+    clusters = [(name, reader, host) for reader, host in hosts if (name := reader.cluster_name(host))]
     if not clusters:
         raise InputError("no cluster of two or more nodes was found", where=where, hint=f"pass {KINDS}")
     if clusters[1:]:

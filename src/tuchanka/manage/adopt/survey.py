@@ -25,7 +25,7 @@ class NoCluster(DeploymentError):
 
 
 async def _ask(node: Node, host: Host, sections: Mapping[str, str]) -> Host:
-    """Return the host with these sections, too."""
+    """Run each section's shell command on the node, and return ``host`` with their outputs added."""
     done = await node.run(["sh"], stdin=side_by_side(sections).encode(), timeout=2 * ASK_S)
     if not (shown := read_sections(done.stdout)):
         raise DeploymentError(
@@ -35,7 +35,7 @@ async def _ask(node: Node, host: Host, sections: Mapping[str, str]) -> Host:
 
 
 async def survey(names: Sequence[str], config: str | None) -> Adoption:
-    """Read the cluster of the servers that SSH calls so; those that don't answer are among its risks.
+    """Read the cluster on these SSH hosts, using the ssh_config ``config``; unreachable hosts become risks.
 
     Raises:
         TuchankaError: none answers, or they haven't exactly one cluster.
@@ -88,17 +88,13 @@ async def _survey_again(topology: Topology, cluster: Cluster) -> Adoption:
 
 
 async def topology_now(topology: Topology) -> Topology:
-    """Return the topology as the servers have it now; what they can't tell stays as in the given one.
-
-    Raises:
-        TuchankaError: a cluster can't be read.
-    """
+    """Survey an adopted topology's servers again, or raise; return what they have, with the file's own choices."""
     adoptions = await together(*(_survey_again(topology, cluster) for cluster in topology.clusters))
     return with_choices_of(topology, [adoption.topology for adoption in adoptions])
 
 
 async def findings(topology: Topology, *, offline: bool = False) -> list[Problem]:
-    """Return what the tables ``found`` say against a topology, and what is wrong on its servers or in its files."""
+    """Return the problems that ``adopt`` has recorded, and unless ``offline`` those that a new survey finds."""
     recorded = [*find_doubts(topology)]
     known = {doubt.what for doubt in recorded}
 

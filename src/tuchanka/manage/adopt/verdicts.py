@@ -12,19 +12,19 @@ OF_NODES = frozenset({"failover", "failover without device", "self-fence", "unno
 
 
 def find_doubts(topology: Topology) -> Iterator[Problem]:
-    """Yield each loss without a failover, and all that is not understood."""
-    for cluster, found in ((cluster, cluster.found) for cluster in topology.clusters if cluster.found):
+    """Yield what ``adopt`` has recorded: nodes whose loss causes no failover, and configuration not understood."""
+    for cluster, facts in ((cluster, cluster.found) for cluster in topology.clusters if cluster.found):
         key = f"clusters.{cluster.name}.found"
-        for node, why in found.no_failover.items():
+        for node, why in facts.no_failover.items():
             what = f"no failover after the loss of {node}: {why}"
             yield Problem(f"{key}.no_failover.{node}", what, "correct that, then run 'tuchanka adopt HOST' again")
-        for unknown in found.unknown:
+        for unknown in facts.unknown:
             hint = "test a failover; if it is not affected, remove the entry from found.unknown"
             yield Problem(f"{key}.unknown", f"not understood: {unknown}", hint, "warning")
 
 
 def restrict_sheet(sheet: TimingSheet, topology: Topology) -> TimingSheet:
-    """Return a sheet without the predictions, and their phases, that depend on what isn't known."""
+    """Return the timing sheet without the predictions that depend on unknown facts of an adopted cluster."""
     if not topology.adopted:
         return sheet
     clusters = [topology.cluster(name) for name in sheet.clusters]
