@@ -58,15 +58,15 @@ class Outcome:
 
 
 async def settle_earlier_change(deployment: Lab | Servers, progress: Progress, *, only_wait: bool = False) -> None:
-    """Start the clusters, nodes and replay that an interrupted ``apply`` has left stopped, and wait for health."""
+    """Restart what an interrupted ``apply`` left stopped, and wait for health; ``only_wait`` starts nothing."""
     transition = make_transition(deployment, deployment.topology)
     stable, node = transition.stable, changes.read_absent_node(deployment.path)
-    made = changes.list_unstarted_clusters(deployment)
-    if only_wait and (node or made):
+    unstarted = changes.list_unstarted_clusters(deployment)
+    if only_wait and (node or unstarted):
         return
     for cluster in () if only_wait else deployment.topology.clusters:
         await renewal.catch_up(deployment, cluster, progress)
-    for cluster in made:
+    for cluster in unstarted:
         await machines.start_new_cluster(deployment, cluster, progress)
     if node and not await has_lost_voter(stable, stable.topology.cluster_of(node)):
         cluster = stable.topology.cluster_of(node)
@@ -165,7 +165,7 @@ def describe_apply(
     progress: Progress,
     report: Callable[[dict[str, Gap]], object],
 ) -> Procedure:
-    """Return the procedure of a plan's steps; ``report`` gets the outage of each instance."""
+    """Build the resumable procedure that takes the steps; ``report`` gets each instance's measured write outage."""
     deployment, stable = transition.deployment, transition.stable
     context = Context(transition, plan, work, progress, change.number)
 
@@ -215,7 +215,7 @@ def describe_apply(
 async def _open_firewalls(
     deployment: Deployment, plan: Plan, verb: Literal["add", "only"], progress: Progress
 ) -> bool:
-    """Open the topology's ports on the machines that answer, and say whether any machine has such a firewall."""
+    """Open the topology's ports (``only`` also closes stale ones); say whether any server has a firewall."""
     topology = deployment.topology
 
     async def open_on(name: str) -> bool:
@@ -245,6 +245,7 @@ def _begin_change(deployment: Deployment, topology: Topology, text: str, plan: P
 
 
 async def _end_change(deployment: Deployment, work: Work, change: ApplyRun) -> None:
+    """Record a change as done, with the CIB or DCS values that it has set, and delete its progress notes."""
     for name in {step.target for step in work.steps if step.changes_shared}:
         await record_shared(deployment, deployment.topology.cluster(name))
     changes.record_outcome(deployment.path, change, changes.DONE)
@@ -286,7 +287,7 @@ def _collect_endpoints(topology: Topology) -> set[Vip | AnyMachine]:
 
 
 async def _stamp_current_machines(deployment: Deployment, plan: Plan) -> Plan:
-    """Give each older machine on which nothing differs a record of this version, and return the plan after that."""
+    """Record this tuchanka version on each older machine without differences; return the plan with those stamps."""
     differing = {difference.where for difference in plan.differences}
     current = [name for name, stamp in plan.stamps.items() if stamp.revision < REVISION and name not in differing]
     for name in current:

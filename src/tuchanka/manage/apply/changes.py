@@ -37,7 +37,7 @@ def read_changes(folder: Path) -> list[ApplyRun]:
 
 
 def begin_change(folder: Path, what: Iterable[str], topology: str) -> ApplyRun:
-    """Record that a change begins; the caller holds the lock."""
+    """Record and return a new run of ``apply`` for this ``topology`` text; the caller holds the lock."""
     number = max((run.number for run in read_changes(folder)), default=0) + 1
     user = os.environ.get("SUDO_USER") or getpass.getuser()
     run = ApplyRun(number, datetime.now(UTC).isoformat(timespec="seconds"), user, list(what), topology, UNFINISHED)
@@ -79,7 +79,7 @@ def read_unfinished_texts(deployment: Deployment) -> dict[str, Topology]:
 
 
 def read_unfinished_topologies(deployment: Deployment) -> list[Topology]:
-    """Return the topologies of the unfinished changes."""
+    """Return the topologies that failed or interrupted runs of ``apply`` have begun to apply."""
     return [*read_unfinished_texts(deployment).values()]
 
 
@@ -92,11 +92,11 @@ def parse_topology(deployment: Deployment, text: str) -> Topology:
 
 
 def inherit_timing(deployment: Deployment, topology: Topology) -> Topology:
-    """Return a new topology with the watchdog factors and the profile's timeouts of the existing deployment.
+    """Return the topology with the deployment's recorded timeouts, watchdog factors, settings, OS and IDs.
 
-    The way to servers is each administrator's own, and no matter for a change.
+    On servers it also keeps the deployment's SSH settings: they are each administrator's own, and no change.
     """
-    kept = deployment.folder.read_profiles().get(topology.profile, {})
+    timeouts = deployment.folder.read_profiles().get(topology.profile, {})
     topology = with_recorded_inheritance(deployment.path, with_recorded_sizes(deployment.path, topology))
     topology = with_recorded_family(deployment.path, topology)
     topology = with_recorded_ids(deployment.path, topology, deployment.topology)
@@ -105,19 +105,19 @@ def inherit_timing(deployment: Deployment, topology: Topology) -> Topology:
         topology.ssh if topology.environment.owns_network else replace(ssh, hosts={**topology.ssh.hosts, **ssh.hosts})
     )
     return watchdogs.with_factors(
-        replace(topology, profile_was=kept, ssh=ssh), watchdogs.factors_of(deployment.topology)
+        replace(topology, profile_was=timeouts, ssh=ssh), watchdogs.factors_of(deployment.topology)
     )
 
 
 def record_profile(deployment: Deployment, topology: Topology) -> None:
     """Record the timeouts of the topology's profile, if the deployment has not used that profile before."""
-    kept = deployment.folder.read_profiles()
-    if topology.profile not in kept:
-        deployment.folder.record_profiles(kept | {topology.profile: profile_timeouts(topology)})
+    profiles = deployment.folder.read_profiles()
+    if topology.profile not in profiles:
+        deployment.folder.record_profiles(profiles | {topology.profile: profile_timeouts(topology)})
 
 
 def read_absent_node(folder: Path) -> str:
-    """Return the node that an unfinished change has taken out of its cluster."""
+    """Return the node that an unfinished change has taken out of its cluster; empty if there is none."""
     return read_entry(folder, ApplyEntry()).absent_node
 
 
@@ -127,7 +127,7 @@ def record_absent_node(folder: Path, node: str) -> None:
 
 
 def read_note(folder: Path, kind: Noted, name: str) -> str:
-    """Return how far an unfinished change has created a machine, cluster or instance: ``BEGUN`` or ``MADE``."""
+    """Return an unfinished change's progress note on ``name``, such as ``BEGUN`` or ``MADE``; empty if none."""
     return read_entry(folder, ApplyEntry()).notes.get(kind, {}).get(name, "")
 
 

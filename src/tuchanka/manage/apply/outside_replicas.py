@@ -45,7 +45,7 @@ def derive_settings(topology: Topology, instance: Instance, node: str) -> dict[s
 async def find_replicas(
     deployment: Deployment, instance: Instance, nodes: Iterable[str], *, joining: Mapping[str, str] | None = None
 ) -> list[str]:
-    """Name the outside replicas of the servers on these nodes.
+    """Describe each physical replica that follows a server on these nodes, but is not in the topology.
 
     ``joining`` maps each node whose replica becomes a standby to the application name of that replica.
     An inherited slot that keeps WAL without a client stands for a replica that is away.
@@ -69,21 +69,21 @@ async def find_replicas(
 def check_limits(
     instance: Instance, replicas: Sequence[str], running: Mapping[str, str], wanted: Mapping[str, str]
 ) -> Iterator[Problem]:
-    """Yield an obstacle for each limit that rises above the ``running`` value and what the replicas have. Pure."""
+    """Yield an obstacle for each rising limit, such as max_connections, that would stop outside replicas. Pure."""
     wanted = DEFAULTS | {**wanted}
     raised = [name for name in AT_LEAST if amount(wanted[name], "", whole=True) > int(running[name])]
     return _report_raised(instance, replicas, raised, wanted)
 
 
 def list_warnings(instance: Instance, replicas: Iterable[str]) -> Iterator[Problem]:
-    """Yield what each replica needs to follow a new primary. Pure."""
+    """Yield a warning for each replica outside the topology, which will not follow a failover. Pure."""
     for replica in replicas:
         hint = "after apply, list all nodes in its primary_conninfo; see docs/how-to/single-server.md"
         yield Problem(instance.name, f"{replica} is not in the topology, and will not follow a failover", hint)
 
 
 async def add_obstacles(deployment: Deployment, topology: Topology, plan: Plan, *, take_over: bool) -> Plan:
-    """Return the plan with an obstacle for each limit that it raises above those of the outside replicas."""
+    """Add an obstacle for each raised limit, such as max_connections, that would stop an outside replica."""
     obstacles = list[Problem]()
     for instance in (instance for cluster in deployment.topology.clusters for instance in cluster.instances):
         primary = plan.primaries.get(instance.name, "")

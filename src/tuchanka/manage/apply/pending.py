@@ -11,17 +11,17 @@ from tuchanka.cluster.state_store.journal import ApplyEntry, read_entry, write_e
 
 
 def read_pending(folder: Path) -> Mapping[str, tuple[str, ...]]:
-    """Return machine → the files that may not be in force there."""
+    """Return machine → the files that ``apply`` has begun to update there, but may not have activated."""
     return read_entry(folder, ApplyEntry()).pending_files
 
 
 def record_pending(folder: Path, paths: Mapping[str, Collection[str]]) -> None:
-    """Record machine → the files that may not be in force there, in place of the earlier record."""
+    """Record machine → the files whose update is not yet activated, in place of the earlier record."""
     pending = {machine: tuple(sorted(files)) for machine, files in paths.items() if files}
     write_entry(folder, replace(read_entry(folder, ApplyEntry()), pending_files=pending))
 
 
 def mark_done(folder: Path, machine: str, paths: Collection[str]) -> None:
-    """Record that these files are in force on the machine."""
+    """Remove these files from the machine's pending updates, since they are now written and activated."""
     pending = read_pending(folder)
     record_pending(folder, {**pending, machine: {*pending.get(machine, ())} - {*paths}})

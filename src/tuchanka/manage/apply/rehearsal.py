@@ -64,7 +64,7 @@ async def rehearse_work(transition: Transition, plan: Plan, work: Work, progress
 
 
 async def _check_health(context: Context) -> list[str]:
-    """Refuse a serving cluster that has a problem other than lagging standbys; return those that have these."""
+    """Refuse a serving cluster with any problem but lagging standbys; return the clusters whose standbys lag."""
     problems = {name: await context.transition.find_problems(name) for name in context.work.serving}
     for name, findings in problems.items():
         for finding in findings:

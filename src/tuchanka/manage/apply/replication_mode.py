@@ -14,7 +14,7 @@ STANDBYS = "select sync_state || ' ' || application_name from pg_stat_replicatio
 
 
 def find_shortfall(instance: Instance, states: Mapping[str, str]) -> str:
-    """Say how the streaming standbys' ``sync_state`` falls short; a standby that is away does not count. Pure."""
+    """Say how node → ``sync_state`` lacks synchronous standbys, or return ""; absent nodes don't count. Pure."""
     node_states = [state for node, state in states.items() if node in instance.nodes]
     wanted = instance.synchronous.count if instance.synchronous else 0
     synchronous = sum(state in {"sync", "quorum"} for state in node_states)
@@ -32,6 +32,7 @@ async def verify_replication(deployment: Deployment, plan: Plan) -> None:
 
 
 async def _verify_instance(deployment: Deployment, instance: Instance, primary: str) -> None:
+    """Wait until the primary has enough synchronous standbys; raise ``DeploymentError`` after ``SETTLE_S``."""
     shortfall = ""
 
     async def is_synchronous() -> bool:

@@ -59,7 +59,7 @@ def check_rotation(deployment: Deployment, kinds: Collection[Renewable]) -> None
 
 
 def find_rest(deployment: Deployment, clusters: tuple[str, ...]) -> OpenChange | None:
-    """Return the change that stays open while the clients get the new CA."""
+    """Return the open change that waits for ``--renew keys`` while two CAs are trusted; otherwise ``None``."""
     if authorities.has_two_authorities(deployment.folder, deployment.topology):
         return OpenChange(RotationEntry.SUBJECT, clusters, ("apply", "--renew", "keys"), holds=HOLDS, state="waiting")
     return None
@@ -72,7 +72,7 @@ def list_tasks(
     replicas: Collection[str],
     progress: Progress,
 ) -> list[Task]:
-    """Return the tasks that renew the ``AUTHORITY`` or the ``KEYS``; only the ``replicas`` can be changed now."""
+    """Return the tasks that add a CA (``AUTHORITY``) or move to it (``KEYS``); of replicas, only ``replicas``."""
     folder, topology = deployment.folder, deployment.topology
 
     async def distribute() -> None:
@@ -109,7 +109,7 @@ def list_tasks(
 
 
 def note_clients(deployment: Deployment) -> None:
-    """Say what the clients need before the rotation goes on."""
+    """While two CAs are trusted, remind the user to give clients the new CA and to complete the rotation."""
     if authorities.has_two_authorities(deployment.folder, deployment.topology):
         note_owed(
             f"still owed: give the clients that verify the CA a node's {LAB_CA}, which has both CAs, and renew the "
@@ -133,6 +133,7 @@ async def _wait_for_certificates(deployment: Deployment, instance: Instance, pro
 
 
 async def _renew_witness(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
+    """Renew the witness's keys for a cluster; tell the user if its CA stays because other clusters share it."""
     witness = deployment.topology.witness
     if not (cluster.witness and witness):
         return
@@ -144,7 +145,7 @@ async def _renew_witness(deployment: Deployment, cluster: Cluster, progress: Pro
 
 
 async def _end_strangers(deployment: Deployment, cluster: Cluster, replicas: Collection[str]) -> None:
-    """End the sessions that another computer has opened with an old password."""
+    """End the sessions of tuchanka's roles from outside the deployment; report where old passwords may remain."""
     topology = deployment.topology
     hosts = (*topology.machines, *(vip for instance in cluster.instances for vip in instance.vips))
     members = ", ".join(

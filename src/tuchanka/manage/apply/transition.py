@@ -43,7 +43,7 @@ class Transition:
         return with_topology(self.deployment, narrow_to_stable_part(self.deployment.topology, self.topologies))
 
     def find_last_with(self, machine: str, instance: str = "") -> tuple[str, Lab | Servers]:
-        """Return the text and the deployment of the last topology that had the machine, with this instance."""
+        """Return the text and deployment of an earlier topology with the machine, and ``instance`` on it if given."""
         return next(
             (text, other)
             for text, other in self.earlier.items()

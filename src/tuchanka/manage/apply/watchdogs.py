@@ -54,7 +54,7 @@ class Survey:
 
 
 async def rate_watchdogs(servers: Deployment) -> tuple[NodeWatchdog, ...]:
-    """Identify and rate the watchdogs that the clusters use; nodes that don't answer are left out."""
+    """Identify each reachable node's watchdog, with the factor by which its reset may exceed its timeout."""
 
     async def identify(name: str) -> tuple[str, Device | None]:
         return name, await watchdog.identify_watchdog(servers.machine(name))
@@ -88,7 +88,7 @@ async def plan_with_watchdogs(
 async def _plan_clusters(
     deployment: Lab | Servers, topology: Topology, *, postpone: bool, take_over: bool, measure: bool
 ) -> Survey:
-    """Return the plan of ``plan_with_watchdogs`` without the replicas."""
+    """Plan everything but the replicas: systems, takeovers, and the timeouts that the servers' watchdogs need."""
     if isinstance(deployment, Lab):
         plan = await plan_deployment(deployment, topology)
         return Survey(topology, await outside_replicas.add_obstacles(deployment, topology, plan, take_over=take_over))
@@ -130,7 +130,7 @@ async def _plan_clusters(
 
 
 async def measure_server(servers: Deployment, node: str, progress: Progress) -> Measurement:
-    """Measure the watchdog of a server that no cluster needs now, and record the result."""
+    """Let the watchdog reset a server that no cluster needs now; record and return how long that took."""
     timeout_s = rules.choose_probe_timeout_s(servers.topology, servers.topology.cluster_of(node))
     with progress.step("watchdog", node) as note:
         measurement = await watchdog.measure_watchdog(servers.machine(node), timeout_s, note)
@@ -139,11 +139,7 @@ async def measure_server(servers: Deployment, node: str, progress: Progress) -> 
 
 
 async def plan_measurement(servers: Deployment, node: str) -> Absence:
-    """Return how a standby's node leaves its cluster for a measurement; nothing is changed.
-
-    Raises:
-        DeploymentError: the cluster can't spare the node, or its watchdog can't be measured.
-    """
+    """Plan a standby node's absence for a watchdog reset; refuse if it is needed or its watchdog is unusable."""
     cluster = servers.topology.cluster_of(node)
     if not rules.uses_watchdogs(cluster):
         raise DeploymentError(f"{cluster.name} uses no watchdog", where=node, hint="there is nothing to measure")

@@ -115,6 +115,7 @@ def _describe_versions(plan: Plan) -> Iterator[str]:
 
 
 def _join_shared_keys(differences: Sequence[Difference], topology: Topology) -> Iterator[Difference]:
+    """Yield the differences, with a cluster's CIB or DCS keys of the same origin merged into one."""
     shared: dict[tuple[str, Origin], list[Difference]] = {}
     for difference in differences:
         if difference.kind == "shared":

@@ -79,4 +79,4 @@ async def find_obstacles(topology: Topology, releases: dict[str, Release]) -> li
         obstacles, _ = await inspect_bare_server(Servers(topology), name, vips, ours=False, known=False)
         return obstacles
 
-    return [obstacle for found in await together(*map(inspect, releases)) for obstacle in found]
+    return [obstacle for problems in await together(*map(inspect, releases)) for obstacle in problems]

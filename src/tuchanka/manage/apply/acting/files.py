@@ -34,7 +34,7 @@ async def write_files(
 
 
 async def replace_in_force(machine: Node, topology: Topology, paths: Collection[str]) -> None:
-    """Replace files that a running stack uses with this version's files, all at once and under their guards.
+    """Replace files that a running stack uses, all at once, while guard scripts keep the stack from using them.
 
     The machine completes that even if the caller is killed.
     """
@@ -79,7 +79,7 @@ async def _stage(machine: Node, topology: Topology, paths: Collection[str], secr
 async def activate_files(
     machine: Node, topology: Topology, paths: Collection[str], *, together: bool = False
 ) -> None:
-    """Put files in force on a machine; with ``together``, run only the step that all nodes must take first."""
+    """Run the commands that activate written files; with ``together``, only those that all nodes must run first."""
     if any(path.startswith(LINK) for path in paths):  # every program has changed
         files = machine_files(topology, machine.name)
         paths = [*paths, *(path for path, file in files.items() if file.content.startswith(LAUNCHER))]

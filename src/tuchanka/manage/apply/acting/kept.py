@@ -62,13 +62,13 @@ def _map_nodes(deployment: Lab | Servers) -> dict[str, Node]:
 
 
 async def record_directories(machine: Node, paths: InstancePaths) -> None:
-    """Record on a machine the directories of an instance that is about to be set aside."""
+    """Record an instance's custom directories on a machine, so that data set aside there can be found later."""
     if paths.found:
         await machine.run(["sh", "-ec", APPEND, RECORD, json.dumps(asdict(paths))])
 
 
 async def find_kept_copies(machine: Node) -> list[KeptCopy]:
-    """Return the copies that are set aside on a machine."""
+    """Return the data directories that ``apply`` has renamed on a machine instead of deleting them, with sizes."""
     lines = (await machine.run(["sh", "-c", 'test ! -e "$0" || cat "$0"', RECORD])).stdout.splitlines()
     recorded = {paths.data: paths for paths in (InstancePaths(**json.loads(line)) for line in lines)}
     patterns = " ".join(f"{data}{data_files.KEPT}*" for data in (f"{DATA}/*/*", *recorded))
@@ -85,18 +85,14 @@ async def find_kept_copies(machine: Node) -> list[KeptCopy]:
 
 
 async def find_leftovers(deployment: Lab | Servers) -> Leftovers:
-    """Return everything that was set aside, on all current and former nodes."""
+    """Return the renamed data directories on all current and former nodes, and a lab's removed machines."""
     answers, failed = await apart(*map(find_kept_copies, _map_nodes(deployment).values()))
     machines = tuple(changes.read_retired_machines(deployment)) if isinstance(deployment, Lab) else ()
     return Leftovers(tuple(copy for answer in answers for copy in answer), machines, tuple(failed))
 
 
 async def delete_leftovers(deployment: Lab | Servers, leftovers: Leftovers, progress: Progress) -> None:
-    """Delete the copies that were set aside, with their tablespaces, and a lab's removed machines.
-
-    Raises:
-        DeploymentError: a server is running in one of the directories.
-    """
+    """Delete set-aside data with its tablespaces, and a lab's removed machines; refuse data with a live server."""
     nodes = _map_nodes(deployment)
     for copy in leftovers.copies:
         with progress.step("forget", copy.machine):

@@ -74,7 +74,10 @@ async def install_machines(deployment: Deployment, names: Sequence[str], progres
 async def install_in_place(
     deployment: Deployment, name: str, progress: Progress, instead: Mapping[str, File] | None = None
 ) -> None:
-    """Install a running machine. No snapshot or boot follows, so start its units and flush its disks."""
+    """Install a running machine; ``instead`` maps paths to files that replace the rendered ones.
+
+    No snapshot or boot follows, so this also starts the machine's units and flushes its disks.
+    """
     machine = deployment.machine(name)
     deployment.keep_stages(name, deployment.stages(name) or ("create",))
     with progress.step("install", name) as note:
@@ -87,7 +90,7 @@ async def install_in_place(
 
 
 async def rewire_lab(deployment: Deployment, earlier: Sequence[Topology], *, is_adding: bool) -> None:
-    """Add or remove the second interfaces of a lab's machines, as the owner of servers does."""
+    """Add (``is_adding``) or remove the client-network interfaces of a lab's machines; servers are left alone."""
     for name in list_rewired(deployment.topology, earlier):
         machine, address = deployment.machine(name), find_second_address(deployment.topology.machine(name))
         if not (isinstance(deployment, Lab) and isinstance(machine, TwoLinks)) or is_adding != bool(address):
@@ -135,7 +138,7 @@ async def create_cluster(deployment: Deployment, cluster: Cluster, change: int, 
 
 
 async def ask_devices(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
-    """Raise ``DeploymentError`` unless each fencing device tells every other node that its node is on."""
+    """Raise ``DeploymentError`` unless each fencing device, queried from each other node, reports power on."""
     for device in cluster.fencing.devices:
         with progress.step("device", device.node):
             for answer in await require_part(stack_of(cluster).fencer, cluster).ask_device(
@@ -204,7 +207,7 @@ async def add_packages(topology: Topology, machine: Node) -> None:
 async def change_services(
     deployment: Deployment, earlier: Sequence[Deployment], name: str, paths: Collection[str]
 ) -> None:
-    """Give a running machine the packages, secrets and units of its changed role, and write these files."""
+    """Install the packages, secrets and units of a running machine's new role, write ``paths``, stop old units."""
     topology, machine = deployment.topology, deployment.machine(name)
     await add_packages(topology, machine)
     await carry_hosting_packages(deployment, machine)
@@ -243,7 +246,7 @@ async def change_services(
 
 
 async def retire_node(deployment: Deployment, name: str, change: int) -> None:
-    """Remove tuchanka's files from a former node, and set its data aside; ``deployment`` still has the node."""
+    """Uninstall a former node, and rename its data with the number ``change``; ``deployment`` still has it."""
     topology, machine = deployment.topology, deployment.machine(name)
     cluster = topology.cluster_of(name)
     changes.record_note(deployment.path, "machine", name, changes.BEGUN)

@@ -36,7 +36,7 @@ async def has_lost_voter(deployment: Deployment, cluster: Cluster) -> bool:
 
 
 async def install_node(deployment: Lab | Servers, name: str, rebuild: Rebuild, progress: Progress) -> None:
-    """Install a node that was lost during a change, so that even an early reboot starts it with the chosen files."""
+    """Install a node that was lost during a change; even an early reboot finds the files that ``rebuild`` chose."""
     deployment, joint_files = with_topology(deployment, rebuild.topology), machine_files(rebuild.joint_topology, name)
     topology, machine = deployment.topology, deployment.machine(name)
     changes.record_note(deployment.path, "machine", name, changes.BEGUN)
@@ -49,7 +49,7 @@ async def install_node(deployment: Lab | Servers, name: str, rebuild: Rebuild, p
 
 
 async def align_nodes(deployment: Deployment, rebuild: Rebuild) -> None:
-    """Put the joint files in force on all nodes: the interrupted run may have written them without a reload."""
+    """Write and reload the files that all nodes reload together; an interrupted run may have missed the reload."""
     topology, paths = rebuild.joint_topology, rebuild.joint_paths
     await together(*(write_files(node, topology, paths) for node in deployment.nodes(rebuild.cluster)))
     for node in (await stack_of(rebuild.cluster).observe(deployment, rebuild.cluster)).nodes:

@@ -28,7 +28,7 @@ from tuchanka.services.replicas import view_as_node
 
 
 async def update_replicas(deployment: Lab | Servers, names: Iterable[str], progress: Progress) -> None:
-    """Install or update these replicas; a new copy is awaited."""
+    """Install or update these replica machines in turn, and wait for each new copy of the data."""
     for name in names:
         if isinstance(deployment, Lab):
             if "install" not in deployment.stages(name):

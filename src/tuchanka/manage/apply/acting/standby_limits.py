@@ -48,13 +48,13 @@ class LowStandby:
 
 
 def find_needed_limits(standby: Limits, primary: Limits) -> dict[str, int]:
-    """Return the limits that a standby lacks; the WAL may need more than its primary has by now. Pure."""
+    """Return parameter → value for each limit, such as max_connections, that is too low to replay WAL. Pure."""
     least = {name: max(value, standby.read[name]) for name, value in primary.running.items()}
     return {name: value for name, value in least.items() if value > standby.running[name]}
 
 
 async def find_low_standbys(deployment: Deployment, cluster: Cluster, state: ClusterState) -> list[LowStandby]:
-    """Return the running standbys that lack a limit; nothing is changed."""
+    """Return the running standbys that can't replay WAL because a limit, such as max_connections, is too low."""
     low_standbys = []
     for instance in cluster.instances:
         observed = state.instance(instance.name)
@@ -70,7 +70,7 @@ async def find_low_standbys(deployment: Deployment, cluster: Cluster, state: Clu
 
 
 async def raise_limits(deployment: Deployment, cluster: Cluster, low: LowStandby, progress: Progress) -> None:
-    """Have the stack restart a standby with the limits that it needs, and wait until the standby has them."""
+    """Restart a standby with the higher limits, such as max_connections, that its replay needs; wait for that."""
     instance, machine, position = low.instance, deployment.machine(low.node), 0
 
     async def has_limits() -> bool:
@@ -93,7 +93,7 @@ async def raise_limits(deployment: Deployment, cluster: Cluster, low: LowStandby
 
 
 async def _read_limits(machine: Node, instance: Instance) -> Limits | None:
-    """Return a server's limits; ``None`` without a complete answer, which the check of the health reports."""
+    """Return a server's limits, such as max_connections, as running and in pg_control; ``None`` if unreadable."""
     paths = instance.paths
     with suppress(MachineError, DeadlineExceeded):
         answer = skip_to_json((await psql(machine, instance.port, RUNNING, programs=paths.programs)).stdout)

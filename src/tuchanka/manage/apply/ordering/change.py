@@ -34,12 +34,12 @@ class TopologyChange:
 
     @cached_property
     def left(self) -> tuple[Difference, ...]:
-        """The differences that stay."""
+        """The plan's differences that ``apply`` leaves in place."""
         return tuple(difference for difference in self.plan.differences if difference not in self.taken)
 
     @cached_property
     def stable(self) -> Topology:
-        """The desired topology without what is added or removed."""
+        """The desired topology without the nodes, instances and VIPs that the change adds or removes."""
         return narrow_to_stable_part(self.desired, self.earlier)
 
     @cached_property

@@ -64,11 +64,7 @@ def plan_existing_clusters(change: TopologyChange, files: Files) -> Iterator[Ste
 
 
 def order_parts(change: TopologyChange, cluster: Cluster) -> Sequence[Part]:
-    """Return the order of the parts for a cluster whose members stay.
-
-    Raises:
-        DeploymentError: the stack knows no safe order for the new timeouts.
-    """
+    """Return the safe order for a cluster's ``nodes``, ``quorum`` files and ``shared`` CIB or DCS, or refuse."""
     order = PARTS
     if cluster in change.running_clusters:
         order = configuration_of(cluster).order_parts(
@@ -109,7 +105,7 @@ def _order_member_changes(cluster: Cluster, reshape: Reshape, parts: Mapping[Par
 
 
 def _plan_nodes(change: TopologyChange, cluster: Cluster, files: Files) -> Iterator[Step]:
-    """Yield the steps of the part ``nodes``. The stack's restart follows the servers', since it moves primaries."""
+    """Yield the steps for the nodes' files and servers; the stack restarts last, since that moves primaries."""
     node_files = {node.name: files.get(node.name, {}) for node in cluster.nodes}
     for node, impacts in node_files.items():
         yield from plan_write(node, impacts)
@@ -198,7 +194,7 @@ def _plan_shared_keys(cluster: Cluster, differences: Iterable[Difference]) -> It
 
 
 def plan_longer_leases(change: TopologyChange) -> Iterator[Step]:
-    """Yield the part ``shared`` of each cluster whose leader's lease has to grow before any node gets its files."""
+    """Yield the DCS changes of each cluster whose leader lease must grow before any node gets its new files."""
     for cluster in reversed(change.desired.clusters):
         if cluster.name not in change.plan.new and _needs_longer_lease(change, cluster):
             yield from _plan_stack_keys(change, cluster)

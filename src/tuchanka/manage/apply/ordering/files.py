@@ -27,7 +27,7 @@ SERVICE_KEYS = frozenset({"members", "services", "proxy", "machine", "repository
 
 
 def select_files(change: TopologyChange) -> Files:
-    """Return the files to write, except those of running PostgreSQL servers and of ``UpdatePrograms``.
+    """Return machine → path → impact of the files to write, except for PostgreSQL's and ``UpdatePrograms``'s.
 
     Raises:
         DeploymentError: a machine is unreachable, or nothing can activate one of its files.
@@ -47,7 +47,7 @@ def select_files(change: TopologyChange) -> Files:
 
 
 def _select_asked_files(change: TopologyChange, machine: str) -> dict[str, ChangeImpact]:
-    """Return a machine's files and secrets that the topology changes, even if an earlier attempt has written them."""
+    """Return path → impact of the files and secrets that the topology changes, even if they are written already."""
     paths = change.plan.asked[machine]
     if paths and machine in change.plan.silent:
         what = "is unreachable, so its files can't be changed"
@@ -119,12 +119,12 @@ def _find_update_impact(topology: Topology, machine: str, path: str) -> ChangeIm
 
 
 def is_written_alone(impact: ChangeImpact) -> bool:
-    """Say whether a machine gets the file by itself, while it serves."""
+    """Say whether a file can be changed on one serving machine, without a joint reload or leaving the cluster."""
     return not (impact.together or impact.while_away)
 
 
 def plan_write(machine: str, impacts: Mapping[str, ChangeImpact]) -> Iterator[Step]:
-    """Yield the step for those of the files that a machine gets by itself, if there are any."""
+    """Yield the step, if any, that writes the files which need no joint reload and no absence from the cluster."""
     paths = tuple(path for path, impact in impacts.items() if is_written_alone(impact))
     if any(impacts[path].activation is None or path.startswith(PROXY_PATHS) for path in paths):
         yield ChangeServices(machine, paths)

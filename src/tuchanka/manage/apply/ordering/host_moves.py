@@ -30,7 +30,7 @@ UPDATES = (InstallRequirements, InstallSecrets, UpdateProxyRules, UpdatePrograms
 
 
 def add_host_moves(change: TopologyChange, steps: Sequence[Step]) -> list[Step]:
-    """Return the ordinary steps of a change, reordered around the steps of its moves if it has any."""
+    """Return the steps, merged with those that move the witness or the archive to another machine, if any moves."""
     earlier, desired = change.earlier, change.desired
     if not host_moves.has_moves(earlier, desired):
         return [*steps]
@@ -81,7 +81,7 @@ def _select_remaining_steps(change: TopologyChange, steps: Sequence[Step]) -> It
 
 
 def _list_late_paths(change: TopologyChange, step: ChangeFiles) -> set[str]:
-    """Return the paths that may name the new repository host: the step's secrets, and the files of services."""
+    """Return the paths that must wait for the archive's move, since they may name the new repository host."""
     topologies = (topology for topology in (*change.earlier, change.desired) if topology.has_machine(step.machine))
     service_files = {path for topology in topologies for path in registry.files(topology, step.machine)}
     secrets = {*step.paths} - {*change.plan.asked.get(step.machine, ())}
@@ -102,7 +102,7 @@ def _list_former_witness_paths(change: TopologyChange, machine: str) -> set[str]
 
 
 def _surround_with_archive_move(change: TopologyChange, steps: Sequence[Step]) -> Sequence[Step]:
-    """Return the steps; if the archive moves, after its copy and before the instances resume archiving."""
+    """Return the steps; if the archive moves, preceded by that move and followed by the resumption of archiving."""
     archive = change.desired.archive
     if not (archive and archive.host and host_moves.is_archive_moved(change.earlier, change.desired)):
         return steps

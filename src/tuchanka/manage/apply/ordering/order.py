@@ -39,13 +39,11 @@ def decide_steps(
     prune: bool = False,
     renew: Sequence[Renewable] = (),
 ) -> Work:
-    """Return the work for a plan; ``unfinished`` are the topologies of unfinished changes.
+    """Return the steps for a plan, or raise ``DeploymentError`` if it is unsupported, unconfirmed or unsafe.
 
-    An update with a pause, the replacement of a node, a renewal and the rejoin of a reinstalled machine each exclude
-    all other changes.
-
-    Raises:
-        DeploymentError: the change is unsupported, needs an option, or has no safe order.
+    ``unfinished`` are the topologies of unfinished changes. ``take_over`` overwrites manual changes, ``prune``
+    confirms removals, and ``renew`` names credentials to replace. An update that stops a cluster, the replacement
+    of a node, a renewal and the rejoin of a reinstalled machine each exclude all other changes.
     """
     change = TopologyChange(plan, desired, (applied, *unfinished))
     refusals.refuse_unsupported_change(change, prune=prune)
@@ -111,7 +109,7 @@ def order_replacement(change: TopologyChange, replacement: Replacement) -> Itera
 
 
 def order_lone_update(change: TopologyChange) -> Iterator[Step]:
-    """Yield the steps while a pair is running alone: only what the machines can get while they serve."""
+    """Yield the updates that need no downtime, which are all that a pair without its standby can get."""
     yield from updates.plan_prerequisites(change)
     yield from updates.plan_proxy_rule_updates(change)
     yield from updates.plan_program_updates(change)
@@ -120,14 +118,14 @@ def order_lone_update(change: TopologyChange) -> Iterator[Step]:
 
 
 def order_pause(change: TopologyChange, paused: Sequence[Cluster]) -> Iterator[Step]:
-    """Yield the steps for clusters whose old and new programs must not meet; the next plan has the rest."""
+    """Yield the steps that update the ``paused`` clusters, whose old and new programs can't run side by side."""
     yield from updates.plan_prerequisites(change)
     yield from updates.plan_proxy_rule_updates(change)
     yield from updates.plan_paused_updates(change, paused)
 
 
 def _take_differences(change: TopologyChange, *, take_over: bool) -> TopologyChange:
-    """Return the change with all differences that ``apply`` may remove, or refuse the manual changes in their way."""
+    """Select the differences to remove, manual ones only with ``take_over``; refuse conflicting manual changes."""
     taken = (difference for difference in change.plan.differences if is_taken(difference, take_over=take_over))
     change = replace(change, taken=tuple(taken))
     refusals.refuse_manual_changes(change)
@@ -135,14 +133,14 @@ def _take_differences(change: TopologyChange, *, take_over: bool) -> TopologyCha
 
 
 def _decide_pause(change: TopologyChange, paused: Sequence[Cluster], *, take_over: bool) -> Work:
-    """Return the work of an update with a pause. It needs no healthy cluster, since a killed run leaves none."""
+    """Return the update that stops the ``paused`` clusters. They may be unhealthy, as after a killed run."""
     refusals.refuse_obstacles(change.plan, take_over=take_over)
     change = _take_differences(change, take_over=take_over)
     return replace(_assemble_updates(change, [*order_pause(change, paused)]), serving=(), is_pause=True)
 
 
 def _decide_ordinary_change(change: TopologyChange, *, take_over: bool) -> Work:
-    """Return the work that removes all differences that ``apply`` may remove; for a lone pair, only updates."""
+    """Return the work that removes the differences, manual ones with ``take_over``; a lone primary only updates."""
     plan = change.plan
     change = _take_differences(change, take_over=take_over)
     files = select_files(change)
@@ -158,13 +156,13 @@ def _decide_ordinary_change(change: TopologyChange, *, take_over: bool) -> Work:
 
 
 def _decide_lone_update(change: TopologyChange) -> Work:
-    """Return the work while a pair is running alone. That pair's cluster need not be healthy for it."""
+    """Return the updates for a pair whose primary runs without its standby; that cluster need not be healthy."""
     work = _assemble_updates(change, [*order_lone_update(change)])
     return replace(work, serving=tuple(name for name in work.serving if name not in change.plan.alone))
 
 
 def _assemble_updates(change: TopologyChange, steps: Sequence[Step]) -> Work:
-    """Return the work of steps that remove only some of the taken differences; the others are left."""
+    """Return the work of these steps, in which only the differences that they cover count as removed."""
     changed = {subject for step in steps for subject in step.list_subjects()}
 
     def is_removed(difference: Difference) -> bool:

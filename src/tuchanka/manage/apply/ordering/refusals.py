@@ -62,7 +62,7 @@ def _list_removed_endpoints(applied: Topology, desired: Topology, new_clusters: 
 
 
 def refuse_obstacles(plan: Plan, *, take_over: bool) -> None:
-    """Refuse unfit servers, and without ``take_over`` a machine of another deployment that may still exist."""
+    """Raise the plan's first obstacle; without ``take_over``, also refuse a possibly live deployment's machine."""
     for obstacle in plan.obstacles:
         raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
     for owner in plan.former_owners:
@@ -121,7 +121,7 @@ def refuse_manual_changes(change: TopologyChange) -> None:
 
 
 def _find_conflict(manual: Difference, taken: Sequence[Difference]) -> str | None:
-    """Return why a manual change can't stay while the ``taken`` differences are removed."""
+    """Return why a manual change can't stay while the ``taken`` differences are removed; ``None`` if it can."""
     changed_settings = {other.subject for other in taken if other.instance and other.instance == manual.instance}
     if manual.asked:
         return "the topology also changes it"
@@ -152,7 +152,7 @@ def refuse_unknown_timeouts(change: TopologyChange, cluster: Cluster) -> None:
 
 
 def refuse_low_standbys(plan: Plan, instance: Instance) -> None:
-    """Refuse a standby that has a lower limit than its primary, because it would never catch up."""
+    """Refuse a standby with a lower limit, such as max_connections, than its primary: it would never catch up."""
     primary = plan.primaries.get(instance.name)
     if primary is None:
         return

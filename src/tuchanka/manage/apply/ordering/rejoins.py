@@ -36,7 +36,7 @@ def _plan_reinstalled_machines(change: TopologyChange) -> Iterator[RejoinMachine
 
 
 def _refuse_without_installed_node(plan: Plan, cluster: Cluster) -> None:
-    """Refuse if all nodes that are not known to be bare are unreachable, since they may be bare, too."""
+    """Refuse if all of the cluster's supposedly installed nodes are unreachable: they may be wiped, too."""
     others = [node.name for node in cluster.nodes if node.name not in plan.bare]
     if others and all(name in plan.silent for name in others):
         what, hint = plan.silent[others[0]], "then run apply again"
@@ -66,7 +66,7 @@ def _plan_lost_certificates(change: TopologyChange) -> Iterator[RejoinMachine]:
 
 
 def choose_rebuilds(change: TopologyChange, steps: Sequence[RejoinMachine]) -> dict[str, Rebuild]:
-    """Return cluster → how it gets the machines of these steps back; nothing unless a change is unfinished."""
+    """Return cluster → the configuration with which its wiped machines rejoin; empty with no unfinished change."""
     earlier, desired = change.earlier, change.desired
     if not (change.plan.bare and change.has_unfinished_change and list_other_topologies(earlier, desired)):
         return {}

@@ -73,7 +73,7 @@ def plan_program_updates(change: TopologyChange) -> Iterator[UpdatePrograms]:
 
 
 def find_paused_clusters(change: TopologyChange) -> list[Cluster]:
-    """Return the clusters whose nodes must get their programs before anything else, and not while both nodes serve.
+    """Return the clusters to update first, because their pair's old and new programs can't run side by side.
 
     A pair that is running alone needs no pause, unless its other node is about to be installed.
 

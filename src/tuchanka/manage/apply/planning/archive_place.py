@@ -56,7 +56,7 @@ def list_new_directories(earlier: Sequence[Topology], desired: Topology, node: s
 async def inspect_place(
     deployment: Lab | Servers, earlier: Sequence[Topology], *, bare: Collection[str], seen: Collection[str]
 ) -> tuple[list[Problem], list[Problem]]:
-    """Return the obstacles on nodes that are about to use the archive, and warnings about nodes that use it already.
+    """Check the archive's directories; return obstacles for nodes new to them, and warnings for current users.
 
     Nothing is changed. Nodes that are neither ``bare`` nor ``seen`` are not asked.
     """
@@ -84,7 +84,7 @@ async def inspect_place(
 
 
 def find_holder(deployment: Lab | Servers, earlier: Sequence[Topology]) -> Deployment:
-    """Return the deployment with the topology whose repository host has the newest WAL."""
+    """Return the deployment as of the topology whose repository host has the newest WAL during an archive move."""
     places = {locate_repository(topology): topology for topology in (*earlier, deployment.topology)}
     places.pop("", None)
     noted = changes.read_note(deployment.path, "archive", HOLDER)
@@ -94,7 +94,7 @@ def find_holder(deployment: Lab | Servers, earlier: Sequence[Topology]) -> Deplo
 async def _inspect_holder(
     deployment: Lab | Servers, earlier: Sequence[Topology], *, is_in_use: bool
 ) -> tuple[list[Problem], list[Problem]]:
-    """Return an obstacle or a warning if the archive that is to move can't be read."""
+    """Return (obstacles, warnings) if the old repository host can't be read: an obstacle if it ``is_in_use``."""
     holder = find_holder(deployment, earlier)
     old, new = archive_of(holder.topology), locate_repository(deployment.topology)
     if not old.host or locate_repository(holder.topology) == new:
@@ -111,7 +111,7 @@ async def _inspect_holder(
 
 
 async def _find_problem(machine: Runner, argv: Sequence[str], *, user: str | None, stdin: str = "") -> Problem | None:
-    """Run a check that reports ``what is wrong; what to do`` when it fails."""
+    """Run a check; return ``None`` if it passes, else the problem from its last line, ``what; hint``."""
     try:
         done = await machine.run(argv, stdin=stdin.encode(), user=user, timeout=ANSWER_S, check=False)
     except (MachineError, DeadlineExceeded) as error:
@@ -136,11 +136,7 @@ def _refuse(obstacle: Problem | None) -> None:
 
 
 async def prove_shared(nodes: Sequence[Runner], archive: Archive) -> None:
-    """Have postgres on each node write into a directory that the first node has made; nothing is left behind.
-
-    Raises:
-        DeploymentError: the nodes don't share the directory, or postgres can't use it.
-    """
+    """Raise ``DeploymentError`` unless postgres can write to the same archive directory from all these nodes."""
     first, name = nodes[0], f"{MARKER}-test-{secrets.token_hex(8)}"
     try:
         _refuse(await _run_script(first, archive, "offer", name))
@@ -152,7 +148,7 @@ async def prove_shared(nodes: Sequence[Runner], archive: Archive) -> None:
 
 
 async def open_directory(nodes: Sequence[Runner], archive: Archive) -> None:
-    """Make the archive's subdirectory, and its marker once the nodes are known to share it; safe to repeat.
+    """Create the archive's subdirectory, and mark it once the nodes are shown to share it; safe to repeat.
 
     Raises:
         DeploymentError: the directory is not mounted or not shared, or postgres can't use it.
@@ -167,7 +163,7 @@ async def open_directory(nodes: Sequence[Runner], archive: Archive) -> None:
 async def open_shared_directory(
     deployment: Deployment, machines: Collection[str], only: Sequence[Archive] = ()
 ) -> None:
-    """Open the archive's shared directories, or ``only`` these, for each cluster that has any of these machines."""
+    """Create and verify the archive's shared directories, or ``only`` these, in the clusters of these machines."""
     topology = deployment.topology
     for cluster, place in product(topology.clusters, only or _list_shared_directories(topology)):
         # A node that has the archive already comes first, so that a new node's directory is compared with it.

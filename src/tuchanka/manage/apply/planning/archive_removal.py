@@ -15,7 +15,7 @@ def is_removed(earlier: Sequence[Topology], desired: Topology) -> bool:
 
 
 def match_repositories(applied: Topology, desired: Topology) -> dict[Repository, Repository]:
-    """Return old rank → new rank of each repository that stays, or that is copied to another repository host.
+    """Map each repository that stays, or moves to another host, from its old rank (first or second) to its new.
 
     A new passphrase beside a second repository means a new, empty repository instead of a copy.
     """
@@ -29,13 +29,13 @@ def match_repositories(applied: Topology, desired: Topology) -> dict[Repository,
 
 
 def is_first_exchanged(applied: Topology, desired: Topology) -> bool:
-    """Say whether another repository becomes the first, while a repository stays."""
+    """Say whether the change keeps some backup repository, but makes another repository the first."""
     matches = match_repositories(applied, desired)
     return bool(matches) and matches.get(FIRST) != FIRST
 
 
 def list_retired(applied: Topology, desired: Topology) -> list[str]:
-    """Return the places of the repositories that a remaining archive gives up."""
+    """Return the locations of the backup repositories that the change drops while archiving continues."""
     repositories = applied.archive.repositories if applied.archive and desired.archive else {}
     staying = match_repositories(applied, desired)
     return [repository.place for rank, repository in repositories.items() if rank not in staying]
@@ -55,7 +55,7 @@ def _list_removed_keys(applied: Topology, desired: Topology) -> list[str]:
 
 
 def refuse_unsafe_removal(applied: Topology, desired: Topology, *, prune: bool) -> None:
-    """Refuse a removal that is not confirmed, or that comes with changes whose files must be written first."""
+    """Refuse to drop a repository or archiving without ``prune``, or to end archiving along with other changes."""
     if (retired := list_retired(applied, desired)) and not prune:
         what = f"no recovery would use the backups in {' and '.join(retired)} any more"
         raise DeploymentError(

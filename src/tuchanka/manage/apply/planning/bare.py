@@ -86,7 +86,7 @@ def _list_password_files(topology: Topology, machine: str) -> list[str]:
 
 
 def _list_vip_checks(topology: Topology, machine: str, vips: Iterable[Vip]) -> dict[str, str]:
-    """Return a check for each VIP's address."""
+    """Return ``vip NAME`` → the shell script that tests whether another machine answers for that VIP's address."""
     peers = (node for instance in instances_on(topology, machine) for node in instance.nodes if node != machine)
     peer = str(find_client_address(topology.machine(next(peers, machine))))
     spare = " ".join(_list_spare_addresses(topology, machine))
@@ -130,7 +130,7 @@ def _report_claims(machine: str, claims: Iterable[PortClaim]) -> Iterator[Proble
 
 
 def find_obstacles(topology: Topology, machine: str, shown: Mapping[str, str], *, ours: bool) -> Iterator[Problem]:
-    """Yield the obstacles that a server's checks show; ``ours``: ``apply`` has begun to install it. Pure."""
+    """Yield why a server can't be installed, from its checks' outputs; ``ours``: its installation began. Pure."""
     needs, address = needs_of(topology, machine), str(find_local_address(topology.machine(machine)))
     if not shown["system"]:
         yield Problem(machine, "has no systemd", "boot the server with systemd")
@@ -177,7 +177,7 @@ def _report_foreign_files(machine: str, paths: Iterable[str]) -> Iterator[Proble
 
 
 def list_new_files(topology: Topology, earlier: Sequence[Topology], machine: str) -> set[str]:
-    """Return the files that no earlier topology has given a machine, and that may be its owner's. Pure.
+    """Return the paths that the topology newly gives a machine, where its owner may already have files. Pure.
 
     A removed service may have left its secrets in tuchanka's own directory.
     """
@@ -222,9 +222,9 @@ async def inspect_deployed_server(
 async def inspect_bare_server(
     deployment: Deployment, machine: str, vips: Collection[Vip], *, ours: bool, known: bool
 ) -> tuple[list[Problem], FormerOwner | None]:
-    """Return the obstacles on a bare server, and the deployment from which it can be taken over.
+    """Return why a server can't be installed, and the lost deployment, if any, from which it can be taken over.
 
-    A ``known`` server may still have our password file on its data disk.
+    ``ours``: its installation has begun. ``known``: it was ours before, so its disk may have our password file.
     """
     topology = deployment.topology
     checks = list_checks(topology, machine, vips)
@@ -262,7 +262,7 @@ async def _find_namesakes(deployment: Deployment, witness: str) -> list[Problem]
 def list_ports_to_try(
     topology: Topology, machines: Collection[str], bare: Collection[str], unlinked: Collection[str] = ()
 ) -> dict[str, list[Port]]:
-    """Return machine → the ports to test, with their callers; a running Corosync answers no test. Pure.
+    """Return machine → the ports to test, with their callers; UDP only where no Corosync listens yet. Pure.
 
     The ``unlinked`` machines do not use the client network yet.
     """
@@ -298,7 +298,7 @@ async def try_ports(
     unopened: Collection[str] = (),
     unlinked: Collection[str] = (),
 ) -> None:
-    """Raise ``DeploymentError`` if a firewall blocks a port between the machines, unless apply has yet to open it."""
+    """Raise ``DeploymentError`` if a port between the machines is blocked; ``unopened`` firewalls are skipped."""
     topology = deployment.topology
     ports = {**list_ports_to_try(topology, machines, bare, unlinked), **{name: [] for name in unopened}}
     ways: dict[str, tuple[str, Port]] = {}

@@ -71,6 +71,7 @@ def compare_files(wanted: Wanted, observed: Observed) -> Iterator[Difference]:
 
 
 def _compare_file(wanted: Wanted, observed: Observed, path: str) -> Difference | None:
+    """Return how a machine's file differs from the wanted file, and who changed it; ``None`` if they match."""
     file, actual = wanted.secrets.get(path) or wanted.files.get(path), observed.files.get(path)
     if _is_same_file(file, actual):
         return None
@@ -92,7 +93,7 @@ def _compare_file(wanted: Wanted, observed: Observed, path: str) -> Difference |
 
 
 def _is_outdated(wanted: Wanted, observed: Observed, path: str) -> bool:
-    """Say whether the record has another content for the file than this version renders for any earlier topology."""
+    """Say whether the file's recorded hash matches nothing that this version renders, for any known topology."""
     return all(
         observed.record.get(path) != (digest(files[path].content) if path in files else None)
         for files in (*wanted.earlier, wanted.files)
@@ -100,7 +101,7 @@ def _is_outdated(wanted: Wanted, observed: Observed, path: str) -> bool:
 
 
 def _find_unloaded_file(wanted: Wanted, observed: Observed, path: str) -> Difference | None:
-    """Report a file that is newer than the server's last reload; no view shows the rules that are in force."""
+    """Return a difference if the file changed after the server's last reload; no view shows the active rules."""
     impact, actual = wanted.usages[path], observed.files.get(path)
     server = observed.servers.get(impact.instance)
     if impact.consequence != "reload" or not actual or not server or actual.changed <= server.loaded:
@@ -114,13 +115,14 @@ def _format_rights(file: File) -> str:
 
 
 def _is_same_file(file: File | None, actual: ObservedFile | None) -> bool:
-    """Say whether a machine's file has the rendered content and permissions, or is as absent as that."""
+    """Say whether a machine's file has the rendered content and permissions, or both files are absent."""
     if file is None or actual is None:
         return file is None and actual is None
     return (actual.digest, actual.rights) == (digest(file.content), _format_rights(file))
 
 
 def _find_secret_origin(wanted: Wanted, observed: Observed, path: str) -> Origin:
+    """Return why a secret differs: an older version, a file ``given`` by the user, a manual edit, or unknown."""
     if path not in observed.files and observed.stamp.revision < REVISION:
         return "version"
     if path in wanted.former_secrets and _is_same_file(wanted.former_secrets[path], observed.files.get(path)):
@@ -252,7 +254,7 @@ def compare_shared_keys(
     otherwise: Origin,
     record: Mapping[str, str] | None = None,
 ) -> Iterator[Difference]:
-    """Yield each shared key that differs; ``otherwise`` is the origin of an unexplained difference."""
+    """Yield each CIB or DCS key whose ``live`` value differs; ``otherwise`` is the origin if none explains it."""
     for key in {**live, **wanted}:
         if live.get(key) != wanted.get(key):
             origin = otherwise

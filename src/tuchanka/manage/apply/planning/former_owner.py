@@ -42,7 +42,7 @@ def _list_own_addresses(topology: Topology) -> list[str]:
 
 
 def render_script(topology: Topology, action: str) -> str:
-    """Return the shell script for ``show`` or ``release``. Pure."""
+    """Return the script that reports (``show``) or disables (``release``) another deployment's setup. Pure."""
     voters = list_former_voters()
     parts = {
         "show_owned_by_stacks": [voter.show_owned for voter in voters],
@@ -70,7 +70,7 @@ def render_script(topology: Topology, action: str) -> str:
 
 
 def judge_former_owner(topology: Topology, machine: str, shown: str) -> FormerOwner | Problem | None:
-    """Return the deployment that may give a machine up, or why it may not; ``None`` without a deployment. Pure."""
+    """Judge a machine's former deployment: its record if it can be taken over, else why not; ``None`` if none."""
     if not shown.strip():
         return None
     lines = [line.partition(" ") for line in shown.splitlines()]

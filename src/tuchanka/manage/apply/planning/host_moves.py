@@ -72,7 +72,7 @@ def has_moves(earlier: Sequence[Topology], desired: Topology) -> bool:
 
 
 def refuse_unsafe_move(plan: Plan, earlier: Sequence[Topology], desired: Topology, *, prune: bool) -> None:
-    """Refuse a move that is not confirmed, or that comes with changes which need an order of their own."""
+    """Refuse to move the witness or the archive without ``prune``, or with changes that need their own order."""
     if not has_moves(earlier, desired):
         return
     for key in (change.key for topology in earlier for change in find_key_changes(topology, desired)):

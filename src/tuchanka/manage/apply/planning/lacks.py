@@ -15,7 +15,7 @@ from tuchanka.topology.types import Cluster, Topology
 async def find_lacks(
     deployment: Deployment, stable: Topology, observed: Mapping[str, Observed], uncreated: Collection[str]
 ) -> tuple[list[Difference], list[Unseen]]:
-    """Return what the observed machines lack, and what could not be checked.
+    """Return the missing packages, locales, files, data and witness certificates, and what could not be checked.
 
     Data and certificates are checked only in the ``stable`` part of the clusters that are not ``uncreated``.
     """

@@ -31,11 +31,7 @@ def check_client_interface(topology: Topology, machine: str, shown: str) -> Iter
 
 
 async def try_links(deployment: Deployment, cluster: Cluster, machines: Collection[str]) -> None:
-    """Ping each of these machines that has two addresses from each node, on both networks.
-
-    Raises:
-        DeploymentError: a ping gets no answer, or a full-size packet does not pass between two nodes.
-    """
+    """Ping the machines on both networks from each node; raise ``DeploymentError`` on silence or a small MTU."""
     topology = deployment.topology
     links = {name: list_links(topology, topology.machine(name)) for name in machines}
     linked = [name for name in machines if len(links[name]) == 2]

@@ -40,22 +40,22 @@ class Reshape:
 
     @property
     def grows(self) -> bool:
-        """Whether something is added that needs its files first."""
+        """Whether nodes, instances, copies or fencing devices are added, which need their files first."""
         return bool(self.coming or self.new_instances or self.new_copies or self.devices > 0)
 
     @property
     def shrinks(self) -> bool:
-        """Whether something is removed that needs its files until the end."""
+        """Whether nodes, copies or fencing devices are removed, which need their files until the end."""
         return bool(self.going or self.old_copies or self.devices < 0)
 
     @property
     def regroups(self) -> bool:
-        """Whether the votes change."""
+        """Whether the set of voters changes: a node or the witness is added or removed."""
         return bool(self.coming or self.going or self.witness)
 
     @property
     def order(self) -> tuple[Part, ...]:
-        """The order of the parts. Fencing waits longer with a witness, and must do so while the witness votes."""
+        """The order of the nodes', quorum and CIB/DCS changes; fencing must wait longer while a witness votes."""
         if self.shrinks:
             return ("quorum", "shared", "nodes") if self.witness < 0 else ("shared", "nodes", "quorum")
         return ("nodes", "quorum", "shared") if self.witness < 0 else ("nodes", "shared", "quorum")
@@ -167,7 +167,7 @@ def _list_refusals(
 
 
 def narrow_to_stable_part(topology: Topology, others: Sequence[Topology], but: Collection[str] = ()) -> Topology:
-    """Return the topology without what is added or removed, except for the nodes in ``but``."""
+    """Return the topology with only the members and VIPs that the ``others`` have too, and the nodes in ``but``."""
     clusters = (
         _narrow_cluster(cluster, list_cluster_versions(cluster.name, others), but) for cluster in topology.clusters
     )

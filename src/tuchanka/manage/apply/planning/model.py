@@ -157,7 +157,10 @@ def as_warnings(problems: Iterable[Problem]) -> tuple[Problem, ...]:
 
 
 def is_taken(difference: Difference, *, take_over: bool) -> bool:
-    """Say whether ``apply`` removes a difference: in PostgreSQL's settings, a changed key, or an outdated file."""
+    """Say whether ``apply`` removes a difference: a server setting, a changed key or secret, or an outdated file.
+
+    A difference that may be a manual change is removed only with ``take_over``.
+    """
     is_ours = difference.instance or difference.asked or difference.outdated or difference.origin == "given"
     return bool(is_ours) and (take_over or not difference.by_hand)
 

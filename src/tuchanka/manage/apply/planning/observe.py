@@ -58,11 +58,7 @@ class Observed:
 
 
 async def observe_machine(machine: Node, wanted: Wanted, instances: Sequence[Instance]) -> Observed:
-    """Read the files and the servers' settings of a machine; nothing is changed.
-
-    Raises:
-        MachineError, DeadlineExceeded: the machine doesn't answer.
-    """
+    """Read a machine's files and server settings; raise ``MachineError`` or ``DeadlineExceeded`` on no answer."""
     shown = await _read_machine(
         machine, lambda: _list_file_probes(wanted) | _list_server_probes(instances, wanted.hidden)
     )
@@ -86,7 +82,7 @@ async def observe_machine(machine: Node, wanted: Wanted, instances: Sequence[Ins
 
 
 async def _read_machine(machine: Node, list_sections: Callable[[], dict[str, str]]) -> dict[str, str]:
-    """Return section → output; a slow machine, or its slow server, gets more time."""
+    """Run each section's shell command, with more time for a slow machine; return section → output."""
 
     async def read(_: Node, stretch: int) -> dict[str, str] | DeadlineExceeded:
         try:
@@ -113,7 +109,7 @@ async def _read_machine(machine: Node, list_sections: Callable[[], dict[str, str
 
 
 def _render_check(secrets: Mapping[str, File]) -> str:
-    """Have the machine compare the secrets: its answer is logged, and the hash of a password helps to guess it."""
+    """Return a command that checks secrets on the machine, so that no hash of a password is printed and logged."""
     lines = "".join(f"{digest(file.content)}  {path}\n" for path, file in secrets.items())
     return f"sha256sum --check <<'END'\n{lines}END"
 
@@ -132,6 +128,7 @@ def _list_file_probes(wanted: Wanted) -> dict[str, str]:
 
 
 def _list_server_probes(instances: Iterable[Instance], hidden: str) -> dict[str, str]:
+    """Return section → shell command that reads each server's settings, except names that match ``hidden``."""
     sections, query = {}, QUERY.format(hidden=hidden)
     for instance in instances:
         psql = shlex.join(command(instance.port, programs=instance.paths.programs, sockets=instance.paths.sockets))

@@ -122,7 +122,7 @@ async def _add_lacks(
 
 
 async def _add_lone_pairs(deployment: Deployment, plan: Plan, *, is_replacing_node: bool) -> Plan:
-    """Return the plan with the clusters whose pair is running alone; it warns unless a node is being replaced."""
+    """Add the clusters whose pair's primary runs without its standby, with a warning unless a node is replaced."""
     alone, warnings = await _find_alone(deployment, plan.primaries), [*plan.warnings]
     if not is_replacing_node:
         what = "is running alone, so apply only updates programs and timeouts on the machines that it can reach"
@@ -133,7 +133,7 @@ async def _add_lone_pairs(deployment: Deployment, plan: Plan, *, is_replacing_no
 
 
 async def _find_alone(deployment: Deployment, primaries: Collection[str]) -> tuple[str, ...]:
-    """Return the clusters in which every instance has a primary, and a synchronous pair is running alone."""
+    """Return the clusters that have all ``primaries``, and a pair whose primary commits without its standby."""
     alone = []
     for cluster in deployment.topology.clusters:
         has_pairs = any(instance.is_pair for instance in cluster.instances)
@@ -354,7 +354,7 @@ def _derive_wanted_settings(
 async def _compare_shared(
     deployment: Deployment, earlier: Sequence[Topology], cluster: Cluster, observed: Mapping[str, Observed]
 ) -> tuple[list[Difference], list[Unseen]]:
-    """Return the differences in a cluster's shared configuration, or why it could not be read."""
+    """Return the differences in a cluster's CIB or DCS, and the reason if it could not be read."""
     configuration = configuration_of(cluster)
     nodes = [node.name for node in reversed(cluster.nodes) if node.name in observed]
     # A node without a server may have left the cluster, and know only what was shared then.

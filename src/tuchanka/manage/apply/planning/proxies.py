@@ -11,7 +11,7 @@ from tuchanka.topology.types import Instance, Topology
 
 
 def refuse_new_breaches(applied: Topology, desired: Topology, uncreated: Collection[str]) -> None:
-    """Refuse rules that a proxy cannot enforce, unless the proxies are deployed with the same rules."""
+    """Refuse pg_hba.conf rules that a proxy cannot enforce, unless the deployed proxies already have them."""
     deployed = {
         name: find_proxy_rules(applied, instance) for name, instance in map_instances(applied, uncreated).items()
     }

@@ -61,11 +61,7 @@ def refuse_new_change(machine: str, earlier: Sequence[Topology], desired: Topolo
 def choose_rebuild(
     plan: Plan, machine: str, cluster: Cluster, earlier: Sequence[Topology], desired: Topology, order: Sequence[Part]
 ) -> Rebuild:
-    """Return how a cluster gets a machine back; ``order`` is that of the parts on the way to ``desired``.
-
-    Raises:
-        DeploymentError: no state is known to be safe.
-    """
+    """Choose a wiped machine's configuration during a change made in ``order``; raise if none is known safe."""
     survivors = [node.name for node in cluster.nodes if node.name not in plan.bare]
     asked = {path: find_impact(desired, node, path) for node in survivors for path in plan.asked.get(node, ())}
     joint_paths = tuple(path for path, impact in asked.items() if impact.together)

@@ -34,7 +34,7 @@ class Replacement:
 
 
 def find_replacement(desired: Topology, earlier: Sequence[Topology]) -> Replacement | None:
-    """Return the first replacement of a node; ``earlier`` begins with the applied topology."""
+    """Return the change's first swap of a node for a new one, or ``None``; ``earlier[0]`` is the applied state."""
     for cluster in desired.clusters:
         reshape, before = find_member_changes(cluster, earlier), list_cluster_versions(cluster.name, earlier)
         if len(reshape.coming) == 1 and all(len(version.nodes) == len(cluster.nodes) for version in before):

@@ -83,7 +83,7 @@ def _list_replicas(topology: Topology, plan: Plan) -> list[str]:
 
 
 async def find_silences(deployment: Lab | Servers, topology: Topology) -> dict[str, str]:
-    """Return each existing replica → why it does not answer. Run this beside other work, to hide the wait."""
+    """Return each existing replica → why it is unreachable, or empty. Run beside other work to hide the wait."""
     reached = with_topology(deployment, topology)
     names = [
         replica.name for cluster in topology.clusters for replica in cluster.replicas if reached.made(replica.name)
@@ -94,7 +94,7 @@ async def find_silences(deployment: Lab | Servers, topology: Topology) -> dict[s
 async def add_replicas(
     deployment: Lab | Servers, topology: Topology, plan: Plan, silences: Mapping[str, str], *, take_over: bool
 ) -> Plan:
-    """Return the plan with the replicas of the clusters that run, or are about to."""
+    """Add each replica's needed work to the plan; unreachable ones, and edited ones unless ``take_over``, wait."""
     names = _list_replicas(topology, plan)
     surveys = await together(
         *(

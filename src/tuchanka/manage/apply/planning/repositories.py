@@ -24,7 +24,7 @@ timeout 30 runuser -u postgres -- pgbackrest info 2>&1 | grep -qaE 'FormatError|
 
 
 async def _has_new_rank(node: Node, applied: Topology, old: Repository, new: Repository) -> bool:
-    """Say whether an interrupted ``apply`` has already given the repository its new rank on the node."""
+    """Say whether an interrupted ``apply`` has already moved the repository from rank ``old`` to ``new`` here."""
     place = archive_of(applied).repositories[old]
     line = f"repo1-path={place.path}" if place.directory else f"repo1-s3-bucket={place.bucket}"
     return old != new and bool((await node.run(["grep", "-qsxF", line, old.locate(CONF)], check=False)).status)

@@ -128,12 +128,12 @@ class Server:
         return self.settings.get(name, Setting(name, ""))
 
     def in_files(self, name: str) -> str | None:
-        """Return what the server would read for a parameter."""
+        """Return a parameter's last value in the configuration files, which a reload would use, or ``None``."""
         return next((line.value for line in reversed(self.lines) if line.name == name), None)
 
 
 def read_server(answer: str, raised: str = "") -> Server | None:
-    """Parse the answer to ``QUERY``, and the names that first aid has ``raised``; ``None`` if it is incomplete."""
+    """Parse the answer to ``QUERY``, or return ``None``; ``raised`` names limits that the node raised itself."""
     try:
         report = json.loads(answer)
     except ValueError:

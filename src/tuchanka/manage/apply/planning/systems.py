@@ -21,7 +21,7 @@ SUPPORTED = "install a system that docs/reference/support.md lists"
 
 
 async def identify_systems(servers: Servers) -> tuple[Topology, dict[str, Release]]:
-    """Return the topology with the servers' family, which only the first ``apply`` chooses, and server → release."""
+    """Return the topology with its OS family, which the first ``apply`` fixes, and server → OS release."""
 
     async def identify(name: str) -> tuple[str, Release]:
         return name, await read_release(servers.machine(name))
@@ -36,7 +36,7 @@ async def identify_systems(servers: Servers) -> tuple[Topology, dict[str, Releas
 
 
 def find_obstacles(topology: Topology, releases: Mapping[str, Release], plan: Plan) -> Iterator[Problem]:
-    """Yield what keeps bare servers from an installation. A release that is already in use is accepted. Pure."""
+    """Yield why the OS of a server to be installed is unfit; a release already in use is accepted. Pure."""
     system = system_of(topology)
     in_use = (release.name for name, release in releases.items() if name not in plan.bare)
     accepted = {*system.releases, *topology.accept_systems, *in_use}
@@ -73,7 +73,7 @@ def _report_mixed_releases(
 
 
 def list_warnings(topology: Topology, releases: Mapping[str, Release], plan: Plan) -> Iterator[Problem]:
-    """Yield how far each release is tested, unless tuchanka has run on that release. Pure."""
+    """Yield a warning for each untested or unsupported OS release, and for clusters with mixed releases. Pure."""
     known = system_of(topology).releases
     hint = "run 'tuchanka acceptance' on disposable servers of that system"
     for release in dict.fromkeys(release.name for release in releases.values()):
@@ -89,7 +89,7 @@ def list_warnings(topology: Topology, releases: Mapping[str, Release], plan: Pla
 
 
 async def _list_server_warnings(deployment: Deployment, name: str, *, is_bare: bool) -> list[Problem]:
-    """Return the warnings about a server: the ports that a bare server opens, or another's outdated packages."""
+    """Warn of the firewall ports that a new (``is_bare``) server opens, or of an installed one's old packages."""
     topology, machine = deployment.topology, deployment.machine(name)
     system = system_of(topology)
     if is_bare:
@@ -114,7 +114,7 @@ async def _list_server_warnings(deployment: Deployment, name: str, *, is_bare: b
 
 
 async def add_systems(deployment: Deployment, releases: Mapping[str, Release], plan: Plan) -> Plan:
-    """Return the plan with the findings about the systems. On an unfit system, other obstacles mean nothing."""
+    """Add the operating systems' warnings to the plan; their obstacles, if any, replace all other obstacles."""
     topology = deployment.topology
     answers, _ = await apart(
         *(_list_server_warnings(deployment, name, is_bare=name in plan.bare) for name in releases)

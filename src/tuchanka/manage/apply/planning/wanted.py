@@ -48,7 +48,7 @@ class Wanted:
     former_secrets: Mapping[str, File] = field(default_factory=dict)
 
     def is_asked(self, path: str) -> bool:
-        """Say whether the topology changes the file."""
+        """Say whether the desired topology renders the file differently from any earlier topology."""
         return any(files.get(path) != self.files.get(path) for files in self.earlier)
 
 
@@ -100,6 +100,7 @@ def find_impact(topology: Topology, machine: str, path: str) -> ChangeImpact:
 
 
 def _find_service_impact(path: str) -> ChangeImpact:
+    """Return what it takes to activate a changed file that belongs neither to the stack nor to PostgreSQL."""
     if path == "/etc/timezone":  # only in a lab
         return ChangeImpact("nothing", activation=f'ln -sf "/usr/share/zoneinfo/$(cat {path})" /etc/localtime')
     if monitor.is_monitor_file(path):

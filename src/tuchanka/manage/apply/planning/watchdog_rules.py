@@ -64,7 +64,7 @@ def choose_probe_timeout_s(topology: Topology, cluster: Cluster) -> int:
 def rate_nodes(
     topology: Topology, devices: Mapping[str, Device | None], measurements: Mapping[str, Measurement]
 ) -> tuple[NodeWatchdog, ...]:
-    """Rate the watchdog of each node that has answered."""
+    """Return each node's watchdog with its reset factor: how many times its timeout a reset may take."""
     rated = []
     for node, device in devices.items():
         cluster, measurement = topology.cluster_of(node), measurements.get(node)
@@ -80,7 +80,7 @@ def rate_nodes(
 def find_needed_factors(
     topology: Topology, watchdogs: Sequence[NodeWatchdog], applied: Mapping[str, float]
 ) -> dict[str, float]:
-    """Return cluster → the factor of its slowest watchdog; a node that has not answered counts as it did before."""
+    """Return cluster → largest ratio of reset time to watchdog timeout; unreachable nodes count as ``applied``."""
     known = {watchdog.node: watchdog.factor for watchdog in watchdogs}
     return {
         cluster.name: max(
@@ -100,10 +100,11 @@ def choose_next_factors(
     *,
     postpone: bool = False,
 ) -> dict[str, float]:
-    """Return the factors for this ``apply``: the ``needed`` factors, where a ``running`` cluster can take them now.
+    """Return cluster → the watchdog reset factor (reset time / timeout) for which ``apply`` sets the timeouts.
 
-    ``earlier`` are the applied topology, and those of unfinished changes, the latest first. An unfinished change is
-    ended, or taken back, with its own factors. Timeouts don't shrink while members come or go.
+    That is the ``needed`` factor, but a ``running`` cluster keeps its factor with ``postpone``, and while a change is
+    unfinished. Timeouts don't shrink while members come or go. ``earlier`` are the applied topology, and those of
+    unfinished changes, the latest first.
     """
     applied, *unfinished = earlier
     same = (other for other in (*unfinished, applied) if not differences(other, topology))
@@ -119,7 +120,7 @@ def choose_next_factors(
 
 
 def find_refusal(plan: Plan, earlier: Sequence[Topology], desired: Topology, *, take_over: bool) -> Problem | None:
-    """Return why ``apply`` would refuse a plan, if something that was changed by hand may be the cause."""
+    """Return why ``apply`` would refuse a plan with manual changes; ``None`` if it has none, or is accepted."""
     if not any(difference.by_hand for difference in plan.differences):
         return None
     try:
@@ -130,7 +131,7 @@ def find_refusal(plan: Plan, earlier: Sequence[Topology], desired: Topology, *, 
 
 
 def predict_failover_s(topology: Topology, cluster: str, factor: float) -> float:
-    """Return the predicted time of a failover that no fencing device shortens, with timeouts for this factor."""
+    """Predict the seconds of a failover without a fencing device, if a reset takes ``factor`` watchdog timeouts."""
     adapted = with_factors(topology, {cluster: factor})
     blueprint = blueprint_of(adapted.cluster(cluster).stack)
     (sheet,) = blueprint.make_timing_sheets(
@@ -140,14 +141,14 @@ def predict_failover_s(topology: Topology, cluster: str, factor: float) -> float
 
 
 def is_too_short(topology: Topology, cluster: str, applied: float, needed: float) -> bool:
-    """Say whether the needed factor takes longer timeouts; a value in the topology may be long enough for both."""
+    """Say whether the timeouts for the ``applied`` watchdog reset factor are shorter than for the ``needed`` one."""
     return applied < needed and predict_failover_s(topology, cluster, applied) < predict_failover_s(
         topology, cluster, needed
     )
 
 
 def find_holders(node: str, device: Device) -> Iterator[Problem]:
-    """Yield the program beside the stack that has the watchdog, or takes it at the next boot."""
+    """Yield a problem if a program other than the stack holds /dev/watchdog, or will take it at the next boot."""
     others = [name for name in device.holders if name not in OWN_HOLDERS]
     if device.runtime_setting or "systemd" in others:
         what = f"systemd takes /dev/watchdog (RuntimeWatchdogSec={device.runtime_setting or 'on'})"
@@ -185,7 +186,7 @@ def explain_factors(
     bare: Collection[str] = (),
     postponed: bool = False,
 ) -> Iterator[Problem]:
-    """Yield the consequences of the watchdogs for each cluster; ``applied`` has the running clusters only."""
+    """Warn where a cluster's timeouts (``applied``) don't fit its watchdogs (``needed``), or these are unmeasured."""
     for name in (cluster.name for cluster in topology.clusters if uses_watchdogs(cluster)):
         factor = needed[name]
         current = applied.get(name, factor)

@@ -42,7 +42,7 @@ def list_standbys(instance: Instance) -> list[str]:
 
 
 async def admit_standbys(deployment: Deployment, instance: Instance, hba_file: str) -> None:
-    """Create the role for replication, and let it in from the standbys. Safe to repeat."""
+    """Create the replication role on the single server, and admit the standbys, by a relay if necessary."""
     topology, machine = deployment.topology, deployment.machine(str(instance.data_from))
     source, *others = (str(topology.machine(node).address) for node in (machine.name, *list_standbys(instance)))
     password = verifier(deployment.secrets().replication, os.urandom(16))
@@ -64,7 +64,7 @@ async def admit_standbys(deployment: Deployment, instance: Instance, hba_file: s
 
 
 async def hold_wal(deployment: Deployment, instance: Instance) -> None:
-    """Make the server keep the WAL for the standbys; see hold_wal.sh."""
+    """Start the unit that holds a replication slot for the standbys' first copy, and wait for that slot."""
     machine, standbys = deployment.machine(str(instance.data_from)), f"{{{','.join(list_standbys(instance))}}}"
     arguments = (f"{instance.paths.data}/pg_wal", SLOT, standbys, *command(instance.port))
 
@@ -80,7 +80,7 @@ async def hold_wal(deployment: Deployment, instance: Instance) -> None:
 
 
 async def end_units(machine: Node, instance: Instance, *purposes: str) -> None:
-    """Stop the ``relay``, or the unit that has to ``hold-wal``, if it runs."""
+    """Stop and remove the takeover's transient units for these ``purposes``: ``relay`` or ``hold-wal``."""
     script = 'for unit; do ! systemctl is-active --quiet "$unit" || systemctl stop "$unit"; rm -f "/run/$unit"; done'
     await machine.run(["sh", "-ec", script, "systemctl", *(_name_unit(instance, purpose) for purpose in purposes)])
 
@@ -98,6 +98,7 @@ def _name_unit(instance: Instance, purpose: str) -> str:
 async def _start_unit(
     machine: Node, instance: Instance, purpose: str, text: str, shell: str, *arguments: str
 ) -> None:
+    """Run the script ``text`` with the interpreter ``shell`` as postgres in a transient unit, unless it runs."""
     unit = _name_unit(instance, purpose)
     argv = ["env", f"PROGRAM=/run/{unit}", "sh", "-ec", START_UNIT, purpose, unit, shell, f"/run/{unit}", *arguments]
     await machine.run(argv, stdin=text.encode())

@@ -53,6 +53,7 @@ def _check_identity(topology: Topology, instance: Instance, server: SingleServer
 
 
 def _check_registration(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
+    """Yield a problem and hint if the system's service doesn't manage the server, or the instance has its name."""
     if not server.name:
         what = f"the system's PostgreSQL service doesn't manage the server of {server.running['config_file']}"
         yield what, system_of(topology).unmanaged_server
@@ -127,7 +128,7 @@ def _check_settings(topology: Topology, instance: Instance, server: SingleServer
 
 
 def find_slot_obstacles(node: str, server: SingleServer, rendered: Mapping[str, str]) -> Iterator[Problem]:
-    """Yield the slots that the cluster's limit would invalidate at once."""
+    """Yield an obstacle for each slot that the ``rendered`` max_slot_wal_keep_size would invalidate at once."""
     limit = amount(rendered[SLOT_BOUND], "MB", whole=True) * 2**20
     for slot in server.slots:
         if 0 <= limit < slot.kept_bytes:
@@ -175,12 +176,14 @@ def _check_slots(instance: Instance, server: SingleServer) -> Iterator[Finding]:
 
 
 def _check_dependents(server: SingleServer) -> Iterator[Finding]:
+    """Yield a problem and hint for each job that relies on the system's registration of the single server."""
     for dependent in server.dependents:
         what = f"{dependent} will fail, because the system will no longer know {server.version}/{server.name}"
         yield what, "replace it with a job that connects by host and port, or with [archive] for backups"
 
 
 def _check_logins(topology: Topology, instance: Instance, server: SingleServer) -> Iterator[Finding]:
+    """Yield a problem and hint for shadowed pg_hba.conf rules, and if only postgres may read postgresql.conf."""
     own_roles = {
         instance.paths.heartbeat,
         *(role for node in instance.nodes for role in list_node_roles(instance, node)),

@@ -24,7 +24,7 @@ def merge_passwords(existing: str, given: str) -> str:
 
 
 async def copy_credentials(deployment: Deployment, source: str, node: str) -> None:
-    """Give a node what it lacks of libpq's files on ``source``. Safe to repeat."""
+    """Copy postgres's .pgpass lines, service file and client certificates from ``source`` where a node lacks them."""
     home = FAMILY_PATHS[deployment.topology.family].account_home
     given, existing = [await _read_files(deployment, name, home) for name in (source, node)]
     texts = given | existing
@@ -36,7 +36,7 @@ async def copy_credentials(deployment: Deployment, source: str, node: str) -> No
 
 
 async def copy_from_primaries(deployment: Deployment, node: str, primaries: Mapping[str, str]) -> None:
-    """Give a node that joins a taken-over instance the credentials on the node of that instance's primary."""
+    """Copy postgres's libpq files to a new node from the primary of each instance that was a single server."""
     for instance in instances_on(deployment.topology, node):
         if instance.inherited and instance.role_prefix and instance.name in primaries:
             await copy_credentials(deployment, primaries[instance.name], node)

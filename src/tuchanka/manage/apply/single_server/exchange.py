@@ -27,7 +27,7 @@ WAIT_S = 120
 
 
 def locate_own_config(record: Inheritance, node: str) -> str:
-    """Return the directory of the own configuration of the single server, or of its replica on a node. Pure."""
+    """Return the configuration directory that the single server, or its replica on a node, had originally. Pure."""
     return InstancePaths(record.version, _name_server(record, node)).config
 
 
@@ -57,7 +57,7 @@ async def restart_as(
     replica: str = "",
     dropped_slots: Collection[str] = (),
 ) -> None:
-    """Restart the server unless it runs so already; the node completes this even if the caller is killed.
+    """Restart the server with the ``cluster``'s or its ``single`` configuration, unless it has that already.
 
     The ``overruled`` parameters leave postgresql.auto.conf while the cluster has the server. With the node of a
     ``replica``, that replica is restarted, and all its parameters leave. A server that returns to its own files

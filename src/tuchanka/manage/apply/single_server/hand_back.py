@@ -76,7 +76,7 @@ class HandBack:
 
 
 async def plan_hand_back(servers: Servers) -> HandBack:
-    """Check that the single server can be handed back with all commits; nothing is changed.
+    """Plan the cluster's return to the original single server, and check that no commit is lost; change nothing.
 
     Raises:
         DeploymentError: it can't.
@@ -138,7 +138,7 @@ def _list_node_slots(planned: HandBack) -> set[str]:
 
 
 async def _find_standby_slots(servers: Servers, planned: HandBack) -> set[str]:
-    """Return the slots that the cluster advances on a standby; without it they would retain WAL without limit."""
+    """Return the slots to drop on a standby, which would retain WAL forever once no cluster advances them."""
     slots = _list_node_slots(planned)
     if planned.cluster.traits.has_etcd:  # every node has a copy of the permanent slots in the DCS
         slots.update(planned.record.slots)
@@ -149,6 +149,7 @@ async def _find_standby_slots(servers: Servers, planned: HandBack) -> set[str]:
 
 
 async def _require_primary(servers: Servers, instance: Instance) -> None:
+    """Raise ``DeploymentError`` unless the original server's node (``data_from``) has the only primary."""
     roles = await together(*(is_primary(servers, instance, node) for node in instance.nodes))
     if [node for node, writes in zip(instance.nodes, roles, strict=True) if writes] != [instance.data_from]:
         hint = f"run 'tuchanka up' and 'tuchanka switchover {instance.name} --to {instance.data_from}' first"
@@ -165,7 +166,7 @@ async def _refuse_logical_slots(servers: Servers, planned: HandBack) -> None:
 
 
 async def hand_back(servers: Servers, planned: HandBack, progress: Progress) -> None:
-    """Take the steps.
+    """Dissolve the cluster as ``planned``, and run the original single server with its own files again.
 
     Raises:
         TuchankaError: a step has failed; the server serves, with its own configuration or with the cluster's.
@@ -184,7 +185,7 @@ async def hand_back(servers: Servers, planned: HandBack, progress: Progress) -> 
 
 
 def describe_hand_back(servers: Servers, planned: HandBack, number: int, progress: Progress) -> Procedure:
-    """Return the procedure of the change with this number."""
+    """Build the procedure that stops the stack, restarts the single server, and removes the cluster's files."""
     cluster, instance, source = planned.cluster, planned.instance, servers.machine(planned.node)
 
     async def stop() -> None:
@@ -228,6 +229,7 @@ async def stop_around_servers(
 
 
 async def _stop_stack(servers: Servers, planned: HandBack, progress: Progress) -> None:
+    """Stop the cluster software but not PostgreSQL, and record that the cluster is no longer set up."""
     cluster, instance = planned.cluster, planned.instance
     with progress.step("stop", cluster.name) as note:
         await stop_around_servers(servers, cluster, lambda: _require_primary(servers, instance), note)
@@ -240,6 +242,7 @@ async def _stop_stack(servers: Servers, planned: HandBack, progress: Progress) -
 
 
 async def _clear_node(servers: Servers, planned: HandBack, name: str, change: int) -> None:
+    """Uninstall a node; its standby becomes the original replica again, or is stopped and its data renamed."""
     machine, paths = servers.machine(name), planned.instance.paths
     if not servers.made(name):
         return

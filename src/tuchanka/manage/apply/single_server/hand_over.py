@@ -65,7 +65,7 @@ async def hand_over(deployment: Deployment, instance: Instance, progress: Progre
 
 
 async def _read_unchanged(deployment: Deployment, instance: Instance, record: Inheritance) -> SingleServer:
-    """Read the server again: a copy may take hours, and the cluster's files have what the plan has read."""
+    """Read the single server again, since a copy may take hours; refuse if it has changed since the plan."""
     server, current = await read_source(deployment.topology, instance, record.replicas, record.prefixed_cluster)
     for obstacle in conflicts.find_server_obstacles(deployment.topology, instance, server):
         raise DeploymentError(obstacle.what, where=obstacle.where, hint=obstacle.hint, code="obstacle")
@@ -78,7 +78,7 @@ async def _read_unchanged(deployment: Deployment, instance: Instance, record: In
 
 
 async def _prepare(deployment: Deployment, instance: Instance, record: Inheritance) -> SingleServer:
-    """Check the installed nodes against the server, and let them in."""
+    """Equip and test the nodes, admit their replication, and retain WAL; return the single server's state."""
     server, others = await _read_unchanged(deployment, instance, record), access.list_standbys(instance)
     await together(*(copy_credentials(deployment, str(instance.data_from), node) for node in others))
     for obstacle in await compare_other_nodes(deployment, instance, server, is_installed=True):
@@ -104,7 +104,7 @@ async def _prepare(deployment: Deployment, instance: Instance, record: Inheritan
 
 
 async def start_stack(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
-    """Have the stack take over the servers as they run.
+    """Start the stack over the running servers of the instances that were taken over from single servers.
 
     Without a running primary nothing is done here: the stack may have run before, so the copies must be compared.
     """

@@ -46,10 +46,9 @@ class Sources:
 async def read_source(
     topology: Topology, instance: Instance, replicas: Mapping[str, NodeReplica], prefixed_cluster: str
 ) -> tuple[SingleServer, Inheritance]:
-    """Read the server of an instance's ``data_from``, and return it with what the instance would inherit.
+    """Return the ``data_from`` server and what the instance would inherit from it; raise if it can't be read.
 
-    Raises:
-        DeploymentError, MachineError, DeadlineExceeded: it can't be read.
+    The record keeps ``replicas`` and ``prefixed_cluster`` as given, and omits the slots of those replicas.
     """
     cluster = topology.cluster_with_instance(instance.name)
     handover_of(cluster)  # refuses a stack without it
@@ -65,7 +64,7 @@ async def read_source(
 async def _read_replicas(
     deployment: Deployment, instance: Instance, earlier: Inheritance | None
 ) -> tuple[dict[str, SingleServer], dict[str, NodeReplica]]:
-    """Return the servers on the other nodes' port, and the records of these and of those taken over already."""
+    """Return node → replica that runs on the instance's port, and node → record, also of those taken over."""
     servers, records = {}, {}
     for node in list_standbys(instance):
         machine = server_of(deployment.topology, node)

@@ -92,6 +92,7 @@ def derive_inheritance(server: SingleServer, instance: Instance, *, needs_hints:
 
 
 def _is_kept(server: SingleServer, name: str) -> bool:
+    """Say whether the cluster inherits this parameter from the single server's configuration."""
     if name in {"ssl", "ssl_cert_file", "ssl_key_file"} and has_former_certificate(server.running):
         return False
     if name == "ssl" or name in CERTIFICATE_FILES:

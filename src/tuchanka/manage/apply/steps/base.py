@@ -58,11 +58,11 @@ class ShownStep(ABC):
         return self.target in {cluster.name, *(node.name for node in cluster.nodes)}
 
     def predict_downtime(self, plan: Plan, cluster: Cluster) -> Downtime | None:
-        """Return why the step will interrupt the writes in a cluster that it concerns."""
+        """Return why the step will interrupt the cluster's writes; the default, ``None``, means it won't."""
         return None
 
     def list_pauses(self, cluster: Cluster) -> Iterable[str]:
-        """Describe the other interruptions that the step causes in a cluster that it concerns."""
+        """Describe interruptions other than a switchover or restart. None by default; steps override this."""
         return ()
 
 
@@ -95,7 +95,7 @@ class Step(ShownStep):
 
     @property
     def written_paths(self) -> tuple[str, ...]:
-        """The paths that the step writes or removes."""
+        """The paths that the step writes or removes. None by default; ``FileStep`` overrides this."""
         return ()
 
     def list_subjects(self) -> Collection[tuple[str, str]]:
@@ -103,32 +103,32 @@ class Step(ShownStep):
         return [(self.target, path) for path in self.written_paths]
 
     def list_log_entries(self) -> Sequence[str]:
-        """Return the lines for ``plan --log`` that no changed key or difference provides."""
+        """Return extra lines for ``plan --log``, beyond changed keys and differences. The default has none."""
         return ()
 
     def list_new_copies(self, topology: Topology) -> Sequence[Copy]:
-        """Return the copies that the step fetches from a primary; the rehearsal checks their nodes."""
+        """Return the (instance, node) pairs that get a base backup, for prior checks. The default has none."""
         return ()
 
     def uses_extensions_of(self, instance: str) -> bool:
-        """Say whether the step needs the extensions that the topology names for an instance; they are checked."""
+        """Say whether the instance's extensions must be checked before this step. The default is no."""
         return False
 
     def list_vacated_nodes(self, instance: str) -> Collection[str]:
-        """Return the nodes from which the step moves the instance's primary, if it is there."""
+        """Return the nodes from which the step moves the instance's primary. The default moves none."""
         return ()
 
     async def check_directories(self, context: Context) -> None:
-        """Refuse the change if the step would create data in a directory that is not empty."""
+        """Hook for steps that create data: refuse a directory that is not empty. The default does nothing."""
 
     async def rehearse(self, context: Context) -> None:
-        """Refuse the change if the step is known to fail, and change nothing.
+        """Hook: refuse the change if the step is known to fail, and change nothing. The default does nothing.
 
         If the work ``is_rehearsed_late``, this is not called, and ``take`` has to make the checks that it needs.
         """
 
     async def prepare(self, context: Context) -> None:
-        """Do the part of the step that precedes the heartbeat, and the ``take`` of all steps."""
+        """Hook that runs before any step's ``take``, and before downtime is measured. The default does nothing."""
 
     @abstractmethod
     async def take(self, context: Context) -> None:
@@ -183,7 +183,7 @@ class FileStep(Step):
 
     @property
     def file_names(self) -> str:
-        """The words that follow "write" in a summary."""
+        """The step's files in short, as they follow "write" in its line of the plan."""
         return name_files(self.paths)
 
 
@@ -242,5 +242,5 @@ class Context:
         return [self.deployment.topology.cluster(name) for name in self.work.serving]
 
     def exists(self, machine: str) -> bool:
-        """Say whether a machine can be inspected before the change; a lab has yet to create its bare machines."""
+        """Say whether a machine exists before the change: a server does, but a lab's new machine does not."""
         return not self.deployment.topology.environment.owns_machines or machine not in self.plan.bare

@@ -155,6 +155,7 @@ class RestartStack(FileStep, ClusterStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Take each node out of the cluster in turn, write its files, and let it rejoin; primaries come last."""
         deployment, stable, progress = context.deployment, context.transition.stable, context.progress
         cluster = stable.topology.cluster(self.cluster)
         for node in update.order_nodes(await up.wait_healthy(stable, cluster, progress)):

@@ -105,6 +105,7 @@ class CopyArchive(MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Copy the archive in passes while the old host serves; then stop that, copy the rest and verify it."""
         deployment, topology = context.deployment, context.deployment.topology
         holder = find_holder(deployment, context.transition.topologies)
         if locate_repository(holder.topology) == locate_repository(topology):

@@ -45,6 +45,7 @@ class InstallMachines(Step):
 
     @override
     def list_tasks(self, context: Context) -> Sequence[Task]:
+        """Return no task, because ``prepare`` takes this step before all others."""
         return ()
 
     @override
@@ -78,6 +79,7 @@ class RejoinMachine(MachineStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Readmit the reinstalled machine, end any node's leftover standby mode, and bring the cluster up."""
         deployment, progress = context.deployment, context.progress
         if any(machine.name == self.machine for machine in deployment.topology.services):  # it is no member
             changes.record_note(deployment.path, "machine", self.machine, changes.MADE)

@@ -170,6 +170,7 @@ class StopOldNode(ReplacementStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Stop each old node after moving its primaries; if it is unreachable, wait until it counts as lost."""
         replacer, progress = Replacer(context.transition, self.replacement), context.progress
         if replacer.has_exchanged_voters:
             return
@@ -196,6 +197,7 @@ class ExchangeVoters(NewNodeStep):
 
     @override
     async def take(self, context: Context) -> None:
+        """Record the new topology as applied, write its files, and give the old node's vote to the new node."""
         replacer, deployment = Replacer(context.transition, self.replacement), context.deployment
         cluster, new, old = replacer.cluster, self.replacement.new, self.replacement.old
         if replacer.has_exchanged_voters:
@@ -267,7 +269,7 @@ class Replacer:
         return await find_primary_node(deployment, deployment.topology.cluster(self.cluster.name), instance)
 
     async def view_candidates(self, old_node: str) -> Deployment:
-        """Return the deployment with the old node, and with the new node if the stack could promote that already."""
+        """Return the deployment for a switchover: with both nodes if the new node is online, else with the old."""
         state = await stack_of(self.cluster).observe(self.desired, self.cluster)
         return self.joint if state.node(self.replacement.new).online else self.transition.find_last_with(old_node)[1]
 

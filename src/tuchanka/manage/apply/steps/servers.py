@@ -147,7 +147,7 @@ def _list_differences(context: Context, step: CopyStep) -> list[Difference]:
 
 
 async def _checkpoint(deployment: Deployment, instance: Instance, primary: str, node: str) -> None:
-    """Make a checkpoint, so that the node's next start is short and replays no WAL with higher settings.
+    """Checkpoint the primary and then the node, so that its next start is short and replays no higher settings.
 
     Raises:
         CommandFailed: the primary has been demoted.

@@ -110,7 +110,7 @@ class AdmitProxies(FileStep, CopyStep):
     changes_proxy_access = True
 
     def choose_deployment(self, context: Context) -> Deployment:
-        """Return the deployment whose topology has the proxies to admit."""
+        """Return the deployment whose proxies to admit: by default the desired one; a subclass overrides this."""
         return context.deployment
 
     @override
