@@ -125,7 +125,7 @@ def run_acceptance(
 
 
 def deploy_topology(call: Call, reviewer: Reviewer, *, dry_run: bool = False) -> StepOutcome:
-    """Run ``apply`` without a further question."""
+    """Run ``apply`` with all clusters confirmed in advance, and return an empty outcome; a failure raises."""
     topology, text = load_topology(call)
     options = ApplyOptions(confirmed=tuple(cluster.name for cluster in topology.clusters), dry_run=dry_run)
     apply_changes(call, topology, text, options, reviewer)
@@ -133,6 +133,7 @@ def deploy_topology(call: Call, reviewer: Reviewer, *, dry_run: bool = False) ->
 
 
 def _check_plan(call: Call) -> StepOutcome:
+    """Run ``plan``, and return a problem for all that differs, was not compared, or is left to apply."""
     proposal = plan_changes(call)
     problems = [f"{difference.where}: {difference.subject} differs" for difference in proposal.plan.differences]
     problems += (f"not compared: {subject}" for subject in proposal.list_uncompared())
@@ -150,6 +151,7 @@ def _operate(call: Call, operation: Operation, subject: str) -> StepOutcome:
 
 
 def _take_step(step: Step) -> StepResult:
+    """Run and time a step. It fails on an error, on a problem that it reports, or by its measured outages."""
     began = time.monotonic()
     try:
         outcome = step.take()
@@ -168,22 +170,23 @@ def _take_step(step: Step) -> StepResult:
 
 
 def _read_servers(topology: Topology) -> tuple[dict[str, ServerFacts], list[TuchankaError]]:
-    """Read each server that answers. This takes no lock, which a failed step may have made impossible."""
+    """Return server → its facts, and the others' errors; without the lock, which a failed step may prevent."""
     servers = Servers(topology)
 
     async def read(name: str) -> tuple[str, ServerFacts]:
         return name, await read_facts(servers, name)
 
-    found, failures = run(apart(*map(read, needed_by(topology, topology.clusters))))
-    return dict(sorted(found)), failures
+    answers, failures = run(apart(*map(read, needed_by(topology, topology.clusters))))
+    return dict(sorted(answers)), failures
 
 
 def _inspect_servers(topology: Topology, record: Acceptance, before_test: Mapping[str, ServerFacts]) -> Acceptance:
-    found, failures = _read_servers(topology)
+    """Return the record with the servers' present facts, and with a finding for each lost server or watchdog."""
+    servers, failures = _read_servers(topology)
     guarded = {node.name for cluster in filter(uses_watchdogs, topology.clusters) for node in cluster.nodes}
     for failure in failures:
         record = record.with_finding(f"not inspected: {failure}")
-    for name, facts in found.items():
+    for name, facts in servers.items():
         had_watchdog = name in guarded and record.servers[name].watchdog is not None
         if had_watchdog and facts.watchdog is None:
             record = record.with_finding(f"{name}: has no watchdog after a boot; load its driver at boot")

@@ -154,7 +154,7 @@ def _recall_topology(call: Call, given: Topology, text: str, options: ApplyOptio
 
 
 def _resume_first_deployment(deployment: Lab | Servers) -> Lab | Servers:
-    """Give servers whose first start was interrupted the topology and the records with which they were installed."""
+    """Return the deployment; after an interrupted first ``apply``, with the topology that was installed then."""
     if isinstance(deployment, Servers) and not deployment.is_deployed and list_unstarted_clusters(deployment):
         return deployment.at(reach_like(load_applied(deployment.folder), deployment.topology))
     return deployment
@@ -166,7 +166,10 @@ def _review_plan[T](
     options: ApplyOptions,
     propose: Callable[[ApplyOptions], tuple[T, Proposal, Sequence[str]]],
 ) -> T:
-    """Return the work of a confirmed plan that is the same after the question. ``propose`` names its clusters."""
+    """Show a plan, have it confirmed, and return its work; ask again if the plan changes during the question.
+
+    ``propose`` returns the work, the plan to show, and the clusters that need the confirmation.
+    """
     work, proposal, clusters = propose(options)
     while True:
         reviewer.show_plan(proposal)
@@ -180,7 +183,7 @@ def _review_plan[T](
 
 
 def _apply_to_adopted(call: Call, topology: Topology, options: ApplyOptions, reviewer: Reviewer) -> ApplyResult:
-    """Change only timeouts and helpers; an adopted cluster has no rehearsal and no record of the change."""
+    """Apply only timeouts and helper programs; an adopted cluster has no rehearsal and no record of the change."""
     if options.renew or options.measure_watchdogs or options.prune or options.take_over:
         what = "--renew, --prune, --take-over and --measure-watchdogs are not supported on an adopted cluster"
         raise InputError(what, where=topology.source, hint="omit these options", code="unsupported")
@@ -206,8 +209,8 @@ def _apply_to_adopted(call: Call, topology: Topology, options: ApplyOptions, rev
         if options.dry_run or not work.steps:
             return ApplyResult(proposal, work.left, None)
         with call.frontend.show_progress() as progress:
-            kept, after = run(adopted.apply_managed(servers, work, progress))
-    call.frontend.inform(f"the replaced files are in {kept} on the nodes")
+            backup_directory, after = run(adopted.apply_managed(servers, work, progress))
+    call.frontend.inform(f"the replaced files are in {backup_directory} on the nodes")
     for obstacle in after.plan.obstacles:
         raise DeploymentError(f"after the change: {obstacle.what}", where=obstacle.where, hint=obstacle.hint)
     return ApplyResult(proposal, after.plan.differences, Outcome(after.plan, {}))
@@ -224,30 +227,30 @@ class _Change:
     text: str
 
     def apply_once(self, options: ApplyOptions) -> tuple[Survey, Work, Outcome | None]:
-        """Have one plan confirmed, rehearse it, and carry it out; without a change there is no outcome."""
+        """Confirm, rehearse and apply one plan; return the comparison, the work, and the outcome or ``None``."""
         deployment, frontend = self.deployment, self.call.frontend
-        found, work = _review_plan(self.call, self.reviewer, options, self._propose)
-        transition = make_transition(deployment, found.topology)
+        survey, work = _review_plan(self.call, self.reviewer, options, self._propose)
+        transition = make_transition(deployment, survey.topology)
         with frontend.show_progress() as progress:
-            lagging = run(rehearse_work(transition, found.plan, work, progress))
+            lagging = run(rehearse_work(transition, survey.plan, work, progress))
             if options.dry_run:
-                return found, work, None
+                return survey, work, None
             for cluster in lagging:
                 run(wait_healthy(transition, cluster, progress))
-        if found.measurable and (options.measure_watchdogs or self.reviewer.offer_measurement(found.measurable)):
-            for node in found.measurable:
+        if survey.measurable and (options.measure_watchdogs or self.reviewer.offer_measurement(survey.measurable)):
+            for node in survey.measurable:
                 with frontend.show_progress() as progress:
-                    measurement = run(measure_server(deployment.at(found.topology), node, progress))
+                    measurement = run(measure_server(deployment.at(survey.topology), node, progress))
                 frontend.inform(f"{node}: {measurement.identity}: {measurement.summary}")
             confirmed = (*options.confirmed, *work.clusters)
             options = replace(options, confirmed=confirmed, measure_watchdogs=False)
-            found, work = _review_plan(self.call, self.reviewer, options, self._propose)
-        topology, plan = found.topology, found.plan
+            survey, work = _review_plan(self.call, self.reviewer, options, self._propose)
+        topology, plan = survey.topology, survey.plan
         is_open = read_unfinished_changes(deployment.path) or read_entry(deployment.path, ApplyEntry()).report
         if not (work.steps or plan.keys or list_replica_steps(plan) or is_open):
             if isinstance(deployment, Servers) and not (plan.silent or plan.unseen):  # they have these timeouts
                 record_applied(deployment.path, factors_of(topology))
-            return found, work, None
+            return survey, work, None
         if isinstance(deployment, Servers):
             if not deployment.is_deployed:
                 deployment.begin_with(self.text, self.call.topology_folder, profile_timeouts(topology))
@@ -258,23 +261,24 @@ class _Change:
             record_inheritance(deployment.path, plan.inheritance)
         with frontend.show_progress() as progress:
             repeated = options.format_repeated()
-            return found, work, run(apply_topology(deployment, topology, self.text, plan, work, repeated, progress))
+            return survey, work, run(apply_topology(deployment, topology, self.text, plan, work, repeated, progress))
 
     def _propose(self, options: ApplyOptions) -> tuple[tuple[Survey, Work], Proposal, Sequence[str]]:
-        found = self._compare(options)
-        if found.plan.obstacles[1:]:  # ``decide_steps`` names only the first
-            self.reviewer.show_plan(Proposal(found.topology, found.plan))
-        topologies = self.deployment.topology, found.topology, read_unfinished_topologies(self.deployment)
+        """Compare and plan; return the comparison with its work, the plan to show, and the clusters to confirm."""
+        survey = self._compare(options)
+        if survey.plan.obstacles[1:]:  # ``decide_steps`` names only the first
+            self.reviewer.show_plan(Proposal(survey.topology, survey.plan))
+        topologies = self.deployment.topology, survey.topology, read_unfinished_topologies(self.deployment)
         work = decide_steps(
-            found.plan, *topologies, take_over=options.take_over, prune=options.prune, renew=options.renew
+            survey.plan, *topologies, take_over=options.take_over, prune=options.prune, renew=options.renew
         )
         for line in run(_describe_slot_losses(self.deployment, work.steps)):
             self.call.frontend.warn(line)  # the confirmation of the plan covers that loss
-        last = list_replica_steps(found.plan)
+        last = list_replica_steps(survey.plan)
         clusters = dict.fromkeys(
-            (*work.clusters, *(found.topology.find_replica(step.machine)[0].name for step in last))
+            (*work.clusters, *(survey.topology.find_replica(step.machine)[0].name for step in last))
         )
-        return (found, work), Proposal(found.topology, found.plan, (*work.steps, *last)), [*clusters]
+        return (survey, work), Proposal(survey.topology, survey.plan, (*work.steps, *last)), [*clusters]
 
     def _compare(self, options: ApplyOptions) -> Survey:
         with self.call.frontend.show_progress() as progress, progress.step("compare", self.topology.name):
@@ -300,4 +304,5 @@ async def _describe_slot_losses(deployment: Lab | Servers, steps: Sequence[Step]
 
 
 def _pick_worst_gaps(first: Mapping[str, Gap], second: Mapping[str, Gap]) -> dict[str, Gap]:
+    """Return instance → the worse of its outages in two runs."""
     return dict(sorted((*first.items(), *second.items()), key=lambda item: rank_gap(item[1])))

@@ -29,7 +29,7 @@ def check_topology(topology: Topology, *, is_change: bool = False) -> tuple[Prob
 
 
 def _predict_password_files(topology: Topology, *, is_change: bool) -> Topology:
-    """Return the topology in which a cluster that was made of a single server leaves ``.pgpass`` to its owner.
+    """Return the topology for the path check: instances that may come from a single server own no ``.pgpass``.
 
     Only the deployment's state knows that after ``data_from`` has been removed. This computer may lack the state, so
     a change leaves the question to its plan.

@@ -46,7 +46,7 @@ class Output:
     """Whether ``status`` may answer from the machines' last reports."""
 
     def reword(self, problem: str) -> str:
-        """Return a problem of a cluster as the reader should see it."""
+        """Return a cluster's problem as it is shown; this default changes nothing, and subclasses override it."""
         return problem
 
     def show_status(self, seen: Seen) -> None:
@@ -83,10 +83,8 @@ def open_deployment(
     """Return the deployment that a topology file describes, or the lab in a state directory.
 
     The arguments are the command line's ``--topology``, ``--lab`` and ``--without-majority``. The deployment need not
-    exist yet, and no machine is contacted. ``on_event`` gets the events of all calls, in a worker thread.
-
-    Raises:
-        InputError: the topology file is unreadable or invalid.
+    exist yet, and no machine is contacted. ``on_event`` gets the events of all calls, in a worker thread. An
+    unreadable or invalid topology file raises ``InputError``.
     """
     file, folder = (None if path is None else Path(path).absolute() for path in (topology, lab))
     deployment = Deployment(file, folder, on_event, without_majority)
@@ -117,6 +115,7 @@ class Deployment:
         confirm: bool | Callable[[str], bool] = False,
         max_rate: str | None = None,
     ) -> T:
+        """Return ``work(call)``: for a command directly, otherwise in a worker thread with a new call and a log."""
         if self._command is not None:
             return work(self._command)
         from tuchanka.api.events import EventFrontend
@@ -345,7 +344,7 @@ class Deployment:
 
 @contextmanager
 def _log_call(command: str) -> Iterator[None]:
-    """Keep the log of a call as of a command, and name the file in a note on errors that it may explain."""
+    """Write a command log for the block, and name its file in a note on each error that the log may explain."""
     with logbook.keeping(command, logbook.USERS_LOGS):
         try:
             yield
@@ -365,6 +364,7 @@ class _FunctionReviewer:
         pass
 
     def confirm_plan(self, proposal: Proposal, clusters: Sequence[str], confirmed: Sequence[str]) -> bool:
+        """Raise ``NotConfirmed`` unless all clusters are confirmed; return whether ``accept`` had to be asked."""
         missing = [name for name in clusters if name not in confirmed]
         if missing and self.accept is None:
             raise NotConfirmed(f"this would change {' and '.join(missing)}", hint=f"pass confirm={list(clusters)}")
@@ -373,6 +373,7 @@ class _FunctionReviewer:
         return bool(missing)
 
     def offer_measurement(self, nodes: Sequence[str]) -> bool:
+        """Decline to reset the servers for a measurement of their watchdogs: there is no user to ask."""
         return False
 
 

@@ -32,7 +32,10 @@ Review = Callable[[Detachment], bool]
 
 
 def detach_replica(call: Call, name: str, review: Review, *, is_disaster: bool, force: bool = False) -> Detachment:
-    """Move the service to a replica, which becomes a single server."""
+    """Promote a replica to a single server in place of its cluster, if ``review`` accepts; return the plan.
+
+    With ``is_disaster``, the nodes are lost. ``force`` then accepts an unpromotable replica, or lost archived WAL.
+    """
     topology, _ = load_topology(call)
     cluster, replica = topology.find_replica(name)
     if not topology.on_servers:
@@ -73,7 +76,7 @@ def _end_record(call: Call, cluster: str) -> None:
 
 
 def _hand_over(call: Call, replica: Servers, name: str, plan: Detachment, review: Review) -> Detachment:
-    """Stop the running cluster, and promote the replica when it has all WAL."""
+    """If ``review`` accepts the plan, stop the cluster, and promote the replica once it has all WAL."""
     with lock_servers(call) as servers:
         require_recent_nodes(call, servers)
         first = f"{plan.cluster}: stop the cluster for good", f"{name}: replay all WAL, so that no commit is lost"
@@ -86,7 +89,7 @@ def _hand_over(call: Call, replica: Servers, name: str, plan: Detachment, review
 
 
 def _abandon(call: Call, servers: Servers, name: str, plan: Detachment, review: Review, *, force: bool) -> Detachment:
-    """Promote the replica without the old nodes, and so without the lock, which is on those nodes."""
+    """If ``review`` accepts the losses, promote the replica without the old nodes and without their lock."""
     with call.frontend.show_progress() as progress, progress.step("inspect", name) as note:
         plan = replace(plan, losses=run(disaster.check_disaster(servers, name, note, force=force)))
     if not review(plan):
@@ -97,7 +100,7 @@ def _abandon(call: Call, servers: Servers, name: str, plan: Detachment, review: 
 
 
 def rescue_replica(call: Call, name: str, time: str, review: Review) -> Detachment:
-    """Recover a delayed replica to a time, as an isolated copy."""
+    """If ``review`` accepts the plan, recover a delayed replica to a time as an isolated copy; return the plan."""
     topology, _ = load_topology(call)
     cluster, replica = topology.find_replica(name)
     at = make_target(at=time, position=None, latest=False, timezone=topology.timezone).at

@@ -24,12 +24,7 @@ def adapt_ssh(text: str, topology: Topology, config: str | None, host: str, addr
 
 
 async def download_topology(host: str, config: str | None) -> str:
-    """Return the text of the newest topology on ``host`` and the other nodes that answer.
-
-    Raises:
-        MachineError: the host can't be reached.
-        DeploymentError: it is no node of a deployment.
-    """
+    """Return the newest topology text on the nodes that answer; raise if ``host`` is unreachable or no node."""
     first = server(host, host, config)
     files = state_copy.unpack(await first.get(STATE), host) if (await show_version(first)).stdout.strip() else {}
     if KEPT not in files:

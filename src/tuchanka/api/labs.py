@@ -47,6 +47,7 @@ def bring_up_clusters(call: Call, names: Sequence[str] | None) -> None:
 
 
 async def _create_with_replicas(lab: Lab, clusters: tuple[Cluster, ...], progress: Progress) -> None:
+    """Create and start the clusters, end the journal's changes that a start ends, and update the replicas."""
     await up.create_and_start(lab, clusters, progress, heal=heal_injected)
     await end_stopping_changes(lab, [cluster.name for cluster in clusters])
     await update_replicas(lab, [replica.name for cluster in clusters for replica in cluster.replicas], progress)

@@ -155,7 +155,7 @@ def _refuse_unsupported(call: Call, topology: Topology) -> None:
         what = f"'{command}' may change the cluster, which is not managed"
         raise DeploymentError(what, where=where, hint="add managed = true at the top of the file", code="not-managed")
     for cluster in topology.clusters if topology.adopted else ():
-        if not all(own.found and own.found.user == "postgres" for own in cluster.instances):
+        if not all(instance.found and instance.found.user == "postgres" for instance in cluster.instances):
             what = f"'{command}' needs the tables 'found', and instances that run as the account postgres"
             raise DeploymentError(what, where=f"{where}: clusters.{cluster.name}", hint="use the cluster's own tools")
 
@@ -179,7 +179,7 @@ def is_built_from(call: Call, topology: Topology) -> bool:
 
 
 def is_named_after_topology(folder: StateFolder) -> bool:
-    """Return whether the folder has a lab that this user can open, and has the name of that lab's topology."""
+    """Return whether the folder holds a lab that this user can open, and is named like that lab's topology."""
     try:
         return folder.exists and folder.load_topology().name == folder.path.name
     except TopologyError, DeploymentError:  # a damaged lab has to be named
@@ -187,11 +187,7 @@ def is_named_after_topology(folder: StateFolder) -> bool:
 
 
 def load_applied(folder: StateFolder) -> Topology:
-    """Return the topology that was applied last, from the copy in a deployment's state directory.
-
-    Raises:
-        DeploymentError: the directory contains no deployment.
-    """
+    """Return the topology that was applied last; raise ``DeploymentError`` if the folder has no deployment."""
     folder.read_marker()
     return _load_copy(folder)
 
@@ -231,17 +227,13 @@ def open_as_described(call: Call) -> Lab | Servers:
 
 
 def open_as_deployed(call: Call) -> Lab | Servers:
-    """Return the lab, or the servers with the topology that was applied last.
-
-    Raises:
-        DeploymentError: nothing is deployed.
-    """
+    """Return the lab, or the servers with their applied topology; raise ``DeploymentError`` if undeployed."""
     topology, _ = load_topology(call)
     return _require_deployed(call, open_servers(call), topology) if topology.on_servers else open_lab(call)
 
 
 def _require_deployed(call: Call, servers: Servers, wanted: Topology) -> Servers:
-    """A cluster must be repairable while its file has unapplied changes, so these cause only a warning."""
+    """Return the servers, or raise if undeployed. Unapplied changes only warn, so that a repair stays possible."""
     if not servers.is_deployed:
         what = "nothing is deployed on these servers"
         raise DeploymentError(what, where=wanted.source, hint="run 'tuchanka apply'", code="not-deployed")
@@ -334,11 +326,7 @@ def open_lab(call: Call, *, create: bool = False) -> Lab:
 
 @contextmanager
 def lock_deployment(call: Call) -> Iterator[Lab | Servers]:
-    """Lock and open the lab, or the servers with the topology that was applied last.
-
-    Raises:
-        DeploymentBusy: another command or call holds the lock.
-    """
+    """Lock and yield the lab, or the servers with their applied topology; raise ``DeploymentBusy`` if locked."""
     topology, text = load_topology(call)
     if topology.on_servers:
         with lock_servers(call) as servers:
@@ -414,7 +402,7 @@ def lock_lab(call: Call, *, create: bool = False) -> Iterator[Lab]:
 
 
 def require_recent_nodes(call: Call, deployment: Lab | Servers) -> None:
-    """Refuse nodes from before the previous release, unless the command ends a change, which ``apply`` cannot."""
+    """Raise if nodes predate the previous release, unless the command ends a change that ``apply`` cannot end."""
     if deployment.topology.adopted or (call.command in {"move", "upgrade"} and moves.read_all(deployment.path)):
         return
     journal = read_journal(deployment.path)
@@ -425,7 +413,7 @@ def require_recent_nodes(call: Call, deployment: Lab | Servers) -> None:
 
 @contextmanager
 def _report_changes(call: Call, deployment: Lab | Servers) -> Iterator[None]:
-    """Warn of the unfinished changes of other commands, and afterwards of the work that the block still owes."""
+    """Warn of other commands' unfinished changes, and after the block of the follow-up work that it has noted."""
     for change in abandon_changes(deployment.path):
         if call.command not in {change.resume[0], *change.undo[:1]}:
             call.frontend.warn(str(change))
@@ -437,7 +425,7 @@ def _report_changes(call: Call, deployment: Lab | Servers) -> Iterator[None]:
 
 @contextmanager
 def _pause_rejoin(call: Call, deployment: Lab | Servers) -> Iterator[None]:
-    """Keep the nodes from repairing what the block stops on purpose."""
+    """Pause the nodes' automatic rejoin during the block, unless the command is one of ``BESIDE_REJOIN``."""
     if call.command not in BESIDE_REJOIN:
         run(pause_rejoin(deployment, command=call.command))
     try:

@@ -34,7 +34,7 @@ from tuchanka.topology.types import Cluster
 
 
 def run_planned_work[T](call: Call, work: Callable[[Progress], Coroutine[Any, Any, T]]) -> T:
-    """Run work that moves a primary. If it stops to spare a failover slot, ask the frontend, and run it again."""
+    """Run work that moves a primary, and return its result; repeat it once a failover slot's loss is confirmed."""
     accepted: frozenset[tuple[str, str]] = frozenset()
     while True:
         before = MAY_BE_LOST.set(accepted)
@@ -187,7 +187,7 @@ def _restore_replica(
 
 
 def require_start_permit(call: Call, deployment: Deployment, cluster: Cluster) -> None:
-    """Raise ``DeploymentError`` if a detached replica has taken the cluster's place, and warn if that is unknown."""
+    """Raise if a replica was promoted in the cluster's place, warn if unknown, and cancel an unfinished detach."""
     for name in run(marks.permit_start(deployment, cluster)):
         call.frontend.warn(f"the replica {name} does not answer; if it was promoted, there will be two primaries")
 
@@ -195,6 +195,7 @@ def require_start_permit(call: Call, deployment: Deployment, cluster: Cluster) -
 def _run_standalone(
     call: Call, deployment: Deployment, cluster: Cluster, node: str, *, dry_run: bool
 ) -> RestoreResult:
+    """After a confirmation, promote a node's copies without the cluster manager, a VIP or failover."""
     with call.frontend.show_progress() as progress:
         plan = run(restore.plan_standalone(deployment, cluster, node, progress))
     if not dry_run:
@@ -215,6 +216,7 @@ def _run_standalone(
 def _restore_from_archive(
     call: Call, deployment: Deployment, request: RestoreRequest, paths: Sequence[str], *, dry_run: bool
 ) -> RestoreResult:
+    """After a confirmation, recover a whole cluster from its archive, or from the archives at ``paths``."""
     with call.frontend.show_progress() as progress:
         plan = run(recovery.plan_total_loss(deployment, request.cluster, progress, force=request.force, paths=paths))
     for name, point in plan.points.items():
@@ -229,8 +231,10 @@ def _restore_from_archive(
         for name, result in results.items():
             call.frontend.inform(f"{name}: {result}")
         for name in plan.sources:
-            own = locate_own_archive(deployment, name)
-            call.frontend.inform(f"{name}: the new archive is {own}; 'tuchanka archive status' shows its backups")
+            new_archive = locate_own_archive(deployment, name)
+            call.frontend.inform(
+                f"{name}: the new archive is {new_archive}; 'tuchanka archive status' shows its backups"
+            )
         _report_absent_nodes(call, request.cluster, plan.away)
     return RestoreResult(tuple(plan.steps))
 

@@ -87,7 +87,7 @@ def plan_changes(call: Call) -> Proposal:
 
 
 def add_missing_dependency(plan: Plan, refusal: TuchankaError) -> Plan:
-    """Return the plan with a refusal among its obstacles, if a node of a takeover lacks a file or a locale."""
+    """Return the plan, with ``refusal`` as an obstacle if a single server's takeover lacks a file or a locale."""
     if not plan.takeovers or refusal.code != "dependency-missing":
         return plan
     return replace(plan, obstacles=(*plan.obstacles, Problem(refusal.where, refusal.what, refusal.hint)))

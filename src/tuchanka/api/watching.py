@@ -75,12 +75,14 @@ class ClusterWatch:
         self.reasons: dict[str, tuple[str, ...]] = {}
 
     async def look(self, *, reads_kept: bool = True) -> Seen:
-        """Observe the clusters once, and return their states and problems."""
+        """Observe the clusters once; with ``reads_kept``, a thorough pass also rereads the monitors' reports."""
         thorough = time.monotonic() - self._looked >= THOROUGH_S
-        looks = together(*(stack_of(one).observe(self.deployment, one, thorough=thorough) for one in self.chosen))
+        observing = together(
+            *(stack_of(cluster).observe(self.deployment, cluster, thorough=thorough) for cluster in self.chosen)
+        )
         if thorough:
             names = [*chain(*self._machines.values())]
-            probes = both(looks, service_health.problems(self.deployment, names))
+            probes = both(observing, service_health.problems(self.deployment, names))
             _, (states, self._problems) = await both(
                 self._refresh_monitor_reports(names if reads_kept else ()), probes
             )
@@ -92,11 +94,11 @@ class ClusterWatch:
             self._states = {state.name: state for state in states}
             self._looked = time.monotonic()
         else:
-            states = [carry_over_checks(self._states.get(state.name), state) for state in await looks]
+            states = [carry_over_checks(self._states.get(state.name), state) for state in await observing]
         return self._judge(states)
 
     async def _find_blank(self, states: Sequence[ClusterState]) -> frozenset[str]:
-        """A blank machine always causes a finding, so the machines of a healthy cluster are not asked."""
+        """Return the machines without tuchanka's files. They always cause a finding, so healthy ones are skipped."""
         suspects = set[str]()
         for cluster, state in zip(self.chosen, states, strict=True):
             if list_findings(state, cluster) or any(self._problems[name] for name in self._machines[cluster.name]):
@@ -110,6 +112,7 @@ class ClusterWatch:
         await read_kept(self.deployment, machines, self._kept)
 
     def _judge(self, states: Sequence[ClusterState], age_s: float | None = None) -> Seen:
+        """Return the states with their findings and warnings, and update ``reasons``; ``age_s`` dates the states."""
         stamp = partial(_stamp_findings, observer=socket.gethostname(), observed_at=time.time() - (age_s or 0))
         findings, warnings, self.reasons = {}, {}, {}
         for cluster, state in zip(self.chosen, states, strict=True):
@@ -117,18 +120,18 @@ class ClusterWatch:
             off = {finding.subject for finding in of_cluster if finding.code == "node-off"}
             machines = (name for name in self._machines[cluster.name] if name not in off)
             of_services = list_service_findings({name: self._problems[name] for name in machines})
-            found = blank.correct_findings(
+            corrected = blank.correct_findings(
                 (*of_cluster, *of_services), self.deployment.topology, cluster, self._blank
             )
             self.reasons[cluster.name] = tuple(
-                finding.text if finding in of_services else self.say(self.here(finding.text)) for finding in found
+                finding.text if finding in of_services else self.say(self.here(finding.text)) for finding in corrected
             )
-            findings[cluster.name] = stamp(found)
+            findings[cluster.name] = stamp(corrected)
             warnings[cluster.name] = stamp(list_warnings(state, cluster, self.get_outlooks(cluster)))
         return Seen(states, self.reasons, self._services, self._problems, findings, warnings, age_s, self._blank)
 
     def get_outlooks(self, cluster: Cluster) -> dict[str, str]:
-        """Return the outlook of each machine of a cluster that has answered the last look."""
+        """Return machine → its disk and update records, for the cluster's machines whose monitors have answered."""
         return {name: self._kept[name].outlook for name in self._machines[cluster.name] if name in self._kept}
 
     async def look_at_once(self, inform: Callable[[str], None]) -> Seen:
@@ -138,17 +141,17 @@ class ClusterWatch:
         """
         reading = asyncio.create_task(self._refresh_monitor_reports([*chain(*self._machines.values())]))
         fresh: asyncio.Task[Seen] | None = None
-        late_at, is_told = time.monotonic() + paced(KEPT_S), False
+        late_at, has_informed = time.monotonic() + paced(KEPT_S), False
         try:
             while not (fresh and fresh.done()):
                 await asyncio.wait([reading], timeout=POLL_S)
                 is_done, is_node = reading.done(), self.deployment.topology.is_node
-                loads = [own.observation.is_overloaded for name, own in self._kept.items() if is_node(name)]
+                loads = [record.observation.is_overloaded for name, record in self._kept.items() if is_node(name)]
                 if is_done and any(loads) and (seen := await self._recall()):
                     return seen
                 is_late = is_done or time.monotonic() > late_at
-                if is_late and any(loads) and not is_told:
-                    is_told = True
+                if is_late and any(loads) and not has_informed:
+                    has_informed = True
                     for cluster in self.chosen:
                         if summary := describe_service(cluster, self._kept):
                             inform(f"{cluster.name}: {summary}; waiting for the details")
@@ -163,20 +166,22 @@ class ClusterWatch:
             await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _recall(self) -> Seen | None:
-        kept, states = self._kept, []
-        ages = [own.age_s for own in kept.values() if own.age_s is not None]
+        """Return an observation made of the monitors' stored reports; ``None`` if any is missing or unusable."""
+        stored, states = self._kept, []
+        ages = [record.age_s for record in stored.values() if record.age_s is not None]
         if len(ages) < len({*chain(*self._machines.values())}):
             return None
         for cluster in self.chosen:
-            reports = {node.name: kept[node.name].report for node in cluster.nodes}
+            reports = {node.name: stored[node.name].report for node in cluster.nodes}
             if not (state := stack_of(cluster).join_kept_reports(self.deployment.topology, cluster, reports)):
                 return None
             states.append(state)
-        self._problems = {name: list_service_problems(name, own.report) for name, own in kept.items()}
+        self._problems = {name: list_service_problems(name, record.report) for name, record in stored.items()}
         self._services = await service_health.machines(self.deployment, self._problems)
         return self._judge(states, max(ages))
 
     async def _add_losses(self, cluster: Cluster, state: ClusterState) -> ClusterState:
+        """Return the state with findings about commits that a failover has lost, if any copy is stopped."""
         if not any(copy.role == "stopped" for instance in state.instances for copy in instance.copies):
             return state
         from tuchanka.manage.operations.losses import add_loss_findings  # noqa: PLC0415 - status starts sooner
