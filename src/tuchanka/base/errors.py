@@ -36,7 +36,7 @@ SAYS_WHY = re.compile(r"\b(error|fatal|panic):", re.IGNORECASE)
 
 
 def in_words(argv: Sequence[str]) -> str:
-    """Name a command's program and what it was told to do, such as ``pg_ctl start`` or ``systemctl stop pacemaker``.
+    """Return a short name for a command line, such as ``pg_ctl start`` or ``systemctl stop pacemaker``.
 
     Options and their values are omitted: a partial connection string would only confuse. A shell's script goes by
     the name that it was given (``sh -c SCRIPT NAME``, ``sh -s NAME``).
@@ -44,11 +44,11 @@ def in_words(argv: Sequence[str]) -> str:
     words = list(dropwhile(lambda word: word == "env" or "=" in word, argv)) or list(argv)
     program = words[0].rpartition("/")[2]
     if words[1:2] in (["-c"], ["-s"]):
-        told = [name for name in words[3 if words[1] == "-c" else 2 :][:1] if name != program]
+        arguments = [name for name in words[3 if words[1] == "-c" else 2 :][:1] if name != program]
     else:
         options = [word.startswith("-") and "=" not in word for word in words]
-        told = [word for value, word in zip(options, words[1:], strict=False) if not value]
-    return " ".join([program, *[word for word in told if PLAIN_WORD.fullmatch(word)][:MOST_WORDS]])
+        arguments = [word for value, word in zip(options, words[1:], strict=False) if not value]
+    return " ".join([program, *[word for word in arguments if PLAIN_WORD.fullmatch(word)][:MOST_WORDS]])
 
 
 class TuchankaError(Exception):
