@@ -102,7 +102,7 @@ def _is_unseen(state: ClusterState) -> bool:
 
 
 def _select_proven(state: ClusterState, metrics: Sequence[Metric]) -> Iterator[Metric]:
-    """Yield the metrics that the answering nodes prove by themselves: their own problems, and several primaries."""
+    """Yield the metrics that hold in an unknown cluster state: answering nodes' faults, and several primaries."""
     silent = {node.name for node in state.nodes if node.silent}
     for metric in metrics:
         if metric.value and ALARM_OF.get(metric.name) in LOCAL_ALARMS and metric.about not in silent:
@@ -136,7 +136,7 @@ def measure_cluster(
 
 
 def measure_outlooks(cluster: Cluster, outlooks: Mapping[str, str]) -> Iterator[Metric]:
-    """Yield the metrics of each machine's early warnings; ``outlooks`` maps a machine to its recorded outlook."""
+    """Yield each machine's metrics of filling disks and pending updates; ``outlooks`` has their records."""
     for machine, outlook in outlooks.items():
         warnings = [*judge_outlook(cluster, machine, outlook)]
         for metric in _make_counters(OUTLOOK_ALARMS, {"cluster": cluster.name, "machine": machine}):
@@ -284,7 +284,7 @@ class Judged:
 
     @property
     def key(self) -> str:
-        """Identifies the alarm within its cluster."""
+        """The alarm's name and subject, which identify it within its cluster."""
         return f"{self.alarm.name} {self.about}"
 
     @property

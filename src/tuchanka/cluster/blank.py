@@ -33,13 +33,13 @@ def list_machines(topology: Topology, cluster: Cluster) -> list[str]:
 
 
 def list_suspects(topology: Topology, cluster: Cluster, state: ClusterState) -> list[str]:
-    """Return the machines that are worth asking: neither a node that runs the cluster, nor a silent node. Pure."""
+    """Return the machines that may lack tuchanka's files: all but running and unreachable nodes. Pure."""
     settled = {node.name for node in state.nodes if node.stack_running or node.silent}
     return [name for name in list_machines(topology, cluster) if name not in settled]
 
 
 async def find_blank(deployment: Deployment, names: Collection[str]) -> set[str]:
-    """Return those of the servers that are known to be blank; a server that does not answer in time is not."""
+    """Return the named servers that have none of tuchanka's files; one that answers too late is left out."""
     if not (names and isinstance(deployment, Servers)) or deployment.topology.adopted:
         return set()
 
@@ -61,7 +61,7 @@ async def find_blank(deployment: Deployment, names: Collection[str]) -> set[str]
 
 
 async def refuse_blank(deployment: Deployment, name: str) -> None:
-    """Raise ``DeploymentError`` if ``name`` is that of a blank server."""
+    """Raise ``DeploymentError`` if ``name`` is a server without tuchanka's files, as after a reinstallation."""
     if deployment.topology.has_machine(name) and await find_blank(deployment, [name]):
         raise DeploymentError(IS_BLANK, where=name, hint=INSTALL.hint, code="installation-lost")
 
@@ -69,12 +69,12 @@ async def refuse_blank(deployment: Deployment, name: str) -> None:
 def replace_service_problems(
     problems: Mapping[str, tuple[str, ...]], blank: Collection[str]
 ) -> dict[str, tuple[str, ...]]:
-    """Return machine → the problems of its services; a blank machine has only that problem. Pure."""
+    """Return machine → its service problems; a ``blank`` (reinstalled) machine gets only that problem. Pure."""
     return {name: (f"{name}: {IS_BLANK}",) if name in blank else lines for name, lines in problems.items()}
 
 
 def correct_state(state: ClusterState, blank: Collection[str]) -> ClusterState:
-    """Return the state without its pairs if all nodes are blank, since no such node waits for another. Pure."""
+    """Return the state without synchronous pairs if all nodes are ``blank`` (reinstalled): none waits. Pure."""
     if not all(node.name in blank for node in state.nodes):
         return state
     return replace(state, instances=tuple(replace(instance, pair=None) for instance in state.instances))
@@ -83,7 +83,7 @@ def correct_state(state: ClusterState, blank: Collection[str]) -> ClusterState:
 def correct_findings(
     findings: Sequence[Finding], topology: Topology, cluster: Cluster, blank: Collection[str]
 ) -> list[Finding]:
-    """Replace what the probes have made of the blank machines by one finding for each of those machines. Pure."""
+    """Return the findings, with a single one in place of those about each ``blank`` (reinstalled) machine. Pure."""
     names = [name for name in list_machines(topology, cluster) if name in blank]
     if all(node.name in names for node in cluster.nodes):
         services = (finding for finding in findings if finding.code == "service" and finding.subject not in names)
@@ -108,7 +108,7 @@ def correct_findings(
 
 
 def _correct_other_findings(findings: Sequence[Finding], blank: Collection[str]) -> Iterator[Finding]:
-    """Yield the findings that are not about a blank machine; the advice to restore such a machine becomes "apply"."""
+    """Yield the findings that are not about a reinstalled machine; advise ``apply`` for it, not ``restore``."""
     for finding in findings:
         if (finding.node or finding.subject) in blank and finding.code not in ABOUT_SERVICE:
             continue
@@ -120,7 +120,7 @@ def _correct_other_findings(findings: Sequence[Finding], blank: Collection[str])
 
 
 def _describe_total_loss(topology: Topology, cluster: Cluster) -> Finding:
-    """Return the finding for a cluster whose nodes are all blank."""
+    """Return the finding for a cluster in which no node has tuchanka's files, as after a reinstallation."""
     template = "run {} to deploy an empty cluster"
     if topology.archive:
         recovery = quote_command((*RESTORE, cluster.name, "--from-archive"))

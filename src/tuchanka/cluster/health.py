@@ -90,7 +90,7 @@ def _report_changes(state: ClusterState, *, has_problems: bool) -> Iterator[Find
 
 
 def _restrict_to_facts(state: ClusterState, problems: Iterable[Finding]) -> Iterator[Finding]:
-    """Yield what to report while a change controls the servers: lost nodes, and problems that explain no alarm.
+    """Yield the findings to report while a change overrides the cluster: lost nodes, and those without an alarm.
 
     The remedies of the other problems could stop the server that the change has put in place.
     """
@@ -194,7 +194,7 @@ def _describe_last_write(seconds_since_1970: int, unread_nodes: Sequence[str]) -
 
 
 def _find_absence(node: NodeState) -> Finding | None:
-    """Return the first reason, if any, why a node takes no part in its cluster."""
+    """Return a finding with the first reason why a node takes no part in its cluster; ``None`` if it does."""
     name, report = node.name, partial(_report_absence, subject=node.name)
     restore = Advice() if node.rejoin else advise("run {} to bring it back", *RESTORE, name)
     candidates = (
@@ -412,7 +412,7 @@ def carry_over_checks(thorough: ClusterState | None, quick: ClusterState) -> Clu
 
 
 def _carry_over_instance(thorough: InstanceState | None, quick: InstanceState) -> InstanceState:
-    """Add a thorough observation's results to an instance. Its doubts and slots hold only for the same primary."""
+    """Return ``quick`` with the checks of ``thorough``; its failover doubts and slots need the same primary."""
     copies = []
     for copy in quick.copies:
         checked = (thorough and thorough.copy(copy.node)) or copy

@@ -33,7 +33,7 @@ def find_link_problems(state: ClusterState, cluster: Cluster) -> Iterator[Findin
 
 
 def is_explained(state: ClusterState, link: LinkState) -> bool:
-    """Say whether the link only misses nodes that are evidently cut off themselves."""
+    """Return whether a link's only fault is that it can't reach nodes whose own links are evidently down."""
     if not link.has_carrier or link.silent_gateways or not link.unreached:
         return False
     ends = {node.name: end for node in state.nodes for end in node.links if end.network == link.network}

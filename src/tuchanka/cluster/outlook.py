@@ -40,7 +40,7 @@ def predict_full(samples: Sequence[tuple[int, int]], now: int) -> float | None:
 
 
 def list_warnings(state: ClusterState, cluster: Cluster, outlooks: Mapping[str, str]) -> tuple[Finding, ...]:
-    """Return a cluster's warnings; ``outlooks`` has what ``SHOW_OUTLOOK`` has printed on each machine."""
+    """Return the warnings of full disks, updates and late checks; ``outlooks`` has each machine's records."""
     warnings = [warning for machine, text in outlooks.items() for warning in judge_outlook(cluster, machine, text)]
     for instance in state.instances:
         for node in (copy.node for copy in instance.copies if copy.gauges.get("instance_checks_late")):
@@ -52,7 +52,7 @@ def list_warnings(state: ClusterState, cluster: Cluster, outlooks: Mapping[str, 
 
 
 def judge_outlook(cluster: Cluster, machine: str, text: str) -> Iterator[Finding]:
-    """Yield the warnings of one machine, by its own clock. A damaged line is skipped."""
+    """Yield a machine's warnings of filling disks and security updates, by its own clock; skip damaged lines."""
     warn = partial(Finding, subject=machine, observer=machine)
     now, packages, disks = 0, [], defaultdict[str, list[tuple[int, int]]](list)
     for line in text.splitlines():

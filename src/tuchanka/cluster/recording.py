@@ -24,7 +24,7 @@ def read_shared_record(folder: Path, cluster: str) -> dict[str, str] | None:
 
 
 async def record_shared(deployment: Deployment, cluster: Cluster) -> None:
-    """Record what this version renders for the cluster, whose nodes run."""
+    """Record the CIB or DCS configuration that this version renders for a running cluster, to detect drift."""
     rendered = await configuration_of(cluster).render_shared(
         deployment, deployment.topology, cluster, cluster.nodes[-1].name
     )

@@ -56,17 +56,17 @@ class NodeState:
 
     @property
     def failures(self) -> Mapping[str, str]:
-        """Resource → how often it has failed on the node, for the failures that the stack still counts."""
+        """Resource → its fail count on the node, as text. Empty by default; a stack's subclass overrides it."""
         return {}
 
     @property
     def reasons(self) -> Mapping[str, str]:
-        """Resource → the reason for its failure, if the stack reports one."""
+        """Resource → the reason for its failure. Empty by default; a stack's subclass may override it."""
         return {}
 
     @property
     def lasting(self) -> Mapping[str, str]:
-        """The ``failures`` that matter: the resource has not recovered, or its next failure would move it."""
+        """The ``failures`` that are unrecovered, or would move the resource next time; by default all of them."""
         return self.failures
 
 
@@ -118,7 +118,7 @@ class Copy:
 
     @property
     def stopped(self) -> str:
-        """The predicate that describes the copy while its role is ``stopped``."""
+        """The words that follow a stopped copy's name in a finding; a stack's subclass may be more specific."""
         return "is stopped"
 
     @property
@@ -128,22 +128,22 @@ class Copy:
 
     @property
     def replication(self) -> str:
-        """How it follows its primary, in words."""
+        """The standby's ``state`` and ``sync_state`` in pg_stat_replication, or else "not streaming"."""
         return ", ".join(filter(None, (self.state, self.sync_state))) or "not streaming"
 
     @property
     def unelectable(self) -> Finding | None:
-        """Why the stack itself would not promote this standby yet."""
+        """Why the stack would not promote this standby yet. By default ``None``, no obstacle; stacks override it."""
         return None
 
     @property
     def passed_over(self) -> Finding | None:
-        """Why the stack would promote another standby instead, while all is as it should be."""
+        """Why the stack would prefer another standby to this healthy one. By default ``None``; stacks override it."""
         return None
 
     @property
     def rank(self) -> str:
-        """What the stack's choice of the next primary depends on, in words; empty if nothing."""
+        """The stack's promotion priority of this copy, such as a score. Empty by default; stacks override it."""
         return ""
 
 
@@ -203,7 +203,7 @@ class InstanceState:
 
     @property
     def awaits_node(self) -> bool:
-        """Whether it is a pair that gets no primary before a node is back, or its loss is accepted."""
+        """Whether the instance is a synchronous pair without a primary until a node returns or is given up."""
         return self.primary is None and self.pair is not None and bool(self.pair.held_back)
 
     @property
@@ -259,7 +259,7 @@ class DeviceState:
 
     @property
     def silent(self) -> bool:
-        """Whether it doesn't answer."""
+        """Whether no node gets an answer from the fencing device, although some node could ask it."""
         return self.askable and not self.nodes
 
 
@@ -343,7 +343,7 @@ class ClusterState:
 
     @property
     def unseen(self) -> bool:
-        """Whether nothing is known, because the nodes that may run the stack said nothing in time."""
+        """Whether the state is unknown: no answering node runs the stack, and some node has not answered in time."""
         return not self.running and any(node.silent for node in self.nodes)
 
     @property
@@ -367,14 +367,14 @@ class ClusterState:
         )
 
     def explain_unknown(self) -> Iterator[str]:
-        """Yield why the state is not ``known`` although the stack runs."""
+        """Yield why the state is unknown although the stack runs; a stack's subclass may give more detail."""
         yield f"{self.SOFTWARE} does not answer on any node"
 
     def complaints(self) -> Iterator[Finding]:
-        """Yield the problems that only this stack knows of, each with its advice."""
+        """Yield the findings that are specific to a stack. This default yields none; subclasses override it."""
         yield from ()
 
     @property
     def stack_metrics(self) -> Mapping[str, int]:
-        """The name and the value of each metric that only this stack has."""
+        """Name → value of the metrics that are specific to a stack. Empty by default; subclasses override it."""
         return {}

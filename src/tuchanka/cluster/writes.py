@@ -101,7 +101,7 @@ def _judge_without_primary(
 
 
 def _judge_vip(state: ClusterState, instance: str, primary: str) -> str:
-    """Complete the sentence about an instance whose VIP does not lead to its primary; empty if it does."""
+    """Return a clause that says why the instance's VIP does not lead to its primary; empty if it does."""
     for vip in (vip for vip in state.vips if (vip.instance, vip.role) == (instance, "primary")):
         if primary not in vip.nodes and not state.is_vip_unknown(vip):
             place = f"is on {vip.nodes[0]}" if vip.nodes else "is not started"

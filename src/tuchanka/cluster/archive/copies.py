@@ -54,7 +54,7 @@ async def read_copies(deployment: Deployment, instance: Instance, nodes: Sequenc
 
 
 async def put_others_aside(deployment: Deployment, instance: Instance, recovered_node: str) -> None:
-    """Move the data of the other nodes aside; it may be further than the archive on the recovered timeline."""
+    """Move aside the data of all other nodes, as it may be ahead of the archive on the recovered timeline."""
     paths = instance.paths
 
     async def put_aside(node: Node) -> None:
@@ -68,11 +68,7 @@ async def put_others_aside(deployment: Deployment, instance: Instance, recovered
 
 
 async def abandon_recoveries(deployment: Deployment, cluster: Cluster, node: str, note: Note) -> None:
-    """Remove what failed or interrupted recoveries have left on a node, so that the old data can go on.
-
-    Raises:
-        DeploymentError: no node that answers has the old data.
-    """
+    """Undo a node's unfinished recoveries; raise ``DeploymentError`` if no node that answers has the old data."""
     machine = deployment.machine(node)
     for instance in cluster.instances:
         paths = instance.paths

@@ -91,14 +91,14 @@ async def find_foreign_sources(
         raise InputError(f"there is no backup in {unknown[0]}", hint=hint, code="no-backup")
     sources = {}
     for instance in instances:
-        own = locate_own_archive(deployment, instance.name)
-        source = choose_source(instance.name, stored[instance.name], own, ids.origins.get(instance.name), asked)
+        own_path = locate_own_archive(deployment, instance.name)
+        source = choose_source(instance.name, stored[instance.name], own_path, ids.origins.get(instance.name), asked)
         if source is None:
             continue
         if source.problem:
             raise cannot_ask(instance.home, instance.name, Unavailable(source.problem))
         # Deployments without an ID share the base path. It is not the own archive of another database cluster.
-        if own not in source.paths or (own == base and await _has_other_data(deployment, instance, source)):
+        if own_path not in source.paths or (own_path == base and await _has_other_data(deployment, instance, source)):
             sources[instance.name] = source
     return sources
 
@@ -119,7 +119,7 @@ async def _has_other_data(deployment: Deployment, instance: Instance, archive: S
 
 
 def render_own_confs(deployment: Deployment, node: str) -> dict[str, File]:
-    """Return path → file for each of the node's instances that has begun another archive."""
+    """Return path → pgBackRest configuration for the node's instances that have moved to a new archive."""
     topology, files = deployment.topology, dict[str, File]()
     for instance in archived_here(topology.cluster_of(node), node) if topology.archive else ():
         if instance.name in read_archive_ids(deployment.folder).instances:
@@ -129,7 +129,7 @@ def render_own_confs(deployment: Deployment, node: str) -> dict[str, File]:
 
 
 async def switch_archive(deployment: Deployment, instance: Instance, origin: StoredArchive | None = None) -> None:
-    """Give the instance a new path for its archive, in the state and then on its nodes; the old archive stays."""
+    """Give the instance a new archive path, and keep the old archive; ``origin`` is the one it was restored from."""
     ids = read_archive_ids(deployment.folder)
     origins = {name: recorded for name, recorded in ids.origins.items() if name != instance.name}
     if origin:

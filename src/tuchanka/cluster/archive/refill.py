@@ -115,7 +115,7 @@ def _describe_total_loss(nodes: Sequence[str], point: RecoveryPoint) -> str:
 async def _resolve_end(
     deployment: Deployment, instance: Instance, source: StoredArchive | None, progress: Progress, *, force: bool
 ) -> RecoveryPoint:
-    """Resolve the end of the archive. With ``force``, a gap in the archived WAL counts as that end."""
+    """Return the recovery point at the archive's end. A gap in the WAL raises, or with ``force`` is that end."""
     try:
         return await resolve_archived_target(deployment, instance, source, LATEST, progress)
     except ArchiveGap as gap:
@@ -182,7 +182,7 @@ async def plan_point_in_time(
 
 
 def is_only_current_copy(home: str, state: InstanceState, copies: Mapping[str, ControlData]) -> bool:
-    """Say whether the node ``home`` has data that no other node has; ``copies`` could be started. Pure."""
+    """Return whether node ``home`` has data that all others lack; ``copies`` are the startable ones. Pure."""
     if home not in copies:
         return False
     if state.primary:
@@ -218,7 +218,7 @@ async def _place_copy(
     backup_bytes: int,
     options: RecoveryOptions,
 ) -> PlannedRefill:
-    """Choose the node and the order of the steps, so that the old data and the service outlast a failure."""
+    """Return the plan with its node and order of steps, chosen so that data and service outlast a failure."""
     cluster, place = deployment.topology.cluster_with_instance(instance.name), None
     state = await stack_of(cluster).observe(deployment, cluster)
     reachable = replace(instance, nodes=(*list_reachable(state, instance, instance.home),))

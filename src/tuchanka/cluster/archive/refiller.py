@@ -41,7 +41,7 @@ class Refiller:
         return self.planned.point
 
     async def verify(self, note: Note) -> None:
-        """Verify all files that the recovery needs, and go on with the backup that has passed."""
+        """Verify the archived files that the recovery needs, and update the plan to the backup that has passed."""
         checked = await check_files(self._machine, self.instance.paths, self._point, note)
         self.planned = replace(self.planned, point=checked.point)
         self.warnings += checked.warnings

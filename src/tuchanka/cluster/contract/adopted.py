@@ -52,11 +52,11 @@ class Compare(Protocol):
 
 
 def find_comparer(cluster: Cluster) -> Compare:
-    """Return that function of the cluster's stack."""
+    """Return the function with which the cluster's stack compares an adopted cluster with its topology."""
     compare: Compare = import_module(f"tuchanka.stacks.{cluster.stack}.adopt.adjust").compare
     return compare
 
 
 def describe_change(name: str, found: object, wanted: object) -> str:
-    """Return a line of an adjustment. Pure."""
+    """Return a plan's line with the present and the wanted value of a setting; ``None`` is absent. Pure."""
     return f"{name}: is {'absent' if found is None else found}, wanted {wanted}"

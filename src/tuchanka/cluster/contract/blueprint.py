@@ -29,13 +29,13 @@ class Blueprint(Protocol):
     """A stack's rules for a topology. No method does I/O; ``clusters`` are those that use the stack."""
 
     def lint_votes(self, topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
-        """Yield a remark for each cluster that could lose its quorum with a single machine or site."""
+        """Yield a problem for each cluster that could lose its quorum with a single machine or site."""
 
     def lint_instances(self, topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
-        """Yield remarks about instance keys that the stack can't honor, and about lost or blocked commits."""
+        """Yield problems about instance keys that the stack can't honor, and about lost or blocked commits."""
 
     def lint_timeouts(self, topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
-        """Yield a remark for each rule between the clusters' timeouts that is violated."""
+        """Yield a problem for each violated rule between the clusters' timeouts."""
 
     def make_timing_sheets(
         self, topology: Topology, clusters: Sequence[Cluster], faults: Mapping[str, Reaction]
@@ -46,11 +46,7 @@ class Blueprint(Protocol):
         """Return how long a cut-off primary can keep serving its clients."""
 
     def timeouts(self, topology: Topology) -> Mapping[str, int]:
-        """Return the keys of ``[timing]`` that the stack uses, with their values in force.
-
-        Raises:
-            TopologyError: a profile, a key or a value that it doesn't know.
-        """
+        """Return the stack's ``[timing]`` keys with their effective values; bad input raises ``TopologyError``."""
 
     def units_on_boot(self, cluster: Cluster) -> Sequence[str]:
         """Return the units that are enabled when a node is installed."""
@@ -60,13 +56,9 @@ class Blueprint(Protocol):
 
 
 def blueprint_of(name: StackName) -> Blueprint:
-    """Return the blueprint of the named stack.
-
-    Raises:
-        TopologyError: the blueprint lacks a member of the protocol.
-    """
-    found: Blueprint = _load(name, Blueprint)
-    return found
+    """Return the named stack's rules for a topology; raise ``TopologyError`` if they lack a member."""
+    blueprint: Blueprint = _load(name, Blueprint)
+    return blueprint
 
 
 def require_complete_stack(name: StackName) -> None:
@@ -76,37 +68,32 @@ def require_complete_stack(name: StackName) -> None:
 
 
 def _load(name: StackName, protocol: type) -> Any:
+    """Import the stack's implementation of a protocol; raise ``TopologyError`` if it lacks a member."""
     part = protocol.__name__.lower()
     package = f"tuchanka.stacks.{name}"
     module = find_spec(package) and find_spec(f"{package}.{part}") and import_module(f"{package}.{part}")
-    found = getattr(module, part.upper(), None)
-    if lacking := [member for member in dir(protocol) if not member.startswith("_") and not hasattr(found, member)]:
+    implementation = getattr(module, part.upper(), None)
+    if lacking := [
+        member for member in dir(protocol) if not member.startswith("_") and not hasattr(implementation, member)
+    ]:
         hint = "see stacks/README.md for what a stack must provide"
         raise TopologyError(f"{part.upper()} lacks {', '.join(lacking)}", where=f"stacks/{name}/{part}.py", hint=hint)
-    return found
+    return implementation
 
 
 def group_clusters_by_stack(topology: Topology) -> dict[StackName, list[Cluster]]:
     """Return stack → its clusters, for each stack that the topology uses."""
-    kept = {name: [cluster for cluster in topology.clusters if cluster.stack == name] for name in NAMES}
-    return {name: clusters for name, clusters in kept.items() if clusters}
+    by_stack = {name: [cluster for cluster in topology.clusters if cluster.stack == name] for name in NAMES}
+    return {name: clusters for name, clusters in by_stack.items() if clusters}
 
 
 def timeouts_of(topology: Topology) -> dict[str, int]:
-    """Return every key of ``[timing]`` with the value in force, whichever stacks the topology uses.
-
-    Raises:
-        TopologyError: file, key (``profile`` or ``timing.KEY``), what and hint.
-    """
+    """Return all stacks' ``[timing]`` keys with their effective values; bad input raises ``TopologyError``."""
     return {key: value for name in NAMES for key, value in blueprint_of(name).timeouts(topology).items()}
 
 
 def require_usable(topology: Topology) -> Topology:
-    """Return the topology if this version knows its profile, timeouts and services. Every command begins with this.
-
-    Raises:
-        TopologyError: a name is unknown.
-    """
+    """Return the topology; raise for an unknown profile, timeout or service. Every command begins with this."""
     timeouts_of(topology)
     must_be_provided(topology)
     return topology

@@ -79,7 +79,7 @@ class Members(Protocol):
     """The part of a stack that adds and removes nodes and instances of a running cluster."""
 
     def refusal(self, was: Cluster, now: Cluster) -> tuple[str, str] | None:
-        """Return why the cluster could not keep serving during the change, and what to do instead; or ``None``."""
+        """Return why changing ``was`` to ``now`` would stop the service, and what to do; ``None`` if it is safe."""
 
     async def make_instance(self, deployment: Deployment, instance: Instance) -> None:
         """Create all copies of a new instance in empty directories, without starting them."""
@@ -90,7 +90,7 @@ class Members(Protocol):
     async def regroup(
         self, deployment: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]
     ) -> None:
-        """Put the new list of voters in force, start the ``coming`` nodes, and forget the ``going`` nodes."""
+        """Activate the new list of quorum members, start the ``coming`` nodes, and forget the ``going`` nodes."""
 
     async def dismiss(self, cluster: Cluster, node: Node) -> None:
         """Remove from a former node everything by which it could start the cluster again."""
@@ -115,7 +115,7 @@ class Succession(Protocol):
     async def exchange_voter(
         self, deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
     ) -> None:
-        """Put the written list of voters in force, and lock the ``old`` nodes out, even if they are unreachable."""
+        """Activate the written list of quorum members, and lock out the ``old`` nodes, even unreachable ones."""
 
     async def admit_candidate(
         self, deployment: Deployment, cluster: Cluster, new: str, old: Sequence[str], progress: Progress
@@ -187,10 +187,9 @@ class Configuration(Protocol):
         """Return the parameters that the stack sets for a server; ``None`` marks a parameter that it varies."""
 
     def order_parts(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
-        """Return an order of the parts in which every step is safe; ``begun`` are unfinished changes.
+        """Return a safe order of the parts for the change from ``was`` to ``now``, or raise ``DeploymentError``.
 
-        Raises:
-            DeploymentError: no order is safe.
+        ``begun`` are the topologies of unfinished changes.
         """
 
     def list_start_files(self, earlier: Sequence[Cluster], now: Cluster) -> Collection[str]:
@@ -200,22 +199,18 @@ class Configuration(Protocol):
         """Return the write downtime of a switchover in the most similar lab without clients, rounded up."""
 
     async def read_shared(self, deployment: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
-        """Return the shared configuration as a node has it; ``None`` if the node can't read it."""
+        """Return the CIB or DCS configuration as a node has it; ``None`` if the node can't read it."""
 
     async def render_shared(
         self, deployment: Deployment, topology: Topology, cluster: Cluster, node: str
     ) -> Mapping[str, str]:
-        """Return the shared configuration for a topology. The node may compute it, and is not changed."""
+        """Return the CIB or DCS configuration for a topology. The node may compute it, and is not changed."""
 
     async def try_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
-        """Check that ``write_shared`` would do no more than the plan says; nothing is changed.
-
-        Raises:
-            DeploymentError: the change would do more.
-        """
+        """Raise ``DeploymentError`` if writing these CIB or DCS keys would do more than planned; change nothing."""
 
     async def write_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
-        """Set these keys of the shared configuration as the topology says, and leave the other keys."""
+        """Set these keys of the CIB or DCS configuration as the topology says, and leave the other keys."""
 
     async def raise_limits(
         self, deployment: Deployment, instance: Instance, node: str, limits: Mapping[str, int]
@@ -235,10 +230,10 @@ def name_files(paths: Collection[str]) -> str:
 
 def configuration_of(cluster: Cluster) -> Configuration:
     """Return the configuration interface of the cluster's stack."""
-    found: Configuration = import_module(f"tuchanka.stacks.{cluster.stack}.configuration").CONFIGURATION
-    return found
+    configuration: Configuration = import_module(f"tuchanka.stacks.{cluster.stack}.configuration").CONFIGURATION
+    return configuration
 
 
 def list_former_voters() -> list[FormerVoter]:
-    """Return that part of every stack, because the former deployment may have had any stack."""
+    """Return every stack's scripts for taking over another deployment's witness, whose stack is unknown."""
     return [import_module(f"tuchanka.stacks.{name}.former_witness").VOTER for name in NAMES]

@@ -102,8 +102,7 @@ class Operator(Protocol):
     ) -> Switch:
         """Choose the new primary: the node ``to``, or else the best standby. Nothing is changed.
 
-        Raises:
-            UnknownName, SwitchoverRefused: ``to`` has no copy, or no standby is fit to take over.
+        Raise ``UnknownName`` if ``to`` has no copy, and ``SwitchoverRefused`` if no standby is fit to take over.
         """
 
     async def catch_up(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:

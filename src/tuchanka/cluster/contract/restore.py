@@ -102,7 +102,7 @@ class Restorer(Protocol):
     async def plan_cold_start(
         self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
     ) -> ColdStart | None:
-        """Power the machines on, and plan which copies to promote; ``None`` if no choice can lose data."""
+        """Power the machines on, and plan which stopped copies to promote; ``None`` if no choice can lose data."""
 
     async def plan_restore(
         self,

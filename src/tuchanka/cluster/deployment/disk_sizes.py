@@ -16,14 +16,14 @@ READ_S = 20.0
 
 
 def with_recorded_sizes(folder: Path, topology: Topology) -> Topology:
-    """Return the topology with the settings that were derived when its instances were created."""
+    """Return the topology with the recorded settings that were derived from the servers' memory and disks."""
     if topology.environment.owns_machines:
         return topology
     return replace(topology, derived_settings=RECORD.read(folder) or {})
 
 
 def record_sizes(folder: Path, topology: Topology) -> None:
-    """Record the derived settings of a topology that is being applied."""
+    """Record the PostgreSQL settings that were derived from the servers' memory and disks, if there are any."""
     if topology.derived_settings:
         RECORD.write(folder, dict(topology.derived_settings))
 
@@ -42,7 +42,7 @@ def parse_hardware(text: str, instances: Collection[str]) -> Hardware:
 
 
 async def size_instances(servers: Deployment, existing: Collection[str]) -> tuple[Topology, tuple[Sizing, ...]]:
-    """Return the topology with derived settings for the instances that are not ``existing``, and what to show.
+    """Return the topology with hardware-derived settings for instances not yet ``existing``, and the sizings.
 
     An instance with a silent node is left out; the plan names the node.
     """

@@ -12,11 +12,7 @@ RECORD = TextRecord("family")
 
 
 def with_recorded_family(folder: Path, topology: Topology) -> Topology:
-    """Return the topology with the family that the first ``apply`` has found.
-
-    Raises:
-        DeploymentError: the record is damaged.
-    """
+    """Return the topology with the servers' recorded OS family; a damaged record raises ``DeploymentError``."""
     text = RECORD.read(folder)
     if text is None:
         return topology
@@ -30,5 +26,5 @@ def with_recorded_family(folder: Path, topology: Topology) -> Topology:
 
 
 def record_family(folder: Path, topology: Topology) -> None:
-    """Record the family of a topology that is being applied."""
+    """Record the servers' family of operating systems in the state folder."""
     RECORD.write(folder, f"{topology.family}\n")

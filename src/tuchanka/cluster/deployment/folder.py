@@ -87,11 +87,7 @@ class StateFolder:
         return Path(marker.beside) if marker and marker.beside else None
 
     def read_marker(self) -> Marker:
-        """Return the record of the deployment as a whole.
-
-        Raises:
-            DeploymentError: there is no lab, or the record is damaged or of a newer version.
-        """
+        """Return the deployment's main record; raise ``DeploymentError`` if it is absent, damaged or too new."""
         marker = MARKER.read(self.path)
         if marker is None:
             hint = "create it with 'tuchanka up'"
@@ -110,7 +106,7 @@ class StateFolder:
         return parse(self.read_topology(), str(self.topology_file), self.topology_folder, existing=True)
 
     def read_stages(self) -> Stages:
-        """Return the stages that the machines have completed."""
+        """Return machine → the stages that it has completed, of ``create``, ``install`` and ``setup``."""
         record = COMPLETED_STAGES.read(self.path) or {}
         return {machine: tuple(stage for stage in STAGES if stage in stages) for machine, stages in record.items()}
 
@@ -124,7 +120,7 @@ class StateFolder:
         return marker.profiles if marker else {}
 
     def record_profiles(self, profiles: dict[str, dict[str, int]]) -> None:
-        """Replace the result of ``read_profiles``."""
+        """Replace the record of timing profile → that profile's timeouts at its first use."""
         MARKER.write(self.path, replace(self.read_marker(), profiles=profiles))
 
     def create(
@@ -152,11 +148,7 @@ class StateFolder:
             TOPOLOGY.write(self.path, topology_text)
 
     def refuse_foreign_directory(self) -> None:
-        """Refuse a directory that exists, and holds something other than a lab.
-
-        Raises:
-            InputError: it holds something else.
-        """
+        """Raise ``InputError`` if the path exists, and holds something other than a lab."""
         if not self.exists and self.path.exists() and (not self.path.is_dir() or self._holds_something_else()):
             hint = "pass --lab the directory of a lab, or a new or empty directory"
             raise InputError("is not a lab directory", where=str(self.path), hint=hint, code="not-a-lab")
@@ -186,11 +178,7 @@ class StateFolder:
 
     @contextmanager
     def locked(self, command: str) -> Iterator[None]:
-        """Lock the lab for one command; the lock of a killed command is released at once.
-
-        Raises:
-            DeploymentBusy: another command holds it.
-        """
+        """Lock the lab for one command, or raise ``DeploymentBusy``; a killed command's lock ends at once."""
         with _open_locked(lock_file(self.path), self.path) as file:
             file.truncate(0)
             file.write(f"'tuchanka {command}' (PID {os.getpid()})")
@@ -199,11 +187,7 @@ class StateFolder:
 
     @contextmanager
     def part_locked(self, part: str, command: str) -> Iterator[None]:
-        """Lock one ``part`` of the deployment for a command that may take hours, while others work on the rest.
-
-        Raises:
-            DeploymentBusy: another command holds it.
-        """
+        """Lock only one ``part`` of the deployment, for work that may take hours, or raise ``DeploymentBusy``."""
         with _open_locked(self.path / f"{part}.lock", self.path) as file:
             file.truncate(0)
             file.write(f"'tuchanka {command}' (PID {os.getpid()})")
@@ -272,11 +256,7 @@ def with_version(text: str, cluster: str, instance: Instance) -> str:
 
 
 def with_vips(text: str, vips: Mapping[IPv4Address, Vip]) -> str:
-    """Return the topology's text with other VIPs in place of those with these addresses. Pure.
-
-    Raises:
-        DeploymentError: the topology has no VIP with one of the addresses.
-    """
+    """Return the text with new VIPs for those at these addresses; ``DeploymentError`` if one is absent. Pure."""
     from tuchanka.topology.edit import find_vips, set_key  # noqa: PLC0415 - see above
 
     places = find_vips(text)

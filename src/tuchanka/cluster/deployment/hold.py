@@ -119,6 +119,7 @@ class Hold:
             raise
 
     async def _take(self, names: Iterable[str]) -> None:
+        """Lock the nodes and the witness, fetch the newest state, and decide whose locks count; see ``take``."""
         self._nodes, self._witnesses = {*names}, _witnesses_of(self.topology)
         _, failed = await apart(*(machine.log_in() for machine in self._servers(self._nodes | self._witnesses)))
         shown = await self._lock_all(self._nodes, failed)
@@ -144,6 +145,7 @@ class Hold:
         return [server_of(self.topology, name) for name in sorted(names)]
 
     def _applied(self) -> Topology | None:
+        """Return the applied topology with this user's SSH settings; ``None`` before a cluster was set up."""
         if (
             any("setup" in stages for stages in self.folder.read_stages().values())
             and self.folder.topology_file.exists()
@@ -152,7 +154,7 @@ class Hold:
         return None
 
     async def _lock_all(self, names: Collection[str], failed: list[TuchankaError]) -> dict[str, Completed]:
-        """Lock the machines that haven't ``failed``, in the order that every command takes; add new failures."""
+        """Lock the machines in a fixed order, and return their state versions; skip and extend ``failed``."""
         shown = {}
         for machine in self._servers({*names} - {error.where for error in failed}):
             try:
@@ -163,10 +165,12 @@ class Hold:
         return shown
 
     def _split_versions(self) -> tuple[dict[str, Version], list[Version]]:
+        """Return node → its state version, and the versions that the witnesses have recorded."""
         nodes = {name: version for name, version in self._versions.items() if name in self._nodes}
         return nodes, [version for name, version in self._versions.items() if name not in self._nodes]
 
     async def _fetch(self) -> None:
+        """Update the local copy to the nodes' newest state; raise if a node belongs to another deployment."""
         nodes, witnessed = self._split_versions()
         for name, version in nodes.items():
             if version.serial and version.deployment != self._deployment:
@@ -177,19 +181,18 @@ class Hold:
     def _admit(self, voters: set[str], failed: Sequence[TuchankaError]) -> set[str]:
         """Return the machines whose locks count from now on.
 
-        Raises:
-            NoMajority: see ``take``.
+        Without a majority of the ``voters``, or without the newest state, raise ``NoMajority`` unless overridden.
         """
         locked, missing = voters & self._logins.keys(), ", ".join(sorted(voters - self._logins.keys()))
-        newest, own = newest_of(*self._split_versions()), state_copy.read_version(self.folder)
-        is_stale = newest != own and newest.serial >= own.serial
+        newest, local = newest_of(*self._split_versions()), state_copy.read_version(self.folder)
+        is_stale = newest != local and newest.serial >= local.serial
         if not may_start(voters, locked):
             why = "; ".join(f"{error.where}: {error.what}" for error in failed if error.where in voters)
             what = f"only {len(locked)} of {len(voters)} machines can be locked, which is not a majority ({why})"
         elif is_stale:
             what = (
                 f"the witness has recorded state version {newest.serial}, but the reachable nodes have only "
-                f"version {own.serial}"
+                f"version {local.serial}"
             )
         else:
             return locked if self._override else voters
@@ -202,6 +205,7 @@ class Hold:
         return {*self._logins}
 
     def _held(self) -> set[str]:
+        """Return the machines that are still locked: those whose locking SSH login is still open."""
         return {name for name, (machine, login) in self._logins.items() if machine.has_login(login)}
 
     @property
@@ -227,11 +231,7 @@ class Hold:
             self._lose(f"the connection to {', '.join(sorted(self._voters - held))} has ended")
 
     async def supervise(self, work: Coroutine[Any, Any, T]) -> T:
-        """Do the work, and meanwhile lock the machines that come back.
-
-        Raises:
-            LockLost: the lock is lost; the work is cancelled, even where it tolerates failures.
-        """
+        """Await ``work`` and relock returning machines; if the lock is lost, cancel it and raise ``LockLost``."""
 
         async def watch(working: asyncio.Task[Any]) -> None:
             try:
@@ -249,7 +249,7 @@ class Hold:
 
         current = asyncio.current_task()
         assert current is not None  # noqa: S101 - a coroutine runs in a task
-        helpers = [asyncio.create_task(watch(current)), asyncio.create_task(lock_again())]
+        tasks = [asyncio.create_task(watch(current)), asyncio.create_task(lock_again())]
         try:
             return await work
         except asyncio.CancelledError:
@@ -257,8 +257,8 @@ class Hold:
                 raise self._lost from None
             raise
         finally:
-            for helper in helpers:
-                helper.cancel()
+            for task in tasks:
+                task.cancel()
 
     async def lock(self, machine: Server) -> None:
         """Log in, and have the lock for this login, if the machine is a node or a witness.
@@ -307,6 +307,7 @@ class Hold:
         return shown
 
     def _scope(self, name: str) -> str:
+        """Return the scope of a machine's lock: empty on a node, the deployment's ID on a shared witness."""
         return "" if name in self._nodes else self._deployment
 
     async def publish(self) -> None:
@@ -318,12 +319,12 @@ class Hold:
         """
         async with self._turns.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
             self.check()
-            ours = {name for name, stages in self.folder.read_stages().items() if stages}
-            if not (nodes := ours & self._nodes):
+            installed = {name for name, stages in self.folder.read_stages().items() if stages}
+            if not (nodes := installed & self._nodes):
                 return
             content, files = state_copy.read_state(self.folder)
-            version = own = state_copy.read_version(self.folder)
-            if content != own.content or self._serial != own.serial:
+            version = local = state_copy.read_version(self.folder)
+            if content != local.content or self._serial != local.serial:
                 version = Version(self._serial + self._step, self._deployment, content)
             failed = list[TuchankaError]()
             if lacking := self._lacking(nodes, version):
@@ -331,14 +332,14 @@ class Hold:
                 failed += (await apart(*(self._give(name, version, packed) for name in lacking)))[1]
             stored = any(self._versions.get(name) == version for name in nodes)
             if stored:
-                if version != own:
+                if version != local:
                     self._step = 1
                     state_copy.write_version(self.folder, version)
                     state_copy.write_routes(self.folder, [node.route for node in self._servers(self._nodes)])
-                witnesses = self._lacking(ours & self._witnesses, version)
+                witnesses = self._lacking(installed & self._witnesses, version)
                 failed += (await apart(*(self._give(name, version, str(version).encode()) for name in witnesses)))[1]
             self.check()
-            behind = {name for name in ours if self._versions.get(name) != version}
+            behind = {name for name in installed if self._versions.get(name) != version}
             if not (stored and may_continue(self._voters, self._voters - behind)):
                 self._refused.clear()
                 raise next(
@@ -370,7 +371,7 @@ class Hold:
         return self._read_beside_journal() == self._files_before_repair
 
     def _read_beside_journal(self) -> dict[str, bytes]:
-        """Return the state's other files as they are after a migration, which the journal's first write causes."""
+        """Return name → content of the state's files but the journal, as the journal's first write migrates them."""
         _, files = state_copy.read_state(self.folder)
         contents = {name: content for name, (content, _) in files.items()}
         for name, text in preview_migration(self.folder.path).items():
@@ -382,11 +383,13 @@ class Hold:
         return contents
 
     def _lacking(self, names: set[str], version: Version) -> list[str]:
+        """Return the locked machines among ``names`` that neither have this state version nor failed to store it."""
         return [
             name for name in names & self._held() if version not in {self._versions[name], self._refused.get(name)}
         ]
 
     async def _give(self, name: str, version: Version, content: bytes) -> None:
+        """Store a state version on a machine; raise ``LockLost`` if another command has changed its state or lock."""
         machine, login = self._logins[name]
         words = [self._scope(name), login, str(self._versions[name]), str(version), str(len(content))]
         try:
@@ -439,27 +442,27 @@ class GuardedServer(Executor):
         self.name, self._server, self._hold = plain.name, plain, hold
 
     async def log_in(self) -> None:
-        """Log in, and lock."""
+        """Log in to the server, and take the deployment's lock on it if it is a node or a witness."""
         await self._hold.lock(self._server)
 
     async def execute(
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
     ) -> tuple[int, bytes, bytes]:
-        """Run a command to its end."""
+        """Lock the server, publish the state, and run a command; return its status, stdout and stderr."""
         await self.log_in()
         await self._hold.publish_before_command()
         return await self._server.execute(argv, stdin, user, timeout)
 
     async def command(self, argv: Sequence[str]) -> list[str]:
-        """Return the command of this host that runs ``argv`` on the server."""
+        """Lock the server, publish the state, and return the local command that runs ``argv`` there."""
         await self.log_in()
         await self._hold.publish_before_command()
         return await self._server.command(argv)
 
     async def is_alive(self) -> bool:
-        """Say whether its sshd responds."""
+        """Return whether the server's sshd responds; this needs no lock."""
         return await self._server.is_alive()
 
     async def wait_ready(self) -> None:
-        """Wait until its system is up."""
+        """Wait until the server has booted; this needs no lock."""
         await self._server.wait_ready()

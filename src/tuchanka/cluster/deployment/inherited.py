@@ -12,18 +12,18 @@ RECORD = Record("inherited.json", dict[str, Inheritance], mode=0o600)
 
 
 def with_recorded_inheritance(folder: Path, topology: Topology) -> Topology:
-    """Return the topology with what its instances have inherited."""
+    """Return the topology with the recorded settings that its instances have taken over from single servers."""
     records = read_inheritance(folder)
     return with_inheritance(topology, records) if records else topology
 
 
 def read_inheritance(folder: Path) -> dict[str, Inheritance]:
-    """Return the record of each instance that has inherited settings."""
+    """Return instance → the settings that it has taken over from a single server."""
     return RECORD.read(folder) or {}
 
 
 def record_inheritance(folder: Path, records: Mapping[str, Inheritance]) -> None:
-    """Replace the record; a deployment that has inherited nothing has none."""
+    """Record the settings that instances have taken over from single servers; without any, delete the record."""
     if records:
         RECORD.write(folder, dict(records))
     else:

@@ -58,15 +58,14 @@ class Deployment(ABC):
         """Return the machines that the clusters need: the witness, the service machines, and the nodes."""
 
     def inside(self, argv: Sequence[str]) -> list[str]:
-        """Return the command of this host that runs ``argv`` where the clusters' addresses can be reached."""
+        """Return the local command that runs ``argv`` in the clusters' network; by default ``argv`` itself."""
         return [*argv]
 
     @abstractmethod
     def way_to(self, cluster: Cluster, addresses: Iterable[str], port: int) -> AbstractAsyncContextManager[Way]:
-        """Make a port of these addresses reachable from ``inside``; the first address must accept connections.
+        """Open a route to a port of these addresses; yield address → local address, and the port to use.
 
-        Raises:
-            NoWay: the port can't be forwarded.
+        The first address must accept connections. Raise ``NoWay`` if the port can't be forwarded.
         """
 
     def secrets(self) -> Secrets:
@@ -82,11 +81,11 @@ class Deployment(ABC):
         self.folder.record_stages(name, stages)
 
     def made(self, name: str) -> bool:
-        """Say whether the machine has completed any stage."""
+        """Return whether the machine has completed any of the stages ``create``, ``install`` and ``setup``."""
         return bool(self.stages(name))
 
     def snapshots(self) -> set[str]:
-        """Return the names of all snapshots that any machine has."""
+        """Return the names of the machines' snapshots: none by default; ``Lab`` overrides this."""
         return set()
 
 
@@ -115,7 +114,7 @@ class Lab(Deployment):
         return tuple(map(self.machine, needed_by(self.topology, clusters)))
 
     def reached(self, name: str) -> str | None:
-        """Return the last stage that the machine has completed."""
+        """Return the machine's last completed stage (``create``, ``install``, ``setup``); ``None`` before any."""
         return next(reversed(self.stages(name)), None)
 
     def snapshots(self) -> set[str]:

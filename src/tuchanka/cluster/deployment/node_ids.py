@@ -11,7 +11,7 @@ RECORD = Record("node-ids.json", dict[str, dict[str, int]])
 
 
 def assign_ids(cluster: Cluster, known: Mapping[str, int]) -> Cluster:
-    """Let each ``known`` node keep its ID, and give a new node an unused ID if its own ID was ever taken. Pure."""
+    """Return the cluster with Corosync IDs: ``known`` nodes keep theirs, and new nodes get unused ones. Pure."""
     ids = dict(known)
     for node in (node for node in cluster.nodes if node.name not in known):
         unused = min({*range(1, len(ids) + 2)} - {*ids.values()})
@@ -20,14 +20,14 @@ def assign_ids(cluster: Cluster, known: Mapping[str, int]) -> Cluster:
 
 
 def with_recorded_ids(folder: Path, topology: Topology, *applied: Topology) -> Topology:
-    """Return the topology with the IDs of the record, and of the ``applied`` topology."""
+    """Return the topology with the Corosync node IDs of the record, and of the ``applied`` topologies."""
     known = _collect_ids(folder, *applied)
     clusters = (assign_ids(cluster, known.get(cluster.name, {})) for cluster in topology.clusters)
     return replace(topology, clusters=tuple(clusters))
 
 
 def record_ids(folder: Path, *topologies: Topology) -> None:
-    """Add the nodes of these topologies to the record; former nodes stay in it."""
+    """Record the Corosync IDs of these topologies' nodes; the IDs of former nodes stay in the record."""
     RECORD.write(folder, _collect_ids(folder, *topologies))
 
 

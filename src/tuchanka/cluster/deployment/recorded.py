@@ -13,7 +13,7 @@ from tuchanka.topology.types import Topology
 
 
 def as_applied(folder: StateFolder, topology: Topology) -> Topology:
-    """Return the topology that was applied last, with its profile's timeouts and its reset factors of then."""
+    """Return the topology with its recorded timeouts, settings, OS family, node IDs and watchdog reset factors."""
     profile_was = folder.read_profiles().get(topology.profile, {})
     topology = with_recorded_inheritance(folder.path, with_recorded_sizes(folder.path, topology))
     topology = with_recorded_family(folder.path, topology)
@@ -22,6 +22,6 @@ def as_applied(folder: StateFolder, topology: Topology) -> Topology:
 
 
 def with_recorded_factors(topology: Topology) -> Topology:
-    """Return a topology of servers with the factors in this user's copy of their state; no server is asked."""
+    """Return the topology with the watchdog reset factors in this user's copy of the state; no server is asked."""
     applied = read_record(folder_of(topology).path).applied if topology.environment.shares_state else {}
     return with_factors(topology, {**factors_of(topology), **applied})

@@ -34,7 +34,7 @@ class Stamp:
 
 
 def own_stamp() -> Stamp:
-    """Return the stamp of the running program."""
+    """Return this tuchanka's version, and the revision of the files that it writes on machines."""
     return Stamp(REVISION, str(tuchanka.__version__))
 
 

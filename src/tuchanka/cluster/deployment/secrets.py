@@ -136,7 +136,7 @@ def client_config(folder: StateFolder, topology: Topology, inside: Sequence[str]
 
 
 def authority(folder: StateFolder, topology: Topology) -> Path:
-    """Return the file of the authority's certificate, made on the first call; the key beside it is ``ca.key``."""
+    """Return the certificate file of the deployment's CA, created on the first call beside its ``ca.key``."""
     return ensure_authority(folder.secrets / "ca.pem", f"lab {topology.name}")
 
 
@@ -217,6 +217,7 @@ def ensure_patroni_authority(folder: StateFolder, cluster: Cluster) -> Path:
 
 
 def _list_hosts(topology: Topology, named: Sequence[AnyMachine | Vip]) -> list[Host]:
+    """Return the DNS names and IP addresses of these machines and VIPs, for a certificate."""
     hosts: list[Host] = []
     for host in named:
         hosts += [f"{host.name}.{topology.domain}", host.name, *map(IPv4Address, list_addresses(host))]
@@ -252,7 +253,7 @@ def forget_certificates(folder: StateFolder, machines: Collection[str]) -> None:
 
 
 def forget_role_certificates(folder: StateFolder) -> None:
-    """Have ``role_certificate`` make new certificates."""
+    """Delete the client certificates of the services' roles, so that ``role_certificate`` makes new ones."""
     for file in folder.secrets.glob("role-*.pem"):
         file.unlink()
 

@@ -71,11 +71,7 @@ class Servers(Deployment):
         return server_of(self.topology, self.gateway or cluster.nodes[-1].name).forwarded([*addresses], port)
 
     def secrets(self) -> Secrets:
-        """Return the passwords and keys, made on the first call.
-
-        Raises:
-            DeploymentError: the cluster is adopted, and not managed.
-        """
+        """Return the secrets, made on the first call; an unmanaged adopted cluster raises ``DeploymentError``."""
         if self.topology.adopted and not self.topology.managed:
             raise DeploymentError(
                 "tuchanka has no passwords or keys for an adopted cluster", where=self.topology.source

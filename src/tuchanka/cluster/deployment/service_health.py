@@ -61,7 +61,7 @@ def around(deployment: Deployment, cluster: Cluster) -> tuple[str, ...]:
 
 
 async def machines(deployment: Deployment, lines: Mapping[str, tuple[str, ...]]) -> tuple[MachineHealth, ...]:
-    """Return the health of each machine for services, given the result of ``problems``."""
+    """Return the power state and problems of each service machine; ``lines`` maps a machine to its problems."""
 
     async def describe(machine: ServiceMachine) -> MachineHealth:
         node, address = deployment.machine(machine.name), str(machine.address)

@@ -46,7 +46,7 @@ def node_names(topology: Topology) -> list[str]:
 
 
 def reach_like(applied: Topology, wanted: Topology) -> Topology:
-    """Return the applied topology with this administrator's way to the servers. Pure.
+    """Return the ``applied`` topology with the SSH settings of ``wanted``, this administrator's file. Pure.
 
     The SSH names of the administrator who has applied it count only for machines that ``wanted`` lacks.
     """
@@ -62,10 +62,9 @@ async def show_version(machine: Server, witnessed: str = "") -> Completed:
 def choose_copy(
     last: StateFolder, nodes: Sequence[Server], shown: Mapping[str, Completed]
 ) -> tuple[StateFolder, str]:
-    """Return the local copy for these nodes, and the deployment's ID; ``last`` is the copy last used with them.
+    """Return the local state folder for these nodes, and their deployment's ID; raise if they have several IDs.
 
-    Raises:
-        DeploymentError: the nodes belong to several deployments.
+    ``last`` is the folder that was last used with them, and ``shown`` has their answers to ``show_version``.
     """
     deployment = deployment_of({name: version_in(answer.stdout) for name, answer in shown.items()})
     if not deployment and len(shown) == len(nodes) and all(answer.status == UNTOUCHED for answer in shown.values()):
@@ -85,7 +84,7 @@ async def update_copy(
     *,
     reserved: bool = False,
 ) -> None:
-    """Replace the copy if one of the nodes, which have these versions, has a newer state."""
+    """Fetch the state into ``folder`` if a node has a newer one; ``reserved``: the caller has reserved it."""
     if newest := to_fetch(state_copy.read_version(folder), versions, witnessed):
         packed = await next(node for node in nodes if node.name == newest).get(STATE)
         state_copy.replace_copy(folder, state_copy.unpack(packed, newest), reserved=reserved)
@@ -113,7 +112,7 @@ async def fetch_state(last: StateFolder, nodes: Sequence[Server]) -> StateFolder
 
 
 def find_last_copy(root: Path, topology: Topology) -> StateFolder:
-    """Return the copy below ``root`` that was last used with the topology's servers, without asking them."""
+    """Return the state folder last used with the topology's servers, or else a placeholder; no server is asked."""
     unknown = StateFolder(root / f"{topology.name}.unknown")
     copies = state_copy.find_copies(unknown)
     routes = [server_of(topology, name).route for name in node_names(topology)] if copies else []

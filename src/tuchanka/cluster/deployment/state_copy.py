@@ -36,7 +36,7 @@ def read_version(folder: StateFolder) -> Version:
 
 
 def write_version(folder: StateFolder, version: Version) -> None:
-    """Record that nodes have the copy as this version."""
+    """Record the version under which the nodes store this local copy of the state."""
     VERSION.write(folder.path, str(version))
 
 
@@ -63,7 +63,7 @@ def has_route(folder: StateFolder, routes: Collection[str]) -> bool:
 
 
 def write_routes(folder: StateFolder, routes: Collection[str]) -> None:
-    """Record the servers of the copy, by which it is found without asking them."""
+    """Record the SSH routes to the servers of a local state copy, by which it is found without asking them."""
     ROUTES.write(folder.path, "".join(f"{route}\n" for route in routes))
 
 
@@ -85,7 +85,7 @@ def read_state(folder: StateFolder) -> tuple[str, dict[str, tuple[bytes, int]]]:
 
 
 def pack(files: dict[str, tuple[bytes, int]], version: Version) -> bytes:
-    """Return the state as the nodes keep it. Pure."""
+    """Return the state's files (name → content and mode) and its version as a tar archive for the nodes. Pure."""
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w") as archive:
         for name, (data, mode) in {**files, VERSION.name: (str(version).encode(), 0o644)}.items():
@@ -96,12 +96,9 @@ def pack(files: dict[str, tuple[bytes, int]], version: Version) -> bytes:
 
 
 def unpack(packed: bytes, node: str) -> dict[str, tuple[bytes, int]]:
-    """Return name → content and mode of the files in a node's state. Pure.
+    """Return name → content and mode of the files in a node's state archive. Pure.
 
-    Only regular files below the top are accepted.
-
-    Raises:
-        DeploymentError: the archive is damaged, or has other members.
+    Raise ``DeploymentError`` if the archive is damaged, or has anything but regular files below its top.
     """
     files, hint = {}, "remove /var/lib/tuchanka/state.tar on that node; the other nodes have a copy"
     try:
@@ -158,7 +155,7 @@ def reserve(folder: StateFolder, who: str) -> IO[str]:
 
 
 def replace_copy(folder: StateFolder, files: dict[str, tuple[bytes, int]], *, reserved: bool) -> None:
-    """Make the copy this state, unless the copy is newer or another command has reserved it.
+    """Replace the local state by ``files``; unless ``reserved`` by the caller, keep a newer or busy copy.
 
     A killed call leaves a copy without a version, which the next command replaces.
     """

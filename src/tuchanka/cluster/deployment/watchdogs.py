@@ -65,7 +65,7 @@ class Measurement:
 
     @property
     def factor(self) -> float:
-        """The reset factor, rounded up to a tenth."""
+        """The time until the reset divided by the timeout, rounded up to a tenth; a default without a reset."""
         if self.reset_s is None:
             return UNMEASURED_FACTOR
         multiple = max(1, math.floor(self.reset_s / self.timeout_s))
@@ -75,7 +75,7 @@ class Measurement:
 
 
 def rate_device(device: Device, measurement: Measurement | None, timeout_s: int) -> tuple[float, Basis]:
-    """Return the reset factor to allow for, and its basis; ``timeout_s`` is what would be measured now. Pure.
+    """Return a watchdog's reset time per timeout, and its basis; ``timeout_s`` would be measured now. Pure.
 
     An outdated measurement of the same driver never shortens a timeout, but still counts if it was slow.
     """
@@ -101,7 +101,7 @@ class ResetFactors:
     begun: Mapping[str, Mapping[str, float]] = field(default_factory=dict)
 
     def factors_for(self, text: str) -> Mapping[str, float]:
-        """Return the factors with which the topology of this text was begun, or else the applied factors."""
+        """Return cluster → watchdog reset factor of the change to this topology text, or else the applied ones."""
         return self.begun.get(_hash(text), self.applied)
 
 
@@ -114,36 +114,36 @@ def read_record(folder: Path) -> ResetFactors:
 
 
 def record_measurement(folder: Path, node: str, measurement: Measurement) -> None:
-    """Replace a node's measurement; no timeout changes before the next ``apply``."""
+    """Record a node's watchdog measurement; no timeout changes before the next ``apply``."""
     record = read_record(folder)
     _write(folder, replace(record, measurements={**record.measurements, node: measurement}))
 
 
 def record_begun(folder: Path, text: str, topology: Topology) -> None:
-    """Record the factors of a change, before it touches a server."""
+    """Record the watchdog reset factors of a change to the topology ``text``, before it touches a server."""
     record = read_record(folder)
     _write(folder, replace(record, begun={**record.begun, _hash(text): factors_of(topology)}))
 
 
 def record_applied(folder: Path, factors: Mapping[str, float]) -> None:
-    """Record that the servers have the timeouts for these factors."""
+    """Record that the servers have the timeouts for these watchdog reset factors, which are by cluster."""
     if (record := read_record(folder)).applied != factors:
         _write(folder, replace(record, applied=factors))
 
 
 def forget_begun(folder: Path) -> None:
-    """Drop the factors of changes, all of which have ended."""
+    """Delete the watchdog reset factors that were recorded for unfinished changes, once all have ended."""
     if (record := read_record(folder)).begun:
         _write(folder, replace(record, begun={}))
 
 
 def factors_of(topology: Topology) -> dict[str, float]:
-    """Return cluster → its reset factor. Pure."""
+    """Return cluster → its watchdogs' reset factor: the time until a reset, divided by the timeout. Pure."""
     return {cluster.name: cluster.reset_factor for cluster in topology.clusters}
 
 
 def with_factors(topology: Topology, factors: Mapping[str, float]) -> Topology:
-    """Return a topology of deployed servers with these factors; a lab's topology has its own. Pure.
+    """Return the topology with these watchdog reset factors; a lab or an adopted one stays unchanged. Pure.
 
     A cluster without a factor has the timeouts for exact watchdogs.
     """

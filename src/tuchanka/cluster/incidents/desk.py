@@ -53,7 +53,7 @@ class Clock(NamedTuple):
 
 
 def format_time(wall: float) -> str:
-    """Return the time of a message."""
+    """Return a Unix time in ISO 8601 and UTC, as notifications have it."""
     return f"{datetime.fromtimestamp(wall, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
@@ -88,7 +88,7 @@ def _list_outages_since(start: float, events: Sequence[NodeEvent], instances: Se
 
 
 def _was_told_to_stop(node: str, instance: str, story: Sequence[NodeEvent]) -> bool:
-    """Say whether the story has an orderly stop of the node's copy, and no later return of that copy."""
+    """Return whether the events in ``story`` show an orderly stop of the node's copy, and no later return."""
     for event in reversed(story):
         if event.node != node or event.instance not in {"", instance}:
             continue
@@ -100,7 +100,7 @@ def _was_told_to_stop(node: str, instance: str, story: Sequence[NodeEvent]) -> b
 
 
 def _judge_conditions(situation: Situation, *, has_unexcused_copy: bool) -> dict[str, bool]:
-    """Return whether each condition holds whose duration a ``Situation`` has, by the name of that field."""
+    """Return the name of each duration field of ``Situation`` → whether its condition holds now."""
     service, news = situation.service, situation.news.values()
     is_incomplete = service.is_whole is False
     is_restoring = any(parse_report(node_news.rejoin).is_restoring for node_news in news)
@@ -148,7 +148,7 @@ class Desk:
         return DeskRecord({**self.incidents}, {**self.settled}, sorted(self.stopped), sorted(self.served))
 
     def hear(self, news: Mapping[str, News], clock: Clock) -> None:
-        """Update the records and the situation from the news of the nodes that have answered, including this node."""
+        """Update the incidents and the situation from the ``news`` (status) of each answering node, and our own."""
         for node, node_news in news.items():
             self._note_events(node, node_news.events)
             self._merge_news(node_news)
@@ -159,7 +159,7 @@ class Desk:
 
     @property
     def _is_troubled(self) -> bool:
-        """Whether the cluster is incomplete, or has had a fault or a symptom since it was last settled."""
+        """Whether the cluster lacks a copy or its writes, or has had a fault or symptom since it was last calm."""
         return "troubled_s" in self._since
 
     def _note_events(self, node: str, latest: Sequence[NodeEvent]) -> None:
@@ -174,7 +174,7 @@ class Desk:
                 self.stopped.discard(node)
 
     def _merge_news(self, news: News) -> None:
-        """Merge a node's served instances, settled events and incidents into this desk's records."""
+        """Merge another monitor's incidents, handled events and instances that have served into our records."""
         self.served |= {instance for instance, copy in news.copies.items() if copy.standbys and copy.has_vip}
         for node, number in news.settled.items():
             self.settled[node] = max(number, self.settled.get(node, 0))
@@ -196,7 +196,7 @@ class Desk:
         return replace(situation, **durations)
 
     def _describe_cluster(self, instances: Sequence[Instance], news: Mapping[str, News], wall: float) -> Situation:
-        """Return the situation of these instances without its durations. Its story has the unsettled events."""
+        """Return these instances' state, unhandled events and outages at the Unix time ``wall``; no durations."""
         service = judge_service(instances, self.node, news, may_be_busy=self.situation.mute_s < BUSY_S)
         events, steady_at = add_flapping(merge_events(chain.from_iterable(self._events.values())))
         story = [event for event in events if event.number > self.settled.get(event.node, 0)]
@@ -206,7 +206,7 @@ class Desk:
         return Situation(self.cluster, service, news, story, outages, stopped=stopped, is_flapping=is_flapping)
 
     def _restart_durations(self, story: Sequence[NodeEvent]) -> None:
-        """Let the durations begin again that the story's new events interrupt."""
+        """Reset the timers of calm and of downtime if new events in ``story`` interrupt them."""
         new_events = {*story} - {*self.situation.story}
         if any(event.role != "note" or event.kind in {"stopped", "cluster-stopped"} for event in new_events):
             self._since.pop("calm_s", None)
@@ -222,12 +222,12 @@ class Desk:
         )
 
     def settle(self) -> None:
-        """Declare that the known events need no further message."""
+        """Mark all known events as handled, so that they cause no further notification."""
         for node, events in self._events.items():
             self.settled[node] = max([self.settled.get(node, 0), *(event.number for event in events)])
 
     def advance_service(self, findings: Sequence[str], clock: Clock) -> list[Incident]:
-        """Return the incident of the service if this node has to send a message about it."""
+        """Open, update or close the incident about writes and redundancy; return it if we must send a message."""
         situation, is_open = replace(self.situation, findings=findings), self._is_open(SERVICE)
         is_calm, is_excused = situation.calm_s >= CALM_S, not self._is_troubled or situation.is_planned
         if is_calm and is_excused and not is_open:
@@ -249,7 +249,7 @@ class Desk:
     def advance_alarms(
         self, active: Mapping[Judged, float], ended: Collection[str], looked_at: float, clock: Clock
     ) -> list[Incident]:
-        """Return the alarms' incidents about which this node has to send a message after a look at the cluster.
+        """Open, update or close the alarms' incidents; return those about which this node must send a message.
 
         ``active`` maps each alarm that is on to the monotonic time of its onset; ``ended`` are the keys of others.
         """
@@ -272,7 +272,7 @@ class Desk:
         return incidents
 
     def _continue_service(self, situation: Situation, clock: Clock) -> list[Incident]:
-        """Return the open incident of the service if an update or a reminder is due; none is while it may close."""
+        """Return the open availability incident if an update or a reminder is due; none is while it may close."""
         report, incident, service = report_service(situation), self.incidents[SERVICE], situation.service
         if situation.is_flapping:  # the severity only rises, or each drop would take two messages
             severity = max(report.severity, incident.message["severity"], key=SEVERITIES.index)
@@ -297,7 +297,7 @@ class Desk:
         return next(ready, "") == self.node
 
     def _update_or_remind(self, subject: str, report: Report, clock: Clock) -> list[Incident]:
-        """Return the open incident if the report has another severity or new marks, or if a reminder is due."""
+        """Return the incident with a new message if its severity or its facts change, or a reminder is due."""
         incident = self.incidents[subject]
         if report.severity != incident.message["severity"] or not {*report.marks} <= {*incident.marks}:
             return [self._write_message(subject, "updated", report, clock)]

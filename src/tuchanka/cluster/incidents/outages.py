@@ -80,20 +80,21 @@ def find_outages(events: Sequence[NodeEvent], instances: Iterable[Instance]) -> 
     dated = sorted(_date_silences(events), key=_place_event)
     outages = []
     for instance in instances:
-        own = [event for event in dated if event.instance in {"", instance.name}]
+        relevant = [event for event in dated if event.instance in {"", instance.name}]
         course = _Course(instance)
-        for event in own:
+        for event in relevant:
             course.follow(event)
-        outages += _join_outages([*course.list_outages(), *_find_misled(own)])
+        outages += _join_outages([*course.list_outages(), *_find_misled(relevant)])
     return sorted(outages, key=lambda outage: outage.began)
 
 
 def _place_event(event: NodeEvent) -> tuple[float, bool]:
+    """Return an event's sort key: its time, or for an interruption the time at which that began."""
     return (event.since, True) if event.kind == "interrupted" and event.since else (event.time, False)
 
 
 def _date_silences(events: Iterable[NodeEvent]) -> Iterator[NodeEvent]:
-    """Date the loss of a node or of the quorum by Corosync's token."""
+    """Yield the events, with each loss of a node or of quorum dated back to the loss of Corosync's token."""
     tokens: dict[str, float] = {}
     for event in events:
         if event.kind == "token-lost":
@@ -127,7 +128,7 @@ class _Course:
         self.logged: set[str] = set()
 
     def follow(self, event: NodeEvent) -> None:
-        """Take the next event."""
+        """Update the primary, the evidence of its failure, and the outages from the next event in time."""
         self.logged.add(event.node)
         if event.kind == "created":  # the server of the setup has had no clients
             self.primary, self.signs, self.is_serving = "", [], False
@@ -165,6 +166,7 @@ class _Course:
         return not proxies.isdisjoint(self.instance.nodes) and any(sign.kind == CUT_OFF for sign in gap.signs)
 
     def _concerns_primary(self, event: NodeEvent) -> bool:
+        """Return whether a failure event is about the primary's machine, or may be if the primary is unknown."""
         if event.kind == "interrupted" and not event.since and not self.gaps:  # the first start is slow
             return False
         if self.primary == ANOTHER:
@@ -172,11 +174,12 @@ class _Course:
         return event.machine == self.primary
 
     def _forget_doubts(self) -> None:
-        """The primary has outlived what might have ended it."""
+        """Discard the failure events as outlived by the primary, unless one has surely ended a known primary."""
         if self.primary == ANOTHER or not any(sign.kind in ENDS_SERVICE for sign in self.signs):
             self.signs = []
 
     def _close_gap(self, end: Bounds, new: str) -> bool:
+        """Record an outage up to ``end`` if failure events are pending, and return whether there were any."""
         # A node that was itself cut off has also taken the primary for lost.
         signs = [sign for sign in self.signs if sign.node == new or sign.machine != new]
         if signs:
@@ -185,12 +188,14 @@ class _Course:
         return bool(signs)
 
     def _note_opening(self, event: NodeEvent) -> None:
+        """Note that a server has become writable: it ends an outage, unless it is a second primary."""
         is_second = self.is_serving and event.node != self.primary and not self.signs
         if not is_second:
             self._close_gap(Bounds(event.time, event.time), event.node)
             self.primary, self.is_serving = event.node, False
 
     def _note_serving(self, event: NodeEvent) -> None:
+        """Note that a monitor has seen a primary serve: end and confirm the outage, and merge failed attempts."""
         is_same = event.node == self.primary
         if is_same:
             self._forget_doubts()
@@ -212,7 +217,7 @@ class _Course:
             del self.gaps[-2]
 
     def _note_standby(self, event: NodeEvent) -> None:
-        """Standbys also stream from each other, so a primary is assumed only where no log could show it."""
+        """Note that a standby streams. As standbys cascade, assume a primary only where no log could show one."""
         if self.primary and (self.primary != event.node or self.logged.issuperset(self.instance.nodes)):
             self._forget_doubts()
             return
@@ -222,9 +227,10 @@ class _Course:
 
 
 def _bound_start(signs: Sequence[NodeEvent], last_commit: float, end: float, *, is_synchronous: bool) -> Bounds:
-    """Return when the service has ended. A commit refutes earlier signs, except the monitor's, as a job may be local.
+    """Return the earliest and the latest start of an outage, given its failure events (``signs``).
 
-    A synchronous primary acknowledges nothing once it is cut off; another primary may go on, if its own log says so.
+    A commit refutes earlier events, except the monitor's, as a job may be local. A synchronous primary acknowledges
+    nothing once it is cut off; another primary may go on, if its own log says so.
     """
     ended_at = min((sign.time for sign in signs if sign.kind in ENDS_SERVICE), default=signs[-1].time)
     signs = [sign for sign in signs if sign.time > ended_at - LEAD_S]
@@ -263,6 +269,7 @@ def _find_misled(events: Sequence[NodeEvent]) -> Iterator[Outage]:
 
 
 def _join_outages(outages: Iterable[Outage]) -> list[Outage]:
+    """Return the outages in order, merging those that overlap or are at most ``BRIEF_S`` apart."""
     joined: list[Outage] = []
     for outage in sorted(outages, key=lambda outage: outage.start.latest):
         if not joined or outage.began > (joined[-1].ended or math.inf) + BRIEF_S:

@@ -121,7 +121,7 @@ class Report:
 
 
 def report_service(now: Situation) -> Report:
-    """Describe the trouble of the service."""
+    """Return the notification about lost writes or redundancy: its cause, outages, lost commits and remedy."""
     causes, absent = find_causes(now.story), now.absent
     lines = [*map(_format_event, causes), *(f"the {change.subject}" for change in now.changes if change.has_control)]
     if not (lines or now.is_planned):
@@ -131,13 +131,17 @@ def report_service(now: Situation) -> Report:
     lines = lines or ["planned work" if now.is_planned else "no node has recorded a cause"]
     futile = () if now.service.has_writes else ("promoted", "rejoined")
     actions = (event for event in now.story if event.role == "action" and event.kind not in futile)
-    deeds = {(event.kind, event.machine, event.text[:24]): event for event in actions}
+    latest_actions = {(event.kind, event.machine, event.text[:24]): event for event in actions}
     state = [f"{node} does not answer" for node in absent]
     rejoins = {node: _read_rejoin(now, node) for node, news in now.news.items() if news.rejoin}
-    state += (f"{node}: {own.reason}" for node, own in rejoins.items() if own.reason and not own.needs_administrator)
+    state += (
+        f"{node}: {rejoin.reason}"
+        for node, rejoin in rejoins.items()
+        if rejoin.reason and not rejoin.needs_administrator
+    )
     details = [
         *_make_section("Cause", lines),
-        *_make_section("What the cluster did", map(_format_event, sorted(deeds.values())[-MOST_LINES:])),
+        *_make_section("What the cluster did", map(_format_event, sorted(latest_actions.values())[-MOST_LINES:])),
         *_make_section("Outage", (outage.describe() for outage in now.outages if outage.ended)),
         *_make_section("Acknowledged commits", (loss.describe(name) for name, loss in losses.items())),
         *_make_section("Now", () if now.service.is_whole else [*state, *now.findings]),
@@ -156,20 +160,22 @@ def report_service(now: Situation) -> Report:
 
 
 def report_alarm(service: Service, judged: Judged) -> Report:
-    """Describe an alarm that the trouble of the service does not explain."""
+    """Return the notification about an alarm that a loss of writes or redundancy does not explain."""
     action = judged.remedy or f"follow the remedy above: {quote_command(judged.command)}"
     summary, details = f"{service.summary}; {judged.headline}", _make_section("Cause", judged.causes)
     return Report(judged.alarm.severity, summary, details, f"To do: {action}", judged.about, judged.alarm.name)
 
 
 def _read_rejoin(now: Situation, node: str) -> RejoinReport:
+    """Return a node's report of its automatic rejoin, corrected if it awaits a primary that already exists."""
     copies = ((peer, name, copy) for peer, news in now.news.items() for name, copy in news.copies.items())
     primaries = {name: peer for peer, name, copy in copies if copy.role == "primary"}
-    own = {name: primaries.get(name, "") for name in now.news[node].copies}
-    return correct_report(parse_report(now.news[node].rejoin), node, own)
+    node_primaries = {name: primaries.get(name, "") for name in now.news[node].copies}
+    return correct_report(parse_report(now.news[node].rejoin), node, node_primaries)
 
 
 def _judge_losses(now: Situation) -> dict[str, Loss]:
+    """Return instance → whether the incident has lost acknowledged commits."""
     primaries = [name for news in now.news.values() for name, copy in news.copies.items() if copy.role == "primary"]
     return {
         instance.name: judge_loss(instance, now.story, now.outages, primaries.count(instance.name))
@@ -184,7 +190,7 @@ def _find_failed_starts(story: Sequence[NodeEvent]) -> list[NodeEvent]:
 
 
 def _skip_restarts(story: Sequence[NodeEvent], *, has_command: bool) -> Iterator[NodeEvent]:
-    """Leave out the failed starts on nodes that a running command has stopped; that command repairs or reports."""
+    """Yield the events, without failed starts on nodes that a command has stopped: it repairs or reports those."""
     ended = max((event.time for event in story if event.kind == "command-ended"), default=0.0)
     stopped = set[str]()
     for event in story:
@@ -208,7 +214,7 @@ def find_causes(story: Sequence[NodeEvent]) -> list[NodeEvent]:
 
 
 def _follow_change(now: Situation) -> tuple[str, str] | None:
-    """Answer for ``_choose_action`` while a change controls the servers."""
+    """Return the help needed and the advice if a change overrides the cluster and matters; otherwise ``None``."""
     change = next((change for change in now.changes if change.has_control), None)
     if change is None or (change.state == "running" and now.service.is_whole):
         return None

@@ -24,7 +24,7 @@ def merge_events(events: Iterable[NodeEvent]) -> list[NodeEvent]:
 
 
 def _confirm_resets(events: Sequence[NodeEvent]) -> list[NodeEvent]:
-    """Make a fault of each announced reset that a boot proves; a withdrawal may stop sbd at the last moment."""
+    """Return the events, with each sbd reset as a fault once a boot proves it: sbd may be stopped just in time."""
     result, outcomes = [], dict[str, str]()
     for event in reversed(events):
         if event.kind in {"booted", "withdrawn", "cluster-started"}:

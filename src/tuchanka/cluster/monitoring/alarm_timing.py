@@ -13,7 +13,7 @@ AlarmOnsets = Mapping[tuple[str, str], float]
 
 
 def temper_alarm(judged: Judged, *, has_writes: bool, is_planned: bool) -> Judged:
-    """Return the alarm as it is sent: neither a slow probe nor planned work is critical."""
+    """Return the alarm, lowered to a delayed warning if working writes disprove it or planned work explains it."""
     alarm = judged.alarm
     is_disproved = has_writes and alarm.name in OUTAGE_ALARMS
     if is_disproved or (is_planned and alarm.name in {*OUTAGE_ALARMS, "VipAway", "CommitsBlocked", "FencingOff"}):
@@ -43,6 +43,6 @@ def list_ended(keys: Iterable[str], alarms: Sequence[Judged], *, complete: bool)
 
 
 def date_alarms(earlier: AlarmOnsets, alarms: Iterable[Judged], now: float) -> AlarmOnsets:
-    """Return the onsets after a look at ``now``. The delay of an alarm begins again when its severity changes."""
+    """Return key and severity of each active alarm → its onset; a changed severity starts anew at ``now``."""
     keys = ((judged.key, judged.alarm.severity) for judged in alarms if judged.on)
     return {key: earlier.get(key, now) for key in keys}

@@ -87,7 +87,7 @@ class _Peer:
         self._failures, self._heard_at, self._asked_at = 0, 0.0, 0.0
 
     def fetch_news(self) -> News | None:
-        """Return the node's news, or ``None`` if it gives none."""
+        """Return the peer monitor's status, or ``None``; log an event when the node has become unreachable."""
         if not self._failures:
             self._asked_at = time.time()
         try:
@@ -107,7 +107,7 @@ class _Peer:
 
 
 def _watch_peers(monitor: Monitor) -> None:
-    """Exchange news with the other nodes forever; more often while the cluster is not whole and quiet."""
+    """Exchange status with the other nodes' monitors forever; more often unless the cluster is healthy and quiet."""
     node = monitor.settings.node
     peers = [_Peer(peer, monitor.address) for peer in monitor.settings.cluster.nodes if peer.name != node]
     with ThreadPoolExecutor(len(peers) or 1) as pool:
@@ -121,14 +121,14 @@ def _watch_peers(monitor: Monitor) -> None:
 
 
 def _read_own_news(monitor: Monitor) -> News:
-    """Return this node's news, with the record of open changes after a line that has the record's age."""
+    """Return this node's status for its peers; a record of open changes is preceded by a line with its age."""
     news = monitor.gather_news(log.read_latest(log.LOG), read_text(REPORT))
     changes = read_text(open_changes.FILE)
     return replace(news, changes=f"{measure_age(open_changes.FILE):.0f}\n{changes}") if changes else news
 
 
 def _watch_cluster(monitor: Monitor) -> None:
-    """Look at the cluster, or renew only this node's report, at multiples of ``ALERT_S`` that all nodes share."""
+    """Forever observe the cluster, or refresh only this node's report, at the same ticks on all nodes."""
     while True:
         began = time.time()
         time.sleep(ALERT_S - began % ALERT_S)

@@ -28,7 +28,7 @@ def read_receivers(text: str) -> tuple[Receiver, ...]:
 
 
 def make_body(receiver: Receiver, message: Message, secret: str) -> str:
-    """Return what the receiver reads. In a template, a message of no incident is one that expires soon. Pure."""
+    """Return the message as JSON, or in the receiver's template, where a non-incident expires soon. Pure."""
     if receiver.body is None:
         return json.dumps(message) + "\n"
     expires = format_time(datetime.fromisoformat(message["time"]).timestamp() + SINGLE_S)
@@ -39,7 +39,7 @@ def make_body(receiver: Receiver, message: Message, secret: str) -> str:
 
 
 def send_message(receiver: Receiver, message: Message) -> str:
-    """Return why the message was not delivered; empty if it was."""
+    """Send a message by the receiver's command or webhook; return why that has failed, or an empty string."""
     content_type = "application/json" if is_json(receiver.body or "{}") else "text/plain; charset=utf-8"
     post = [sys.executable, "-ISB", webhook.__file__, locate_secret(receiver, "url_file"), content_type]
     try:

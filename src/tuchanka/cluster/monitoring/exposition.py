@@ -12,26 +12,26 @@ UNREADABLE = (TuchankaError, OSError, ValueError, LookupError, TypeError, Attrib
 
 
 def as_figures(found: Iterable[Judged]) -> tuple[Metric, ...]:
-    """Return the alarms as figures, so that what monitors need not know what is behind them."""
+    """Return a ``tuchanka_alarm`` gauge for each alarm, so that a monitoring system needs no rules of ours."""
     return tuple(
         Metric(
             "tuchanka_alarm",
             {
-                "cluster": one.cluster,
-                "about": one.about,
-                "alarm": one.alarm.name,
-                "severity": one.alarm.severity,
-                "after": str(one.alarm.seconds),
-                "says": one.alarm.says,
+                "cluster": verdict.cluster,
+                "about": verdict.about,
+                "alarm": verdict.alarm.name,
+                "severity": verdict.alarm.severity,
+                "after": str(verdict.alarm.seconds),
+                "says": verdict.alarm.says,
             },
-            float(one.on),
+            float(verdict.on),
         )
-        for one in found
+        for verdict in found
     )
 
 
 def with_alarms(found: Sequence[Metric]) -> tuple[Metric, ...]:
-    """Return the figures, and behind them the alarms that they are cause for."""
+    """Return the metrics, followed by a gauge for each alarm that is judged by them."""
     return (*found, *as_figures(judge_alarms(found)))
 
 

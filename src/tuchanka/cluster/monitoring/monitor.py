@@ -80,7 +80,7 @@ class Monitor:
             self.stirred.set()
 
     def gather_news(self, events: Sequence[log.NodeEvent], rejoin: str) -> News:
-        """Return this node's news, given its latest events and the report of its automatic rejoin."""
+        """Return the status that this monitor sends to its peers, given its events and its rejoin report."""
         is_ready = self.outbox.memory.has_run and time.monotonic() >= self.started_at + READY_S
         incidents, settled = {**self.desk.incidents}, {**self.desk.settled}
         return News({**self.copies}, events, rejoin, incidents, settled, self.outbox.list_undelivered(), is_ready)
@@ -91,7 +91,7 @@ class Monitor:
         return any(copy and copy.role == "primary" and copy.has_vip for copy in copies)
 
     def note_news(self, news: Mapping[str, News], clock: Clock) -> None:
-        """Take in the news of each node that has answered, and queue the service's incident and the heartbeat."""
+        """Process each answering monitor's status, and queue the availability incident's message and a heartbeat."""
         with self._lock:
             earlier_changes = [change.state for change in self.desk.situation.changes]
             self.desk.hear(news, clock)
@@ -138,7 +138,7 @@ class Monitor:
         self.outbox.record(replace(self.outbox.memory, desk=self.desk.make_record()), messages)
 
     def _list_relayed(self, news: Mapping[str, News]) -> Iterator[Message]:
-        """Yield each incident's last message if another node could not deliver it, or if an older message waits."""
+        """Yield each incident's last message to queue here: a peer failed to deliver it, or an older one waits."""
         peer_news = (node_news for node, node_news in news.items() if node != self.settings.node)
         failed = {(receiver, message_id) for peer in peer_news for receiver, message_id in peer.undelivered}
         messages = [incident.message for incident in self.desk.incidents.values()]
@@ -153,7 +153,7 @@ class Monitor:
         }
 
     def note_view(self, view: View, now: float) -> None:
-        """Publish the metrics of a look, and queue the incidents of alarms unless the cluster is being created."""
+        """Publish an observation's metrics, and queue the alarms' incidents unless the cluster is being created."""
         self._metrics, self._looked_at = format_metrics(with_alarms(view.metrics), self.settings.node), now
         with self._lock:
             situation = self.desk.situation
@@ -179,13 +179,13 @@ class Monitor:
         self._queue_incidents(self.desk.advance_alarms(active, ended, now, Clock(time.monotonic(), time.time())))
 
     def choose_interval(self, now: float) -> int:
-        """Return the seconds between two looks: few after a change, more during an alarm or while scrapes come."""
+        """Return the seconds between observations: least after a change, medium with alarms or scrapes, else most."""
         if now - self.changed_at < 2 * ALERT_S:
             return ALERT_S
         return WATCHED_S if self._alarm_onsets or now - self._scraped_at < QUIET_S else QUIET_S
 
     def read_metrics(self) -> str:
-        """Return the metrics of the last look for a scrape; empty if the looks have stopped."""
+        """Note a scrape, and return the last observation's metrics; empty if the observations have stopped."""
         self._scraped_at = time.monotonic()
         return self._metrics if self._scraped_at - self._looked_at < QUIET_S + WATCHED_S else ""
 

@@ -27,7 +27,7 @@ class Observation:
     is_overloaded: bool = False
 
     def has_sample(self, now: float) -> bool:
-        """Say whether the ``copies`` are still valid."""
+        """Return whether the monitor's last sample of the local servers is recent enough at the time ``now``."""
         return abs(now - self.sampled_at) < OLDEST_SAMPLE_S
 
     def has_report(self, now: float) -> bool:
@@ -36,12 +36,12 @@ class Observation:
 
 
 def format_observation(observation: Observation) -> str:
-    """Return the text of the file."""
+    """Return the observation as the line of JSON that the monitor stores for ``status``."""
     return json.dumps(asdict(observation)) + "\n"
 
 
 def parse_observation(text: str) -> Observation:
-    """Read the file; without a valid file, nothing is known."""
+    """Parse the monitor's stored JSON; return an empty observation if the text is invalid."""
     try:
         members = json.loads(text)
         copies = {name: build(CopyNews, copy) for name, copy in members["copies"].items()}
@@ -51,6 +51,6 @@ def parse_observation(text: str) -> Observation:
 
 
 def is_overloaded(statistics: str) -> bool:
-    """Judge the text of /proc/stat."""
+    """Return whether /proc/stat shows ``SPARE_TASKS`` more running or blocked tasks than twice the CPUs."""
     tasks = sum(map(int, re.findall(r"\nprocs_(?:running|blocked) (\d+)", statistics)))
     return tasks >= 2 * len(re.findall(r"\ncpu\d", statistics)) + SPARE_TASKS

@@ -20,21 +20,21 @@ class Told(Collector):
         self.found = tuple(found)
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        """Yield each gauge with all that have it."""
+        """Yield one gauge family for each metric name in ``HELP`` that has samples."""
         for name, text in HELP.items():
-            ours = [one for one in self.found if one.name == name]
-            if ours:
-                family = GaugeMetricFamily(name, text, labels=list(ours[0].labels))
-                for one in ours:
-                    family.add_metric(list(one.labels.values()), one.value)
+            samples = [metric for metric in self.found if metric.name == name]
+            if samples:
+                family = GaugeMetricFamily(name, text, labels=list(samples[0].labels))
+                for metric in samples:
+                    family.add_metric(list(metric.labels.values()), metric.value)
                 yield family
 
 
 def registry(found: Iterable[Metric]) -> CollectorRegistry:
-    """Return the metrics, ready for ``prometheus_client``."""
-    made = CollectorRegistry()
-    made.register(Told(found))
-    return made
+    """Return a ``prometheus_client`` registry that serves these fixed metrics."""
+    collectors = CollectorRegistry()
+    collectors.register(Told(found))
+    return collectors
 
 
 SILENT = {
@@ -87,11 +87,7 @@ class _Live(Collector):
 
 
 def serve(look: Look, address: str, port: int) -> tuple[WSGIServer, threading.Thread]:
-    """Serve what ``look`` returns, anew for each question; return the server, and the thread that it runs in.
-
-    Raises:
-        OSError: it can't listen there.
-    """
+    """Serve ``look()`` anew for each scrape; return the server and its thread, or raise ``OSError``."""
     served = CollectorRegistry()
     served.register(_Live(look))
     return start_http_server(port, address, served)

@@ -33,7 +33,7 @@ class MonitorSettings:
 
     @property
     def has_exchange(self) -> bool:
-        """Whether the monitor asks the other machines."""
+        """Whether the monitor polls the other machines, which it does only for notifications or metrics."""
         return bool(self.notifies or self.metrics)
 
 

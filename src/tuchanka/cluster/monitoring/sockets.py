@@ -47,7 +47,7 @@ def read_own_report() -> str:
 
 
 def _make_context(*, is_server: bool, for_news: bool = False) -> ssl.SSLContext:
-    """Return a context for mutual TLS. Changed files are loaded again, so a renewal needs no restart."""
+    """Return a mutual TLS context, reloading changed certificates; ``for_news`` offers the status ALPN protocol."""
     stamps = tuple(Path(path).stat().st_ctime_ns for path in (LAB_CA, TLS_CERTIFICATE, TLS_KEY))
     return _load_context(stamps, is_server=is_server, for_news=for_news)
 
@@ -79,7 +79,7 @@ class NodeUnreachable(OSError):
 
 
 def read_peer_news(own_address: str, address: str) -> str:
-    """Return the news of another node, or raise ``OSError``."""
+    """Return a peer monitor's status; raise ``NodeUnreachable`` if its host is silent, else any ``OSError``."""
     context = _make_context(is_server=False, for_news=True)
     try:
         plain = socket.create_connection((address, PEER_PORT), NEWS_S, (own_address, 0))

@@ -38,7 +38,7 @@ class Entry:
         return self.SUBJECT.format(self.name)
 
     def end(self) -> Self:
-        """Return what the journal keeps when the change has ended."""
+        """Return what the journal keeps of an ended change: by default a blank entry, which is then dropped."""
         return type(self)(self.name)
 
 
@@ -77,7 +77,7 @@ class ApplyEntry(Entry):
     SUBJECT = "change of the topology"
 
     def end(self) -> Self:
-        """Keep the state, which a rotation, a hand-back and a measurement of a watchdog also use."""
+        """Return the entry without its report; rotations, hand-backs and watchdog measurements use the rest."""
         return replace(self, report=None)
 
 
@@ -175,7 +175,7 @@ class LeaveEntry(Entry):
     SUBJECT, ENDS_WITH_START = "removal of tuchanka", True
 
     def end(self) -> Self:
-        """Keep ``leaving`` until the state folder is deleted."""
+        """Return the entry without its report; ``leaving`` stays until the state folder is deleted."""
         return replace(self, report=None)
 
 
@@ -259,6 +259,7 @@ def tolerate_failures(warn: Callable[[str], None]) -> Iterator[None]:
 
 
 def _raise_unless_tolerated(error: Exception) -> None:
+    """Raise the error, or only report it inside ``tolerate_failures``."""
     if (report := _REPORT_FAILURE.get()) is None:
         raise error
     report(str(error))

@@ -35,7 +35,7 @@ _migrator: Migrator | None = None
 
 
 def use_migrator(migrator: Migrator) -> None:
-    """Have all records of this process read and written through the migrator, whose package comes later."""
+    """Set the migrator through which this process uses all records; its package can't be imported from here."""
     global _migrator  # noqa: PLW0603 - no way to a record may bypass the migration
     _migrator = migrator
 
@@ -64,11 +64,7 @@ class TextRecord:
     is_raw: bool = False
 
     def read(self, folder: Path) -> str | None:
-        """Return the text, or ``None`` if the file does not exist.
-
-        Raises:
-            DeploymentError: the file is damaged or unreadable.
-        """
+        """Return the text, or ``None`` without a file; raise ``DeploymentError`` if it is damaged or unreadable."""
         if self.name in (migrated := self._preview_migration(folder)):
             return migrated[self.name]
         file = folder / self.name
@@ -124,11 +120,7 @@ class Record(Generic[T]):
         return _build_adapter(cast("Hashable", self.shape))
 
     def read(self, folder: Path) -> T | None:
-        """Return the recorded value, or ``None`` if the file does not exist.
-
-        Raises:
-            DeploymentError: the file is damaged or unreadable.
-        """
+        """Return the value, or ``None`` without a file; raise ``DeploymentError`` if it is damaged or unreadable."""
         text = self._file.read(folder)
         if text is None:
             return None
