@@ -71,7 +71,7 @@ class Logbook:
     _file: IO[str] | None = None
 
     def close(self) -> None:
-        """Write no more."""
+        """Close the log file, and keep later entries from opening another."""
         self.folders = []
         if self._file is not None:
             self._file.close()
@@ -89,7 +89,7 @@ class Logbook:
         self.add(entry)
 
     def add(self, entry: str) -> None:
-        """Add lines."""
+        """Append text to the log without its secrets, opening the file if needed; if ``live``, also to stderr."""
         entry = without_secrets(entry, self.hidden)
         if self.live:
             sys.stderr.write(entry)
@@ -103,6 +103,7 @@ class Logbook:
                 self._give_up(error)
 
     def _open(self) -> None:
+        """Create the log file in the first folder that permits it, and delete old logs there; or else give up."""
         why = OSError()
         for folder in self.folders:
             try:
@@ -118,7 +119,7 @@ class Logbook:
         self._give_up(why)
 
     def _give_up(self, error: OSError) -> None:
-        """A command does its work without a log, too."""
+        """Warn that the log can't be written, and stop logging; the command continues without a log."""
         where = error.filename or self.path
         sys.stderr.write(f"tuchanka: warning: {where}: {error.strerror}, so there is no log of this command\n")
         self.folders, self._file, self.path = [], None, None
@@ -126,7 +127,7 @@ class Logbook:
 
 def _thin_out(folder: Path) -> None:
     """Remove the oldest logs of commands that have ended."""
-    ended = [file for file in folder.iterdir() if (found := NAME.fullmatch(file.name)) and not _runs(found[1])]
+    ended = [file for file in folder.iterdir() if (match := NAME.fullmatch(file.name)) and not _runs(match[1])]
     for file in sorted(ended)[: -(KEPT - 1)]:
         file.unlink(missing_ok=True)
 
@@ -146,45 +147,45 @@ CURRENT: ContextVar[Logbook | None] = ContextVar("logbook", default=None)
 
 @contextmanager
 def keeping(command: str, folder: Path) -> Iterator[Logbook]:
-    """Keep a log of the command in here: in the folder, unless ``prefer`` names a better one in time."""
+    """Log the programs that run in the block, to a file in ``folder`` unless ``prefer`` names another in time."""
     with closing(Logbook(command, [folder])) as book, CURRENT.set(book):
         yield book
 
 
 def show() -> None:
-    """Show on standard error what is written, too."""
+    """Echo the current command's log to standard error from now on."""
     if book := CURRENT.get():
         book.live = True
 
 
 def place() -> Path | None:
-    """Return the file, if anything was written."""
+    """Return the path of the current command's log; ``None`` if nothing was written."""
     book = CURRENT.get()
     return book.path if book else None
 
 
 def prefer(folder: Path) -> None:
-    """Keep the log there, if it hasn't begun."""
+    """Make ``folder`` the first choice for the current command's log, unless its file is open already."""
     if (book := CURRENT.get()) and folder not in book.folders:
         book.folders.insert(0, folder)
 
 
 def hide(secrets: Iterable[str]) -> None:
-    """Leave these out of what is written from now on."""
+    """Mask these secrets in the current command's log from now on."""
     if book := CURRENT.get():
         book.hidden.update(secret for secret in secrets if secret)
 
 
 def log(where: str, argv: Sequence[str], began: float, ending: int | str, *output: bytes) -> None:
-    """Write down a program that has ended: with a status, or else in these words."""
+    """Log a program that has ended on the machine ``where``; ``ending`` is its exit status, or a description."""
     if book := CURRENT.get():
-        said = "\n".join(text for stream in output if (text := stream.decode(errors="replace").rstrip("\n")))
+        combined = "\n".join(text for stream in output if (text := stream.decode(errors="replace").rstrip("\n")))
         words = f"status {ending}" if isinstance(ending, int) else ending
-        book.write(where, argv, began, words, said, failed=ending != 0)
+        book.write(where, argv, began, words, combined, failed=ending != 0)
 
 
 def log_step(stage: str, node: str, began: float, *, failed: bool) -> None:
-    """Write down a step that has ended, after the programs that it ran."""
+    """Log the end and the duration of a step, if the command's log has begun; ``began`` is monotonic."""
     if (book := CURRENT.get()) and book.path:
         book.step_failed |= failed
         ending = f"{'failed' if failed else 'done'}, {time.monotonic() - began:.3f} s"
@@ -201,6 +202,6 @@ def may_explain(error: BaseException) -> bool:
 
 
 def machines() -> set[str]:
-    """Return the names of those on which something was run."""
+    """Return the names of the machines on which the current command has run a program."""
     book = CURRENT.get()
     return set(book.machines) if book else set()

@@ -93,7 +93,7 @@ def run_now(
     where: str = "",
     hint: str = DOCTOR,
 ) -> Completed:
-    """Do the same where nothing else has to go on meanwhile."""
+    """Run a local program like ``run``, but blocking; with ``check``, a failure raises ``HostError``."""
     began = time.monotonic()
     try:
         done = subprocess.run(
@@ -156,9 +156,10 @@ def _outcome(
     where: str,
     hint: str,
 ) -> Completed:
+    """Log an ended program and return its result; with ``check``, a nonzero status raises ``HostError``."""
     log(HERE, argv, began, status, *output)
     done = Completed(status, *(stream.decode(errors="replace") for stream in output))
     if check and status:
-        said = (done.stderr or done.stdout).strip() or f"exit status {status}, no output"
-        raise HostError(f"{_name(argv)} failed: {said}", where=where, hint=hint)
+        reason = (done.stderr or done.stdout).strip() or f"exit status {status}, no output"
+        raise HostError(f"{_name(argv)} failed: {reason}", where=where, hint=hint)
     return done

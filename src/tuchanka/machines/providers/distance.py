@@ -89,7 +89,7 @@ def _render_netem(port: str, kind: int, line: Line) -> list[str]:
 
 
 def _render_diversion(port: str, kind: int, device: str) -> list[str]:
-    """Only a class with a child can have a filter."""
+    """Return the tc commands that redirect a class to ``device``; only a class with a child can have a filter."""
     return [
         f"class add dev {port} parent 1:{kind} classid 1:{kind}0 htb rate 100gbit quantum 65536",
         f"filter add dev {port} parent 1:{kind} u32 match u32 0 0 action mirred egress redirect dev {device}",
@@ -97,6 +97,7 @@ def _render_diversion(port: str, kind: int, device: str) -> list[str]:
 
 
 def _render_delay_line(device: str, port: str, line: Line) -> str:
+    """Return the shell code that starts ``delay_line.py`` on ``device`` if needed; it stands in for netem."""
     words = (sys.executable, "-IS", DELAY_LINE, device, port, line.delay_s, line.rate, line.queue_s)
     start = f"{shlex.join(map(str, words))}; ip link set {device} addrgenmode none"
     return f"ip link show {device} > /dev/null 2>&1 || {{ {start}; }}\nip link set {device} up txqueuelen 5000"
@@ -111,7 +112,7 @@ class ShapedTraffic(BridgeTraffic):
         self.folder, self.topology, self.enter = paths.ports, topology, enter
 
     async def set_sites_apart(self) -> None:
-        """Shape the ports, now and after each boot. Safe to repeat; a port that is shaped stays as it is."""
+        """Apply the latency and bandwidth between sites, now and after each boot; a shaped port stays as it is."""
         self.folder.mkdir(exist_ok=True)
         for machine in self.topology.machines:
             write_atomically(self.folder / interface(machine.name), self._render(machine.name, 0))
@@ -123,7 +124,7 @@ class ShapedTraffic(BridgeTraffic):
         await programs.run([*self.enter(), "sh", "-c", DETACH, WATCH_PORTS, str(self.folder)], seconds=SHAPE_S)
 
     async def delay(self, machine: str, milliseconds: int) -> float:
-        """Add a delay to everything that the machine receives, until ``undelay`` or the machine's next boot."""
+        """Delay all that the machine receives, until ``undelay`` or its next boot; return the monotonic time."""
         await self.undelay(machine)
         self.folder.mkdir(exist_ok=True)
         self._locate_mark(machine).touch()
@@ -131,7 +132,7 @@ class ShapedTraffic(BridgeTraffic):
         return time.monotonic()
 
     async def undelay(self, machine: str) -> None:
-        """Remove the added delay."""
+        """Remove the delay that ``delay`` has added to a machine; the latency between sites stays."""
         if not self.namespace.exists():
             return
         if self._locate_mark(machine).exists():

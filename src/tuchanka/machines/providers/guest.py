@@ -29,7 +29,7 @@ DATA_UNIT = "tuchanka-data-disk.service"
 
 
 def data_disk_files(disk: str, folder: str) -> dict[str, File]:
-    """Return path → file by which a machine mounts the disk (``/dev/vdb``) at the folder, with the device between."""
+    """Return path → file to mount ``disk`` at ``folder`` through a device-mapper device, for disk faults."""
     device = disk.strip("/").replace("/", "-") + ".device"
     unit = f"""\
 [Unit]
@@ -66,7 +66,7 @@ FOUND_BY_UDEV = ("block", "net", "misc", "watchdog")
 
 
 def hardware_files(management_mac: str, limits: Limits) -> dict[str, File]:
-    """Return path → file; ``management_mac`` is the hardware address of the card that is no part of the lab."""
+    """Return path → file of a VM's drivers, limits and management interface, which has ``management_mac``."""
     subsystems = " ".join(f"--subsystem-match={name}" for name in FOUND_BY_UDEV)
     trigger = f"[Service]\nExecStart=\nExecStart=udevadm trigger --type=all --action=add {subsystems}\n"
     network = f"""\
@@ -120,21 +120,21 @@ class OwnKernel:
     """
 
     async def panic(self: Guest) -> float:
-        """Have the kernel crash itself, as sysrq's ``c`` does."""
+        """Crash the machine's kernel by sysrq, and return the monotonic time of the panic."""
         await self.run(["sh", "-c", PANIC])
         await asyncio.sleep(PANIC_IN_S)
         return time.monotonic()
 
     async def step_clock(self: Guest, seconds: float) -> float:
-        """Stop the time service, and set the clock."""
+        """Stop chrony, and move the machine's clock by ``seconds``; return the monotonic time of that."""
         return await _clock(self, "step", seconds)
 
     async def skew_clock(self: Guest, ppm: int) -> float:
-        """Stop the time service, and let the kernel add more, or less, to the clock at each tick."""
+        """Stop chrony, and make the machine's clock run faster by ``ppm``; return the monotonic time of that."""
         return await _clock(self, "skew", ppm)
 
     async def correct_clock(self: Guest) -> None:
-        """Set the clock to ours, and start the time service, unless that runs: then nothing was done to the clock."""
+        """Set the machine's clock to this host's and start chrony, unless chrony runs or the machine is off."""
         if not await takes_commands(self):
             return
         running = await self.run(["systemctl", "is-active", "--quiet", TIME_SERVICE], check=False)
@@ -143,31 +143,31 @@ class OwnKernel:
             await self.run(["systemctl", "start", TIME_SERVICE])
 
     async def fail_disk(self: Guest) -> float:
-        """Lay the disk below one that is down all the time."""
+        """Make all I/O on the data disk fail, by dm-flakey; return the monotonic time at which that began."""
         return await _lay_below(self, "flakey", "0 1")
 
     async def slow_disk(self: Guest, milliseconds: int) -> float:
-        """Lay the disk below one that delays reads, writes and flushes."""
+        """Delay the data disk's reads, writes and flushes, by dm-delay; return the monotonic time of that."""
         return await _lay_below(self, "delay", str(milliseconds))
 
     async def heal_disk(self: Guest) -> None:
-        """Lay it below one that does nothing, and let that go on where it hangs."""
+        """End the data disk's failure, delay or hang with a linear mapping, unless the machine is off."""
         if await takes_commands(self):
             await _lay_below(self, "linear")
 
     async def hang_disk(self: Guest) -> float:
-        """Let whatever the disk is asked for wait."""
+        """Suspend the data disk, so that all I/O waits; return the monotonic time at which that began."""
         await self.run(["sh", "-c", HANG])
         return time.monotonic()
 
     async def release_disk(self: Guest) -> None:
-        """Let it go on."""
+        """Resume the I/O of a data disk that ``hang_disk`` has suspended, unless the machine is off."""
         if await takes_commands(self):
             await self.run(["dmsetup", "resume", DATA_DEVICE])
 
 
 async def takes_commands(machine: Guest) -> bool:
-    """Wait until a machine takes commands; false where it is off."""
+    """Return false if the machine is off; otherwise wait until it has booted, and return true."""
     if await machine.power_state() == "off":
         return False
     await machine.wait_ready()
@@ -175,6 +175,7 @@ async def takes_commands(machine: Guest) -> bool:
 
 
 async def _clock(machine: Guest, verb: str, value: float) -> float:
+    """Stop chrony, and run ``set_clock.py VERB VALUE`` on the machine; return the monotonic time."""
     await machine.run(["systemctl", "stop", TIME_SERVICE])
     program = files("tuchanka.machines.providers").joinpath("set_clock.py").read_bytes()
     await machine.run(["python3", "-", verb, str(value)], stdin=program)
@@ -182,6 +183,7 @@ async def _clock(machine: Guest, verb: str, value: float) -> float:
 
 
 async def _lay_below(machine: Guest, target: str, *arguments: str) -> float:
+    """Switch the data disk's device-mapper table to this ``target``; return the monotonic time."""
     # Every target that is used here has the same beginning.
     begin, size, _, device, offset, *_ = (await machine.run(["dmsetup", "table", DATA_DEVICE])).stdout.split()
     table = " ".join((begin, size, target, device, offset, *arguments))
@@ -201,17 +203,17 @@ class GuestTraffic(BridgeTraffic):
     """``Traffic`` at the lab's bridge, ``Latency`` in the machines."""
 
     def __init__(self, namespace: Path, machine: Callable[[str], Guest], routed: Addresses = ON_ONE_LINK) -> None:
-        """``machine`` returns the one of a name."""
+        """``machine`` looks up a virtual machine by its name."""
         super().__init__(namespace, routed)
         self.machine = machine
 
     async def delay(self, machine: str, milliseconds: int) -> float:
-        """Delay what the machine hears."""
+        """Delay the packets that the machine receives; return the monotonic time at which that began."""
         await self.machine(machine).run(["sh", "-ec", DELAY, "delay", f"{milliseconds}ms"])
         return time.monotonic()
 
     async def undelay(self, machine: str) -> None:
-        """Remove the delay; one that is off boots without."""
+        """Remove the delay of the machine's incoming packets; a machine that is off boots without it."""
         guest = self.machine(machine)
         if await takes_commands(guest):
             await guest.run(["sh", "-ec", DELAY, "undelay"])
@@ -246,21 +248,21 @@ class GuestMachine(LabMachine, SshNode, OwnKernel):
 
     @abstractmethod
     async def paused(self) -> bool:
-        """Say whether its processor is stopped."""
+        """Return whether the hypervisor has paused the machine."""
 
     @abstractmethod
     async def _set_paused(self, *, paused: bool) -> None:
         """Have the hypervisor stop the machine's processor, or let it continue."""
 
     async def pause(self) -> float:
-        """Stop the machine's processor, and with it the clock of its watchdog."""
+        """Pause the machine together with its watchdog's clock, log that, and return the monotonic time."""
         await self.must_be_on()
         await self._set_paused(paused=True)
         powerlog.record(self.paths.log, "frozen")
         return time.monotonic()
 
     async def resume(self) -> float:
-        """Let a paused machine continue."""
+        """Resume the machine if it is paused, and return the monotonic time."""
         if await self.paused():
             await self._set_paused(paused=False)
             powerlog.record(self.paths.log, "thawed")
@@ -275,11 +277,7 @@ class GuestMachine(LabMachine, SshNode, OwnKernel):
         )
 
     async def must_be_on(self) -> None:
-        """Refuse what a machine that is off can't do.
-
-        Raises:
-            MachineError: it is off.
-        """
+        """Raise ``MachineError`` if the machine is off."""
         if await self.power_state() == "off":
             raise self.off()
 
@@ -299,7 +297,7 @@ class GuestMachine(LabMachine, SshNode, OwnKernel):
         await wait_until(booted, deadline_s=self.boot_s, what=what, reached=written, hint=hint)
 
     async def shut_down(self) -> None:
-        """Have its systemd stop everything."""
+        """Shut the machine down through systemd, and wait until it is off; raise if it is paused."""
         if await self.power_state() == "off":
             return
         if await self.paused():
@@ -310,7 +308,7 @@ class GuestMachine(LabMachine, SshNode, OwnKernel):
         await self.disconnect()
 
     async def watchdog(self) -> WatchdogState:
-        """Ask its kernel."""
+        """Return the watchdog's state by sysfs: ``absent`` if the machine is off, ``unknown`` without an answer."""
         if await self.power_state() == "off":
             return "absent"
         try:
@@ -320,8 +318,8 @@ class GuestMachine(LabMachine, SshNode, OwnKernel):
         return "armed" if state == "active" else "disarmed"
 
     async def stall(self) -> float:
-        """Refuse it."""
+        """Raise ``MachineError``: this hypervisor can't freeze a machine while its watchdog keeps counting."""
         raise MachineError(f"can't be stalled: {self.no_stall}", where=self.name)
 
     async def end_stall(self) -> None:
-        """Do nothing: no machine here was ever stalled."""
+        """Do nothing, because ``stall`` always refuses on a virtual machine."""

@@ -53,7 +53,7 @@ def nearest(folder: Path) -> Path:
 
 
 def attempt(command: list[str], cwd: str | None = None) -> str:
-    """Run the command; return what it complained about, empty where it worked."""
+    """Run a probe; return an empty string if it succeeds, or else its first line of output or another reason."""
     try:
         done = subprocess.run(
             command,
@@ -83,7 +83,7 @@ CONTROLLERS_WANTED = ("memory", "pids")
 
 
 def of_kernel(feature: str, complaint: str, needed_for: str, module: str = "") -> HostCheck:
-    """A kernel feature that was tried; ``complaint`` is what the attempt said, empty where it worked."""
+    """Return the check of a kernel feature; ``complaint`` is the error of its probe, empty after a success."""
     remedy = f"modprobe {module}" if module else "use a kernel or a container that provides this feature"
     return HostCheck(feature, not complaint, complaint or "works", needed_for, remedy if complaint else "")
 
@@ -115,26 +115,26 @@ def of_cgroups(mountinfo: str, unified_controllers: str) -> HostCheck:
 
 
 def of_inotify(text: str) -> HostCheck:
-    """``text`` is /proc/sys/fs/inotify/max_user_instances."""
-    found = int(text) if text.strip().isdigit() else 0
-    ok = found >= INOTIFY_WANTED
+    """Return the check of the limit on inotify instances; ``text`` is that of ``max_user_instances``."""
+    limit = int(text) if text.strip().isdigit() else 0
+    ok = limit >= INOTIFY_WANTED
     remedy = "" if ok else f"sysctl -w fs.inotify.max_user_instances={INOTIFY_WANTED}"
-    return HostCheck("inotify instances", ok, f"{found} for a user", "the systemd of every machine", remedy)
+    return HostCheck("inotify instances", ok, f"{limit} for a user", "the systemd of every machine", remedy)
 
 
 def try_links() -> str:
-    """Make a bridge and a veth pair in a network namespace of their own; what failed, empty where it worked."""
+    """Create a bridge and a veth pair in a temporary network namespace; return the error, or an empty string."""
     script = "ip link add probe0 type bridge && ip link add probe1 type veth peer name probe2"
     return attempt(["unshare", "--net", "--", "sh", "-c", script])
 
 
 def try_namespaces() -> str:
-    """Start a process in every kind of namespace a machine has; what failed, empty where it worked."""
+    """Start a process in each kind of namespace that a machine has; return the error, or an empty string."""
     return attempt(["unshare", "--mount", "--net", "--pid", "--ipc", "--uts", "--fork", "--", "true"])
 
 
 def try_overlay(folder: Path) -> str:
-    """Mount an overlay whose layers are where ``folder`` is; what failed, empty where it worked.
+    """Mount a temporary overlay on the file system of ``folder``; return the error, or an empty string.
 
     It has to be tried on the very file system: an overlay can't be the upper layer of another one, which is
     what a container engine often gives.
@@ -147,16 +147,16 @@ def try_overlay(folder: Path) -> str:
 
 
 def try_loop(folder: Path) -> str:
-    """Mount a file in ``folder`` as a disk; what failed, empty where it worked."""
+    """Loop-mount a temporary file on the file system of ``folder``; return the error, or an empty string."""
     script = "truncate -s 8M disk && mkfs.ext4 -q disk && mkdir mounted && mount -t ext4 -o loop disk mounted"
     return _try_mount(folder, script)
 
 
 def _try_mount(folder: Path, script: str) -> str:
-    """Run the script in a temporary directory on the folder's file system, with mounts of its own."""
+    """Run a script in a temporary directory and mount namespace; return the error, or an empty string."""
     try:
-        with tempfile.TemporaryDirectory(prefix=PROBE_PREFIX, dir=nearest(folder)) as room:
-            return attempt(["unshare", "--mount", "--", "sh", "-c", script], cwd=room)
+        with tempfile.TemporaryDirectory(prefix=PROBE_PREFIX, dir=nearest(folder)) as directory:
+            return attempt(["unshare", "--mount", "--", "sh", "-c", script], cwd=directory)
     except OSError as error:
         return error.strerror or str(error)
 
@@ -178,7 +178,7 @@ NFTABLES = "nft 'add table bridge probe; add chain bridge probe forward { type f
 
 @cache
 def missing() -> Missing:
-    """Return capability → why it isn't there; asked of the kernel itself, in a namespace that ends with the question.
+    """Return each lab capability that this host lacks → why, by probes in temporary network namespaces.
 
     A module that could be loaded counts as there, and is loaded by that.
     """
@@ -199,5 +199,6 @@ def has_netem() -> bool:
 
 
 def _works(script: str) -> bool:
-    own = ["unshare", "--net"] if os.geteuid() == 0 else ["unshare", "--user", "--map-root-user", "--net"]
-    return not attempt([*own, "--", "sh", "-c", script])
+    """Return whether a shell script succeeds in a temporary network namespace."""
+    unshare = ["unshare", "--net"] if os.geteuid() == 0 else ["unshare", "--user", "--map-root-user", "--net"]
+    return not attempt([*unshare, "--", "sh", "-c", script])

@@ -59,7 +59,7 @@ class Executor(ABC):
     async def execute(
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
     ) -> tuple[int, bytes, bytes]:
-        """Run a command to its end; return its status, output and errors. Else as ``Runner.run``."""
+        """Run a command on the machine, as ``user`` if given; return its exit status, stdout and stderr."""
 
     @abstractmethod
     async def command(self, argv: Sequence[str]) -> list[str]:
@@ -74,7 +74,7 @@ class Executor(ABC):
         timeout: float = 60,
         check: bool = True,
     ) -> Completed:
-        """Run a command to its end; see ``Runner``."""
+        """Run and log a command on the machine; with ``check``, a nonzero status raises ``CommandFailed``."""
         began = time.monotonic()
         try:
             status, stdout, stderr = await self.execute(argv, stdin, user, timeout)
@@ -143,7 +143,7 @@ CONTROL = re.compile(r"\x1b\[[0-9;?!]*[A-Za-z]|\x1b\][^\a]*\a|\r")
 
 
 def plain(console: bytes) -> str:
-    """Return what a console has written, without what only a terminal understands."""
+    """Return a console's output as text, without terminal control sequences."""
     return CONTROL.sub("", console.decode(errors="replace"))
 
 
@@ -160,10 +160,10 @@ class LabMachine(ABC):
 
     @abstractmethod
     async def power_state(self) -> PowerState:
-        """Say whether it is switched on."""
+        """Return whether the machine is ``on`` or ``off``."""
 
     def off(self) -> MachineError:
-        """Return the error for what needs it on."""
+        """Return the error for an operation that needs the machine to be powered on."""
         return MachineError(
             "is off",
             where=self.name,
@@ -173,7 +173,7 @@ class LabMachine(ABC):
 
     @asynccontextmanager
     async def starting(self) -> AsyncIterator[None]:
-        """Let one process alone start it.
+        """Hold the machine's start lock in the block, so that only one process starts it.
 
         Clusters that come up at the same time all switch the witness on: the first starts it, the others wait.
         """
@@ -190,11 +190,7 @@ class LabMachine(ABC):
             yield
 
     async def wait_off(self, seconds: float) -> None:
-        """Wait until it is off.
-
-        Raises:
-            DeadlineExceeded: it isn't after so many seconds.
-        """
+        """Wait until the machine is off, or raise ``DeadlineExceeded`` after ``seconds``."""
 
         async def off() -> bool:
             return await self.power_state() == "off"
@@ -203,11 +199,7 @@ class LabMachine(ABC):
         await wait_until(off, deadline_s=seconds, interval_s=0.01, what=f"the end of {self.name}", hint=hint)
 
     async def must_be_off(self) -> None:
-        """Refuse to change the disks of a machine that is on.
-
-        Raises:
-            DeploymentError: it is.
-        """
+        """Raise ``DeploymentError`` if the machine is on, because its disks can't be changed then."""
         if await self.power_state() == "on":
             what = "is on, so its disk can't be changed"
             raise DeploymentError(what, where=self.name, hint="power the machine off first", code="machine-on")
@@ -217,11 +209,11 @@ class LabMachine(ABC):
         return layers.names(self.paths.disk)
 
     def stops(self) -> tuple[Stop, ...]:
-        """When and why it stopped, as it was written down."""
+        """Return when and why the machine has stopped, from its power log, oldest first."""
         return powerlog.read(self.paths.log)
 
     def keep(self, mark: Path, *, there: bool) -> None:
-        """Keep in a file what holds whatever becomes of the machine, until the host restarts."""
+        """Create the file ``mark`` if ``there``, or else delete it; it lasts until the lab's host restarts."""
         self.paths.run.mkdir(parents=True, exist_ok=True, mode=0o700)
         if there:
             mark.touch()
@@ -229,16 +221,16 @@ class LabMachine(ABC):
             mark.unlink(missing_ok=True)
 
     async def set_bmc(self, behaviour: BmcBehaviour, other: str = "") -> float:
-        """Have the lab's BMC daemon let it behave so."""
+        """Set the simulated BMC's behaviour (``wrong node`` switches ``other``); return the monotonic time."""
         if not self.has_bmc:
             raise MachineError("has no BMC", where=self.name, hint="give the node a 'bmc' in the topology")
         await bmcs.behave(self.lab.bmcs, self.name, behaviour, other)
         return time.monotonic()
 
     async def bmc(self) -> BmcBehaviour | None:
-        """Ask the lab's BMC daemon."""
+        """Return the behaviour of the machine's simulated BMC; ``None`` if it has no BMC."""
         return await bmcs.behaviour(self.lab.bmcs, self.name) if self.has_bmc else None
 
     def bmc_password(self) -> str:
-        """Read it, or make it."""
+        """Return the password of the machine's simulated BMC, which is generated on the first call."""
         return bmcs.password(self.paths.bmc_password)

@@ -54,23 +54,19 @@ class State:
 
     @property
     def answers(self) -> bool | None:
-        """Whether it says that the machine is on; ``None``: what is true."""
+        """``False`` if the simulated BMC reports "off" whatever the power is; ``None`` if it reports the truth."""
         if self.behaviour == "forgot" or (self.behaviour == "lies" and self.told_off):
             return False
         return None
 
     @property
     def obeys(self) -> bool:
-        """Whether it carries an order out."""
+        """Whether the simulated BMC carries out power commands."""
         return self.behaviour in {"works", "slow", "wrong node"}
 
 
 def parsed_state(text: str, machines: Collection[str]) -> State:
-    """Return the state that is written as JSON.
-
-    Raises:
-        ValueError: it isn't one, or has the power of none of the machines.
-    """
+    """Parse a BMC's state from JSON; raise ``ValueError`` if it is invalid or names none of the ``machines``."""
     try:
         state = State(**json.loads(text))
         known = state.machine in machines and state.behaviour in get_args(BmcBehaviour)
@@ -82,12 +78,12 @@ def parsed_state(text: str, machines: Collection[str]) -> State:
 
 
 def orders(words: Sequence[str]) -> tuple[Order, ...]:
-    """Return the orders in ``NAME VALUE NAME VALUE …``; what is no matter of power is left out."""
+    """Return the power commands in ipmi_sim's ``NAME VALUE NAME VALUE …``; other pairs are ignored."""
     return tuple(ORDERS[pair] for pair in zip(words[::2], words[1::2], strict=False) if pair in ORDERS)
 
 
 def answer(asked: Sequence[str], *, on: bool) -> str:
-    """Return ``NAME:VALUE …`` for the names that were asked for; all but the power are unset."""
+    """Return ipmi_sim's reply ``NAME:VALUE …`` for the ``asked`` names: 1 for ``power`` if ``on``, else 0."""
     return " ".join(f"{name}:{int(name == 'power' and on)}" for name in asked)
 
 
@@ -106,7 +102,7 @@ def addresses(topology: Topology) -> dict[str, str]:
 
 
 def password(file: Path) -> str:
-    """Return the password that the file keeps; made at the first call."""
+    """Return the BMC password in the file, which is generated if the file is missing."""
     if not file.exists():
         file.parent.mkdir(parents=True, exist_ok=True)
         write_atomically(file, secrets.token_urlsafe(PASSWORD_BYTES), mode=0o600)
@@ -114,7 +110,7 @@ def password(file: Path) -> str:
 
 
 async def start(spec: BmcSpec, enter: Sequence[str], log: Path) -> None:
-    """Start the daemon, unless it answers; ``enter`` is put before it: the way into its groups and namespace."""
+    """Start the lab's BMC daemon unless it answers; the prefix ``enter`` enters its cgroup and namespace."""
     run, some = Path(spec.run), next(iter(spec.addresses))
 
     async def answers() -> bool:
@@ -151,21 +147,20 @@ async def ask(run: Path, machine: str, words: str) -> str | None:
 
 
 async def behave(run: Path, machine: str, behaviour: BmcBehaviour, other: str) -> None:
-    """Let the machine's BMC behave so. Without a daemon one that is to work will, when the next daemon starts it.
+    """Set a simulated BMC's behaviour; with ``wrong node``, it switches the machine ``other``.
 
-    Raises:
-        MachineError: there is none.
+    Without a daemon, ``works`` takes effect at the next start, and any other behaviour raises ``MachineError``.
     """
     state = State(other if behaviour == "wrong node" else machine, behaviour)
-    said = await ask(run, machine, f"behave {json.dumps(asdict(state))}")
-    if said is None and behaviour == "works":
+    reply = await ask(run, machine, f"behave {json.dumps(asdict(state))}")
+    if reply is None and behaviour == "works":
         (run / machine / STATE_FILE).unlink(missing_ok=True)
-    elif said != "ok":
+    elif reply != "ok":
         hint = "run 'tuchanka up' to start the lab's BMCs"
         raise MachineError("its BMC does not answer", where=machine, hint=hint, code="bmc-unreachable")
 
 
 async def behaviour(run: Path, machine: str) -> BmcBehaviour:
-    """Return how the machine's BMC behaves; without a daemon it has no power."""
-    said = await ask(run, machine, "state")
-    return next((one for one in get_args(BmcBehaviour) if said == f"ok {one}"), "off")
+    """Return the behaviour of the machine's simulated BMC; ``off`` if no daemon answers."""
+    reply = await ask(run, machine, "state")
+    return next((name for name in get_args(BmcBehaviour) if reply == f"ok {name}"), "off")

@@ -49,17 +49,17 @@ class LibvirtPaths:
 
     @property
     def socket(self) -> Path:
-        """Where virsh reaches it."""
+        """The Unix socket of the lab's libvirtd."""
         return self.folder / "run" / "libvirt-sock"
 
     @property
     def log(self) -> Path:
-        """What the daemons say."""
+        """The file with the output of the lab's libvirt daemons."""
         return self.folder / "daemons.log"
 
     @property
     def spec(self) -> Path:
-        """What the daemons are told."""
+        """The JSON file with the ``LibvirtSpec`` from which the daemons are started."""
         return self.folder / "spec.json"
 
     def process(self, machine: str) -> Path:
@@ -102,11 +102,12 @@ def with_user(passwd: str) -> str:
 
 
 def with_group(group: str) -> str:
-    """Return the text of /etc/group with that user's group."""
+    """Return the text of /etc/group with the group ``libvirt-qemu``, which is added if it is missing."""
     return _with(group, f"{USER}:x:{USER_ID}:")
 
 
 def _with(text: str, entry: str) -> str:
+    """Return the text of /etc/passwd or /etc/group with ``entry`` appended, unless it has libvirt's account."""
     there = any(line.startswith(f"{USER}:") for line in text.splitlines())
     return text if there else f"{text}{entry}\n"
 
@@ -122,16 +123,12 @@ def virsh_command(socket: Path, *words: str) -> list[str]:
 
 
 async def virsh(socket: Path, *words: str, seconds: float = ANSWER_S) -> str:
-    """Return what virsh says.
-
-    Raises:
-        HostError: it can't do it, or has no answer after so many seconds.
-    """
+    """Run virsh on the libvirt at ``socket``, and return its output; raise if it fails or exceeds ``seconds``."""
     command = ["setpriv", "--pdeathsig", "KILL", "--", *virsh_command(socket, *words)]
     done = await programs.run(command, seconds=seconds, check=False)
     if done.status:
-        said = " ".join(line.removeprefix("error: ") for line in done.stderr.splitlines() if line)
-        raise HostError(f"'virsh {words[0]}' failed: {said}")
+        reason = " ".join(line.removeprefix("error: ") for line in done.stderr.splitlines() if line)
+        raise HostError(f"'virsh {words[0]}' failed: {reason}")
     return done.stdout.strip()
 
 
@@ -152,22 +149,23 @@ class Listener:
         self._resets: dict[str, float] = {}
 
     def understood(self, line: str, moment: float) -> tuple[str, tuple[LogEntry, ...]] | None:
-        """Return the machine, and what goes to its log: ``powerlog.record``'s words; ``None``: nothing of interest.
+        """Parse a line of ``virsh event`` into the machine and its power log entries; ``None`` if irrelevant.
 
         ``moment`` is when the line came, in monotonic seconds.
         """
-        found = EVENT.search(line)
-        if not found:
+        parsed = EVENT.search(line)
+        if not parsed:
             return None
-        machine, event = found["machine"], found["event"]
+        machine, event = parsed["machine"], parsed["event"]
         if event == "reboot":
             before, self._resets[machine] = self._resets.get(machine), moment
             if before is not None and moment - before < BIOS_S:
                 return None
-        return machine, tuple(_meaning(event, found["details"] or ""))
+        return machine, tuple(_meaning(event, parsed["details"] or ""))
 
 
 def _meaning(event: str, details: str) -> list[LogEntry]:
+    """Return the power log entries for a libvirt event; none if it is no start, stop or reset."""
     match event, details.split():
         case "watchdog", _:
             return [("power cut", {"reason": "watchdog"})] if details == "reset" else []
@@ -197,7 +195,7 @@ class LibvirtSpec:
 
 
 def furnish(paths: LibvirtPaths) -> None:
-    """Make what libvirt finds in its places."""
+    """Create the directories, account files and configuration of the lab's private libvirt."""
     for name, text in (
         ("passwd", with_user(Path("/etc/passwd").read_text())),
         ("group", with_group(Path("/etc/group").read_text())),
@@ -213,7 +211,7 @@ def furnish(paths: LibvirtPaths) -> None:
 
 
 def isolate(paths: LibvirtPaths, network: Path) -> None:
-    """Enter the lab's network, and lay the lab's folders over libvirt's places."""
+    """Enter the lab's network namespace, and bind-mount the lab's directories over libvirt's system paths."""
     linux.own_mount_namespace()
     linux.enter_network_namespace(network)
     # It shows the devices of the network namespace in which it was mounted.
@@ -223,7 +221,7 @@ def isolate(paths: LibvirtPaths, network: Path) -> None:
 
 
 async def keep_daemons(spec: LibvirtSpec) -> None:
-    """Keep the daemons until one of them ends."""
+    """Run virtlogd, libvirtd and the listener for their events; return when one of them ends."""
     lab, paths = LabPaths(Path(spec.lab)), LibvirtPaths(Path(spec.folder))
     paths.socket.unlink(missing_ok=True)
     daemons = [
@@ -241,7 +239,7 @@ async def keep_daemons(spec: LibvirtSpec) -> None:
 
 
 async def listen(lab: LabPaths, paths: LibvirtPaths) -> None:
-    """Write what happens to the machines' logs."""
+    """Follow libvirt's events, and record the machines' starts, stops and resets in their power logs."""
     await wait_until(truth(paths.socket.exists), deadline_s=START_S, interval_s=0.02, what="the start of libvirtd")
     listener = Listener()
     # It would keep back what it says until there is more of it.
@@ -254,9 +252,9 @@ async def listen(lab: LabPaths, paths: LibvirtPaths) -> None:
         stdout=asyncio.subprocess.PIPE,
     )
     while process.stdout and (line := await process.stdout.readline()):
-        if found := listener.understood(line.decode(errors="replace"), time.monotonic()):
-            machine, said = found
-            for what, details in said:
+        if parsed := listener.understood(line.decode(errors="replace"), time.monotonic()):
+            machine, entries = parsed
+            for what, details in entries:
                 powerlog.record(lab.machine(machine).log, what, **details)
 
 
@@ -271,11 +269,7 @@ async def runs(paths: LibvirtPaths) -> bool:
 
 
 async def ensure(lab: LabPaths, paths: LibvirtPaths) -> None:
-    """Start it, unless it runs; machines that it finds running it goes on to keep.
-
-    Raises:
-        DeadlineExceeded: it doesn't answer in time.
-    """
+    """Start the lab's libvirt unless it runs, or raise ``DeadlineExceeded``; it takes over running machines."""
     if await runs(paths):
         return
     paths.folder.mkdir(parents=True, exist_ok=True, mode=0o700)

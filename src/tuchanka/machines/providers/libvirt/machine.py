@@ -49,15 +49,15 @@ class LibvirtMachine(GuestMachine):
         self.libvirt = LibvirtPaths(lab.libvirt)
 
     async def seed(self, files: Mapping[str, File]) -> None:
-        """Write the files, and those about its hardware, where its first boot finds them."""
-        own = hardware_files(domain.management_mac(self.address), self.limits) | data_disk_files(DATA_DISK, DATA)
+        """Pack the files, with the hardware's configuration, into the archive that the first boot unpacks."""
+        hardware = hardware_files(domain.management_mac(self.address), self.limits) | data_disk_files(DATA_DISK, DATA)
         self.paths.disk.mkdir(parents=True, exist_ok=True)
-        write_atomically(self.seed_file, as_tar(own | dict(files)), mode=0o600)
+        write_atomically(self.seed_file, as_tar(hardware | dict(files)), mode=0o600)
 
     async def execute(
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
     ) -> tuple[int, bytes, bytes]:
-        """Run a command to its end; see ``Executor``. One that is off isn't waited for."""
+        """Run a command, and return its status, stdout and stderr; raise at once if the machine is off."""
         await self.must_be_on()
         return await super().execute(argv, stdin, user, timeout)
 
@@ -78,14 +78,14 @@ class LibvirtMachine(GuestMachine):
         return pid if ours else None
 
     async def power_state(self) -> PowerState:
-        """Say whether it has a QEMU."""
+        """Return ``on`` if the machine's QEMU process runs, and otherwise ``off``."""
         return "off" if self._process() is None else "on"
 
     async def _ask(self, verb: str, *words: str, seconds: float = CUT_S) -> str:
         return await virsh(self.libvirt.socket, verb, self.name, *words, seconds=seconds)
 
     async def _monitor(self, command: str, **arguments: object) -> Any:
-        """Have QEMU itself do what libvirt has no word for (QMP)."""
+        """Send a QMP command to the machine's QEMU, and return its result; a refusal raises ``MachineError``."""
         question = json.dumps({"execute": command, "arguments": arguments})
         answer = json.loads(await self._ask("qemu-monitor-command", question))
         if "error" in answer:
@@ -101,7 +101,7 @@ class LibvirtMachine(GuestMachine):
             await self.resume()
 
     def _prepare(self) -> Path:
-        """Make what it runs on, and what SSH needs to find it; return the file that describes it to libvirt."""
+        """Prepare the machine's disk layers and SSH configuration; write its domain XML, and return that file."""
         layers.prepare(self.paths.disk, partial(domain.make_layer, self.paths.disk, self.boot))
         (layers.upper(self.paths.disk) / domain.MEMORY).unlink(missing_ok=True)
         # A % begins one of ssh's tokens.
@@ -128,7 +128,7 @@ class LibvirtMachine(GuestMachine):
         )
 
     async def power_off(self, reason: str = "power-off") -> float:
-        """Kill its QEMU: what that has written is the host's by then, what the machine hadn't is lost."""
+        """Cut the power by killing QEMU, which loses the guest's unflushed writes; return the monotonic time."""
         moment = time.monotonic()
         if self._process() is not None:
             powerlog.record(self.paths.log, "power cut", reason=reason)
@@ -138,12 +138,13 @@ class LibvirtMachine(GuestMachine):
         return moment
 
     def _kill(self) -> float:
+        """Kill the machine's QEMU if it runs, and return the monotonic time."""
         if pid := self._process():
             os.kill(pid, signal.SIGKILL)
         return time.monotonic()
 
     async def _forgotten(self) -> None:
-        """Wait until libvirt has forgotten it; kill it where a start was under way whose command has died."""
+        """Wait until libvirt no longer lists the machine, killing any QEMU that an interrupted start has left."""
         if not await hypervisor.runs(self.libvirt):
             return
 
@@ -154,7 +155,7 @@ class LibvirtMachine(GuestMachine):
         await wait_until(unknown, deadline_s=CUT_S, interval_s=0.02, what=f"the end of {self.name}")
 
     async def reset(self, reason: str = "reset") -> float:
-        """Press the reset button, which ends a pause, too."""
+        """Reset the machine, which also ends a pause; log the ``reason``, and return the monotonic time."""
         await self.must_be_on()
         powerlog.record(self.paths.log, "power cut", reason=reason)
         await self._ask("reset")
@@ -166,18 +167,18 @@ class LibvirtMachine(GuestMachine):
     # --- Link, watchdog
 
     async def link(self, *, up: bool) -> float:
-        """Pull the cable, or put it back, now and at every boot to come."""
+        """Set the machine's network link up or down, also for later boots; return the monotonic time."""
         self.keep(self.paths.unlinked, there=not up)
         if self._process() is not None:
             await self._ask("domif-setlink", interface(self.name), "up" if up else "down")
         return time.monotonic()
 
     async def disable_watchdog(self) -> float:
-        """Have QEMU do nothing when it fires, now and at every boot to come."""
+        """Make QEMU ignore the watchdog's expiry, also after later boots; return the monotonic time."""
         return await self._set_watchdog(works=False)
 
     async def enable_watchdog(self) -> None:
-        """Have it reset the machine again."""
+        """Make the watchdog's expiry reset the machine again, undoing ``disable_watchdog``."""
         await self._set_watchdog(works=True)
 
     async def _set_watchdog(self, *, works: bool) -> float:
@@ -189,11 +190,11 @@ class LibvirtMachine(GuestMachine):
     # --- Disks and memory
 
     async def settle(self) -> None:
-        """Have its kernel write what it has for the disks."""
+        """Flush the machine's file systems, so that a live snapshot has all that was written."""
         await self.run(["sync"])
 
     async def snapshot(self, name: str) -> None:
-        """Freeze the upper layer; a machine that is on goes on with a new one.
+        """Make the disk's writable layer the snapshot ``name``; a running machine continues on a new layer.
 
         A command that is killed between the two leaves it with the frozen one, which is then a little newer.
         """
@@ -205,13 +206,13 @@ class LibvirtMachine(GuestMachine):
             await self._monitor("transaction", actions=domain.onto(domain.links(self.paths.disk), seen))
 
     async def rollback(self, name: str | None) -> None:
-        """Drop the layers after the snapshot."""
+        """Return the powered-off machine's disk to a snapshot (``None``: empty), and delete the later snapshots."""
         await self.must_be_off()
         domain.forget_links(self.paths.disk)  # they would keep what is deleted here
         layers.roll_back(self.paths.disk, name)
 
     async def save(self, name: str) -> None:
-        """Write its memory into the upper layer, which is frozen with it, and go on from there."""
+        """Take a snapshot of the running machine's disk and memory, and leave the machine paused in that state."""
         await self.must_be_on()
         memory = layers.upper(self.paths.disk) / domain.MEMORY
         await self._ask("save", str(memory), "--paused", seconds=MEMORY_S)
@@ -220,12 +221,12 @@ class LibvirtMachine(GuestMachine):
         await self.restore()
 
     def saved(self) -> tuple[str, ...]:
-        """The names of the layers with a memory."""
+        """Return the names of the snapshots that include the machine's memory, oldest first."""
         both = zip(layers.names(self.paths.disk), layers.frozen(self.paths.disk), strict=True)
         return tuple(name for name, layer in both if (layer / domain.MEMORY).exists())
 
     async def restore(self) -> None:
-        """Lay a new layer upon the last frozen one, and load the memory that is there."""
+        """Start the powered-off machine, paused, from the disk and the memory of its latest snapshot."""
         async with self.starting():
             await self.must_be_off()
             memory = layers.frozen(self.paths.disk)[-1] / domain.MEMORY
@@ -238,7 +239,7 @@ class LibvirtMachine(GuestMachine):
     # --- Console, pause, stall
 
     def console_log(self) -> str:
-        """The newest of what came from the console, without what only a terminal understands."""
+        """Return the machine's recent console output, without terminal control sequences."""
         older = self.paths.console.with_name(f"{self.paths.console.name}.0")
         return plain(b"".join(file.read_bytes() for file in (older, self.paths.console) if file.exists()))
 
@@ -246,5 +247,5 @@ class LibvirtMachine(GuestMachine):
         await self._ask("suspend" if paused else "resume")
 
     async def paused(self) -> bool:
-        """Ask libvirt."""
+        """Return whether the machine is on, and libvirt has paused it."""
         return self._process() is not None and await self._ask("domstate") == "paused"

@@ -58,11 +58,7 @@ async def ask_supervisor(paths: MachinePaths, verb: str, **arguments: object) ->
 
 
 async def end_processes(group: str, disk: Path) -> None:
-    """Kill everything in the group, also what waits for a disk (below that folder) that a supervisor left hanging.
-
-    Raises:
-        DeadlineExceeded: something doesn't end.
-    """
+    """Kill a cgroup's processes, thawing a frozen ``disk`` if they hang on it, or raise ``DeadlineExceeded``."""
     try:
         await cgroups.kill(group)
     except DeadlineExceeded:
@@ -172,6 +168,7 @@ class NspawnMachine(LabMachine, Executor):
         return f"{self.lab.group}/{self.name}/exec/{name}"
 
     def _command(self, argv: Sequence[str], user: str | None, group: str) -> list[str]:
+        """Return the local command that runs ``argv`` in the container, in the cgroup ``group``, which it creates."""
         if self._leader is None:
             raise self.off()
         cgroups.make(group)
@@ -184,11 +181,7 @@ class NspawnMachine(LabMachine, Executor):
         ]
 
     async def _find(self) -> None:
-        """Look up the machine's first process, which ``command`` needs.
-
-        Raises:
-            MachineError: the machine is off.
-        """
+        """Store the PID of the container's first process; raise ``MachineError`` if it is off or has not booted."""
         status = await ask_supervisor(self.paths, "status")
         self._leader = status["leader"] if status else None
         if status and self._leader is None:
@@ -199,7 +192,7 @@ class NspawnMachine(LabMachine, Executor):
     async def execute(
         self, argv: Sequence[str], stdin: bytes, user: str | None, timeout: float
     ) -> tuple[int, bytes, bytes]:
-        """Run a command to its end; see ``Executor``."""
+        """Run a command in the container, and return its status, stdout and stderr; a timeout kills its cgroup."""
         await self._find()
         group = self.exec_group(f"{os.getpid()}.{next(NUMBERS)}")
         process = await start_with_pipes(self._command(argv, user, group), ENVIRONMENT)
@@ -215,13 +208,13 @@ class NspawnMachine(LabMachine, Executor):
                 # Its children hold the pipes, too, and would keep working after the caller has gone.
                 await asyncio.shield(cgroups.kill(group))
                 await asyncio.wait([talk])  # a loop that ends has cancelled that, too
-                if any(said := await process.communicate() if talk.cancelled() else talk.result()):
-                    logbook.log(self.name, argv, began, "killed", *said)
+                if any(output := await process.communicate() if talk.cancelled() else talk.result()):
+                    logbook.log(self.name, argv, began, "killed", *output)
             cgroups.remove_if_empty(group)
         return process.returncode or 0, stdout, stderr
 
     async def seed(self, files: Mapping[str, File]) -> None:
-        """Make its disks with the files on them."""
+        """Create the disks of the powered-off machine with these files on them, before its first boot."""
         await self.must_be_off()
         make = partial(disks.make_layer, disks.disks(self.base, self.limits), seed=files)
         layers.prepare(self.paths.disk, make)
@@ -229,7 +222,7 @@ class NspawnMachine(LabMachine, Executor):
     # --- Power
 
     async def power_state(self) -> PowerState:
-        """Say whether it has a supervisor."""
+        """Return ``on`` if the container's supervisor process answers, and otherwise ``off``."""
         return "on" if await ask_supervisor(self.paths, "status") else "off"
 
     async def power_on(self) -> None:
@@ -254,16 +247,17 @@ class NspawnMachine(LabMachine, Executor):
         await wait_until(booted, deadline_s=deadline_s, interval_s=0.1, what=f"the boot of {self.name}", hint=hint)
 
     async def power_off(self, reason: str = "power-off") -> float:
-        """Take the link down, kill the machine's first process, and discard its unsynced writes."""
+        """Take the link down, kill the container, and discard its unsynced writes; return the monotonic time."""
         answer = await ask_supervisor(self.paths, "power-off", reason=reason)
         await self.wait_off(10)
         return float(answer["t"]) if answer else time.monotonic()
 
     async def reset(self, reason: str = "reset") -> float:
-        """Cut the power; the supervisor boots the machine again."""
+        """Cut the power, and have the supervisor boot the machine again; return the monotonic time of the cut."""
         return self._moment(await ask_supervisor(self.paths, "reset", reason=reason), "reset")
 
     def _moment(self, answer: dict[str, Any] | None, done: str) -> float:
+        """Return the time in a supervisor's answer, or raise its error; ``done`` names the action, as "frozen"."""
         if answer is None:
             hint = "power the machine on first"
             raise MachineError(f"is off, so it can't be {done}", where=self.name, hint=hint, code="machine-off")
@@ -272,7 +266,7 @@ class NspawnMachine(LabMachine, Executor):
         return float(answer["t"])
 
     async def shut_down(self) -> None:
-        """Have the machine's systemd stop everything."""
+        """Shut the machine down through its systemd, and wait until it is off."""
         answer = await ask_supervisor(self.paths, "shut-down")
         if answer and "error" in answer:
             hint = f"run 'tuchanka power-off {self.name}' instead"
@@ -287,14 +281,14 @@ class NspawnMachine(LabMachine, Executor):
     # --- Link, snapshots, console, watchdog, pause, stall, disk
 
     async def link(self, *, up: bool) -> float:
-        """Set the host's end of the machine's veth, and every one that the machine will have."""
+        """Set all of the machine's network links up or down, also for later boots; return the monotonic time."""
         self.keep(self.paths.unlinked, there=not up)
         for port in self.ports.values():
             self.keep(self.paths.locate_unplugged(port), there=False)
         return await self._set_links()
 
     async def unplug(self, network: NetworkName) -> float:
-        """Set the host's end of one veth down, until ``link`` is called."""
+        """Take the machine's link to one network down until ``link`` is called; return the monotonic time."""
         if network in self.ports:
             self.keep(self.paths.locate_unplugged(self.ports[network]), there=True)
         return await self._set_links()
@@ -311,13 +305,13 @@ class NspawnMachine(LabMachine, Executor):
         return float(answer["t"]) if answer else time.monotonic()
 
     async def snapshot(self, name: str) -> None:
-        """Freeze the upper layer."""
+        """Make the writable disk layer of the powered-off machine the snapshot ``name``."""
         await self.must_be_off()
         await disks.replay_journals(layers.upper(self.paths.disk))
         layers.freeze(self.paths.disk, name, partial(disks.make_layer, disks.disks(self.base, self.limits)))
 
     async def rollback(self, name: str | None) -> None:
-        """Drop the layers after the snapshot."""
+        """Return the powered-off machine's disk to a snapshot (``None``: empty), and delete the later snapshots."""
         await self.must_be_off()
         layers.roll_back(self.paths.disk, name)
 
@@ -327,22 +321,22 @@ class NspawnMachine(LabMachine, Executor):
         await disks.released(self.paths.disk)
 
     def console_log(self) -> str:
-        """The newest of what came from the console, without what only a terminal understands."""
+        """Return the machine's recent console output, without terminal control sequences."""
         return plain(supervisor.read_console(self.paths.console))
 
     async def watchdog(self) -> WatchdogState:
-        """Ask the supervisor."""
+        """Return the state of the simulated watchdog; ``absent`` if the machine is off or has none."""
         status = await ask_supervisor(self.paths, "status")
         if status is None or status["armed"] is None:
             return "absent"
         return "armed" if status["armed"] else "disarmed"
 
     async def disable_watchdog(self) -> float:
-        """Have the supervisor, and every one that the machine will have, let the watchdog never fire."""
+        """Keep the simulated watchdog from firing, also after later boots; return the monotonic time."""
         return await self._set_watchdog(works=False)
 
     async def enable_watchdog(self) -> None:
-        """Have it fire again."""
+        """Let the simulated watchdog fire again, undoing ``disable_watchdog``."""
         await self._set_watchdog(works=True)
 
     async def _set_watchdog(self, *, works: bool) -> float:
@@ -351,16 +345,16 @@ class NspawnMachine(LabMachine, Executor):
         return float(answer["t"]) if answer else time.monotonic()
 
     async def pause(self) -> float:
-        """Have the supervisor freeze the machine's control groups, and its watchdog with them."""
+        """Freeze the machine's cgroups together with its watchdog; return the monotonic time."""
         return self._moment(await ask_supervisor(self.paths, "freeze", watchdog_runs=False), "frozen")
 
     async def resume(self) -> float:
-        """Have the supervisor thaw all of it."""
+        """Thaw a paused or stalled machine, and return the monotonic time; any other machine is unaffected."""
         answer = await ask_supervisor(self.paths, "thaw")
         return float(answer["t"]) if answer else time.monotonic()
 
     async def paused(self) -> bool:
-        """Ask the supervisor."""
+        """Return whether the machine's cgroups are frozen, by ``pause`` or ``stall``."""
         status = await ask_supervisor(self.paths, "status")
         return bool(status and status["frozen"])
 
@@ -373,28 +367,28 @@ class NspawnMachine(LabMachine, Executor):
         return bool(status and status["leader"] and not status["frozen"])
 
     async def stall(self) -> float:
-        """Have the supervisor freeze the machine's control groups; the watchdog is its own, and goes on."""
+        """Freeze the machine's cgroups while its watchdog keeps counting; return the monotonic time."""
         return self._moment(await ask_supervisor(self.paths, "freeze", watchdog_runs=True), "frozen")
 
     async def end_stall(self) -> None:
-        """Have the supervisor thaw all of it."""
+        """Thaw a machine that ``stall`` has frozen."""
         await self.resume()
 
     async def hang_disk(self) -> float:
-        """Have the supervisor freeze the file system of the machine's data disk."""
+        """Freeze the data disk's file system, so that writes hang; return the monotonic time."""
         return self._moment(await ask_supervisor(self.paths, "hang-disk"), "given a disk that hangs")
 
     async def release_disk(self) -> None:
-        """Have the supervisor thaw that file system."""
+        """Thaw the data disk's file system, which ``hang_disk`` has frozen."""
         await ask_supervisor(self.paths, "release-disk")
 
     async def slow_system_disk(self, writes: int) -> float:
-        """Limit what the machine's processes write to the highest layer of its root."""
+        """Limit the machine's root disk to so many ``writes`` per second; return the monotonic time."""
         root, _ = disks.disks(self.base, self.limits)
         device = disks.device_of(layers.layers(self.paths.disk)[-1] / root.file)
         cgroups.slow_down(f"{self.lab.group}/{self.name}/machine", device, writes)
         return time.monotonic()
 
     async def free_system_disk(self) -> None:
-        """Take the limit away."""
+        """Remove the limit that ``slow_system_disk`` has put on the root disk's writes."""
         cgroups.free(f"{self.lab.group}/{self.name}/machine")
