@@ -78,10 +78,10 @@ class Scope:
         return replace(self, skipped=self.skipped | {(repository, label)})
 
     def select(self, found: Info, target: Target) -> Info:
-        """Return the backups that may be used. Pure."""
+        """Return the archive's catalogue without the skipped backups; a target may name the only one. Pure."""
         named = (backup for backup in found.backups if target.backup in {"", backup.label})
-        left = (own for own in named if not self.skipped & {(own.repository, ""), (own.repository, own.label)})
-        return replace(found, backups=tuple(left))
+        usable = (own for own in named if not self.skipped & {(own.repository, ""), (own.repository, own.label)})
+        return replace(found, backups=tuple(usable))
 
 
 EVERYTHING = Scope()
@@ -140,6 +140,7 @@ class ArchivedWal:
         return self.files[number - self.first]
 
     async def _find(self, number: int) -> ArchivedFile | None:
+        """Return the archived segment with this number on the timeline's lineage, or ``None`` if it is missing."""
         size = self.found.segment_bytes
         for timeline, end in self.way.list_sources(number, size):
             segment = Segment(timeline, number)
@@ -171,12 +172,7 @@ class Reading:
 
 
 async def check_archive(machine: Runner, paths: InstancePaths, target: Target, scope: Scope = EVERYTHING) -> Backup:
-    """Refuse at once a target that no backup can lead to, and return the newest backup before the target.
-
-    Raises:
-        InputError: the archive can't have the target.
-        DeploymentError: the archive can't be read.
-    """
+    """Return the newest backup before the target; raise at once if none leads there, or the archive is unreadable."""
     try:
         sources = await open_sources(machine, paths.instance, paths.version, target, scope.repositories)
     except Unavailable as error:
@@ -187,6 +183,7 @@ async def check_archive(machine: Runner, paths: InstancePaths, target: Target, s
 
 @contextmanager
 def _explaining_refusals(sources: Sources) -> Iterator[None]:
+    """Append the problems of the repositories to the message of a refusal that the block raises."""
     try:
         yield
     except (InputError, DeploymentError) as refusal:
@@ -230,6 +227,7 @@ async def resolve_target(
 
 
 async def _find_programs(machine: Runner, paths: InstancePaths, found: Info) -> InstancePaths:
+    """Return the paths for the backups' major version of PostgreSQL; raise if that is not installed."""
     if not found.backups or found.version == str(paths.version):
         return paths
     former = InstancePaths(int(found.version), paths.instance)
@@ -240,7 +238,7 @@ async def _find_programs(machine: Runner, paths: InstancePaths, found: Info) -> 
 
 
 async def _resolve(search: Search, found: Info, target: Target, copy: ControlData | None) -> RecoveryPoint:
-    """Try the newest lineage. A time that an earlier recovery has cut out is on the lineage that it has abandoned."""
+    """Return the recovery point on the newest lineage, or on an abandoned one for a time that a PITR has cut out."""
     timelines = await search.sources.read_timelines()
     newest, unused = max(timelines.own), ""
     if not target.timeline and newest > max(timelines.choice.chosen, 1):
@@ -284,7 +282,7 @@ def _explain_lost_history(search: Search, timeline: int) -> DeploymentError:
 
 
 async def _find_last_written(search: Search, timelines: Timelines) -> tuple[int, str]:
-    """Choose a timeline where no primary has confirmed the newest; also say which timeline is left out.
+    """Return the timeline to recover if no primary has confirmed the newest, and a note on WAL that is left out.
 
     The newest timeline is foreign if another timeline went on committing after it.
     """
@@ -313,7 +311,7 @@ async def _find_last_written(search: Search, timelines: Timelines) -> tuple[int,
 async def _search_lineage(
     search: Search, found: Info, way: Lineage, target: Target
 ) -> tuple[Backup, ArchivedWal, Reading]:
-    """Choose a backup, and read the WAL around the target; further back for as long as that has no wanted commit."""
+    """Return the backup, its WAL, and the commits around the target; read further back until one is wanted."""
     size, backup = found.segment_bytes, check_target(target, found, time.time(), search.sources.instance, way)
     last, hole = await search.sources.find_end(way.timeline, is_target=target.kind == "latest")
     # A new timeline has no file yet, and its first segment was not complete on the earlier timeline.
@@ -363,6 +361,7 @@ async def _read(wal: ArchivedWal, start: int, target: Target, note: Note) -> Rea
 
 
 async def _search_files(wal: ArchivedWal, files: list[ArchivedFile], target: Target) -> Any:
+    """Run ``commits.py`` on the node to find the commits around the target in these segments; return its JSON."""
     machine, instance = wal.search.machine, wal.search.sources.instance
     request = commits.Request(
         directory=DIRECTORY,
@@ -393,7 +392,7 @@ def _is_reached(reading: Reading, target: Target) -> bool:
 def _find_shortfall(
     wal: ArchivedWal, backup: Backup, reading: Reading, target: Target, *, is_newest: bool
 ) -> TuchankaError | None:
-    """Return the error for a run of segments that ends before the target, with the target that it does reach."""
+    """Return the error if the WAL ends before the target, with a reachable target as its hint; else ``None``."""
     if _is_reached(reading, target):
         return None
     instance, gap = wal.search.sources.instance, wal.find_gap()
@@ -417,7 +416,10 @@ def _find_shortfall(
 
 
 def _continue_copy(point: RecoveryPoint, wal: ArchivedWal, copy: ControlData) -> RecoveryPoint:
-    """Put the copy in the backup's place. PostgreSQL reads one record past an immediate stop, so all WAL is kept."""
+    """Return the point with a stopped standby's data in place of the backup; raise if it has passed the target.
+
+    PostgreSQL reads one record past an immediate stop, so the segments include the first discarded commit.
+    """
     reached, size = lsn(copy.position), point.segment_bytes
     first = segment_name(Segment(copy.timeline, reached // size), size)
     backup = replace(point.backup, first=first, stop=copy.position)
@@ -428,6 +430,7 @@ def _continue_copy(point: RecoveryPoint, wal: ArchivedWal, copy: ControlData) ->
 
 
 def _make_point(wal: ArchivedWal, backup: Backup, reading: Reading, target: Target, newest: int) -> RecoveryPoint:
+    """Return the recovery point: the backup, and its segments up to the last wanted commit."""
     size = wal.found.segment_bytes
     last = max((lsn(backup.stop) - 1) // size, reading.kept.find_last_segment(size) if reading.kept else 0)
     segments = tuple(file.segment for file in wal.files[: last + 1 - wal.first])
@@ -436,6 +439,6 @@ def _make_point(wal: ArchivedWal, backup: Backup, reading: Reading, target: Targ
     repositories = wal.search.sources.rank_repositories(backup.repository)
     point = replace(point, repositories=repositories, version=int(wal.found.version), identifier=wal.found.identifier)
     if point.is_end_of_backup:  # pgBackRest then stays on the backup's timeline, which has all of that backup's WAL
-        own = (replace(segment, timeline=int(backup.first[:8], 16)) for segment in segments)
-        return replace(point, segments=tuple(own))
+        moved = (replace(segment, timeline=int(backup.first[:8], 16)) for segment in segments)
+        return replace(point, segments=tuple(moved))
     return point

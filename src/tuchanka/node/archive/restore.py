@@ -151,10 +151,9 @@ class Recovery:
     floor_bytes: int = 0
 
     async def replay(self, start: Command) -> str:
-        """Start the server unless it runs, and wait for the end of its recovery. Return its log if it has failed.
+        """Start the server unless it runs, and wait for its recovery to end; return its log on failure, else empty.
 
-        Raises:
-            DeadlineExceeded: the replay makes no progress; the server was killed.
+        A replay without progress is killed, and raises ``DeadlineExceeded``.
         """
         machine, paths, segments = self.machine, self.paths, self.point.segments
         self.note("replaying the WAL")
@@ -178,10 +177,7 @@ class Recovery:
     async def replay_with_tablespaces(self, start: Callable[[Sequence[str]], Command]) -> list[str]:
         """Replay the WAL, and make the directory of each tablespace that stops the replay; return these locations.
 
-        ``start`` gets the locations so far, and returns the command that starts the server.
-
-        Raises:
-            DeploymentError: the replay has failed for another reason.
+        ``start`` maps the locations so far to the server's start command. Other failures raise ``DeploymentError``.
         """
         later: list[str] = []
         while log := await self.replay(start(later)):
@@ -203,11 +199,7 @@ class Recovery:
         return self._refuse(str(causes[0]) if causes else f"the server has stopped; see {self.log}")
 
     async def verify(self) -> Recovered:
-        """Check that the server has ended its recovery exactly at the point.
-
-        Raises:
-            DeploymentError: the recovery has ended anywhere else.
-        """
+        """Return the recovery's result; stop the server and raise ``DeploymentError`` if it missed the point."""
         timeline, _, history = (await psql.psql(self.machine, self.port, RESULT)).stdout.strip().partition("|")
         if deviation := find_deviation(self.point, int(timeline, 16), history):
             await pg_ctl.stop(self.machine, self.paths)
@@ -235,6 +227,7 @@ class Recovery:
         await self._forget()
 
     async def _forget(self) -> None:
+        """Remove the record of the restore and its ``restore_command``, so that the next call starts anew."""
         await forget_restore(self.machine, self.paths)
         await self.machine.run(
             ["rm", "-f", *(f"{self.paths.data}/{FETCHER}{end}" for end in ("", ".last"))], user="postgres"
@@ -253,7 +246,7 @@ async def refill(
     """Recover the stopped instance's data to the point, as a stopped standby; an interrupted call is continued.
 
     Until the verification, the data is marked as half changed, so that no cluster starts it.
-    See ``disable_subscriptions`` for ``is_foreign``.
+    Data that ``is_foreign`` comes from another deployment, and gets its subscriptions disabled.
 
     Raises:
         DeploymentError: the archive can't be read, or the recovery has not ended at the point.
@@ -275,7 +268,7 @@ async def disable_subscriptions(machine: Runner, port: int, recovered: Recovered
 
 
 async def publish_recovery(machine: Runner, paths: InstancePaths, recovered: Recovered, note: Note) -> None:
-    """Archive the timeline of a verified recovery. After a failure, the archive's keeper does that."""
+    """Push the new timeline's history to the archive. A failure is only noted: archive-keeper retries later."""
     publish = partial(publish_timeline, instance=paths.instance, data=paths.data, way=recovered.way)
     try:
         await try_each(machine, publish, [Repository(place.name) for place in recovered.point.repositories])
@@ -320,6 +313,7 @@ async def stop_recovery(machine: Runner, paths: InstancePaths) -> None:
 async def _recover(
     machine: Runner, paths: InstancePaths, port: int, point: RecoveryPoint, note: Note, *, is_foreign: bool
 ) -> Recovered:
+    """Restore the backup unless that was done, replay the WAL to the point, verify that, and stop the server."""
     options = list_options(point)
     if not await resume_restore(machine, paths, options, note):
         await stop_recovery(machine, paths)

@@ -63,7 +63,7 @@ class ArchiveStatus:
 
     @property
     def findings(self) -> tuple[str, ...]:
-        """What keeps the archive from giving everything back, a line each; empty if nothing does."""
+        """The problems that limit a restore from the archive, one line each; empty if there is none."""
         if self.unowned:
             return (self.unowned,)
         open_gaps = [gap for gap in self.gaps if not gap.known]
@@ -116,6 +116,7 @@ async def archive_status(
 
 
 async def _find_gaps(machine: Runner, instance: str, found: Info, log: WrittenLog, *, whole: bool) -> tuple[Gap, ...]:
+    """Return the missing ranges of WAL since the last backup, or with ``whole`` since the first backup."""
     size = log.segment_bytes
     if not found.backups:
         return ()
@@ -127,26 +128,26 @@ async def _find_gaps(machine: Runner, instance: str, found: Info, log: WrittenLo
 
 
 def group_gaps(missing: tuple[Segment, ...], last_backup: Segment | None, size: int) -> tuple[Gap, ...]:
-    """Return what is missing as ranges; one before the first file that the last backup needs is known."""
-    found: list[list[Segment]] = []
+    """Group missing segments into ranges. A range that ends before ``last_backup`` begins is ``known``: harmless."""
+    runs: list[list[Segment]] = []
     for segment in missing:
-        if found and segment.number == found[-1][-1].number + 1:
-            found[-1].append(segment)
+        if runs and segment.number == runs[-1][-1].number + 1:
+            runs[-1].append(segment)
         else:
-            found.append([segment])
+            runs.append([segment])
     return tuple(
         Gap(
-            segment_name(part[0], size),
-            segment_name(part[-1], size),
-            len(part),
-            known=last_backup is not None and part[-1].number < last_backup.number,
+            segment_name(run[0], size),
+            segment_name(run[-1], size),
+            len(run),
+            known=last_backup is not None and run[-1].number < last_backup.number,
         )
-        for part in found
+        for run in runs
     )
 
 
 async def measure_archive(machine: Runner, instance: str, found: Info, retention: Retention) -> Estimate | None:
-    """Return the estimate for a repository; the newest directory of the WAL shows how well that compresses."""
+    """Estimate a repository's size from how well its newest WAL compresses; ``None`` without WAL or backup."""
     size = found.segment_bytes
     if (newest := parse_segment(found.newest, size)) is None:
         return None

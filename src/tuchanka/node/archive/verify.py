@@ -40,11 +40,7 @@ class Damage:
 
 
 async def verify_files(machine: Runner, instance: str, data: str) -> Damage:
-    """Verify a repository from the primary's node, and bring its record of damage up to date.
-
-    Raises:
-        DeploymentError: the repository can't be read.
-    """
+    """Verify a repository, and record and repair its damage; raise ``DeploymentError`` if it is unreadable."""
     try:
         found = await read_marked_info(machine, instance)
     except Unavailable as error:
@@ -117,7 +113,7 @@ def read_report(report: str, log: str, labels: Collection[str]) -> Damage:
 
 
 def _is_backup_damaged(label: str, counts: str, proofs: Collection[str]) -> bool:
-    """Judge a backup that is not valid, by its ``counts`` in the report, and the log entries that prove damage."""
+    """Say whether an invalid backup is damaged and not just unread, by its ``counts`` and the logged ``proofs``."""
     if "files checked: 0," in counts:  # the log does not name a corrupt manifest
         return any(READ_ERROR not in proof for proof in proofs)
     if "missing: 0, checksum invalid: 0, size invalid: 0," in counts:
@@ -127,7 +123,7 @@ def _is_backup_damaged(label: str, counts: str, proofs: Collection[str]) -> bool
 
 
 async def repair_twins(machine: Runner, instance: str, found: Info) -> list[str]:
-    """Return the repaired files. pgBackRest would drop a backup whose first manifest is missing."""
+    """Repair info files and manifests from their second copies, or pgBackRest may drop backups; return them."""
     files = [f"{kind}/{instance}/{kind}.info" for kind in ("archive", "backup")]
     files += (f"backup/{instance}/{label}/backup.manifest" for label in sorted(_list_labels(found)))
     argv = ["sh", "-c", REPAIR, "repair", instance, *files]
@@ -138,7 +134,7 @@ async def repair_twins(machine: Runner, instance: str, found: Info) -> list[str]
 
 
 async def _repair_histories(machine: Runner, instance: str, found: Info, data: str) -> list[str]:
-    """Replace the missing or damaged timeline histories that the primary has; pgBackRest does not verify those."""
+    """Archive and return the primary's history files that are missing or damaged; pgBackRest verifies none."""
     names = []
     for timeline in await list_histories(machine, data) if found.archive_id else ():
         path = f"{data}/pg_wal/{timeline:08X}.history"
@@ -154,13 +150,13 @@ async def _repair_histories(machine: Runner, instance: str, found: Info, data: s
 
 
 def damaged(text: str) -> tuple[str, ...]:
-    """Return what a report of ``verify`` finds wrong, a line each: counts other than 0 belong to the line before."""
-    found, about = [], ""
+    """Return a line for each backup or archive with errors in the report of ``pgbackrest verify``."""
+    problems, subject = [], ""
     for line in map(str.strip, text.splitlines()):
         if re.search(r": [1-9]\d*(,|$)", line) and line.startswith("missing:"):
-            found.append(f"{about}: {line}")
+            problems.append(f"{subject}: {line}")
         elif line.startswith(("archiveId:", "backup:")):
-            about = line.partition(",")[0]
-    if not found and not re.search(r"^\s*status: ok$", text, re.MULTILINE):
-        found.append(f"pgbackrest verify: {' '.join(text.split())[:200]}")
-    return tuple(found)
+            subject = line.partition(",")[0]
+    if not problems and not re.search(r"^\s*status: ok$", text, re.MULTILINE):
+        problems.append(f"pgbackrest verify: {' '.join(text.split())[:200]}")
+    return tuple(problems)

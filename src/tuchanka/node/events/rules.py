@@ -40,12 +40,12 @@ class EventRule(NamedTuple):
 def match_step(
     point: str, program: str, message: str, *, after: str = "", of: Literal["survivors", "hit", "any"] = "any"
 ) -> EventRule:
-    """Return a rule for a line that is only a step of a failover."""
+    """Return a rule that makes no event, but marks a journal line as the step ``point`` of a failover."""
     return EventRule(STEP, program, message, "", point, after, of)
 
 
 def match_server(kind: str, message: str, text: str) -> EventRule:
-    """Return a rule for PostgreSQL's log that no quoted statement matches."""
+    """Return a rule that makes an event with ``text`` of PostgreSQL's ``message``, unless a statement quotes it."""
     return EventRule(kind, "postgres-INSTANCE", rf"^\[\d+(?:-1)?\] (?:(?!:  ).)*?{message}", text)
 
 
@@ -152,7 +152,7 @@ class EventFinder:
         self._complaints: deque[tuple[str, NodeEvent]] = deque(maxlen=MOST_COMPLAINTS)
 
     def read_line(self, line: str) -> Iterator[NodeEvent]:
-        """Yield a line's event and its step. Any user can write to the journal, so only services count."""
+        """Yield the event and failover step in a JSON line of journalctl; skip human users, who could forge them."""
         entry = json.loads(line)
         message, program = entry.get("MESSAGE"), str(entry.get("SYSLOG_IDENTIFIER"))
         if (uid := entry.get("_UID", "0")) != self._postgres_uid and int(uid) >= FIRST_PERSON_UID:
@@ -196,7 +196,7 @@ class EventFinder:
 
 
 def _read_facts(groups: Mapping[str, str]) -> dict[str, Any]:
-    """Return the fields that groups and a mark set, without those of a later release."""
+    """Return the event's fields from regex groups and ``name=value`` words; unknown or bad ones are skipped."""
     facts = {}
     for name, value in (*groups.items(), *(word.split("=") for word in groups.get("facts", "").split())):
         with suppress(KeyError, ValueError):

@@ -56,12 +56,13 @@ class Enforcer(Generic[T]):
         start_thread(self._enforce)
 
     def want(self, state: T, *, repeat: bool) -> None:
-        """Ask for a state; ``repeat`` it if another program may undo it."""
+        """Ask the background thread to apply a state; with ``repeat`` periodically, as others may undo it."""
         if (state, repeat) != self._wanted:
             self._wanted = state, repeat
             self._changed.set()
 
     def _enforce(self) -> NoReturn:
+        """Apply each newly wanted state, retry after a failure, and log each new failure once."""
         failure, repeat = "", False
         while True:
             if not (self._changed.wait(REPEAT_S) or failure or repeat) or self._wanted is None:
@@ -91,7 +92,7 @@ class LinkWatch:
         self._whole_at = time.time()
 
     def watch(self) -> NoReturn:
-        """Take a round after the other."""
+        """Ping the networks forever, and pass the resulting routes, report and handover to the acting threads."""
         prober, judge = Prober(self._settings), LinkJudge(self._settings)
         routes, roles = Enforcer("change the routes", run_script), Enforcer("hand over", self._hand_over)
         report = Enforcer("write the report of the links", self._publish)
@@ -114,6 +115,7 @@ class LinkWatch:
             time.sleep(ROUND_S)
 
     def _hand_over(self, better_nodes: tuple[str, ...]) -> str:
+        """Have the primaries move to ``better_nodes``, which reach the clients, if any; return an error or empty."""
         settings = self._settings
         if better_nodes and not self._is_cut_off and any(map(_is_primary, settings.data_directories)):
             text = f"{settings.node} has lost the client network, which {better_nodes[0]} still has"
@@ -126,6 +128,7 @@ class LinkWatch:
         return "; ".join(filter(None, failures))
 
     def _publish(self, links: Sequence[LinkState]) -> str:
+        """Log the changes of the links, and write their report; return the error, or an empty string."""
         for change in describe_changes(self._published, links):
             _say(f"{change} [event: network]")
         self._published, new = links, self._report.with_suffix(".new")

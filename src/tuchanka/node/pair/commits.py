@@ -41,7 +41,7 @@ class Damping:
         self.hold_s, self.until = 0.0, -math.inf
 
     def note_stall(self, now: float) -> None:
-        """Count a stall that has blocked commits."""
+        """Record that the standby has blocked commits; if it flaps, double the time for which it is left out."""
         is_flapping = now < self.until + STABLE_S
         self.hold_s = min(max(2 * self.hold_s, FIRST_HOLD_S), LONGEST_HOLD_S) if is_flapping else 0.0
         self.until = now + self.hold_s
@@ -71,13 +71,13 @@ class Commits:
 
     @property
     def blocked(self) -> str:
-        """Why commits wait for longer than a fallback takes; empty if they don't."""
+        """Why commits hang although the primary should go on without its standby; empty if they don't."""
         if self.why and self.fallback.longest_wait_s > 2 * self.settings.patience_s and not self.copy.is_sole():
             return f"neither the witness nor pair-keeper on {self.settings.peer} lets the primary go on alone"
         return self.fallback.failure
 
     def keep_primary(self) -> None:
-        """Go on alone if the standby is lost, and pair again when the standby has caught up."""
+        """Take one turn on a pair's primary: commit alone if the standby is lost, wait again once it caught up."""
         self.election.reserved = False
         self.holds.adopt()
         has_left = f"{self.settings.peer} has left the cluster"
@@ -111,7 +111,10 @@ class Commits:
             self._pair_at = self.host.read_clock() + self._retry_s
 
     def look(self) -> Look | None:
-        """Look at the server, and hold the commits that the standby is slow to confirm, unless none has to wait."""
+        """Query the server's replication state, and return it; ``None`` if the server does not answer.
+
+        Unless commits need not wait, this also suspends the sessions whose commits the standby is slow to confirm.
+        """
         began, look = self.host.read_clock(), self.server.look()
         now = self.host.read_clock()
         self.looked_at = now if look or now - began < REFUSAL_S else math.inf
@@ -123,7 +126,7 @@ class Commits:
         return look
 
     def commit_alone(self) -> None:
-        """Let commits return without the standby. Only the sole copy may."""
+        """Turn synchronous replication off, but only on the sole copy, which alone may commit without its peer."""
         self.backlog = Backlog()
         names, has_left = "" if self.copy.is_sole() else None, self.election.corosync.members != 2
         self.copy.name_standbys(names, successor=self.successor.read_name(), may_rewind=has_left)
@@ -132,7 +135,7 @@ class Commits:
             self.lease.admit_clients()
 
     def pair_again(self) -> str:
-        """Make commits wait, and give up the mark when the standby has every commit; return why not, if not."""
+        """Return to synchronous replication once the standby has every commit; return why that failed, or empty."""
         why = self._make_commits_wait() or self._confirm_standby()
         self.server.close_probe()
         if why:
@@ -145,7 +148,7 @@ class Commits:
         return ""
 
     def see_probe_wait(self, pid: int) -> bool:
-        """Name a standby that does not exist, and say whether a commit then waits."""
+        """Name a nonexistent synchronous standby, and say whether the test commit of backend ``pid`` then waits."""
         self.fallback.expect_waits()
         self.copy.name_standbys(NO_STANDBY)
 
@@ -158,7 +161,7 @@ class Commits:
         return self.server.start_probe() and self.election.wait_for(is_waiting, PROBE_S)
 
     def wait_for_standby(self, seconds: float) -> int | None:
-        """Note the primary's LSN, and return it once the standby has that much; ``None`` after the deadline."""
+        """Wait until the standby has the primary's present LSN, and return it; ``None`` on a timeout or loss."""
         mark, corosync = self.server.look(), self.election.corosync
         if mark is None:
             return None
@@ -208,6 +211,7 @@ class Commits:
         return ""
 
     def _find_obstacle(self, look: Look | None) -> str:
+        """Return why the primary cannot return to synchronous replication now; empty if it can try."""
         peer = self.settings.peer
         if look is None:
             return "pair-keeper cannot query the primary"
@@ -223,7 +227,7 @@ class Commits:
         return self.fallback.failure or ("synchronous_standby_names is overridden" if is_overridden else "")
 
     def _watch_standby(self, look: Look | None) -> None:
-        """Become sole if the standby must not be promoted any more. Until then, no other replica may confirm."""
+        """Go on alone, as the sole copy, if the standby is lost or slow. Until then, no other replica may confirm."""
         self.fallback.expect_waits()
         namesake = self._find_namesake(look) if look else ""
         self.copy.name_standbys(NO_STANDBY if namesake else None)
@@ -239,6 +243,7 @@ class Commits:
             self._needs_replay = backlog.awaits_replay or look is None
 
     def _find_reason_to_go_alone(self, look: Look | None, waited_s: float) -> str:
+        """Return why the primary should stop waiting for its standby; empty if it should keep waiting."""
         peer, role = self.settings.peer, self.election.peer
         if self.election.corosync.members == 1:
             return f"{peer} has left the cluster"
@@ -286,7 +291,7 @@ class Commits:
         return ""
 
     def _record_run(self, look: Look | None) -> None:
-        """Record that this primary runs under the pair's rules, unless it was promoted by hand."""
+        """Record the timeline that this primary writes under the pair's rules, unless it was promoted by hand."""
         recorded = self.copy.read_watched_run()
         if recorded == self._watched_run and recorded[1] == self.copy.read_start_time():
             return

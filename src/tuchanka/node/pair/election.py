@@ -101,21 +101,21 @@ class Election:
         )
 
     def is_outdated(self) -> bool:
-        """Say whether the peer has shown that this copy's mark is of an earlier epoch; it may have left since."""
+        """Say whether the peer, even if it has left since, has shown this copy's claim to be sole to be stale."""
         peer = self.last_peer
         if peer is None or not self.copy.is_sole():
             return False
         return Marks(epoch=self.copy.read_epoch()).is_outdated_by(Marks(complete=peer.complete, epoch=peer.epoch))
 
     def begin_epoch(self) -> None:
-        """Outdate every snapshot of this copy's mark. That needs a recent announcement of the peer."""
+        """Raise and announce the epoch, so that a sole mark from a snapshot is stale. Needs a recently heard peer."""
         peer, epoch = self.peer, self.copy.read_epoch()
         if peer:
             self.copy.begin_epoch(max(epoch, peer.epoch) + 1)
             self._send_role(self._read_role())
 
     def listen(self) -> None:
-        """Take in Corosync's events, and answer the peer's questions. Any other message gets a no."""
+        """Process Corosync's messages: record the peer's role and answers, and answer its questions, or refuse."""
         for message in self.corosync.receive():
             kind, name, *words = message.split()
             if kind == "role" and (role := Role.parse([name, *words])):
@@ -144,7 +144,7 @@ class Election:
         return True
 
     def mark_preference(self) -> None:
-        """Keep the mark by which the witness prefers this node in a tie. No guarantee depends on it.
+        """Create or remove the file by which the witness prefers this node in a tie. No guarantee depends on it.
 
         A primary that has lost its connection to the witness, as in a pause, may have been replaced. With the mark it
         would take the vote from the new primary, and both nodes would be reset.
@@ -170,7 +170,7 @@ class Election:
             self.last_peer = replace(self.last_peer, receiver_port=int(self.details[0]))
 
     def answer_question(self, kind: str, words: list[str]) -> bool:
-        """Decide on a question of the peer; the question of a later version is refused."""
+        """Say whether to grant the peer's request: a ticket, consent, or a confirmation of WAL. Others get a no."""
         match kind, words:
             case "ticket", _:
                 # Without Pacemaker, nothing would stop an isolated primary beside its successor.
@@ -184,7 +184,7 @@ class Election:
         return False
 
     def give_consent(self, *, to_primary: bool) -> bool:
-        """Let the peer become sole, and give up the ticket.
+        """Say whether the peer may become the sole copy; if so, drop the ticket, this node's right to do the same.
 
         A running primary does not consent, so that a standby that is promoted by hand cannot take its place. A node
         without a record may have been sole before it was reinstalled, which only a running primary disproves,
@@ -199,7 +199,7 @@ class Election:
         return True
 
     def renew_ticket(self) -> None:
-        """Ask for a ticket, unless the ticket is still valid."""
+        """Ask the peer for a ticket, the right to take over if the peer is lost, unless a valid one is held."""
         if self.corosync.members != 2 or self.host.read_clock() < self._renew_at:
             return
         if self.copy.is_sole() or not self.copy.is_complete():
@@ -214,24 +214,26 @@ class Election:
                 self.ticket = before
 
     def has_ticket(self) -> bool:
-        """Say whether a claim would succeed if the peer were lost now."""
+        """Say whether this node holds a valid ticket: the right to become the sole copy if the peer were lost now."""
         return self.ticket is not None and self.ticket == self._read_voted_standing(members=2)
 
     def claim(self, why: str) -> bool:
-        """Become sole without the peer, if that is allowed; say whether this node is alone, quorate and sole."""
+        """Use the ticket to become the sole (promotable) copy without the peer; say if alone, quorate and sole."""
         self.listen()
         if self.corosync.members != 1 or not self.corosync.quorate or not self.copy.is_complete():
             return False
-        if self.ticket and (now := self._read_voted_standing(members=1)):
+        if self.ticket and (standing := self._read_voted_standing(members=1)):
             ticket, self.ticket = self.ticket, None
-            if now == replace(ticket, lone_rings=ticket.lone_rings + 1):
+            if standing == replace(ticket, lone_rings=ticket.lone_rings + 1):
                 self._take_sole(why)
             else:
-                LOG.warning("this copy cannot take over: the other node may have gone on alone (%s, %s)", ticket, now)
+                LOG.warning(
+                    "this copy cannot take over: the other node may have gone on alone (%s, %s)", ticket, standing
+                )
         return self.copy.is_sole()
 
     def ask_consent(self, why: str) -> bool:
-        """Become sole with the peer's consent, and say whether that was given."""
+        """Ask the peer to let this copy be the sole (only promotable) copy; say whether it is. ``why`` is logged."""
         asker = "primary" if self.copy.is_primary() else "standby"
         is_new_primary = asker == "primary" and not self.copy.is_known()
         may_ask = self.corosync.members == 2 and (is_new_primary or self.copy.is_complete())
@@ -242,16 +244,16 @@ class Election:
         return self.copy.is_sole()
 
     def become_sole(self, why: str) -> bool:
-        """Become sole in whichever way is open, and say whether the copy is sole and complete."""
+        """Become the sole (only promotable) copy, alone or by consent; say whether it is, and has every commit."""
         return (self.copy.is_sole() or self.claim(why) or self.ask_consent(why)) and self.copy.is_complete()
 
     def reserve(self, why: str) -> None:
-        """Claim before the promotion, since a ticket may become void while Pacemaker fences the peer."""
+        """Become the sole (promotable) copy before the promotion: that right may lapse while the peer is fenced."""
         if self.corosync.members == 1 and not self.copy.is_sole():
             self.reserved = self.claim(why)
 
     def give_up_sole(self, why: str) -> None:
-        """Remove the mark. The caller knows that the other copy has every acknowledged commit."""
+        """Stop being the sole (only promotable) copy. The caller knows the peer has every acknowledged commit."""
         self.begin_epoch()
         self.copy.set_sole(sole=False)
         self.reserved, self._renew_at = False, 0.0
@@ -300,7 +302,7 @@ class Election:
         self._announced, self._announced_at = role, self.host.read_clock()
 
     def _adopt_epoch(self, epoch: int) -> None:
-        """Record the peer's epoch. A sole copy keeps the epoch of its mark."""
+        """Record the peer's epoch, unless this is the sole (only promotable) copy, whose epoch dates that claim."""
         if not self.copy.is_sole():
             self.copy.record_epoch(epoch)
 
@@ -308,6 +310,7 @@ class Election:
         return zlib.crc32(" ".join(self.copy.identify_data()).encode())
 
     def _take_sole(self, why: str) -> None:
+        """Mark this copy as the only one that may be promoted or commit alone, unless its data was just replaced."""
         self.ticket = None
         self.copy.set_sole(sole=True)
         if self.copy.is_known() and not self.copy.is_complete():  # replaced just now; the mark would block the peer
@@ -316,6 +319,6 @@ class Election:
         LOG.warning("running alone: %s [event: running-alone]", why)
 
     def _read_voted_standing(self, *, members: int) -> Standing | None:
-        """Return the standing if the vote is cast in such a membership. No question is answered meanwhile."""
+        """Return the quorum state, or ``None`` unless the witness votes for so many ``members``; answers no peer."""
         standing = self.corosync.read_standing() if self.corosync.has_vote() else None
         return standing if self.corosync.members == self.corosync.coming_members == members else None

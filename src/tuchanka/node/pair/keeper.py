@@ -70,7 +70,7 @@ class Keeper:
         return CANCEL_TICK_S if self.commits.fallback.failure else holds.TICK_S if self.holds.is_active else TICK_S
 
     def run(self, requests: socket.socket) -> None:
-        """Work until Corosync ends, which raises ``CorosyncUnavailable``."""
+        """Take turns and serve the agents' ``requests`` until Corosync ends, which raises ``CorosyncUnavailable``."""
         self.copy.flush_marks()
         descriptors = [requests.fileno(), *self.corosync.descriptors]
         while True:
@@ -85,7 +85,7 @@ class Keeper:
                 self._serve(requests)
 
     def can_skip_turn(self) -> bool:
-        """Say whether a synchronous pair is evidently as the last turn found it. Each announcement takes a turn."""
+        """Say whether the pair is synchronous and unchanged since the last turn, and no announcement is due."""
         if self.election.is_announcement_due() or self._calm != self._sum_up_cluster():
             return False
         if self.copy.is_sole() or self.host.exists(self.copy.files.names):
@@ -98,18 +98,19 @@ class Keeper:
         return look == self.commits.idle_look
 
     def _wait_for_peer(self, descriptors: Sequence[int], seconds: float) -> None:
-        """Go on holding commits, because an answer can take seconds."""
+        """Wait for input, but keep checking the primary's waiting commits, since an answer can take seconds."""
         self.firewall.wait_for_input(descriptors, seconds)
         if self.host.read_clock() > self.commits.looked_at + self.tick_s and self.copy.is_primary():
             self.commits.look()
 
     def _sum_up_cluster(self) -> tuple[object, ...]:
+        """Return a snapshot of the membership and the election, which is compared to detect any change."""
         corosync, election = self.corosync, self.election
         membership = corosync.members, corosync.coming_members, corosync.losses, corosync.lone_rings
         return membership, corosync.find_session(), election.peer, election.ticket
 
     def take_turn(self) -> None:
-        """Do what the present state asks for."""
+        """Run one round: manage the primary or standby, renew lease and votes, and publish the state."""
         cluster = self._sum_up_cluster()
         self.copy.repair_marks()
         if self.copy.is_primary():
@@ -128,7 +129,7 @@ class Keeper:
         self._calm = cluster if has_ticket and not self.commits.why else None
 
     def keep_standby(self) -> None:
-        """Take the turn of a copy that is a standby, or is stopped."""
+        """Take the turn of a standby or stopped copy: update its marks, and prepare to take over from a lost peer."""
         self.commits = Commits(self.settings, self.election, self.server, self.lease, self.holds)
         self.holds.note_silence(has_peer=self.corosync.members == 2)
         if not self.copy.is_sole():
@@ -148,7 +149,7 @@ class Keeper:
         return self.election.receiver_port
 
     def follow_primary(self) -> None:
-        """Give up the mark of a standby that keeps streaming: the primary has everything that this copy has."""
+        """Stop being the sole (only promotable) copy after streaming for a while: the primary has all its data."""
         peer = self.election.peer
         if not (peer and peer.primary and self.copy.is_sole() and self.server.is_streaming()):
             self._follows_since = self.host.read_clock()
@@ -156,7 +157,7 @@ class Keeper:
             self.election.give_up_sole(f"this copy streams from {self.settings.peer}")
 
     def allow_promotion(self) -> bool:
-        """Become sole, and let commits return from the first moment after the promotion."""
+        """Say whether this standby may be promoted. If so, it is now the sole copy, and commits will not wait."""
         election, was_used = self.election, self.copy.is_sole() and not self.election.reserved
 
         def is_decided() -> bool:
@@ -178,7 +179,7 @@ class Keeper:
         return True
 
     def fence_commits(self) -> bool:
-        """Say whether the peer can no longer acknowledge a commit, and has a lease that ``_outlast_lease`` ends."""
+        """Shut the lost peer out; say whether it can acknowledge no commit, and any lease for its clients ends."""
         if not self.election.claim(f"{self.settings.peer} has left the cluster"):
             return False
         self.election.reserved, peer = False, self.election.last_peer
@@ -200,14 +201,14 @@ class Keeper:
             election.wait_for(lambda: False, surplus_ms / 1000)
 
     def hand_over(self, timeline: int, checkpoint: int) -> bool:
-        """After a clean shutdown of a sole primary, give up the mark if the standby has the shutdown checkpoint."""
-        may = self.copy.is_sole() and not self.copy.is_primary() and self.corosync.members == 2
-        if may and self.election.ask_peer("received", timeline, checkpoint + 1) and not self.copy.is_primary():
+        """Let the standby be promoted again if it has the shutdown checkpoint; say whether this copy is not sole."""
+        may_ask = self.copy.is_sole() and not self.copy.is_primary() and self.corosync.members == 2
+        if may_ask and self.election.ask_peer("received", timeline, checkpoint + 1) and not self.copy.is_primary():
             self.election.give_up_sole(f"{self.settings.peer} has all WAL of the stopped primary")
         return not self.copy.is_sole()
 
     def give_up_unused(self) -> bool:
-        """After a failed promotion and a stop, give up the mark under which nothing was committed."""
+        """After a failed promotion and a stop, give up being the only promotable copy; say whether it is not."""
         is_stopped = self._unused_timeline and self.corosync.members == 2 and not self.copy.find_postmaster()
         if is_stopped and self.copy.is_sole() and self._unused_timeline == self.copy.find_newest_timeline():
             self.election.give_up_sole("this copy was not promoted")
@@ -222,14 +223,14 @@ class Keeper:
         return received >= position and self.copy.find_newest_timeline() == timeline
 
     def find_chance(self) -> str:
-        """Return ``sole`` or ``yes`` if this standby would be allowed a promotion now, and ``no`` otherwise."""
+        """Say if this standby could be promoted now: ``sole`` (it alone may), ``yes`` (with consent) or ``no``."""
         peer = self.election.peer
         if not self.copy.is_complete() or (peer and peer.primary) or self.election.is_outdated():
             return "no"
         return "sole" if self.copy.is_sole() else "yes" if peer and peer.known and not peer.sole else "no"
 
     def answer_request(self, request: str) -> str:
-        """Return the answer to one line of an agent."""
+        """Carry out a request line of the resource agent or the fence agent, and return the answer line."""
         match request.split():
             case ["chance"]:
                 return self.find_chance()
@@ -309,7 +310,11 @@ def restart_keeper(settings: Settings, copy: LocalCopy, corosync: Corosync) -> N
 
 
 def change_marks(copy: LocalCopy, verb: str, epoch: int = 0) -> Marks:
-    """Carry out a verb, and return the marks. ``show`` writes nothing, and returns what ``record`` would write."""
+    """Apply a verb to the files that say which copy of a pair may be promoted, and return their content.
+
+    ``declare`` makes this the sole copy in ``epoch``, and ``resign`` ends that. ``record`` notes a run outside the
+    cluster. ``show`` writes nothing, and returns what ``record`` would write.
+    """
     if verb == "show" and copy.has_unwatched_run():
         epoch = copy.read_epoch() + EPOCH_LEAP
         return replace(copy.read_marks(), epoch=epoch, watched_timeline=0, has_unrecorded_run=True)

@@ -19,57 +19,57 @@ class PairFiles:
 
     @property
     def sole(self) -> str:
-        """Exists on the sole copy: the only copy that may be promoted, or commit without its standby."""
+        """The path of the file that marks the only copy that may be promoted, or commit without its standby."""
         return f"{self.kept}/{self.instance}.sole"
 
     @property
     def record(self) -> str:
-        """Identifies the data directory that was last known to have every acknowledged commit."""
+        """The path of the file that identifies the data directory last known to have every acknowledged commit."""
         return f"{self.kept}/{self.instance}.data"
 
     @property
     def epoch(self) -> str:
-        """Has the newest epoch that this node knows."""
+        """The path of the file with the newest known epoch, the counter that exposes marks from a snapshot."""
         return f"{self.kept}/{self.instance}.epoch"
 
     @property
     def watched(self) -> str:
-        """Has the timeline that this copy wrote under its keeper, and the start time of that server."""
+        """The path of the file with the timeline that this copy wrote under its keeper, and the server's start."""
         return f"{self.kept}/{self.instance}.watched"
 
     @property
     def time_alone(self) -> str:
-        """Has the seconds for which this copy has been sole, in total and the last time; written when that ends."""
+        """The path of the file with the seconds of running alone, in total and last time; written when that ends."""
         return f"{self.kept}/{self.instance}.time-alone"
 
     @property
     def names(self) -> str:
-        """Overrides ``synchronous_standby_names``; postgresql.conf includes the file if it exists."""
+        """The path of the file that overrides ``synchronous_standby_names``; postgresql.conf includes it if there."""
         return f"{self.run}/{self.instance}.conf"
 
     @property
     def preferred(self) -> str:
-        """Exists on the node that should get the witness's vote in a tie."""
+        """The path of the file that exists on the node that should get the witness's vote in a tie."""
         return f"{self.run}/{self.instance}.preferred"
 
     @property
     def successor(self) -> str:
-        """Names the standby that is about to replace the peer."""
+        """The path of the file that names the standby that is about to replace the peer."""
         return f"{self.run}/{self.instance}.successor"
 
     @property
     def own_vote(self) -> str:
-        """Exists while the keeper votes in place of corosync-qdevice."""
+        """The path of the file that exists while the keeper votes in place of corosync-qdevice."""
         return f"{self.run}/own-vote-{self.instance}"
 
     @property
     def socket(self) -> str:
-        """Takes the requests of the resource agent and the fence agent."""
+        """The path of the Unix socket for the requests of the resource agent and the fence agent."""
         return f"{self.run}/{self.instance}/socket"
 
     @property
     def report(self) -> str:
-        """Has the keeper's state as JSON; systemd removes the file when the keeper ends."""
+        """The path of the file with the keeper's state as JSON; systemd removes it when the keeper ends."""
         return f"{self.run}/{self.instance}/report"
 
 

@@ -34,7 +34,7 @@ class Complaint:
 
 
 def said(text: str) -> list[tuple[str, str]]:
-    """Return the level and the words of each line that a server wrote."""
+    """Return the severity and the message of each line in a PostgreSQL log."""
     return [(level, words.strip()) for level, words in SAID.findall(text)]
 
 

@@ -77,7 +77,7 @@ class Layout(NamedTuple):
 
 
 def read_layout(programs: str, data: Path) -> Layout:
-    """Ask pg_controldata."""
+    """Return the page size, the WAL segment size and the catalog version, as pg_controldata reports them."""
     text = subprocess.check_output([f"{programs}/pg_controldata", data], env={**os.environ, "LC_ALL": "C"})
     fields = dict(re.findall(rb"(?m)^(.*?): +(\d+)$", text))
     names = b"Database block size", b"Bytes per WAL segment", b"Catalog version number"
@@ -141,7 +141,7 @@ class ScannedFile(NamedTuple):
 
 
 def scan_file(path: Path, page_bytes: int, fork: int, size: int, deadline: float = math.inf) -> ScannedFile:
-    """Read the header of each page below ``size``, backwards; after the deadline, only up to the last used page.
+    """Return the pages below ``size`` with LSNs beyond ``fork``; after the deadline, stop at the last used page.
 
     The reading bypasses the page cache, whose filling would take longer.
     """
@@ -174,7 +174,7 @@ Scans = Iterator[tuple[Path, ScannedFile]]
 
 @contextmanager
 def _start_scans(sizes: dict[Path, int], layout: Layout, fork: Fork, deadline: float = math.inf) -> Iterator[Scans]:
-    """Begin to read the files. The results report their progress as pg_rewind does."""
+    """Scan the files in threads, and yield an iterator of the results, which prints progress as pg_rewind does."""
 
     def scan(path: Path) -> ScannedFile:
         with suppress(FileNotFoundError):  # pg_rewind has removed the file
@@ -197,7 +197,7 @@ def _start_scans(sizes: dict[Path, int], layout: Layout, fork: Fork, deadline: f
 
 
 def _survey(programs: str, data: Path, fork: Fork, seconds: float) -> tuple[Scans, list[Path]]:
-    """Return the scans, which raise ``Rejection`` for a page beyond the end of the WAL, and the unlogged data."""
+    """Return lazy scans of the changed files, which raise ``Rejection`` if WAL is lost, and the unlogged files."""
     layout = read_layout(programs, data)
     since = find_time_before(fork, _list_segments(data, layout.segment_bytes), layout.segment_bytes)
     changed, unlogged = list_relation_files(data, layout, since)
@@ -227,6 +227,7 @@ def _is_last_segment(path: Path) -> bool:
 
 
 def _describe_last_start(data: Path) -> str:
+    """Return a token that changes with each start of the server; empty if it has never started."""
     options = data / "postmaster.opts"
     return str(options.stat().st_mtime_ns) if options.exists() else ""
 
@@ -234,12 +235,9 @@ def _describe_last_start(data: Path) -> str:
 def begin_rewind(programs: str, data: Path, fork: Fork) -> None:
     """Check the stopped copy, list its pages beyond the fork, and remove what has no LSN that could be checked.
 
-    That is the data of unlogged relations, whose file names the primary may have given to other relations, and
-    unwritten pages at the end of a file, which may have replaced rows after a truncation. pg_rewind copies what is
-    missing.
-
-    Raises:
-        Rejection: WAL is lost; the data is unchanged.
+    That is the data of unlogged relations, whose file names the primary may have reused, and unwritten pages at the
+    end of a file, which may have replaced rows after a truncation. pg_rewind copies what is missing.
+    If WAL is lost, ``Rejection`` is raised, and the data is unchanged.
     """
     version = subprocess.check_output([f"{programs}/pg_rewind", "--version"], encoding="utf-8").strip()
     if UNSAFE_REWIND.search(version):
@@ -325,6 +323,7 @@ def restore_sizes(data: Path) -> None:
 
 
 def _count_kept_pages(path: Path, late: dict[str, int]) -> int:
+    """Count the pages of ``late`` (offset → LSN before the rewind) that still have that LSN in the file."""
     if not (late and path.exists()):
         return 0
     with path.open("rb", buffering=0) as file:
@@ -333,7 +332,7 @@ def _count_kept_pages(path: Path, late: dict[str, int]) -> int:
 
 
 def finish_rewind(data: Path) -> None:
-    """Raise ``Rejection`` if a listed page still has its LSN, and add the files that pg_rewind 13 leaves out."""
+    """Raise ``Rejection`` if pg_rewind has left a diverged page, and add the files that pg_rewind 13 omits."""
     if not (data / "backup_label").exists():  # pg_rewind has found nothing to do
         restore_sizes(data)
     kept = {path: count for path, _, late, _ in _read_list(data) if (count := _count_kept_pages(path, late))}
@@ -357,7 +356,7 @@ def _write_journal(line: str) -> None:
 
 
 def report_rejection(instance: str, reason: str) -> None:
-    """Record the event, also if the command that has started the check has ended."""
+    """Write to the journal and to stderr why the copy must be replaced; the caller may have ended already."""
     _write_journal(describe_rejection(instance, reason))
     print(f"error: {reason}", file=sys.stderr)  # noqa: T201
 

@@ -13,11 +13,7 @@ MOUNT_S = 120.0
 
 
 async def run_as_root(machine: Runner, verb: Verb, paths: Iterable[str]) -> None:
-    """Run a verb of ``directories.sh``.
-
-    Raises:
-        DeploymentError: a file system is not mounted, or a directory can't be used.
-    """
+    """Apply a verb of ``directories.sh`` to paths; raise ``DeploymentError`` if one is unmounted or unusable."""
     argv = directories.command(verb, paths)
     done = await machine.run(argv, stdin=directories.SCRIPT.encode(), timeout=MOUNT_S, check=False)
     if done.status:

@@ -88,18 +88,19 @@ def _read_title(pid: int) -> str:
 
 
 def _add_counters(path: str, pattern: str) -> int:
+    """Return the sum of the counters in a /proc file whose names match the pattern."""
     return sum(map(int, re.findall(rf"(?m)^(?:{pattern}): +(\d+)", read_file(path))))
 
 
 def _add_steps(steps: "dict[str, int]", name: str, process: Process, io_file: str) -> None:
-    """Count a process's work. While it waits for the disk, each new low of the kernel's unwritten pages counts."""
+    """Add a process's I/O and CPU time to ``steps``. While it waits for the disk, fewer dirty pages count too."""
     steps[name] = steps.get(name, 0) + _add_counters(io_file, "[rw]char") // STEP_BYTES + process.ticks // STEP_TICKS
     if process.state == "D":
         steps[f"flush-{name}-{steps[name]}"] = (1 << 24) - (_add_counters("/proc/meminfo", "Dirty|Writeback") >> 10)
 
 
 def _measure_server(processes: "dict[int, Process]", data: str, steps: "dict[str, int]") -> None:
-    """Count by role, so that a crash loop is no progress, and by WAL segment, so that retrying one is none either."""
+    """Add a starting or stopping server's progress to ``steps``, by role and segment: retries don't count."""
     lines = read_file(f"{data}/postmaster.pid").split("\n")
     if "".join(lines[7:]).startswith("ready"):
         return
@@ -253,7 +254,7 @@ class Supervisor:
             return subprocess.Popen(argv, stdin=file, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
 
     def _follow_step(self, child: "subprocess.Popen[bytes]", is_cleanup: bool) -> int:
-        """Return the step's exit status. A server that the step has started may keep its pipes open."""
+        """Monitor and throttle a step until it ends; return its exit status. A server may keep its pipes open."""
         pipes = {getattr(child, stream).fileno(): stream for stream in self.progress.output}
         partial, rate = dict.fromkeys(self.progress.output, b""), self.job.throttle_rate
         workers: list[int] = []
@@ -282,13 +283,14 @@ class Supervisor:
         return child.returncode if child.returncode >= 0 else 128 - child.returncode
 
     def _tend_processes(self, processes: "dict[int, Process]", step: int) -> "list[int]":
-        """Limit the connections of a step's processes, and return those that run the job's program."""
+        """Limit the bandwidth of the process ``step`` and its descendants; return the PIDs of the job's program."""
         family = add_descendants(processes, {step})
         if self.share_link:
             self.share_link(family)
         return [pid for pid in family if processes[pid].name == self.job.program]
 
     def _read_pipes(self, pipes: "dict[int, str]", partial: "dict[str, bytes]", timeout_s: float) -> bool:
+        """Pass the lines that are ready to ``progress``, and say whether any pipe was readable."""
         ready = select.select(list(pipes), [], [], timeout_s)[0]
         for pipe in ready:
             stream, data = pipes[pipe], os.read(pipe, 1 << 16)

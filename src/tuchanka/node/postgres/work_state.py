@@ -84,10 +84,7 @@ def ignore_note(_: str) -> None:
 
 
 def thin_out(show: Note) -> Note:
-    """Return a note for a display that keeps its lines: of the measurements it shows a few, each as a whole line.
-
-    The pause between two lines grows from ``FIRST_LINE_S`` to ``LONGEST_PAUSE_S``.
-    """
+    """Wrap ``show`` for a log: messages pass, but progress measurements only as whole lines, at growing intervals."""
     began = due = 0.0
     elapsed = math.inf
 
@@ -132,6 +129,6 @@ def make_state(fields: Mapping[str, str]) -> WorkState:
 
 
 def read_running(text: str) -> tuple[WorkState, ...]:
-    """Read the output of ``SHOW``."""
+    """Return the state of each unfinished job (such as a base backup) in the output of the command ``SHOW``."""
     blocks = map(read_fields, text.split("\n\n"))
     return tuple(make_state(fields) for fields in blocks if "id" in fields and "status" not in fields)

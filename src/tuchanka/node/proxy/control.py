@@ -32,7 +32,7 @@ def is_answering(console: Session) -> bool:
 
 
 def hold_pause(names: ProxyNames) -> None:
-    """Return when the primary is not the node that the lease names, or when the lease has ended and there is one."""
+    """Block until the primary has moved, or the pause's lease has ended and a primary is found or overdue."""
     lease = Lease(names.lease)
     while True:
         overdue_s, worker = -lease.measure_remaining(), find_worker(names)

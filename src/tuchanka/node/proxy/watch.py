@@ -37,7 +37,7 @@ REPEAT_S, NFT_S = 5.0, 20.0
 
 
 def decide_route(worker: Worker, last: str) -> str:
-    """Return the node to which connections go."""
+    """Return the only primary; else the ``last`` one, or ``NO_NODE`` if that is demoted or replaced."""
     if len(worker.primaries) == 1:
         return worker.primaries[0]
     is_demoted = worker.answers.get(last, Answer.STANDBY) is Answer.STANDBY
@@ -109,7 +109,7 @@ class Watch:
         self._has_given_up = False
 
     def look(self) -> bool:
-        """Do what HAProxy's state requires, and say whether the primary is confirmed."""
+        """Route to the primary, refuse clients while none is reached, and say whether a role check confirms it."""
         worker, now = find_worker(self._names), time.monotonic()
         # While a busy machine did not run this program, no probe was sent that the primary could have answered.
         self._reached_at += max(now - self._looked_at - PROBE_EVERY_S, 0)
@@ -133,12 +133,14 @@ class Watch:
         return Path(self._names.pause_mark).exists()
 
     def _is_reached(self, worker: Worker, route: str) -> bool:
+        """Say whether the node ``route`` passes the role check as the primary, or has just accepted a connection."""
         if route in worker.primaries or route not in self._settings.nodes:
             self._probe.close()
             return route in worker.primaries
         return self._probe.has_connected(self._settings.nodes[route], self._settings.server_port)
 
     def _follow_primary(self, worker: Worker) -> str:
+        """Point HAProxy at the primary, end the sessions on other nodes, and return that node or ``NO_NODE``."""
         names, last = self._names, read_route(self._names)
         route = decide_route(worker, last)
         if route != worker.route:
@@ -170,6 +172,7 @@ class Watch:
         self._has_given_up = True
 
     def _set_refusal(self, reason: str) -> None:
+        """Refuse new connections for a ``reason``, or accept them if it is empty. A paused port stays open."""
         settings, now = self._settings, time.monotonic()
         ports = {settings.port, settings.unpooled_port} if reason else set()
         if reason and self._is_paused() and settings.port not in (self._refused or ()):

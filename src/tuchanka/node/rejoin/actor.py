@@ -43,7 +43,7 @@ class Actor(LocalRestorer):
         self.fenced_at, self.has_begun = fenced_at, False
 
     async def act(self, decision: Decision, copies: Mapping[str, CopySeen]) -> None:
-        """Carry out a decision of ``ACTIONS``."""
+        """Carry out the decided state's action: wait for a copy, start or stop Corosync, restore, or start."""
         match decision.state:
             case State.COPYING:
                 await together(*(wait_for_work(self.machine, kept.paths, self.say) for kept in self.instances))
@@ -84,6 +84,7 @@ class Actor(LocalRestorer):
             await self.machine.run(["install", "-D", "/dev/null", START_AGREED])
 
     async def _give_head_start(self) -> None:
+        """With the commit fence, start the standbys before Pacemaker, so that they replay WAL meanwhile."""
         for kept in self.instances if self.settings.has_commit_fence else ():
             await head_start.start_standby(self.machine, kept, self.say)
 
@@ -92,7 +93,7 @@ class Actor(LocalRestorer):
             await record_run_by_hand(self.machine, name, copy.marks or Marks())
 
     def begin_attempt(self) -> None:
-        """Record the attempt, unless a command or an administrator has taken the node since the decision."""
+        """Count this rejoin attempt on disk, once; raise if a command or an administrator has taken the node."""
         if self.has_begun or not self.settings.rejoins:
             return
         if state.is_paused() or not Path(files.WANTED).exists():
@@ -101,13 +102,13 @@ class Actor(LocalRestorer):
         self.has_begun = True
 
     async def inspect(self, kept: KeptInstance, server: ServerSeen) -> Seen:
-        """Also record a run outside the cluster, whose traces the next start removes."""
+        """Inspect a copy, and record a run outside the cluster, whose traces the next start removes."""
         seen = await super().inspect(kept, server)
         await self._record_runs_by_hand({kept.name: seen.copy})
         return seen
 
     async def plan(self) -> Steps:
-        """Also refuse a second full copy. A head start includes the crash recovery."""
+        """Return the steps, less a crash recovery that an early start does; count a full copy, refuse a second."""
         steps, record = await super().plan(), state.read_record()
         if any(step.action in {"delta", "base-backup"} for step in steps):
             if not record.may_copy:
@@ -118,7 +119,7 @@ class Actor(LocalRestorer):
         return tuple(step for step in steps if not (step.action == "recover" and self.settings.has_commit_fence))
 
     async def carry_out(self, steps: Steps) -> None:
-        """Afterwards, the standbys prefer the archive again."""
+        """Carry out the steps, then remove the files that make the standbys prefer streaming to the archive."""
         try:
             await super().carry_out(steps)
         finally:
@@ -129,7 +130,7 @@ class Actor(LocalRestorer):
         return [files.STREAM_FIRST.format(kept.name) for kept in self.instances if kept.is_archived]
 
     async def do_step(self, step: RestoreStep, note: Note) -> None:
-        """Keep the record, and give the standbys of pairs a head start."""
+        """Record the attempt and run a step. Before the cluster starts, await the fencing and start standbys."""
         self.begin_attempt()
         if step.action == "start-cluster":
             await wait_until(
@@ -143,7 +144,7 @@ class Actor(LocalRestorer):
             state.write_record(state.read_record()._replace(has_copied=True))
 
     async def _is_fenced(self) -> bool:
-        """Say whether the time is over, or the peer runs alone, which the commit fence follows at once.
+        """Say whether this node's fencing is over: its time has passed, or the peer runs alone (commit fence).
 
         After an interrupted attempt that proves nothing: the peer was running alone before this node's last loss.
         """
@@ -156,14 +157,14 @@ class Actor(LocalRestorer):
         return set(answers) == {"off"}
 
     async def join_membership(self, peers: Collection[str]) -> None:
-        """Do not count a cut network as a failure of the node."""
+        """Join these peers in Corosync. A timeout becomes ``not-yet``: a cut network is no failure of the node."""
         try:
             await super().join_membership(peers)
         except DeadlineExceeded as error:
             raise DeploymentError(error.what, hint=error.hint, code="not-yet") from error
 
     async def stop_cluster(self) -> None:
-        """In a larger cluster, keep Corosync's vote: several standbys may be rejoining at once."""
+        """Stop the cluster stack; with over two nodes only Pacemaker, as other rejoining nodes need the vote."""
         Path(files.OWN_STOP).touch()
         try:
             await self.stop_services(["pacemaker"] if self.settings.nodes > 2 else self.settings.services)

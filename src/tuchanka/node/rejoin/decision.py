@@ -126,7 +126,7 @@ class Course(NamedTuple):
     aside_at: float = -math.inf
 
     def enter(self, state: State, now: float) -> "Course":
-        """Return the course after a decision."""
+        """Return this record after the node has entered ``state``; a wait for a primary keeps its start time."""
         entered_at = self.entered_at if state is self.state else now
         if state not in FOR_PRIMARY | LOOKS:
             return Course(state, entered_at)
@@ -134,7 +134,7 @@ class Course(NamedTuple):
         return Course(state, entered_at, waiting_since, now if state is State.STEPPING_ASIDE else self.aside_at)
 
     def describe(self, own: "NodeFacts", now: float) -> "NodeFacts":
-        """Return the facts with the course's times."""
+        """Return the facts ``own`` with the last state, and the seconds in it, without a primary, and aside."""
         times = now - self.entered_at, now - self.waiting_since, now - self.aside_at
         return replace(own, last=self.state, waited_s=times[0], unserved_s=times[1], aside_s=times[2])
 
@@ -224,7 +224,7 @@ class NodeFacts:
 
     @property
     def needs_archive(self) -> bool:
-        """Whether the node may soon start alone, and so has to know ``superseded``."""
+        """Whether the node may soon start alone, and so must ask the archive if another copy was promoted."""
         is_due = self.last is State.AWAITING_ARCHIVE or self.has_waited(State.AWAITING_PEERS, SILENT_S / 2)
         return self.is_sole and is_due
 
@@ -239,7 +239,7 @@ def decide(own: NodeFacts, peers: Mapping[str, PeerFacts], record: Record) -> De
 
 
 def _step_aside(own: NodeFacts, decision: Decision) -> Decision | None:
-    """Keep a node that waits or rebuilds from holding Pacemaker up, as soon as its vote can be spared."""
+    """Override a decision while Corosync alone holds up the peers' Pacemaker: leave, or wait; else ``None``."""
     others = {State.REPAIRING, State.PAUSED, State.STANDALONE, State.STOPPED, State.SUSPENDED, State.UNMANAGED}
     if own.pending_s is None or decision.state in STARTS | others:
         return None
@@ -250,6 +250,7 @@ def _step_aside(own: NodeFacts, decision: Decision) -> Decision | None:
 
 
 def _choose_work(own: NodeFacts, peers: Mapping[str, PeerFacts], record: Record) -> Decision:
+    """Return what the node does next: yield to another owner, restore from the primaries, wait, or start."""
     if decision := _find_other_owner(own, record) or _find_unfinished_work(own):
         return decision
     serving = {name: [node for node in peers if peers[node].servers.get(name) == "primary"] for name in own.homes}
@@ -266,12 +267,13 @@ def _choose_work(own: NodeFacts, peers: Mapping[str, PeerFacts], record: Record)
 
 
 def keeps_seals(state: State, sealed_s: float) -> bool:
-    """Say whether sealed servers may still continue. Otherwise the node kills them before it acts."""
+    """Say whether sealed (suspended) servers may still resume in this state; else the node kills them first."""
     waits = {State.RETRYING, State.AWAITING_FENCING, State.AWAITING_PEERS, State.AWAITING_ARCHIVE, State.REPAIRING}
     return state in waits | FOR_PRIMARY | LOOKS | STARTS and sealed_s < SEALED_S
 
 
 def _find_other_owner(own: NodeFacts, record: Record) -> Decision | None:
+    """Return the state in which the rejoin must not act, as when Pacemaker or a person does; else ``None``."""
     is_managed = "pacemaker" in own.units or ("corosync" in own.units and own.has_server)
     grace_s = GIVEN_UP_S if own.has_failed and not own.has_server else GRACE_S
     owners = (
@@ -290,6 +292,7 @@ def _find_other_owner(own: NodeFacts, record: Record) -> Decision | None:
 
 
 def _find_unfinished_work(own: NodeFacts) -> Decision | None:
+    """Return the state for a running copy job or a leftover server, which comes first; else ``None``."""
     if own.is_copying:
         return Decision(State.COPYING)
     if "pacemaker" in own.units:
@@ -300,6 +303,7 @@ def _find_unfinished_work(own: NodeFacts) -> Decision | None:
 
 
 def _decide_restore(own: NodeFacts, record: Record) -> Decision:
+    """Decide beside running primaries: restore, unless damage, a full disk, flapping or a delay forbids it."""
     if own.damage:
         return Decision(State.DAMAGED, own.damage)
     if own.full_disk:
@@ -315,7 +319,7 @@ def _pause(record: Record) -> Decision:
 
 
 def _prepare_start(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision | None:
-    """Return what has to happen until the node and its peers can learn each other's facts."""
+    """Return what must happen before the node can compare copies with its peers; ``None`` if it is ready."""
     has_data = own.copies.keys() == own.homes.keys()
     if "corosync" not in own.units and (has_data or own.rebuilding):
         if own.aside_s < (STALLED_S if _has_server(peers, "unknown") else ASIDE_S):  # that server may be recovering
@@ -331,6 +335,7 @@ def _prepare_start(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision |
 
 
 def _decide_start(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision:
+    """Decide without a primary: join a running Pacemaker, compare all copies, start alone, or await peers."""
     if running := [peer for peer in peers.values() if peer.has_pacemaker]:
         return _decide_join(own, running)
     missing = {node: peer for node, peer in peers.items() if peer.copies.keys() != peer.servers.keys()}
@@ -345,7 +350,7 @@ def _decide_start(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision:
 
 
 def _decide_alone(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision | None:
-    """Start a sole copy only if its peer or the archive says that no other copy was promoted since."""
+    """Start a node that ran alone if its peer or the archive rules out a later promotion; ``None``: keep waiting."""
     if all(_has_yielded(peer, own) for peer in peers.values()):
         return Decision(State.STARTING_ALONE)
     if own.superseded:
@@ -363,13 +368,13 @@ def _decide_alone(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision | 
 
 
 def _has_yielded(peer: PeerFacts, own: NodeFacts) -> bool:
-    """Say whether the peer was being restored, and knows of no later epoch than that of this node's marks."""
+    """Say whether the peer can't have newer data: it was being restored, and knows of no later epoch."""
     epochs = {name: marks.epoch or 0 for name, marks in peer.rebuilding.items()}
     return all(epochs.get(name, math.inf) <= (copy.marks.epoch or 0) for name, copy in own.copies.items())
 
 
 def _refuse_lost_wal(own: NodeFacts, decision: Decision) -> Decision:
-    """Start no copy without a comparison whose recovery would leave pages beyond the end of its WAL."""
+    """Return the decision, or a refusal if it would start, uncompared, a copy that has lost written WAL."""
     lost = [name for name, copy in own.copies.items() if copy.log.is_gone]
     if not lost or decision.state not in {State.JOINING, State.STARTING_ALONE}:
         return decision
@@ -378,22 +383,22 @@ def _refuse_lost_wal(own: NodeFacts, decision: Decision) -> Decision:
 
 
 def _decide_join(own: NodeFacts, running: list[PeerFacts]) -> Decision:
-    """Decide beside a cluster without a primary, which needs this node's data or vote, or else its absence.
+    """Decide whether to join the ``running`` peers, which have no primary, or to wait for their promotion.
 
     A pair's keeper tells whether the data is needed. Any other cluster first gets some time without this node.
     """
     is_late = (own.pending_s or 0) >= MEET_S
-    words = {peer.is_taking_over for peer in running} if own.pairs == own.homes.keys() else set()
-    if None in words and not is_late:
+    takeovers = {peer.is_taking_over for peer in running} if own.pairs == own.homes.keys() else set()
+    if None in takeovers and not is_late:
         return UNTOLD
-    has_had_time = math.isfinite(own.aside_s) and True not in words
-    if words == {False} or has_had_time or (is_late and not own.is_spared):
+    has_had_time = math.isfinite(own.aside_s) and True not in takeovers
+    if takeovers == {False} or has_had_time or (is_late and not own.is_spared):
         return Decision(State.JOINING)
     return Decision(State.AWAITING_PRIMARY)
 
 
 def _compare_copies(own: NodeFacts, peers: Mapping[str, PeerFacts]) -> Decision:
-    """Rank the copies; all nodes have the same facts, and so get the same result."""
+    """Rank the copies, and decide whether this node starts first, waits or refuses; all nodes rank alike."""
     rankings = []
     for name, home in own.homes.items():
         copies = {node: peer.copies[name] for node, peer in peers.items() if name in peer.copies}

@@ -33,6 +33,7 @@ class Announcement:
 
 
 def _build(kind: Any, known: Mapping[str, Any]) -> Any:
+    """Construct the dataclass ``kind`` from a mapping, whose unknown keys are ignored."""
     return kind(**{field.name: known[field.name] for field in fields(kind) if field.name in known})
 
 
@@ -44,7 +45,7 @@ def parse_announcement(values: Mapping[str, Any]) -> Announcement:
 
 
 def match_copies(announcements: Mapping[str, Announcement]) -> dict[str, Found]:
-    """Return node → copy for a ranking; empty while a hash is missing. Unrelated copies share no WAL. Pure."""
+    """Return node → copy, with equal ``common`` hashes where the WAL agrees; empty while one is missing. Pure."""
     copies = {node: announcement.copy for node, announcement in announcements.items()}
     ends = find_common_ends(copies)
     if any(announcements[node].hashed_at != end for node, end in ends.items()):
@@ -94,12 +95,12 @@ class Exchange:
         self._group.send(self._sent)
 
     def find_rebuild(self, node: str) -> dict[str, Marks]:
-        """Return the marks that ``receive`` has recently got from a peer's ``announce_rebuild``."""
+        """Return instance → pair marks of a peer that has recently announced an unfinished restore; else empty."""
         heard_at, marks = self._rebuilding.get(node, (0.0, {}))
         return marks if time.monotonic() < heard_at + FRESH_S else {}
 
     def is_peer_taking_over(self) -> bool | None:
-        """Say whether each keeper of the other node is sole or has a primary; ``None`` until all have been heard."""
+        """Say whether the peer has, or alone may promote, each pair's primary; ``None`` until all are heard."""
         now = time.monotonic()
         for name, keeper in self._keepers.items():
             for kind, *words in map(str.split, keeper.receive()):

@@ -67,7 +67,7 @@ class Healer:
         return self.course.state
 
     async def run(self) -> int:
-        """Return the exit status when the node works, or needs an administrator and has nothing to announce."""
+        """Observe, decide and act in rounds; return 0 when done, or a refusal's status if a person is needed."""
         while True:
             settings, primaries = self.load(), self.glance()
             if settings.rejoins != self.observer.settings.rejoins:
@@ -114,6 +114,7 @@ class Healer:
         return replace(own, is_fenced=time.monotonic() >= fenced_at), peers
 
     def _enter(self, decision: Decision) -> None:
+        """Record the decision's state, persist a final refusal, and report the state."""
         Path(files.HEALTHY_SINCE).unlink(missing_ok=True)
         self.course = self.course.enter(decision.state, time.monotonic())
         self.refusal = decision.reason if decision.is_final else ""
@@ -125,6 +126,7 @@ class Healer:
             self._report(decision.reason or decision.state.value.description)
 
     def _report(self, reason: str) -> None:
+        """Publish the present state with a reason and its advice; without automatic rejoin, only log it."""
         settings, meaning = self.observer.settings, self.state.value
         hint, *remedy = (
             part.format(node=settings.node, cluster=settings.cluster)
@@ -203,7 +205,7 @@ class Healer:
                 await self.machine.run(["sh", "-c", files.LEAVE])
 
     async def _confirm_health(self, own: NodeFacts, primaries: str | None) -> None:
-        """Finish an interrupted attempt, and let the other nodes rewind from the primaries."""
+        """Record that the node works, prepare its primaries for rewinds, and drop an attempt's old data."""
         for kept in self.observer.settings.instances:
             if kept.name in own.primaries:
                 await prepare_primary(self.machine, kept)

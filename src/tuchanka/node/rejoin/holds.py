@@ -20,7 +20,7 @@ FULL_BYTES = 32 << 20
 
 
 def find_suspension(cib: str, node: str, instances: Collection[str]) -> str:
-    """Return what an administrator has set in the CIB to keep the node's servers stopped or unmanaged. Pure."""
+    """Return which setting in the CIB keeps the node's servers stopped or unmanaged; empty if none. Pure."""
     try:
         root = ET.fromstring(cib)  # noqa: S314 - Pacemaker's own file
     except ET.ParseError:
@@ -51,7 +51,7 @@ def find_suspension(cib: str, node: str, instances: Collection[str]) -> str:
 
 
 async def find_damage(machine: Runner, settings: NodeSettings) -> str:
-    """Return the damage that the agent or a server has reported since the node last worked, and record it."""
+    """Record and return the damage that the agent or a server has reported since the node worked; or empty."""
     if Path(files.STORAGE_FAILED).exists():
         return "its storage has failed a write"
     age_s = state.measure_age(files.WANTED)
@@ -65,7 +65,7 @@ async def find_damage(machine: Runner, settings: NodeSettings) -> str:
 
 
 async def find_full_disk(machine: Runner, settings: NodeSettings) -> str:
-    """Return a data or WAL directory whose disk can't take more WAL. A missing directory is the plan's concern."""
+    """Return a data or WAL directory whose disk is full; empty if none. A missing directory is ignored."""
     for directory in (f"{instance.paths.data}{wal}" for instance in settings.instances for wal in ("", "/pg_wal")):
         free = (await machine.run(["df", "-B1", "--output=avail", directory], check=False)).stdout.split()[1:]
         if free and int(free[0]) < FULL_BYTES:

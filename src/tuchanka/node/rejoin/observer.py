@@ -104,11 +104,7 @@ class Observer:
         self.exchange = None
 
     async def _probe_cluster_stack(self, facts: NodeFacts) -> NodeFacts:
-        """Add the units that run to the facts, and if Pacemaker runs, the state of the node's servers.
-
-        Raises:
-            TuchankaError: the node does not work, and a probe has timed out.
-        """
+        """Add the running units and the servers' state to the facts; raise if a node that does not work times out."""
         command = ["systemctl", "list-units", "--plain", "--no-legend", "--state=active,activating,deactivating"]
         active = (await self.machine.run([*command, *files.UNITS.values()])).stdout.split()
         units = frozenset(name for name, pattern in files.UNITS.items() if filter_names(active, pattern))
@@ -239,13 +235,10 @@ class Observer:
         return replace(facts, copies=usable, pairs=frozenset(marks))
 
     async def _refresh_copy(self, instance: KeptInstance, *, is_sealed: bool) -> None:
-        """Inspect an instance's copy into ``copies``, unless it is unchanged since the last inspection.
+        """Inspect a copy into ``copies`` unless it is unchanged; raise ``TuchankaError`` if its WAL is unreadable.
 
-        Any server, rewind or restore changes pg_control. The end of a sealed server changes no file, but its copy
-        then depends on all WAL since its checkpoint.
-
-        Raises:
-            TuchankaError: the copy's WAL can't be read.
+        Any server, rewind or restore changes pg_control. The end of a sealed (suspended) server changes no file, but
+        its copy then depends on all WAL since its checkpoint.
         """
         name, data = instance.name, instance.paths.data
         watched = [f"{data}/global/pg_control", f"{data}/pg_wal", data, instance.paths.rewinding, MARKS]
@@ -337,7 +330,7 @@ class Observer:
 
 
 def _read_holds(facts: NodeFacts) -> NodeFacts:
-    """Add to the facts what holds the rejoin back: a command, a stop, a rule in the CIB, and sealed servers."""
+    """Add to the facts what holds the rejoin back: a command, a stop, a CIB rule, sealed (suspended) servers."""
     return replace(
         facts,
         suspension=holds.find_suspension(read_text(CIB), facts.node, facts.homes),

@@ -16,7 +16,7 @@ from tuchanka.node.restore.plan import check_copy
 
 
 def choose_options(settings: ReplicaSettings, limits: Mapping[str, int], rescue: str) -> dict[str, str]:
-    """Return the parameters of the command line, which no ALTER SYSTEM of the primary can override.
+    """Return a replica's command-line parameters, which no ALTER SYSTEM of the primary can override.
 
     ``limits`` are the primary's, as the WAL has told them. ``rescue`` is the time of a rescued copy.
     """
@@ -65,7 +65,7 @@ def choose_delayed_backup(backups: Sequence[Backup], way: Lineage, before: float
 
 
 def has_left(way: Lineage, timeline: int, replayed: str) -> bool:
-    """Say whether a copy has replayed WAL of this timeline that the lineage has abandoned."""
+    """Say whether a copy has ``replayed`` WAL of ``timeline`` beyond where the primary's history left it."""
     return timeline != way.timeline and lsn(replayed) > lsn(way.left.get(timeline, "0/0"))
 
 
@@ -84,7 +84,7 @@ class Answer:
 
 
 def judge_replica(replica: WatchedReplica, answer: Answer | None, due: int, segment_bytes: int) -> str:
-    """Return what is wrong with a replica; ``due`` is where the primary was ``allowed_s`` ago."""
+    """Return a replica's problem, or empty if none; ``due`` is the primary's LSN of ``allowed_s`` ago."""
     if answer is None:
         return "does not answer"
     if not answer.is_replica(replica.name):

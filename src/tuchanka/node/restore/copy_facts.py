@@ -80,7 +80,7 @@ def render_script(paths: InstancePaths) -> str:
 
 
 def read_copy(text: str, *, where: str) -> CopySeen:
-    """Read the script's output; the WAL is still to be read.
+    """Parse the output of ``render_script`` into the facts of a copy, as yet without its WAL records.
 
     The timeline is that of the newest file of the WAL: a standby may have received it before it was needed to say so.
     """
@@ -89,15 +89,15 @@ def read_copy(text: str, *, where: str) -> CopySeen:
     if data and sections.get("backup"):
         # A base backup that was never started: its control file is that of the running server it was copied from.
         data = replace(data, state="shut down in recovery")
-    found = segments(sections.get("wal", "").split(), data.segment_bytes) if data else ()
+    files = segments(sections.get("wal", "").split(), data.segment_bytes) if data else ()
     histories = sections.get("history", "")
     if data:
-        found = tuple(segment for segment in found if _can_follow(data, _read_history(histories, segment.timeline)))
-        data = replace(data, timeline=max((data.timeline, *(segment.timeline for segment in found))))
+        files = tuple(segment for segment in files if _can_follow(data, _read_history(histories, segment.timeline)))
+        data = replace(data, timeline=max((data.timeline, *(segment.timeline for segment in files))))
     free = sum(int(sections.get(name) or 0) for name in ("free", "leftovers"))
     return CopySeen(
         data=data,
-        segments=found,
+        segments=files,
         room=Room(data=int(sections.get("data") or 0), free=free),
         kept=bool(sections.get("kept")),
         half_rewound=bool(sections.get("rewinding")),
@@ -110,19 +110,20 @@ def read_copy(text: str, *, where: str) -> CopySeen:
 
 
 def _can_follow(data: ControlData, history: Mapping[int, str]) -> bool:
-    """A standby fetches the history and the WAL of a later timeline even if its own data is past the fork."""
+    """Say whether the data has not passed its fork in ``history``; a standby fetches later timelines anyway."""
     return lsn(data.position) <= lsn(history.get(data.timeline, data.position))
 
 
 def _read_history(text: str, timeline: int) -> dict[int, str]:
-    own = text.partition(f"/{timeline:08X}.history\n")[2]
-    return parse_history(own.partition(".history\n")[0])
+    """Return earlier timeline → fork LSN from one timeline's file, out of concatenated history files."""
+    rest = text.partition(f"/{timeline:08X}.history\n")[2]
+    return parse_history(rest.partition(".history\n")[0])
 
 
 async def inspect_copy(machine: Runner, paths: InstancePaths, *, is_sealed: bool = False) -> CopySeen:
     """Return the result of ``inspect_files``, with what the copy's WAL shows.
 
-    A sealed server continues without a recovery, so the WAL before its last record is not read.
+    A sealed (suspended) server continues without a recovery, so the WAL before its last record is not read.
     """
     seen = await inspect_files(machine, paths)
     data = seen.data
@@ -144,10 +145,9 @@ async def inspect_candidate(machine: Runner, paths: InstancePaths, *, is_sealed:
 
 
 async def inspect_files(machine: Runner, paths: InstancePaths) -> CopySeen:
-    """Look at the files of a copy, whether or not its server runs.
+    """Return what a copy's files show (control data, segments, free space), whether or not its server runs.
 
-    Raises:
-        DeploymentError: its disk is not mounted; the copy would pass for lost, and an older one could be promoted.
+    An unmounted disk raises ``DeploymentError``: the copy would pass for lost, and an older one could be promoted.
     """
     await storage.run_as_root(machine, "mount", paths.storage)
     done = await run_long(
@@ -159,27 +159,27 @@ async def inspect_files(machine: Runner, paths: InstancePaths) -> CopySeen:
 
 
 async def scan_wal(machine: Runner, paths: InstancePaths, seen: CopySeen) -> Log:
-    """Read the newest timeline's records from the last checkpoint on.
+    """Return the checkpoints and the end of a copy's WAL, read from its last checkpoint on.
 
     The first checkpoint after a promotion takes minutes. Until then, pg_rewind begins on an earlier timeline.
     """
     data = seen.data
-    ours = sorted(segment.number for segment in seen.segments if data and segment.timeline == data.timeline)
+    numbers = sorted(segment.number for segment in seen.segments if data and segment.timeline == data.timeline)
     if data is None:
         return NO_LOG
-    if not ours:
+    if not numbers:
         return Log(is_gone=data.crashed)
     size = data.segment_bytes
     run = newest_run(seen.segments, data.timeline, lsn(data.position) - 1, size)
-    oldest = run.number if run else ours[0]
+    oldest = run.number if run else numbers[0]
     first = max(oldest, lsn(data.redo) // size) if run else oldest
     log = await _read_checkpoints(machine, paths, data.timeline, first * size, "--rmgr=XLOG")
     log = replace(log, is_gone=data.crashed and lsn(log.last or "0/0") < lsn(data.redo))
     if oldest < first:
         head = await _read_checkpoints(machine, paths, data.timeline, oldest * size, "--limit=1")
         return replace(log, first=head.first)
-    for timeline, left in sorted(seen.history.items(), reverse=True):
-        if len(log.checkpoints) > 1 or lsn(left) // size < first:  # the last checkpoint may have diverged
+    for timeline, fork in sorted(seen.history.items(), reverse=True):
+        if len(log.checkpoints) > 1 or lsn(fork) // size < first:  # the last checkpoint may have diverged
             break
         if run := newest_run(seen.segments, timeline, first * size - 1, size):
             end = f"--end={position_text(first * size)}"
@@ -198,7 +198,7 @@ async def scan_back_to_fork(machine: Runner, paths: InstancePaths, copy: CopySee
 
 
 def note_lost_wal(copy: CopySeen, primary: PrimarySeen, *, has_failed_check: bool) -> CopySeen:
-    """Return the copy with what proves that its WAL is not whole. Pure.
+    """Return the copy, marked as having lost WAL if its pages failed the check or its WAL ends too early. Pure.
 
     A primary sends only WAL that it has flushed, so a former primary's WAL reaches its successor's fork.
     """
@@ -209,7 +209,7 @@ def note_lost_wal(copy: CopySeen, primary: PrimarySeen, *, has_failed_check: boo
 
 
 def _find_fork(copy: CopySeen, primary: PrimarySeen) -> str | None:
-    """Return where the primary has left the copy's timeline, or the copy the primary's."""
+    """Return the LSN at which the timelines of the copy and the primary have forked; ``None`` if unknown."""
     return primary.history.get(copy.data.timeline, copy.history.get(primary.timeline)) if copy.data else None
 
 
@@ -222,13 +222,11 @@ async def _read_checkpoints(machine: Runner, paths: InstancePaths, timeline: int
 async def has_other_wal(
     machine: Runner, paths: InstancePaths, copy: CopySeen, primary: PrimarySeen, address: str, port: int
 ) -> bool | None:
-    """Whether the copy's timeline is another one than the primary's of that number.
+    """Say whether the copy's WAL differs from the primary's on a timeline of the same number.
 
-    Two servers may have been promoted to the same one, or have gone on with it. The last of the WAL that both should
+    Two servers may have been promoted to that number, or have gone on with it. The end of the WAL that both should
     have is compared. If that is gone, a former primary is in doubt (``None``) when its timeline went on without it.
-
-    Raises:
-        NotCompared: the comparison has failed.
+    A failed comparison raises ``NotCompared``.
     """
     data = copy.data
     if data is None or copy.half_rewound or data.system != primary.system:
@@ -255,8 +253,8 @@ def find_shared_end(copy: CopySeen, data: ControlData, primary: PrimarySeen) -> 
 
     Of a timeline that a standby has only begun to receive there may be a file, with nothing in it yet.
     """
-    own = lsn(copy.log.last) + RECORD_HEADER_BYTES if copy.log.last else lsn(data.position)
-    end = min(_find_extent(primary, data.timeline), own)
+    copy_end = lsn(copy.log.last) + RECORD_HEADER_BYTES if copy.log.last else lsn(data.position)
+    end = min(_find_extent(primary, data.timeline), copy_end)
     older = (timeline for timeline, position in sorted(copy.history.items()) if end <= lsn(position))
     return Segment(next(older, data.timeline), (end - 1) // data.segment_bytes), end
 
@@ -266,30 +264,30 @@ async def hash_wal(machine: Runner, paths: InstancePaths, data: ControlData, end
     file = segment_name(Segment(data.timeline, end // data.segment_bytes), data.segment_bytes)
     begin = max(end % data.segment_bytes - replicator.COMPARED_BYTES, 0)
     script = '[ -e "$1" ] && [ "$3" -gt 0 ] || exit 0; tail -c "+$(($2 + 1))" "$1" | head -c "$3" | sha256sum'
-    told = [f"{paths.data}/pg_wal/{file}", str(begin), str(end % data.segment_bytes - begin)]
-    return (await machine.run(["sh", "-c", script, "hash", *told])).stdout.partition(" ")[0]
+    arguments = [f"{paths.data}/pg_wal/{file}", str(begin), str(end % data.segment_bytes - begin)]
+    return (await machine.run(["sh", "-c", script, "hash", *arguments])).stdout.partition(" ")[0]
 
 
 async def count_own_commits(machine: Runner, paths: InstancePaths, copy: CopySeen, primary: PrimarySeen) -> Tail:
-    """Count what the copy has of its own, after the primary had left its timeline, or it the primary's."""
+    """Return the commits in the copy's WAL after its fork from the primary, which a restore would discard."""
     data = copy.data
     if copy.log.is_unread:
         return Tail(cut=True)
-    left = _find_fork(copy, primary)
+    fork = _find_fork(copy, primary)
     reached = max(lsn(data.position) if data else 0, lsn(copy.log.last or "0/0"))
-    if data is None or left is None:
+    if data is None or fork is None:
         return NO_TAIL
-    if reached < lsn(left):
-        return Tail(cut=copy.log.may_hide(left))
+    if reached < lsn(fork):
+        return Tail(cut=copy.log.may_hide(fork))
     # Who was given a new WAL by pg_resetwal was stopped for that, and had no failover to explain what came later.
-    reset = lsn(copy.log.first or "0/0") > lsn(left)
+    reset = lsn(copy.log.first or "0/0") > lsn(fork)
     stops = (lsn(record) for record, redo in copy.log.checkpoints if lsn(record) == lsn(redo))
-    stopped = reset or any(0 <= lsn(left) - stop <= STOPPED_BYTES for stop in stops)
+    stopped = reset or any(0 <= lsn(fork) - stop <= STOPPED_BYTES for stop in stops)
     later = [when for timeline, when in sorted(primary.began.items()) if timeline > data.timeline]
     since = later[0] if later and not reset else ""
-    begin = find_readable_start(copy.segments, data, lsn(left), reached)
+    begin = find_readable_start(copy.segments, data, lsn(fork), reached)
     tail = await written_after(machine, paths, data.timeline, position_text(begin), stopped=stopped, since=since)
-    return replace(tail, cut=tail.cut or copy.log.is_gone or (begin > lsn(left) and not reset))
+    return replace(tail, cut=tail.cut or copy.log.is_gone or (begin > lsn(fork) and not reset))
 
 
 def find_readable_start(found: Iterable[Segment], data: ControlData, position: int, reached: int) -> int:
@@ -329,7 +327,7 @@ async def measure_free_space(machine: Runner, paths: InstancePaths, copy: CopySe
 
 
 async def subtract_saved_wal(machine: Runner, seen: Seen, paths: InstancePaths, capabilities: Capabilities) -> Seen:
-    """Return what was seen with the free space that remains after the discarded WAL has been saved."""
+    """Return ``seen`` with the free space that remains after the WAL to be discarded has been saved."""
     room = seen.copy.room
     if wal := find_discarded_wal(seen, choose_method(seen, capabilities).method):
         unsaved = await list_unsaved(machine, paths, wal)
@@ -341,7 +339,7 @@ async def subtract_saved_wal(machine: Runner, seen: Seen, paths: InstancePaths, 
 async def add_expected_wal(
     seen: Seen, paths: InstancePaths, ask_position: Callable[[], Awaitable[str]], capabilities: Capabilities
 ) -> Seen:
-    """Return what was seen with the WAL that would arrive during a base backup, if the plan needs one."""
+    """Return ``seen`` with the space for the WAL that would arrive during a base backup, if one is needed."""
     if choose_method(seen, capabilities).method != "base-backup":
         return seen
     room = seen.copy.room

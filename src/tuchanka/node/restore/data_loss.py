@@ -81,7 +81,7 @@ def _find_acknowledged(marks: Marks, timeline: int, tail: Tail) -> OwnCommits | 
 
 
 def find_doubt(seen: Seen, method: Method, capabilities: Capabilities) -> Doubt | None:
-    """Return why a node may not use the method without an administrator, although the copy has no own commits."""
+    """Return why a node may not use the restore method without an administrator; ``None`` if it may."""
     if method == "restart":
         return None
     copy, doubt = seen.copy, None

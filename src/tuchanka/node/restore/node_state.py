@@ -51,7 +51,7 @@ class KeptInstance:
 
     @property
     def paths(self) -> InstancePaths:
-        """Its folders."""
+        """The instance's directories and files on this node."""
         return InstancePaths(self.postgresql, self.name, found=self.directories)
 
 
@@ -73,11 +73,7 @@ class NodeSettings:
     has_commit_fence: bool = False
 
     def instance(self, name: str) -> KeptInstance:
-        """Return the instance of this name.
-
-        Raises:
-            UnknownName: the node doesn't keep it.
-        """
+        """Return the instance of this name, or raise ``UnknownName`` if the node has no copy of it."""
         for kept in self.instances:
             if kept.name == name:
                 return kept
@@ -116,7 +112,7 @@ TITLE = 'pgrep --full --parent "$(head -n 1 {data}/postmaster.pid)" "walreceiver
 
 
 async def observe_node(machine: Runner, settings: NodeSettings) -> NodeSeen:
-    """Ask the node's own cluster stack and servers."""
+    """Return the node's state, as its Corosync, Pacemaker and PostgreSQL servers report it."""
     sections = {
         "stack": limited(PROBE_S, "systemctl is-active corosync pacemaker"),
         "quorum": limited(PROBE_S, "corosync-quorumtool -s"),
@@ -163,26 +159,18 @@ def read_node(settings: NodeSettings, sections: Mapping[str, str]) -> NodeSeen:
 
 
 async def find_primary(machine: Runner, settings: NodeSettings, kept: KeptInstance) -> str | None:
-    """Return the node that takes writes, if there is one.
-
-    Raises:
-        DeploymentError: there are two.
-    """
+    """Return the other node that accepts writes, or ``None``; raise ``DeploymentError`` if two do."""
     answers = {node: await ask(machine, kept, node, "SHOW transaction_read_only") for node in kept.others}
-    found = [node for node, answer in answers.items() if answer == "off"]
-    if len(found) > 1:
-        what = f"{kept.name} has two primaries, {' and '.join(found)}"
+    primaries = [node for node, answer in answers.items() if answer == "off"]
+    if len(primaries) > 1:
+        what = f"{kept.name} has two primaries, {' and '.join(primaries)}"
         hint = "power off one of the two nodes first"
         raise DeploymentError(what, where=settings.cluster, hint=hint, code="two-primaries")
-    return found[0] if found else None
+    return primaries[0] if primaries else None
 
 
 async def inspect_peer(machine: Runner, kept: KeptInstance, primary: str) -> PrimarySeen:
-    """Ask a peer's server for its LSN and its history.
-
-    Raises:
-        DeploymentError: it doesn't say.
-    """
+    """Return the primary's LSN, history and tablespaces; raise ``DeploymentError`` if it does not answer."""
     identity = (await ask(machine, kept, primary, "IDENTIFY_SYSTEM")).split("|")
     if len(identity) < 3:
         raise DeploymentError(
@@ -204,12 +192,12 @@ async def inspect_peer(machine: Runner, kept: KeptInstance, primary: str) -> Pri
 
 
 async def ask(machine: Runner, kept: KeptInstance, node: str, *questions: str) -> str:
-    """Ask another node's server over its replication protocol; empty where it doesn't answer."""
+    """Run commands on another node's server by a replication connection; return the output, empty on failure."""
     return (await run_psql(machine, kept, node, *questions)).stdout.strip()
 
 
 async def run_psql(machine: Runner, kept: KeptInstance, node: str, *questions: str) -> Completed:
-    """Return all that ``ask`` learns; libpq's messages are in English."""
+    """Run commands on another node's server by a replication connection; return psql's result, in English."""
     server = await locate_server(machine, kept.paths, kept.others[node], kept.port)
     server += " dbname=replication replication=true"
     argv = [f"{kept.paths.programs}/psql", "-XAtqw", "-d", f"{server} passfile={kept.paths.pgpass} connect_timeout=3"]

@@ -11,8 +11,8 @@ KEEPER = ("python3", "-IB", PROGRAM)
 
 
 def choose_epoch(marks: Mapping[str, Marks], best: str, *, is_forced: bool) -> int:
-    """Return the epoch in which ``best`` is declared the sole copy; 0 if its keeper reports no epoch. Pure."""
-    newest = max(found.epoch or 0 for found in marks.values())
+    """Return the epoch (a counter) for declaring ``best`` the only promotable copy; 0 if it reports none. Pure."""
+    newest = max(node_marks.epoch or 0 for node_marks in marks.values())
     if marks[best].epoch is None or not newest:
         return 0
     return newest + EPOCH_LEAP if is_forced else newest
@@ -24,7 +24,7 @@ def parse_marks(text: str) -> Marks:
 
 
 async def read_marks(machine: Runner, instance: str) -> Marks:
-    """Ask the keeper's program, which needs no running cluster."""
+    """Return the marks that say whether a pair's copy ran alone and has every commit; needs no cluster."""
     return parse_marks((await machine.run([*KEEPER, instance, "show"])).stdout)
 
 
@@ -37,7 +37,7 @@ async def record_run_by_hand(machine: Runner, instance: str, marks: Marks) -> No
 async def declare_sole(
     machines: Sequence[Runner], instance: str, best: str, marks: Mapping[str, Marks], *, is_forced: bool
 ) -> None:
-    """Make one node's copy the sole copy. The other copy resigns last, so that an interruption hides no claim."""
+    """Make ``best`` the pair's only promotable copy. The other resigns last, so an interruption hides no claim."""
     epoch = choose_epoch(marks, best, is_forced=is_forced)
     declare = ["declare", str(epoch)] if epoch else ["declare"]
     for machine in sorted(machines, key=lambda machine: machine.name != best):

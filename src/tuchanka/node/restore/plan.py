@@ -187,7 +187,7 @@ def _refuse_unknown_size(seen: Seen, primaries: list[str]) -> None:
 
 
 def _plan_data_steps(seen: Seen, choice: MethodChoice) -> tuple[list[RestoreStep], bool]:
-    """Return the steps of one copy's method, and whether old data lies aside afterwards."""
+    """Return the steps of one copy's method, and whether they leave old data that must be deleted later."""
     name, copy, room, why = seen.instance, seen.copy, seen.copy.room, wording.explain_choice(seen, choice)
     if choice.method == "restart":
         steps = [RestoreStep("restart", name, "keep the data as it is", why, f": {why}", fork=choice.fork)]

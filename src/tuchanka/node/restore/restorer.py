@@ -105,10 +105,9 @@ class Restorer(ABC):
         """Run one of Pacemaker's programs on a node that is in the cluster."""
 
     async def plan(self) -> Steps:
-        """Return the steps, and change no data. Nothing else can be planned while a unit works on the data.
+        """Return the restore's steps, and change no data; raises as ``make_plan`` and ``check_method`` do.
 
-        Raises:
-            RestoreRefused, DeploymentError: see ``make_plan`` and ``check_method``.
+        An unfinished recovery, or a unit that works on the data, gets the only steps; a new plan follows them.
         """
         if aside := [kept.name for kept in self.instances if await has_old_data(self.machine, kept.paths)]:
             return tuple(map(self._plan_putting_back, aside))
@@ -125,6 +124,7 @@ class Restorer(ABC):
         return steps
 
     def _plan_putting_back(self, name: str) -> RestoreStep:
+        """Return the step that abandons an instance's unfinished PITR; without an administrator, raise instead."""
         if not self.capabilities.is_attended:  # the administrator may want to continue the recovery
             what, hint = f"{name} has an unfinished recovery", f"run 'tuchanka restore {self.node}' to abandon it"
             raise NeedsAdministrator(what, where=self.node, hint=hint)
@@ -133,7 +133,7 @@ class Restorer(ABC):
         )
 
     async def inspect(self, kept: KeptInstance, server: ServerSeen) -> Seen:
-        """Inspect a copy before its primary, so that the copy cannot seem to be ahead."""
+        """Return all that the plan needs of a copy and its primary; the copy comes first, or it may seem ahead."""
         machine, paths, primary = self.machine, kept.paths, server.primary
         await refuse_other_server(machine, paths, kept.port)
         copy = await copy_facts.inspect_copy(machine, paths)
@@ -163,8 +163,7 @@ class Restorer(ABC):
     ) -> bool | None:
         """Return whether the copy's WAL differs from the primary's at the same LSN; ``None`` if that is unknown.
 
-        Raises:
-            NotCompared: the comparison has failed twice, and no administrator has passed ``--force``.
+        A comparison that fails twice raises ``NotCompared``, unless an administrator has passed ``--force``.
         """
         compare = partial(copy_facts.has_other_wal, self.machine, kept.paths, copy, source, kept.others[primary])
         try:
@@ -203,8 +202,7 @@ class Restorer(ABC):
     async def carry_out(self, steps: Steps) -> None:
         """Carry out the steps, and after a method has failed, those of a new plan without that method.
 
-        Raises:
-            DeploymentError: a standby does not stream although its data was copied, or a copy would not help.
+        Raises ``DeploymentError`` if a standby does not stream after a full copy, or if a copy would not help.
         """
         began = time.monotonic()
         while (failed := await self._attempt(steps)) or any(step.action in {"attach", "put-back"} for step in steps):
@@ -260,7 +258,7 @@ class Restorer(ABC):
         return {}
 
     async def _record_event(self, step: RestoreStep) -> None:
-        """Without an administrator or ``accept_loss``, a plan discards no commit that a standby has confirmed."""
+        """Log a step as an event. Unattended and without ``accept_loss``, no confirmed commit is discarded."""
         text = step.text.partition("; ")[0]
         may_lose = self.capabilities.is_attended or self.settings.instance(step.instance).accepts_loss
         if step.discards_wal and not may_lose:
@@ -328,6 +326,7 @@ class Restorer(ABC):
                 raise AssertionError(f"{step.action} was planned without the capability for it")
 
     async def _keep_data(self, kept: KeptInstance, step: RestoreStep, note: Note) -> None:
+        """Make the existing data a standby's: check its pages after a crash, and undo an interrupted restore."""
         machine, paths = self.machine, kept.paths
         if step.fork:
             await check_pages(machine, paths, step.fork, note)
@@ -399,12 +398,13 @@ class StreamingWatch:
         return [name for name in self.names if name not in self.receiving]
 
     def is_decided(self, now: float, node: NodeSeen) -> bool:
-        """Record the state at a monotonic time. A standby that replays from an archive advances without streaming."""
+        """Record the node's state, and say whether all standbys receive WAL, or one of them never will."""
         self.receiving = frozenset(name for name, server in node.servers.items() if server.receives)
         self.hopeless = [name for name in self.waiting if self._is_hopeless(name, now, node)]
         return bool(self.hopeless) or not self.waiting
 
     def _is_hopeless(self, name: str, now: float, node: NodeSeen) -> bool:
+        """Say whether a standby has failed or its replay is stuck; replay from an archive is progress too."""
         server = node.servers[name]
         if server.in_recovery is None:
             return name in node.failed

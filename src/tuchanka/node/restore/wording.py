@@ -8,7 +8,7 @@ from tuchanka.node.restore.method import ArchiveState, Cause, MethodChoice, meas
 
 
 def explain_choice(seen: Seen, choice: MethodChoice) -> str:
-    """Return the reason for a method, which completes "…, because"."""
+    """Return why the restore method was chosen, as a clause that completes "…, because"."""
     data = seen.copy.data
     if choice.cause is Cause.FORCED:
         return "--force was given"
@@ -149,7 +149,7 @@ def describe_old_data(seen: Seen, old_data: OldData) -> str:
 
 
 def describe_discarded(seen: Seen) -> str:
-    """Say which of the copy's own data a restore replaces."""
+    """Return a clause that says which of the copy's data and unreplicated WAL a restore discards."""
     if seen.copy.data is None:
         return "the node has no data"
     fork = find_abandoned_fork(seen)

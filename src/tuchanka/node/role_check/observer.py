@@ -33,7 +33,7 @@ class Observer:
         self._streamed_at = -SOON_FOR_S
 
     def observe(self) -> Iterator[tuple[float, Role]]:
-        """Yield the monotonic time at which each look began, and the role that it found."""
+        """Poll the server forever, and yield the monotonic time at which each poll began, with the role found."""
         while True:
             yield time.monotonic(), self._find_role()
             is_awaited = not self._is_promoted and EVERY_S / 2 < time.monotonic() - self._streamed_at < SOON_FOR_S
@@ -55,6 +55,7 @@ class Observer:
         return Role("replica", is_quorate, int(row[1] or 0))
 
     def _ask_pacemaker(self) -> bool:
+        """Say whether Pacemaker has promoted the instance on this node, and on no other."""
         locate = ["crm_resource", "--locate", f"--resource={self._instance}-clone"]
         try:
             said = subprocess.run(locate, capture_output=True, encoding="utf-8", timeout=LOCATE_S, check=False).stdout

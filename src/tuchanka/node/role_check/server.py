@@ -92,7 +92,7 @@ class RoleServer(BoundedServer):
         return role if time.monotonic() - since < FRESH_S else Role()
 
     def take_report(self, line: str) -> None:
-        """Use a line of the ``Reporter`` for the following requests."""
+        """Store the role, and any renewed certificate, from a JSON line of the privileged process."""
         seen_at, role, pem = json.loads(line)
         self.seen = (seen_at, Role(**role))
         if pem:
@@ -158,7 +158,7 @@ def _serve_unprivileged(server: RoleServer, reports: Iterator[str]) -> None:
 
 
 def serve_roles(settings: Settings, looks: Iterable[tuple[float, Role]]) -> None:
-    """Split into the two processes; either ends when the other has ended. ``looks`` must not have connected yet."""
+    """Fork the HTTP server, and pipe it the (time, role) ``looks``, not yet connected, until either process ends."""
     server, reporter = RoleServer(settings), Reporter(settings)
     reading, writing = os.pipe()
     if os.fork() == 0:

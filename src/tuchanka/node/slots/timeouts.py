@@ -88,7 +88,7 @@ class TimeoutKeeper:
             time.sleep(EVERY_S)
 
     def maintain(self) -> None:
-        """Look at the server's files once, and do what its role requires."""
+        """Give a primary's consumers and subscriptions the default timeouts; end consumers that delay a shutdown."""
         data = find_data(self._sockets, self._settings.port)
         pid, state = _read_postmaster(data) if data else (0, "")
         is_primary = data is not None and state == "ready" and not any(data.glob("*.signal"))
@@ -107,7 +107,7 @@ class TimeoutKeeper:
                 self._end_consumers(data, pid)
 
     def _set_role_default(self) -> None:
-        """Patroni writes ``primary_conninfo`` without options, so its standbys need the server's timeout."""
+        """Give roles the default ``wal_sender_timeout``; Patroni's standbys set none, and need the server's."""
         if not self._has_role_default and time.monotonic() >= self._next_attempt_at:
             self._next_attempt_at = time.monotonic() + RETRY_S
             with closing(Session(self._sockets, self._settings.port, "slot-guard")) as session:
