@@ -191,7 +191,7 @@ def locate_primary(topology: Topology, instance: Instance, node: str) -> str:
 
 
 def synchronous_standby_names(cluster: Cluster, instance: Instance, node: str) -> str:
-    """Return the list as seen from ``node``, empty for asynchronous replication.
+    """Return ``synchronous_standby_names`` for a primary on ``node``; empty for asynchronous replication.
 
     Source: PostgreSQL, "Synchronous Replication" (runtime-config-replication, ``synchronous_standby_names``).
     """
@@ -202,9 +202,9 @@ def synchronous_standby_names(cluster: Cluster, instance: Instance, node: str) -
 
 
 def standbys_in_order(cluster: Cluster, instance: Instance, node: str) -> list[Node]:
-    """Return the nodes that a primary on ``node`` asks to confirm a commit, the first ones first."""
+    """Return the synchronous candidates of a primary on ``node``, in the order of their priority."""
     others = [cluster.node(name) for name in instance.nodes if name != node]
     if instance.synchronous and instance.synchronous.other_site_first:
-        here = cluster.node(node).site
-        return sorted(others, key=lambda other: other.site == here)  # stable: the topology's order within a site
+        site = cluster.node(node).site
+        return sorted(others, key=lambda other: other.site == site)  # stable: the topology's order within a site
     return others

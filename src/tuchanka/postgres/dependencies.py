@@ -53,7 +53,7 @@ class Dependency:
 
     @property
     def remedy(self) -> str:
-        """How a node gets it."""
+        """The advice on how to install the missing dependency on a node."""
         if self.kind == "locale":
             return "add it to requires.locales and apply that, or generate it on that node and restart the server"
         if self.kind in {"extension", "module", "library", "preload", "program"}:
@@ -73,12 +73,14 @@ class Inventory:
     damaged: tuple[str, ...] = ()
 
     def find(self, wanted: Dependency) -> Dependency | None:
-        """Return this node's entry for another node's dependency."""
-        return next((own for own in self.dependencies if (own.kind, own.name) == (wanted.kind, wanted.name)), None)
+        """Return this node's dependency of the same kind and name as ``wanted``, or ``None``."""
+        return next(
+            (entry for entry in self.dependencies if (entry.kind, entry.name) == (wanted.kind, wanted.name)), None
+        )
 
 
 def render_probe(instance: Instance, *, is_complete: bool = False) -> str:
-    """Return root's shell command that prints a copy's inventory; unless it ``is_complete``, it uses the cache."""
+    """Return root's shell command that prints what a copy's databases need; cached unless ``is_complete``."""
     paths, extent = instance.paths, (str(COMPLETE_S), "all") if is_complete else (str(GLANCE_S), "changed")
     argv = [*READ, f"{paths.programs}/psql", paths.sockets, str(instance.port), *extent]
     return f"{as_owner(paths)} {shlex.join(argv)} <<'PROBE'\n{PROBE}PROBE"
@@ -98,7 +100,7 @@ def parse_inventory(text: str) -> Inventory:
 
 
 def report_lack(dependency: Dependency) -> Finding:
-    """Return the reason against a node that lacks a dependency."""
+    """Return the finding for a node that lacks a dependency, such as an extension or a locale."""
     return Finding("dependency", f"lacks {dependency.description}", dependency.remedy)
 
 
@@ -109,29 +111,29 @@ def compare_inventories(node: str, primary: str | None, inventories: Mapping[str
         more = f" (and {len(damaged) - 1} more)" if damaged[1:] else ""
         says = printable(f"can't read the database {damaged[0]}{more}, whose files are damaged or were not restored")
         yield Finding("dependency", says, "give that standby a new copy; see docs/how-to/trouble.md")
-    for own in inventory.dependencies:
-        if own.kind in NEEDED_TO_START or (own.path and not own.checksum):
+    for need in inventory.dependencies:
+        if need.kind in NEEDED_TO_START or (need.path and not need.checksum):
             continue
-        others = {name: found for name in inventories if name != node and (found := inventories[name].find(own))}
+        others = {name: entry for name in inventories if name != node and (entry := inventories[name].find(need))}
         on_primary = others.get(primary or "")
         if on_primary and not on_primary.path:
             continue
-        if own.path:
-            if on_primary and on_primary.checksum != own.checksum:
-                yield Finding("dependency", f"differs from the primary in {own.description}", own.remedy)
-        elif own.kind in ESSENTIAL or any(found.path for found in others.values()):
-            yield report_lack(own)
+        if need.path:
+            if on_primary and on_primary.checksum != need.checksum:
+                yield Finding("dependency", f"differs from the primary in {need.description}", need.remedy)
+        elif need.kind in ESSENTIAL or any(entry.path for entry in others.values()):
+            yield report_lack(need)
 
 
 async def read_inventory(machine: Runner, instance: Instance) -> Inventory:
-    """Read every database of the copy on a machine."""
+    """Return the extensions, libraries, locales and files that all databases of a machine's copy need."""
     script = render_probe(instance, is_complete=True).encode()
     done = await machine.run(["sh"], stdin=script, timeout=COMPLETE_S + ANSWER_S, check=False)
     return parse_inventory(done.stdout)
 
 
 async def read_port_inventory(machine: Runner, port: int, programs: str) -> Inventory:
-    """Read every database of a server that is no instance of a topology."""
+    """Return the extensions, libraries, locales and files needed by a server outside the topology."""
     argv = [*READ, f"{programs}/psql", PG_SOCKETS, str(port), str(COMPLETE_S), "all"]
     done = await machine.run(argv, stdin=PROBE.encode(), user="postgres", timeout=COMPLETE_S + ANSWER_S)
     return parse_inventory(done.stdout)
@@ -174,10 +176,10 @@ def list_for_version(inventory: Inventory, version: int) -> list[Dependency]:
     """Return what another major version must have to serve the same databases."""
     return [
         Dependency(
-            own.kind,
-            own.name.partition("--")[0] if own.kind == "extension" else own.name,
-            f"{own.user} on PostgreSQL {version}",
+            need.kind,
+            need.name.partition("--")[0] if need.kind == "extension" else need.name,
+            f"{need.user} on PostgreSQL {version}",
         )
-        for own in inventory.dependencies
-        if own.kind in OF_VERSION and own.path
+        for need in inventory.dependencies
+        if need.kind in OF_VERSION and need.path
     ]

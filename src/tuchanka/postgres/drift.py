@@ -36,7 +36,7 @@ def find_drift(standby: Facts, primary: Facts, accepted: Collection[str] = ()) -
 
 
 def _format_values(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
-    """Return nothing for a string, which may be a secret, and of which the server sends only a digest."""
+    """Return " from X to Y" for a setting; empty for a string, which may be secret and is sent as a digest."""
     if before.get("digest") or after.get("digest"):
         return ""
     return f" from {before.get('value', 'the default')} to {after.get('value', 'the default')}"

@@ -11,7 +11,7 @@ RELOAD = "'select pg_reload_conf()' on that server"
 
 
 def find_unsafe_settings(server: Facts, accepted: Collection[str] = ()) -> Iterator[Finding]:
-    """Yield each such setting with the command that removes it, except for the ``accepted`` parameters.
+    """Yield a finding for each setting that can lose acknowledged commits, except ``accepted`` parameters.
 
     The settings of roles, databases and subscriptions are replicated, so they are reported for the primary only.
     """
@@ -34,7 +34,7 @@ def find_unsafe_settings(server: Facts, accepted: Collection[str] = ()) -> Itera
 
 
 def _find_unsafe_subscriptions(server: Facts) -> Iterator[Finding]:
-    """A subscription ignores the server's ``synchronous_commit``, and its own default is ``off``."""
+    """Yield the subscriptions with an unsafe ``synchronous_commit``; each has its own, ``off`` by default."""
     guarded = GUARDED["synchronous_commit"]
     for subscription in server.subscriptions:
         name, database, value = subscription["name"], subscription["database"], guarded.read(subscription["value"])

@@ -219,12 +219,12 @@ class Facts:
 
 
 def read_facts(facts: str, files: str = "") -> Facts:
-    """Read what ``FACTS`` and, if it was asked, ``FILES`` answered."""
-    told = json.loads(facts)
-    told["streams"] = bool(told["streams"])
+    """Parse a server's JSON answers to the queries ``FACTS`` and, if it was run, ``FILES``."""
+    values = json.loads(facts)
+    values["streams"] = bool(values["streams"])
     # A replica's keeper looks after its slots, and nothing about a replica may stop an operation.
-    told["slots"] = [slot for slot in told.get("slots", ()) if not slot["name"].startswith(REPLICA_PREFIX)]
-    return Facts(**told, files=json.loads(files) if files else None)
+    values["slots"] = [slot for slot in values.get("slots", ()) if not slot["name"].startswith(REPLICA_PREFIX)]
+    return Facts(**values, files=json.loads(files) if files else None)
 
 
 def check_standby(standby: Facts, primary: Facts | None) -> Iterator[Finding]:

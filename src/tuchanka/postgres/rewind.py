@@ -24,12 +24,12 @@ LOGIN_S = 3600.0
 
 
 def role(node: str) -> str:
-    """Return the role with which a node rewinds; one for each, so that several can at the same time."""
+    """Return the temporary role with which a node runs pg_rewind; each has its own, so that several can at once."""
     return f"rewinder_{node}"
 
 
 def drop_sql(node: str) -> str:
-    """Return the statements that take the role away, if it is there."""
+    """Return the SQL that drops a node's temporary pg_rewind role, if it exists."""
     # No standby may be left to confirm it, and nothing is lost if it is forgotten.
     return (
         "set synchronous_commit = local;\nset default_transaction_read_only = off;\n"
@@ -46,7 +46,7 @@ def render_grants(identifier: str) -> str:
 
 
 def make_sql(node: str, password: str) -> str:
-    """Return the statements that make the role, valid for the time that a run may take."""
+    """Return the SQL that recreates a node's temporary pg_rewind role, whose password expires after ``LOGIN_S``."""
     grants = render_grants(f'"{role(node)}"')
     return (
         drop_sql(node)
@@ -69,10 +69,8 @@ async def rewind(
 ) -> None:
     """Rewind the machine's stopped copy to the primary on ``source``, at this address, and make it a standby.
 
-    The rewind is a unit on the machine (``work_unit``). ``archived``: missing WAL is fetched from the archive.
-
-    Raises:
-        WalLost, CommandFailed, DeadlineExceeded: see ``run_rewind``.
+    The rewind is a unit on the machine (``work_unit``), and raises as ``run_rewind`` does. If the instance is
+    ``archived``, missing WAL is fetched from the archive.
     """
     name = role(machine.name)
     password = secrets.token_urlsafe(24)
@@ -95,7 +93,7 @@ async def rewind(
 
 
 async def tidy(machine: Runner, source: Runner, paths: InstancePaths, port: int) -> None:
-    """Take role and password away, as far as they can be reached; also those of a run that was killed."""
+    """Remove the pg_rewind password file from ``machine``, and the role from the primary; errors are ignored."""
     with contextlib.suppress(TuchankaError):
         await machine.run(["rm", "-f", paths.rewinder], user="postgres")
     with contextlib.suppress(TuchankaError):
