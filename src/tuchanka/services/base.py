@@ -54,7 +54,7 @@ class Sql:
 
 
 def unless_there(kind: Literal["role", "database"], name: str) -> str:
-    """Return the line for psql that creates it where it is missing; the name has nothing that would need quoting."""
+    """Return the psql line that creates a role or database unless it exists; the name must need no quoting."""
     catalogue = {"role": "pg_roles where rolname", "database": "pg_database where datname"}[kind]
     return f"select 'create {kind} \"{name}\"' where not exists (select from {catalogue} = '{name}') \\gexec\n"  # noqa: S608
 
@@ -75,7 +75,7 @@ class Service:
     consumes: ClassVar[tuple[str, ...]] = ()
 
     def used(self, topology: Topology) -> bool:
-        """Say whether the topology has the service."""
+        """Say whether the topology uses the service; by default, whether a machine of ``[services]`` runs it."""
         return self.has_own_machine(topology)
 
     def has_own_machine(self, topology: Topology) -> bool:
@@ -83,71 +83,71 @@ class Service:
         return any(self.name in machine.runs for machine in topology.services)
 
     def is_on(self, topology: Topology, machine: str) -> bool:
-        """Say whether the service has a part on the machine; ``registry`` calls a machine's hooks only if so."""
+        """Say whether ``registry`` calls the service's hooks for this machine. Unless overridden, it always does."""
         return True
 
     def packages(self) -> tuple[str, ...]:
-        """Return what the nodes of the clusters need for it, as keys of the system's ``Packages.services``."""
+        """Return the nodes' packages, as keys of ``Packages.services``; none unless a subclass overrides this."""
         return ()
 
     def machine_packages(self) -> tuple[str, ...]:
-        """Return the packages, or their purposes, that the machines need on which it runs."""
+        """Return the packages, or their purposes, for the service's own machines; none unless overridden."""
         return ()
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
-        """Return path → file on a machine: a node, the witness or one of ``[services.NAME]``."""
+        """Return path → file that the service installs on a machine; none unless a subclass overrides this."""
         return {}
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
-        """Yield the ports on which the service listens on a machine."""
+        """Yield the ports on which the service listens on a machine; none unless a subclass overrides this."""
         yield from ()
 
     def list_paths(self, topology: Topology, machine: str) -> Iterator[OwnedPath]:
-        """Yield the paths that the service uses on a machine beside its ``files`` and ``secret_files``."""
+        """Yield the service's paths on a machine beside ``files`` and ``secret_files``; none unless overridden."""
         yield from ()
 
     def settings(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> Mapping[str, str]:
-        """Return PostgreSQL parameter → value on a node; an instance's own ``settings`` can't have them then."""
+        """Return PostgreSQL parameter → value, which the instance then can't set itself; none unless overridden."""
         return {}
 
     def hba(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> tuple[str, ...]:
-        """Return lines of pg_hba.conf: they come before those that let in standbys and all clients by password."""
+        """Return pg_hba.conf lines that precede the password rules; none unless a subclass overrides this."""
         return ()
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
-        """Return the names of the passwords that the lab makes for it; the names of all services share one space."""
+        """Return the names, unique among all services, of the passwords to generate; none unless overridden."""
         return ()
 
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:
-        """Return what a new instance needs, in this order; ``secrets`` maps the names of ``secrets`` to passwords."""
+        """Return a new instance's SQL, in order, given name → password in ``secrets``; none unless overridden."""
         return ()
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
-        """Return path → file that holds passwords; ``secrets`` maps the names of ``secrets`` to them."""
+        """Return path → file that holds passwords, given name → password in ``secrets``; none unless overridden."""
         return {}
 
     def certified(self, topology: Topology, machine: str) -> bool:
-        """Say whether the machine needs a certificate of the lab's authority."""
+        """Say whether the machine needs a certificate of the deployment's CA; false unless overridden."""
         return False
 
     def recertify(self, topology: Topology, machine: str) -> str:
-        """Return a shell script that puts a new certificate in force on a machine for which it asks for one."""
+        """Return a shell script that makes the service load a renewed certificate; empty unless overridden."""
         return ""
 
     def prepare(self, topology: Topology, machine: str) -> str:
-        """Return a shell script that a machine runs once its files are in place; it may be repeated."""
+        """Return a repeatable shell script to run once a machine has its files; empty unless overridden."""
         return ""
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """Return the units of systemd that start on boot on a machine."""
+        """Return the systemd units that start on boot on a machine; none unless a subclass overrides this."""
         return ()
 
     def check(self, topology: Topology, machine: str) -> str:
-        """Return a shell script that prints a line for each problem of the service on a machine; empty for none."""
+        """Return a shell script that prints a line for each problem on a machine; empty unless overridden."""
         return ""
 
     def promises(self, topology: Topology, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
-        """Return check (``analysis.checks.catalogue``) → promise that every trial of the instance has besides."""
+        """Return check (``analysis.checks.catalogue``) → guarantee for each fault trial; none unless overridden."""
         return {}
 
 

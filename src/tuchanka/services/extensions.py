@@ -34,11 +34,11 @@ class Extensions(Service):
     on_machines = False
 
     def used(self, topology: Topology) -> bool:
-        """Say whether an instance asks for one."""
+        """Say whether any instance asks for an extension."""
         return any(instance.extensions for cluster in topology.clusters for instance in cluster.instances)
 
     def settings(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> Mapping[str, str]:
-        """Return what loads them. pg_cron needs no connection for its jobs, and so no password."""
+        """Return the parameters that preload the extensions. pg_cron uses workers, and so needs no password."""
         if not list_preloaded(instance):
             return {}
         cron = {
@@ -52,7 +52,7 @@ class Extensions(Service):
         }
 
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:
-        """Return the statements that create them."""
+        """Return the statements that create the instance's extensions."""
         return created(instance)
 
 
@@ -86,6 +86,6 @@ def created(instance: Instance) -> tuple[Sql, ...]:
 
 
 def scheduled(job: Job) -> str:
-    """Return the statement that makes a job, or changes the one of its name."""
+    """Return the statement that schedules a pg_cron job, or updates the job of that name."""
     words = ",".join(map(literal, (job.name, job.schedule, job.command, job.database)))
     return f"select cron.schedule_in_database({words});\n"

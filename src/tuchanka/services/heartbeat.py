@@ -25,7 +25,7 @@ PASSWORD = "heartbeat"  # noqa: S105 - the name of a secret
 
 
 def grants(user: str) -> tuple[str, ...]:
-    """Return the statements that let ``user`` do all that the recorder does."""
+    """Return the GRANT statements that ``user`` needs to run the heartbeat, tuchanka's test client."""
     return (
         f"GRANT SELECT, INSERT ON public.beat TO {identifier(user)}",
         f"GRANT pg_read_all_stats TO {identifier(user)}",
@@ -39,7 +39,7 @@ class Heartbeat(Service):
     on_machines = False
 
     def used(self, topology: Topology) -> bool:
-        """Every topology has it."""
+        """Say that every topology uses this service, so that every fault can be measured."""
         return True
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
@@ -47,7 +47,7 @@ class Heartbeat(Service):
         return (PASSWORD,)
 
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:
-        """Return the statements for the role and the database, and then those within it."""
+        """Return the SQL that creates the role, the database and the table of the heartbeat test client."""
         name = instance.paths.heartbeat
         role = (
             f"create role {name} with login password '{secrets[PASSWORD]}';\ncreate database {name} owner {name};\n"

@@ -99,12 +99,12 @@ def has_monitor(topology: Topology, machine: str) -> bool:
 
 
 def has_exchange(topology: Topology) -> bool:
-    """Say whether the monitors ask the other machines. Otherwise no machine opens a port for them."""
+    """Say whether the monitors query other machines, for notifications or metrics; else no port is opened."""
     return bool(topology.notify or topology.metrics)
 
 
 def is_monitor_file(path: str) -> bool:
-    """Say whether the path is a file that follows the cluster, and that ``RESTART`` puts in force."""
+    """Say whether the path is a file of the monitor or event recorder, whose change needs their restart."""
     return path in {SETTINGS, REPORT, PATIENT_REPORT, RECORDER, log.SETTINGS, ORDER} or path.startswith(f"{PROGRAM}/")
 
 
@@ -122,6 +122,7 @@ def list_secret_files(topology: Topology) -> Iterator[tuple[str, str, str]]:
 
 
 def _omit_directories(members: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Build a dict in which each ``*_file`` path is cut to its base name; a ``dict_factory`` for ``asdict``."""
     return {key: PurePath(value).name if value and key.endswith("_file") else value for key, value in members}
 
 
@@ -133,7 +134,7 @@ class MonitorService(Service):
     removable = True
 
     def used(self, topology: Topology) -> bool:
-        """Adopted machines get no programs."""
+        """Say whether the topology has monitors: all do but adopted clusters, whose machines get no programs."""
         return not topology.adopted
 
     def is_on(self, topology: Topology, machine: str) -> bool:
@@ -141,7 +142,7 @@ class MonitorService(Service):
         return has_monitor(topology, machine)
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
-        """Return the units and the receiver. Another ``url_file`` changes a file, so ``apply`` installs its URL."""
+        """Return path → file of the units and the receivers. Renaming a ``url_file`` makes ``apply`` install it."""
         files = {f"/etc/systemd/system/{name}": File(text) for name, text in UNITS.items()}
         if notify := topology.notify:
             text = json.dumps(asdict(notify, dict_factory=_omit_directories))

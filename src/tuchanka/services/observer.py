@@ -110,7 +110,7 @@ def list_observed(topology: Topology, cluster: Cluster) -> tuple[str, ...]:
 
 
 def is_observer_file(path: str) -> bool:
-    """Say whether ``ACTIVATION`` puts the file in force."""
+    """Say whether the path is a file of the observer, whose change needs the restart in ``ACTIVATION``."""
     return path.startswith((PROGRAM, f"{UNITS}/{NAME}", SERVED_NODES))
 
 
@@ -122,7 +122,7 @@ class ObserverService(Service):
     removable = True
 
     def used(self, topology: Topology) -> bool:
-        """Adopted machines get no programs."""
+        """Say whether the topology may have observers: not if it is adopted, as its machines get no programs."""
         return not topology.adopted
 
     def is_on(self, topology: Topology, machine: str) -> bool:
@@ -162,7 +162,7 @@ class ObserverService(Service):
         return (UNIT, SOCKET_UNIT) if is_asked(topology, machine) else (UNIT,)
 
     def certified(self, topology: Topology, machine: str) -> bool:
-        """The monitors verify the machine by its certificate."""
+        """Say whether the machine needs a certificate: the monitors that fetch its report verify it by one."""
         return is_asked(topology, machine)
 
     def check(self, topology: Topology, machine: str) -> str:

@@ -49,7 +49,7 @@ class RecorderService(Service):
     on_machines = False
 
     def used(self, topology: Topology) -> bool:
-        """Every cluster has it."""
+        """Say whether the topology has a cluster, since every node records events."""
         return bool(topology.clusters)
 
     def is_on(self, topology: Topology, machine: str) -> bool:

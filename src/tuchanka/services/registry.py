@@ -40,11 +40,7 @@ fi
 
 
 def must_be_provided(topology: Topology) -> None:
-    """Refuse a machine that is to run a service that isn't there.
-
-    Raises:
-        TopologyError: file, key, what and hint.
-    """
+    """Raise ``TopologyError`` if a machine's ``runs`` names a service that does not exist."""
     known = [service.name for service in SERVICES if service.on_machines]
     for machine in topology.services:
         for index, name in enumerate(machine.runs):
@@ -132,7 +128,7 @@ def certified(topology: Topology) -> tuple[str, ...]:
 
 
 def recertify(topology: Topology, machine: str) -> str:
-    """Return the script that puts a machine's new certificate in force."""
+    """Return the script that makes a machine's services load its renewed certificate."""
     return "\n".join(
         service.recertify(topology, machine)
         for service in used(topology, machine)
@@ -151,8 +147,8 @@ def units(topology: Topology, machine: str) -> tuple[str, ...]:
 
 
 def sql(topology: Topology, instance: Instance, passwords: Mapping[str, str]) -> tuple[Sql, ...]:
-    """Return what the services run in a new instance, in this order."""
-    return tuple(one for service in used(topology) for one in service.sql(instance, passwords))
+    """Return the SQL that the services run in a new instance, in the order of execution."""
+    return tuple(statements for service in used(topology) for statements in service.sql(instance, passwords))
 
 
 def checks(topology: Topology, machine: str) -> tuple[str, ...]:
@@ -177,14 +173,14 @@ def needed_by(fault: str, topology: Topology) -> str:
 
 def machines_for(fault: str, topology: Topology) -> tuple[str, ...]:
     """Return the machines with a service that the fault needs, the store of the archive first."""
-    needed = {one.name for one in SERVICES if one.on_machines and fault in one.faults}
-    own = topology.archive and (topology.archive.store or topology.archive.host)
-    found = [machine.name for machine in topology.services if needed.intersection(machine.runs)]
-    return tuple(sorted(found, key=lambda name: name != own))
+    needed = {service.name for service in SERVICES if service.on_machines and fault in service.faults}
+    archive_host = topology.archive and (topology.archive.store or topology.archive.host)
+    machines = [machine.name for machine in topology.services if needed.intersection(machine.runs)]
+    return tuple(sorted(machines, key=lambda name: name != archive_host))
 
 
 def promises(topology: Topology, cluster: Cluster, instance: Instance) -> dict[str, str]:
-    """Return check → promise of the services, for every trial of the instance."""
+    """Return check name → guarantee that the services add to every fault trial of the instance."""
     return {
         name: text
         for service in used(topology)

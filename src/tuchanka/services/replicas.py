@@ -75,7 +75,7 @@ def view_as_node(topology: Topology, name: str) -> Topology:
 
 
 def describe_copy(topology: Topology, instance: Instance, machine: str) -> KeptInstance:
-    """Return an instance as the programs of the replicas know it."""
+    """Return the instance's settings for the replica programs on a machine: its port, peers and directories."""
     others = {name: str(topology.machine(name).address) for name in instance.nodes if name != machine}
     return KeptInstance(
         *(instance.name, instance.postgresql, instance.port, others),
@@ -87,7 +87,7 @@ def describe_copy(topology: Topology, instance: Instance, machine: str) -> KeptI
 
 
 def render_watch(topology: Topology, node: str, units: Mapping[str, str]) -> dict[str, File]:
-    """Return path → file of a node. ``units`` maps each unit file of its stack to a pattern for systemctl."""
+    """Return path → file of a node's replica-watch; ``units`` maps its stack's unit files to systemctl patterns."""
     cluster = topology.cluster_of(node)
     if not cluster.replicas:
         return {}
@@ -126,18 +126,18 @@ class ReplicaService(Service):
         return bool(topology.replicas)
 
     def hba(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> tuple[str, ...]:
-        """Admit the replicas."""
+        """Return the pg_hba.conf lines that let the cluster's replicas stream from a node."""
         kind, role = "hostssl" if instance.ssl == "required" else "host", instance.paths.replicator
         return tuple(
             f"{kind} replication,postgres {role} {replica.address}/32 scram-sha-256" for replica in cluster.replicas
         )
 
     def certified(self, topology: Topology, machine: str) -> bool:
-        """A replica shows its certificate to its clients and to the repository host."""
+        """Say whether the machine is a replica, which needs a certificate for clients and the repository host."""
         return topology.is_replica(machine)
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """Return the target of a replica, or the watch of a node."""
+        """Return the units to start on boot: a replica's target, or replica-watch on a node with replicas."""
         if topology.is_node(machine):
             return (files.WATCH_UNIT,) if topology.cluster_of(machine).replicas else ()
         return (files.TARGET,) if topology.is_replica(machine) else ()

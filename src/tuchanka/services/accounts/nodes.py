@@ -64,11 +64,11 @@ class AccountsService(Service):
         return bool(topology.accounts.realm or topology.accounts.directory)
 
     def packages(self) -> tuple[str, ...]:
-        """Return what the nodes need."""
+        """Return the purposes of the packages that the nodes need for Kerberos and LDAP logins."""
         return ("Kerberos and LDAP clients",)
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
-        """Return path → file of a machine: where KDC and directory are, and of a node what asks them."""
+        """Return path → file: the Kerberos and LDAP client settings, and a node's ticket and role-sync units."""
         files: dict[str, File] = {}
         if not topology.environment.owns_machines and not topology.is_node(machine):
             return files
@@ -91,6 +91,7 @@ class AccountsService(Service):
         return files
 
     def _tickets(self, topology: Topology, node: str) -> dict[str, File]:
+        """Return path → file of the script and timer that fetch Kerberos tickets for a node's standbys."""
         cluster, here = topology.cluster_of(node), _here(topology, node)
         primaries = [instance.primary_vip.address for instance in here if replicates_through_vip(topology, instance)]
         if len(primaries) < len(here):
@@ -104,6 +105,7 @@ class AccountsService(Service):
         }
 
     def _roles(self, topology: Topology, node: str, its: Directory) -> dict[str, File]:
+        """Return path → file of the program and timers that sync roles from the LDAP directory ``its``."""
         instances = _here(topology, node)
         synced = [
             Synced(one.name, one.postgresql, one.port, its.uri, its.base, its.reader, topology.accounts.groups)
@@ -152,13 +154,13 @@ class AccountsService(Service):
         return fill(PACKAGE, "keytabs.sh.j2", keytabs=KEYTABS, made=made, given=realm.keytab_file is not None)
 
     def settings(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> Mapping[str, str]:
-        """Return the parameters for TLS and tickets."""
+        """Return PostgreSQL's parameters for TLS, and for the Kerberos keytab if there is a realm."""
         realm = topology.accounts.realm
         tls = {"ssl": "on", "ssl_cert_file": TLS_CERTIFICATE, "ssl_key_file": TLS_KEY, "ssl_ca_file": LAB_CA}
         return {**tls, **({"krb_server_keyfile": SERVER_KEYTAB} if realm else {})}
 
     def hba(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> tuple[str, ...]:
-        """Return how standbys and people log in. Source: PostgreSQL, "The pg_hba.conf File"."""
+        """Return the pg_hba.conf lines for certificate, GSS and LDAP logins. Source: "The pg_hba.conf File"."""
         networks, people, certified = client_networks(topology, instance), f"+{PEOPLE}", f"+{CERTIFIED}"
         # The other nodes are let in by password even where they are in none of the networks.
         refused = dict.fromkeys((*networks, *map(str, (*topology.subnets, *list_client_subnets(topology)))))
@@ -179,20 +181,20 @@ class AccountsService(Service):
         return (*lines, *(f"host all {people} {network} reject" for network in refused))
 
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:
-        """Return the statements for the roles that say how their members log in."""
+        """Return the SQL that creates the group roles by which pg_hba.conf chooses a member's login method."""
         return (Sql("postgres", unless_there("role", PEOPLE) + unless_there("role", CERTIFIED)),)
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """Return the timers of a node."""
+        """Return a node's timers that renew Kerberos tickets and sync roles from LDAP."""
         if not topology.is_node(machine):
             return ()
         accounts = topology.accounts
         tickets = (f"{TICKETS}.timer",) if accounts.realm else ()
-        roles = [f"{roles_unit(one.name)}.timer" for one in _here(topology, machine)]
+        roles = [f"{roles_unit(instance.name)}.timer" for instance in _here(topology, machine)]
         return (*tickets, *(roles if accounts.directory else ()))
 
     def check(self, topology: Topology, machine: str) -> str:
-        """Return a script that says which of them can't do its work."""
+        """Return a script that reports a failing role sync or Kerberos ticket renewal; empty except on nodes."""
         if not topology.is_node(machine):
             return ""
         accounts = topology.accounts
@@ -201,4 +203,5 @@ class AccountsService(Service):
 
 
 def _here(topology: Topology, node: str) -> tuple[Instance, ...]:
-    return tuple(one for one in topology.cluster_of(node).instances if node in one.nodes)
+    """Return the instances that have a copy on the node."""
+    return tuple(instance for instance in topology.cluster_of(node).instances if node in instance.nodes)

@@ -41,7 +41,7 @@ class KdcService(HostedService):
     faults = and_then_primary("kdc-off", "kdc-hung", "kdc-skewed")
 
     def machine_packages(self) -> tuple[str, ...]:
-        """Return what the machine needs."""
+        """Return the packages that the KDC's machine needs."""
         return ("krb5-kdc", "krb5-admin-server", "krb5-kpropd", "krb5-user", "libfaketime")
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
@@ -96,7 +96,7 @@ class KdcService(HostedService):
         return fill(PACKAGE, "kdc_prepare.sh.j2", password=KDC_PASSWORD, principals=PRINCIPALS, keytab=KEYTAB)
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """Return what starts on boot."""
+        """Return the units to start on boot: the KDC, and with several KDCs what replicates their database."""
         if self._copies(topology, machine):
             return ("krb5-kdc.service", f"{COPY}.timer")
         return ("krb5-kdc.service", *(("krb5-kpropd.service",) if len(running(topology, KDC)) > 1 else ()))
@@ -106,13 +106,13 @@ class KdcService(HostedService):
         return fill(PACKAGE, "kdc_check.sh.j2", host=f"host/{machine}.{topology.domain}")
 
     def _copies(self, topology: Topology, machine: str) -> bool:
-        """Say whether the machine is the one whose database the others have a copy of."""
+        """Say whether the machine is the first of several KDCs, which sends its database to the others."""
         first, *others = running(topology, KDC)
         return machine == first.name and bool(others)
 
 
 def keytab_text(principals: Mapping[str, str], topology: Topology, keytab: str) -> str:
-    """Return what ktutil(1) reads to make the keys of principals, given with their passwords."""
+    """Return the input for ktutil(1) that writes the file ``keytab`` from principal → password."""
     entries = (
         f"addent -password -p {name}@{topology.domain.upper()} -k 1 -e {ENCRYPTION}\n{password}\n"
         for name, password in principals.items()
@@ -137,7 +137,7 @@ class DirectoryService(HostedService):
     faults = and_then_primary("directory-off", "directory-hung")
 
     def machine_packages(self) -> tuple[str, ...]:
-        """Return what the machine needs."""
+        """Return the packages that the LDAP server's machine needs."""
         return ("slapd", "ldap-utils")
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
@@ -187,11 +187,11 @@ class DirectoryService(HostedService):
             yield OwnedPath(path, "the directory's state")
 
     def certified(self, topology: Topology, machine: str) -> bool:
-        """The directory speaks TLS."""
+        """Say that the machine needs a certificate, because the LDAP server uses TLS."""
         return True
 
     def recertify(self, topology: Topology, machine: str) -> str:
-        """It has a copy of the key, and reads that when it starts."""
+        """Return the script that gives slapd a copy of the renewed TLS key, and restarts it."""
         return f"cat {TLS_KEY} > {DIRECTORY_KEY}; systemctl try-restart {DIRECTORY_UNIT}"
 
     def prepare(self, topology: Topology, machine: str) -> str:
@@ -199,7 +199,7 @@ class DirectoryService(HostedService):
         return fill(PACKAGE, "directory_prepare.sh.j2", folder=DIRECTORY_FOLDER, key=DIRECTORY_KEY, made=TLS_KEY)
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """Return what starts on boot."""
+        """Return the LDAP server's unit, which starts on boot."""
         return (DIRECTORY_UNIT,)
 
     def check(self, topology: Topology, machine: str) -> str:
@@ -220,5 +220,6 @@ def _escaped(value: str) -> str:
 
 
 def _own(topology: Topology) -> Directory:
+    """Return the settings of the LDAP directory that the lab itself runs."""
     assert topology.accounts.directory is not None  # noqa: S101 - a machine runs it
     return topology.accounts.directory

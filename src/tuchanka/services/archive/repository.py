@@ -121,7 +121,7 @@ class RepositoryService(Service):
         return (UNIT,) if is_repository_host(topology, machine) else ()
 
     def certified(self, topology: Topology, machine: str) -> bool:
-        """The nodes verify the repository host by its certificate."""
+        """Say whether the machine needs a certificate: the nodes verify the repository host by one."""
         return is_repository_host(topology, machine)
 
     def recertify(self, topology: Topology, machine: str) -> str:

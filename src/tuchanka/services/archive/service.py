@@ -59,7 +59,7 @@ KEEP_ALIVE = ("tcp-keep-alive-idle=5", "tcp-keep-alive-interval=5", "tcp-keep-al
 
 def archived_here(cluster: Cluster, node: str) -> tuple[Instance, ...]:
     """Return the instances of the node that are archived."""
-    return tuple(one for one in cluster.instances if one.archive and node in one.nodes)
+    return tuple(instance for instance in cluster.instances if instance.archive and node in instance.nodes)
 
 
 def archive_of(topology: Topology) -> Archive:
@@ -69,7 +69,7 @@ def archive_of(topology: Topology) -> Archive:
 
 
 def _address_of(topology: Topology, machine: str) -> str:
-    """Return what pgBackRest calls a machine; only a lab's machines know each other's names."""
+    """Return the host name or address by which pgBackRest reaches a machine; only a lab resolves names."""
     return (
         f"{machine}.{topology.domain}"
         if topology.environment.owns_network
@@ -154,7 +154,7 @@ def pgbackrest_conf(topology: Topology, node: str, repository: Repository = FIRS
 
 
 def serves(archive: Archive, cluster: Cluster, node: str) -> bool:
-    """Say whether other nodes read this one's disk for backups: it runs pgBackRest's server then."""
+    """Say whether the node runs pgBackRest's TLS server, through which backups are read from a standby."""
     return archive.backup_from == "standby" and any(len(one.nodes) > 1 for one in archived_here(cluster, node))
 
 
@@ -180,7 +180,7 @@ def server_options(stanzas: Mapping[str, Sequence[str]]) -> list[str]:
 
 
 def _standbys(topology: Topology, instance: Instance, node: str) -> list[str]:
-    """Return the section of a backup alone: no other command is to wait for another node."""
+    """Return the pgBackRest section that lets backups read from the other nodes; no other command waits for them."""
     lines = ["", f"[{instance.name}:backup]", "backup-standby=prefer"]
     data = instance.paths.data
     for number, name in enumerate((one for one in instance.nodes if one != node), 2):
@@ -200,7 +200,10 @@ def _has_ca(archive: Archive) -> bool:
 def programs_conf(
     archive: Archive, *, push_s: int, fetch_s: int, gives_permits: bool = False, is_delayed: bool = False
 ) -> str:
-    """Return the settings of the programs that PostgreSQL calls; every stack but stock PAF ``gives_permits``."""
+    """Return the settings file of the node's ``archive_command`` and ``restore_command``, with their timeouts.
+
+    Every stack but stock PAF ``gives_permits``: only a primary that it has promoted may then archive.
+    """
     optional = {
         "CHOSEN_ONLY": gives_permits and "yes",
         "DELAYED": is_delayed and "yes",
@@ -262,7 +265,7 @@ UNITS = "/etc/systemd/system"
 
 
 def with_version(topology: Topology, package: str) -> str:
-    """Return the name of a package, with the oldest version that the archive works with if it is pgBackRest."""
+    """Return the package's name; for pgBackRest, with ``>=`` and the oldest version that the archive supports."""
     if package != "pgbackrest":
         return package
     return f"{package}>={LEAST_VERSION_WITH_HOST if archive_of(topology).host else LEAST_VERSION}"
@@ -282,7 +285,7 @@ class ArchiveService(Service):
         return topology.archive is not None
 
     def packages(self) -> tuple[str, ...]:
-        """Return what the nodes need."""
+        """Return the package that the nodes need for the archive."""
         return ("pgbackrest",)
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
@@ -290,7 +293,7 @@ class ArchiveService(Service):
         return (PASSPHRASE,)
 
     def settings(self, topology: Topology, cluster: Cluster, instance: Instance, node: str) -> Mapping[str, str]:
-        """Return the parameters by which PostgreSQL gives its log to the archive, and gets it back."""
+        """Return PostgreSQL's parameters for archiving and restoring WAL; none for an unarchived instance."""
         if topology.archive is None or not instance.archive:
             return {}
         return {
@@ -301,7 +304,7 @@ class ArchiveService(Service):
         }
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
-        """Return path → file of a node: configuration, the two programs, and a keeper for each instance."""
+        """Return path → file of a node: pgBackRest's settings, the WAL programs, and backup and check timers."""
         archive = topology.archive
         if archive is None or not topology.is_node(machine):
             return {}
@@ -382,7 +385,7 @@ class ArchiveService(Service):
                 yield OwnedPath(place.path, "the archive", key=f"{repository.table}.directory")
 
     def prepare(self, topology: Topology, machine: str) -> str:
-        """Return a script that keeps the server from starting where none is wanted; the package starts it."""
+        """Return a node's script that disables pgBackRest's server, which the package enables even if unwanted."""
         return f"systemctl disable --quiet {SERVER}\n" if topology.is_node(machine) else ""
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
@@ -395,18 +398,18 @@ class ArchiveService(Service):
         return (*timers, *((SERVER,) if self.certified(topology, machine) else ()))
 
     def certified(self, topology: Topology, machine: str) -> bool:
-        """Nodes let each other in for backups by their certificates."""
+        """Say whether the machine needs a certificate, as a node does that serves backups from a standby."""
         archive = topology.archive
         if archive is None or not topology.is_node(machine):
             return False
         return serves(archive, topology.cluster_of(machine), machine)
 
     def recertify(self, topology: Topology, machine: str) -> str:
-        """The server reads it when it starts; a backup that is under way fails."""
+        """Return the command that restarts pgBackRest's server with a new certificate; a running backup fails."""
         return f"systemctl try-restart {SERVER}"
 
     def promises(self, topology: Topology, cluster: Cluster, instance: Instance) -> Mapping[str, str]:
-        """Every trial promises that the archive gets over it; a limit is kept where the rest is dropped."""
+        """Return check → guarantee for each fault trial: a whole archive, and a bounded backlog if WAL may drop."""
         if topology.archive is None or not all(one.archive for one in cluster.instances):
             return {}
         whole = {"archive": f"the archive of {instance.name} is complete, or its gap is recorded"}
@@ -417,7 +420,7 @@ class ArchiveService(Service):
         return {"waiting log": f"the unarchived WAL stays below {words}", **whole}
 
     def check(self, topology: Topology, machine: str) -> str:
-        """Return a script that says what keeps the archive from being whole."""
+        """Return a script that prints the problems of each repository on a node; empty for other machines."""
         if not topology.is_node(machine):
             return ""
         here = archived_here(topology.cluster_of(machine), machine)

@@ -58,7 +58,7 @@ def render_lookup(instance: Instance, secrets: Mapping[str, str]) -> str:
 
 
 def render_removal(was: Instance, now: Instance) -> str:
-    """Return the repeatable SQL that drops what the proxies no longer need."""
+    """Return the repeatable SQL that drops the proxies' roles and function that ``was`` needs and ``now`` doesn't."""
     roles = [CHECK_ROLE] if was.proxy and not now.proxy else []
     sql = ""
     if is_pooled(was) and not is_pooled(now):
@@ -100,7 +100,7 @@ class ProxyService(Service):
         return bool(list_proxy_hosts(topology))
 
     def machine_packages(self) -> tuple[str, ...]:
-        """Return the proxies, and what ``control.py`` needs."""
+        """Return the packages of a proxy's machine: HAProxy, PgBouncer, and what ``control.py`` needs."""
         return ("haproxy", "pgbouncer", "psql", "Python")
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
@@ -108,11 +108,11 @@ class ProxyService(Service):
         return (SECRET,)
 
     def sql(self, instance: Instance, secrets: Mapping[str, str]) -> tuple[Sql, ...]:
-        """Return what the proxies need in the instance."""
+        """Return the SQL for the proxies' roles and PgBouncer's password lookup; none without a proxy."""
         return (Sql("postgres", render_lookup(instance, secrets)),) if instance.proxy else ()
 
     def files(self, topology: Topology, machine: str) -> Mapping[str, File]:
-        """Return the program. The configuration depends on the stack's timeouts, so the stack renders it."""
+        """Return path → file of a proxy's control program. The stack renders the configuration, with its timeouts."""
         return render_program("proxy") if list_proxied(topology, machine) else {}
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
@@ -138,16 +138,16 @@ class ProxyService(Service):
             yield OwnedPath(f"/run/proxy-*-{instance.name}*", f"the runtime files of the proxy of {instance.name}")
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """Return the proxies of each instance."""
+        """Return the HAProxy unit of each instance on the machine, and the PgBouncer unit of each pooled one."""
         names = {ProxyNames(instance.name): instance for instance in list_proxied(topology, machine)}
-        return (*(own.haproxy for own in names), *(own.pgbouncer for own in names if is_pooled(names[own])))
+        return (*(name.haproxy for name in names), *(name.pgbouncer for name in names if is_pooled(names[name])))
 
     def certified(self, topology: Topology, machine: str) -> bool:
-        """PgBouncer ends the clients' TLS; HAProxy passes it on, and needs only the authority."""
+        """Say whether the machine is a proxy, which needs a certificate for PgBouncer, and the CA for HAProxy."""
         return any(host.name == machine for host in list_proxy_hosts(topology))
 
     def recertify(self, topology: Topology, machine: str) -> str:
-        """Reload PgBouncer; sessions continue. HAProxy has no certificate."""
+        """Return the command that reloads PgBouncer's certificate; sessions continue. HAProxy has none."""
         return RELOAD_PGBOUNCER
 
     def check(self, topology: Topology, machine: str) -> str:

@@ -28,7 +28,7 @@ NOTHING = hashlib.sha256(b"").hexdigest()
 
 
 def signed(settings: Mapping[str, Any], method: str, path: str, now: time.struct_time) -> dict[str, str]:
-    """Return the headers of a request without a body."""
+    """Return the headers, signed with AWS Signature Version 4, of an S3 request without a body."""
     day, moment = time.strftime("%Y%m%d", now), time.strftime("%Y%m%dT%H%M%SZ", now)
     headers = {"host": settings["host"], "x-amz-content-sha256": NOTHING, "x-amz-date": moment}
     names = ";".join(headers)
@@ -70,10 +70,7 @@ def problem(settings: Mapping[str, Any]) -> str:
 
 
 def make_bucket(settings: Mapping[str, Any]) -> str:
-    """Make the bucket, which pgBackRest expects to be there; say what is wrong if it can't be made.
-
-    The servers take a moment to answer after a boot.
-    """
+    """Create pgBackRest's bucket, retrying while the store boots; return the remaining problem, or empty."""
     end = time.monotonic() + MAKE_S
     while (wrong := problem(settings)) and time.monotonic() < end:
         with contextlib.suppress(OSError, http.client.HTTPException):
@@ -92,7 +89,7 @@ def stopped(units: list[str]) -> list[str]:
 
 
 def full(folder: str) -> str:
-    """Say that the disk is full, if it is so full that Swift refuses what is new (``fallocate_reserve``)."""
+    """Return a message if the disk is so full that Swift refuses writes (``fallocate_reserve``); else empty."""
     disk = os.statvfs(folder)
     if disk.f_bavail * 100 >= disk.f_blocks * FULL_PERCENT:
         return ""

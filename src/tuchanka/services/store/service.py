@@ -56,7 +56,7 @@ class StoreService(HostedService):
     )
 
     def machine_packages(self) -> tuple[str, ...]:
-        """Return what the machine needs; the login of the proxy refuses to work without a cache beside it."""
+        """Return the packages of the S3 store's machine; the login at Swift's proxy needs memcached."""
         return ("swift-proxy", *(f"swift-{name}" for name in SERVERS), "memcached", "nginx-light")
 
     def secrets(self, topology: Topology) -> tuple[str, ...]:
@@ -90,7 +90,7 @@ class StoreService(HostedService):
         }
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
-        """Return path → file of the proxy and of the machine's own program, which know the key, and of the salt."""
+        """Return path → file with secrets: the settings of Swift's proxy and the check program, and the salt."""
         from tuchanka.services.store.own_store import SETTINGS  # noqa: PLC0415 - its HTTP client is slow
 
         account, _, user = ACCESS_KEY.partition(":")
@@ -99,7 +99,7 @@ class StoreService(HostedService):
         proxy = _fill(
             "proxy-server.conf.j2", port=PROXY_PORT, account=account, user=user, key=secrets[SECRET], region=region
         )
-        own = {
+        settings = {
             "host": f"{machine}.{topology.domain}",
             "port": PORT,
             "ca": LAB_CA,
@@ -113,7 +113,7 @@ class StoreService(HostedService):
         return {
             f"{FOLDER}/proxy-server.conf": _of_swift(proxy),
             f"{FOLDER}/swift.conf": _of_swift(_fill("swift.conf.j2", salt=secrets[HASH])),
-            str(SETTINGS): File(json.dumps(own, indent=1) + "\n", mode=0o600),
+            str(SETTINGS): File(json.dumps(settings, indent=1) + "\n", mode=0o600),
         }
 
     def list_ports(self, topology: Topology, machine: str) -> Iterator[Port]:
@@ -132,15 +132,15 @@ class StoreService(HostedService):
         return _fill("prepare.sh.j2", rings=rings, devices=DEVICES)
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """Return what starts on boot."""
+        """Return the units of the S3 store that start on boot."""
         return UNITS
 
     def certified(self, topology: Topology, machine: str) -> bool:
-        """The store speaks TLS."""
+        """Say that the machine needs a certificate, because the S3 store uses TLS."""
         return True
 
     def recertify(self, topology: Topology, machine: str) -> str:
-        """Uploads that are under way go on."""
+        """Return the command that makes nginx load a renewed certificate; running uploads continue."""
         return "systemctl try-reload-or-restart nginx"
 
     def check(self, topology: Topology, machine: str) -> str:

@@ -53,25 +53,20 @@ class Api:
         self.session = ""
 
     def call(self, method: str, params: object) -> Any:
-        """Return the answer.
-
-        Raises:
-            OSError: there is none.
-            Refused: it is a refusal.
-        """
+        """Return the result of a JSON-RPC method; raise ``OSError`` without an answer, ``Refused`` for an error."""
         body = {"jsonrpc": "2.0", "method": method, "params": params, "id": 1}
         request = urllib.request.Request(self.url, json.dumps(body).encode())  # noqa: S310 - the lab's own
         request.add_header("Content-Type", "application/json-rpc")
         if self.session:
             request.add_header("Authorization", f"Bearer {self.session}")
         with urllib.request.urlopen(request, timeout=ANSWER_S, context=self.context) as answer:  # noqa: S310
-            found = json.load(answer)
-        if "error" in found:
-            raise Refused(f"{method}: {found['error'].get('data')}")
-        return found["result"]
+            reply = json.load(answer)
+        if "error" in reply:
+            raise Refused(f"{method}: {reply['error'].get('data')}")
+        return reply["result"]
 
     def log_in(self, password: str) -> None:
-        """Log in as the administrator, whose password is the lab's own from then on."""
+        """Log in as the administrator. If Zabbix still has its default password, change that to ``password``."""
         try:
             self.session = self.call("user.login", {"username": ADMIN, "password": password})
         except Refused:
@@ -82,26 +77,19 @@ class Api:
             self.log_in(password)
 
     def ensure(self, kind: str, values: Mapping[str, Any], *, at_first: Mapping[str, Any] | None = None) -> str:
-        """Make what has the name in the first of the values, or change it so; return its identifier.
-
-        What is set ``at_first`` isn't changed later.
-        """
+        """Create or update the object that the first value names; return its ID. Only creation sets ``at_first``."""
         key = {"hostgroup": "groupid"}.get(kind, f"{kind}id")
         name = next(iter(values))
-        found = self.call(f"{kind}.get", {"filter": {name: [values[name]]}, "output": [key]})
-        if not found:
+        existing = self.call(f"{kind}.get", {"filter": {name: [values[name]]}, "output": [key]})
+        if not existing:
             return str(self.call(f"{kind}.create", {**values, **(at_first or {})})[f"{key}s"][0])
         if len(values) > 1:
-            self.call(f"{kind}.update", {**found[0], **values})
-        return str(found[0][key])
+            self.call(f"{kind}.update", {**existing[0], **values})
+        return str(existing[0][key])
 
 
 def wait(api: Api) -> None:
-    """Wait until the API answers: server and frontend start side by side.
-
-    Raises:
-        OSError: it doesn't.
-    """
+    """Wait until the API answers, as server and frontend start side by side; at the deadline, raise its error."""
     end = time.monotonic() + READY_S
     while True:
         try:

@@ -40,7 +40,7 @@ PATTERN = 'tuchanka_alarm{cluster="{#CLUSTER}",about="{#ABOUT}",alarm="{#ALARM}"
 
 
 def template() -> dict[str, Any]:
-    """Return the template. A host that has it is a place where ``tuchanka metrics --listen`` runs."""
+    """Return the Zabbix template, in import format, for a host on which ``tuchanka metrics --listen`` runs."""
     return {
         "zabbix_export": {
             "version": "7.0",
@@ -81,7 +81,7 @@ def template() -> dict[str, Any]:
 
 
 def _alarms(severity: str) -> dict[str, Any]:
-    """Return what finds the alarms of a severity: Zabbix wants one for each."""
+    """Return the Zabbix discovery rule that makes an item and a trigger for each alarm of a severity."""
     key = f"tuchanka.alarm[{{#CLUSTER}},{{#ABOUT}},{{#ALARM}},{severity}]"
     # min() of an item that has just been discovered would raise the alarm with its first value.
     has_history = f"count(/{TEMPLATE}/{key},2h)*{POLL_S}>={{#AFTER}}"
@@ -121,10 +121,10 @@ def _alarms(severity: str) -> dict[str, Any]:
 
 
 def _id(name: str) -> str:
-    """Return the same identifier whenever the template is made: a newer one replaces the older."""
-    found = bytearray(uuid.uuid5(NAMESPACE, name).bytes)
-    found[6] = found[6] & 0x0F | 0x40  # Zabbix takes random ones alone, by their version
-    return found.hex()
+    """Return a stable UUID for a part of the template, so that a new import replaces the older part."""
+    digest = bytearray(uuid.uuid5(NAMESPACE, name).bytes)
+    digest[6] = digest[6] & 0x0F | 0x40  # Zabbix takes random ones alone, by their version
+    return digest.hex()
 
 
 # --- The agent of every machine: it tells the server how the machine is, and how the cluster looks from there
@@ -174,11 +174,11 @@ class ZabbixAgents(Service):
         yield Port(AGENT_PORT, "Zabbix's agent", servers)
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
-        """Return the key's file."""
+        """Return path → file with the agent's pre-shared key."""
         return {PSK: File(f"{agent_key(secrets)}\n", mode=0o600, owner="zabbix", group="zabbix")}
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """Return what starts on boot."""
+        """Return the units to start on boot: the agent, and the socket through which it reads the machine's state."""
         return ("tuchanka-look.socket", "zabbix-agent.service")
 
 
@@ -262,17 +262,17 @@ class ZabbixService(HostedService):
         yield Port(COLLECTOR_PORT, "Zabbix's collector", bind="loopback")
 
     def secret_files(self, topology: Topology, machine: str, secrets: Mapping[str, str]) -> Mapping[str, File]:
-        """Return the file by which the machine's own program makes hosts of the machines."""
+        """Return path → file of the settings and secrets with which the machines are registered in Zabbix."""
         from tuchanka.services.zabbix.own_zabbix import SETTINGS  # noqa: PLC0415 - its HTTP client is slow
 
-        own = {
+        settings = {
             "url": f"https://{machine}.{topology.domain}:{PORT}/api_jsonrpc.php",
             "ca": LAB_CA,
             "password": secrets[ADMIN],
             "imported": IMPORTED,
             "clusters": {"host": topology.name, "template": TEMPLATE},
             "machine_template": TEMPLATE_OF_MACHINES,
-            "machines": {one.name: str(one.address) for one in topology.machines},
+            "machines": {host.name: str(host.address) for host in topology.machines},
             "agent": {
                 "port": str(AGENT_PORT),
                 "identity": IDENTITY,
@@ -280,22 +280,22 @@ class ZabbixService(HostedService):
             },
             "units": [*RUNNING, "tuchanka-collector.service"],
         }
-        return {str(SETTINGS): File(json.dumps(own, indent=1) + "\n", mode=0o600)}
+        return {str(SETTINGS): File(json.dumps(settings, indent=1) + "\n", mode=0o600)}
 
     def prepare(self, topology: Topology, machine: str) -> str:
         """Return the script that makes the server's database."""
         return _fill("prepare.sh.j2", options=format_environment())
 
     def units(self, topology: Topology, machine: str) -> tuple[str, ...]:
-        """Return what starts on boot."""
+        """Return the units of the Zabbix server's machine that start on boot."""
         return (*RUNNING, "zabbix-hosts.service", "tuchanka-collector.service")
 
     def certified(self, topology: Topology, machine: str) -> bool:
-        """The frontend speaks TLS."""
+        """Say that the machine needs a certificate, because Zabbix's frontend uses TLS."""
         return True
 
     def recertify(self, topology: Topology, machine: str) -> str:
-        """Start the frontend's web server again."""
+        """Return the command that restarts the frontend's web server with a renewed certificate."""
         return "systemctl try-restart zabbix-web"
 
     def check(self, topology: Topology, machine: str) -> str:
