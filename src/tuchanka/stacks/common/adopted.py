@@ -24,6 +24,7 @@ ASK_S = 8.0
 
 
 def _doubts(cluster: Cluster, instance: InstanceState) -> Iterator[Finding]:
+    """Yield the reasons, recorded at the adoption, why the instance would not or may not fail over."""
     found = cluster.found or FoundCluster()
     if why := found.no_failover.get(instance.primary or ""):
         hint = "correct that, then run 'tuchanka adopt HOST' again"
@@ -39,7 +40,7 @@ def _applies(reason: Finding, found: FoundInstance) -> bool:
 
 
 async def complete_state(deployment: Deployment, cluster: Cluster, state: State) -> State:
-    """Return the result of a thorough look, with the topology's doubts and the units of any distribution."""
+    """Return an adopted cluster's state with the doubts from its adoption, and units that start a copy at boot."""
 
     async def find_units(node: str) -> dict[tuple[str, str], str]:
         sections = {
@@ -73,7 +74,7 @@ async def complete_state(deployment: Deployment, cluster: Cluster, state: State)
 
 
 async def begin_empty_audit(deployment: Deployment, cluster: Cluster) -> FinishAudit:
-    """Record nothing after a drill: an audit compares a cluster with tuchanka's own configuration."""
+    """Return an audit that finds nothing: an adopted cluster has no configuration of tuchanka's to compare with."""
 
     async def finish(trial: int, unsettled: Unsettled) -> tuple[Event, ...]:
         return ()

@@ -75,7 +75,7 @@ Answer: TypeAlias = Mapping[str, Any]
 
 
 def streams(instance: Instance) -> str:
-    """Return the shell command that says whether a standby streams, by the title of its process: asks no server.
+    """Return a shell command that succeeds if a standby streams, judged by its process title, without a login.
 
     Patroni puts the version before the name. Others' servers have any title, and are known by their parent.
     """
@@ -90,10 +90,10 @@ def replays(instance: Instance) -> str:
 
 
 def sections(cluster: Cluster, node: str) -> dict[str, str]:
-    """Return section → the shell command that asks a copy of the node, or shows long work or open changes."""
-    found = {} if cluster.found else {"work": work_state.SHOW, "changes": open_changes.SHOW}
+    """Return section name → shell command that probes a node: each copy's server, its links and running jobs."""
+    probes = {} if cluster.found else {"work": work_state.SHOW, "changes": open_changes.SHOW}
     if has_two_networks(cluster):
-        found["links"] = f"cat {REPORT}"
+        probes["links"] = f"cat {REPORT}"
     for instance in cluster.instances:
         if node in instance.nodes:
             psql = shlex.join(
@@ -104,17 +104,17 @@ def sections(cluster: Cluster, node: str) -> dict[str, str]:
             asked = (
                 f"{as_owner(instance.paths)} {psql} 2>&1 <<'END' || {{ {MARK_TIMEOUT}; {by_titles}; }}{question}END"
             )
-            found[f"sql {instance.name}"] = limited(3, asked)
-            found[f"other {instance.name}"] = other_server_command(instance.paths, instance.port)
+            probes[f"sql {instance.name}"] = limited(3, asked)
+            probes[f"other {instance.name}"] = other_server_command(instance.paths, instance.port)
             socket = f"{instance.paths.sockets}/.s.PGSQL.{instance.port}"
-            found[f"socket {instance.name}"] = (
+            probes[f"socket {instance.name}"] = (
                 f"[ -e {socket} ] || [ -e {socket}.sealed ] || {{ {runs(instance.paths.data)} && echo {socket}; }}"
             )
-    return found
+    return probes
 
 
 def read_answers(shown: Mapping[str, str]) -> dict[str, Answer]:
-    """Return instance → PostgreSQL's answer; one that was cut short is none."""
+    """Parse the output of ``sections`` into instance → its server's answer; a truncated answer is left out."""
     answers: dict[str, Answer] = {}
     for heading, text in shown.items():
         kind, _, name = heading.partition(" ")
@@ -152,7 +152,7 @@ def read_answers(shown: Mapping[str, str]) -> dict[str, Answer]:
 def copies(
     cluster: Cluster, instance: Instance, answers: Mapping[str, Answer], primary: str | None = None
 ) -> dict[str, dict[str, Any]]:
-    """Return node → what ``cluster.state.Copy`` has of the copy there, but for its role.
+    """Return node → the fields of ``cluster.state.Copy`` except the role, from the servers' answers.
 
     ``answers`` maps nodes to what their servers said. ``primary`` is whose word on the standbys counts, where it
     answers; else it is that of the first server that takes writes.
@@ -169,7 +169,7 @@ def copies(
     }
     # A primary that refuses connections says nothing of its standbys, so they speak for themselves.
     refuses = not source and any("refused" in answer for answer in answers.values())
-    found = {}
+    fields = {}
     for node in instance.nodes:
         answer = known.get(node, {})
         # The primary goes on naming a standby that is gone until its own wal_sender_timeout. A server that
@@ -179,7 +179,7 @@ def copies(
         )
         if "receives" in answer and answer["receives"] is None:
             seen = {}  # the copy has no WAL receiver, so the row is stale, or belongs to a replica of the same name
-        found[node] = {
+        fields[node] = {
             "node": node,
             "in_recovery": answer.get("in_recovery"),
             "timeline": answer.get("received_timeline") or answer.get("timeline"),
@@ -198,7 +198,7 @@ def copies(
             "diverged": (diverged := describe_divergence(answer, source)),
             "is_ahead": bool(diverged) and answer["system"] == source["system"],
         }
-    return found
+    return fields
 
 
 def find_base_backups(answers: Iterable[Mapping[str, Answer]], address: str) -> tuple[WorkState, ...]:

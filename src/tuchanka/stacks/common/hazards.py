@@ -73,7 +73,7 @@ def render_hazards_probe(instance: Instance) -> str:
 
 
 def read_hazards(instance: str, output: str, *, has_failed: bool = False) -> Hazards:
-    """Judge the probe's output, by the node's own clock. ``has_failed``: another check of the copy has."""
+    """Return the findings and gauges in the probe's output; ``has_failed``: another check of the copy has failed."""
     reasons, gauges, now = list[Finding](), dict[str, float](), 0
     for keyword, _, text in (line.partition(" ") for line in output.removesuffix(TIMED_OUT).splitlines()):
         if keyword == "now" and text.isdecimal():
@@ -99,6 +99,7 @@ def read_hazards(instance: str, output: str, *, has_failed: bool = False) -> Haz
 
 
 def _judge_archive(instance: str, repository: Repository, report: str, text: str) -> Iterator[Finding]:
+    """Yield a finding if a probe's ``report`` shows a faulty backup, a failing archive or a failed check."""
     where, option = ("", []) if repository == FIRST else (f" in {repository}", ["--repository", repository.name])
     if report == "faulty":
         backup = ("tuchanka", "archive", "backup", instance, "--full", *option)
@@ -137,6 +138,7 @@ def _judge_backlog(age_s: float, failure: str) -> Iterator[Finding]:
 
 
 def _judge_server(server: Mapping[str, Any]) -> Iterator[Finding]:
+    """Yield the findings for checksum failures, overdue freezing, and slots that hold back VACUUM."""
     for database in server["damaged"]:
         hint = "check the disk, and replace this copy; the server's log names the file"
         yield Finding("checksum", f"has read pages with wrong checksums in {database}", hint)
@@ -152,9 +154,10 @@ def _judge_server(server: Mapping[str, Any]) -> Iterator[Finding]:
 
 
 def _judge_certificates(keyword: str, text: str, now: int) -> Iterator[Finding]:
-    """A chain ends with its first certificate to expire, and a file of authorities with its last.
+    """Yield a finding if a file's certificates expire soon; ``text`` is their start and end dates, and the file.
 
-    A short-lived certificate is reported only in the last quarter of its life, when its renewal is overdue.
+    A chain ends with its first certificate to expire, and a file of authorities with its last. A short-lived
+    certificate is reported only in the last quarter of its life, when its renewal is overdue.
     """
     dates, _, file = text.partition("|")
     times = [ssl.cert_time_to_seconds(date) for date in dates.split(",") if date.endswith(" GMT")]

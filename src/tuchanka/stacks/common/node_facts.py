@@ -63,11 +63,11 @@ class Moment:
 
 
 def sections(cluster: Cluster, node: str, moment: Moment, daemons: str, cores: tuple[str, ...]) -> dict[str, str]:
-    """Return section → the shell command that shows it.
+    """Return section name → shell command for the audit of a node: its boot, daemons, crashes and copies.
 
     ``daemons`` is a regular expression for the names of the stack's, ``cores`` are the folders of their core dumps.
     """
-    found = {
+    probes = {
         "boot": "cat /proc/sys/kernel/random/boot_id",
         "daemons": f"ps -eo comm=,pid= | grep -E '^({daemons}) '",
         "cores": f"find {' '.join((*cores, COREDUMPS))} -xdev -type f -name 'core*' -size +0",
@@ -77,10 +77,10 @@ def sections(cluster: Cluster, node: str, moment: Moment, daemons: str, cores: t
     for instance in cluster.instances:
         if node in instance.nodes:
             psql = shlex.join(command(instance.port, instance.paths.heartbeat))
-            found[f"sql {instance.name}"] = limited(8, f"{AS_POSTGRES} {psql} <<'END'{SQL % {'cut': moment.cut}}END")
+            probes[f"sql {instance.name}"] = limited(8, f"{AS_POSTGRES} {psql} <<'END'{SQL % {'cut': moment.cut}}END")
             files = f"{instance.paths.data}/pg_wal"
             if moment.archived and instance.archive:
-                found[f"archive {instance.name}"] = ARCHIVE.format(
+                probes[f"archive {instance.name}"] = ARCHIVE.format(
                     wal=files,
                     count=COUNT,
                     settings=SETTINGS,
@@ -89,14 +89,14 @@ def sections(cluster: Cluster, node: str, moment: Moment, daemons: str, cores: t
                     keeper=keeper_unit(instance.name),
                     patience=paced(8),
                 )
-            found[f"history {instance.name}"] = (
+            probes[f"history {instance.name}"] = (
                 f'for file in {files}/*.history; do echo "== $(basename "$file")"; cat "$file"; done'
             )
-    return found
+    return probes
 
 
 def read(cluster: Cluster, shown: Mapping[str, str]) -> NodeFacts:
-    """Return the facts that these sections show; what they don't show is left out."""
+    """Parse the output of an audit's ``sections`` into a node's facts; a copy without an answer is left out."""
     return NodeFacts(
         boot=shown.get("boot", ""),
         cores=_lines(shown.get("cores", "")),
@@ -107,14 +107,14 @@ def read(cluster: Cluster, shown: Mapping[str, str]) -> NodeFacts:
 
 
 def differing(found: NodeFacts, before: NodeFacts) -> tuple[NodeFacts, NodeFacts]:
-    """Return both without the settings that are the same: they are many, and say nothing."""
-    now, was = found.settings or {}, before.settings or {}
-    same = {name for name in now if was.get(name) == now[name]}
+    """Return a node's new and earlier facts, each without the many settings that are equal in both."""
+    current, earlier = found.settings or {}, before.settings or {}
+    same = {name for name in current if earlier.get(name) == current[name]}
 
     def rest(facts: NodeFacts) -> NodeFacts:
         if facts.settings is None:
             return facts
-        return replace(facts, settings={name: is_ for name, is_ in facts.settings.items() if name not in same})
+        return replace(facts, settings={name: value for name, value in facts.settings.items() if name not in same})
 
     return rest(found), rest(before)
 
@@ -131,6 +131,7 @@ def _daemons(text: str) -> dict[str, tuple[int, ...]]:
 
 
 def _copy(sections: Mapping[str, str], instance: str) -> CopyFacts | None:
+    """Parse an instance's audit sections into its copy's facts; ``None`` if the server gave no valid answer."""
     answer, histories = sections.get(f"sql {instance}", ""), sections.get(f"history {instance}", "")
     if not answer.startswith("{"):
         return None
@@ -149,6 +150,7 @@ def _copy(sections: Mapping[str, str], instance: str) -> CopyFacts | None:
 
 
 def _archive(text: str) -> ArchiveFacts | None:
+    """Parse the audit's section on the archiving backlog and its limit; ``None`` if it is incomplete."""
     waiting, disk, limit = read_count(text), DISK.search(text), LIMIT.search(text)
     if not (waiting and disk and limit):
         return None

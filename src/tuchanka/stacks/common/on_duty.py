@@ -14,7 +14,7 @@ from tuchanka.topology.types import Cluster
 async def alarms(
     deployment: Deployment, cluster: Cluster, state: ClusterState
 ) -> tuple[Sequence[str], Sequence[str]]:
-    """Return the active alarms and the problems that a trial judges; a lost node isn't asked about its services.
+    """Return the names of a cluster's active alarms, and the texts of its problems; lost nodes are not asked.
 
     Advisory findings, such as a certificate that expires soon, are left out of both: no repair would end them.
     A faulty link counts, because a fault can cause that.

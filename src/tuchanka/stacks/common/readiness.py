@@ -101,7 +101,7 @@ class Inspected:
 
 
 def sections(instance: Instance, stack_ports: Iterable[int] = ()) -> dict[str, str]:
-    """Return section → the shell command that shows it, for a thorough look at a copy.
+    """Return section name → shell command for the thorough check of a copy: SQL, disks, files and ports.
 
     ``stack_ports`` are those that the stack needs on the node. An adopted cluster may share its ports with a proxy.
     """
@@ -145,7 +145,7 @@ def sections(instance: Instance, stack_ports: Iterable[int] = ()) -> dict[str, s
 
 
 def places(written: Iterable[str], needing: Iterable[str]) -> str:
-    """Return the shell command that shows which ``written`` directories take no writes, and others' free space."""
+    """Return a shell command that lists unwritable ``written`` directories, and the free space in ``needing``."""
     show_free = limited(2, f"df --block-size=1 --output=avail,file {' '.join(needing)}")
     check = "if [ ! -e $one ]; then echo missing $one; elif [ ! -w $one ]; then echo $one; fi"
     return f"for one in {' '.join(written)}; do {check}; done; {show_free} | tail -n +2"
@@ -221,7 +221,7 @@ def with_reachability(vip: VipState, inspected: Mapping[str, Mapping[str, Inspec
 
 
 def pending(inspection: Inspected | None) -> tuple[str, ...]:
-    """Return the names of the settings that a copy's server takes over with its next restart."""
+    """Return the names of the settings whose new values wait for a restart of the copy's server."""
     return tuple(inspection.facts.pending) if inspection and inspection.facts else ()
 
 
@@ -298,7 +298,7 @@ def has_late_server(answers: Mapping[str, Answer], inspected: Mapping[str, Inspe
 
 
 def list_unchecked(inspected: Mapping[str, Inspected]) -> tuple[Finding, ...]:
-    """Return an instance's doubts about the nodes whose running server could not be checked completely."""
+    """Return a finding for each node whose running server could not be checked completely."""
     doubts = []
     for node, inspection in inspected.items():
         if inspection.timed_out:

@@ -57,13 +57,13 @@ async def is_tls_off(deployment: Deployment, instance: Instance) -> bool:
 
 
 async def read_trust(deployment: Deployment, instance: Instance) -> list[str]:
-    """Return the content of each node's trust file; empty where there is none."""
+    """Return each node's file of trusted CAs for replication; empty where there is none."""
     reads = (deployment.machine(node).run(["cat", trust_file(instance.name)], check=False) for node in instance.nodes)
     return [done.stdout for done in await together(*reads)]
 
 
 async def _is_trusted(deployment: Deployment, instance: Instance, texts: Sequence[str]) -> bool:
-    """Say whether each node trusts the certificates that the user has put on the nodes."""
+    """Say whether each CA bundle in ``texts`` verifies the user's certificate on each node; true without one."""
     if not {"ssl", "ssl_cert_file"} & instance.settings.keys():
         return True
     argv = ["sh", "-c", VERIFY, "verify", instance.paths.data, _wanted_files(instance)[0]]
@@ -76,17 +76,16 @@ async def _is_trusted(deployment: Deployment, instance: Instance, texts: Sequenc
 
 
 def _wanted_files(instance: Instance) -> tuple[str, str]:
+    """Return the ``ssl_cert_file`` and ``ssl_ca_file`` that the topology asks for."""
     settings = wanted_settings(instance)
     return settings.get("ssl_cert_file", "server.crt"), settings.get("ssl_ca_file", "")
 
 
 async def secure_replication(deployment: Deployment, instance: Instance) -> None:
-    """Prepare all nodes for the instance's rendered files, before any node gets them. Safe to repeat.
+    """Have all servers offer TLS, and all nodes trust them, before any standby requires it. Safe to repeat.
 
     Certificates that are configured now stay trusted beside the wanted ones, so either may be in use.
-
-    Raises:
-        DeploymentError: a certificate can't be verified, or a server can't use it.
+    One that can't be verified, or that a server can't use, raises ``DeploymentError``.
     """
     nodes = [deployment.machine(name) for name in instance.nodes]
     if not offers_tls(instance):
@@ -108,7 +107,7 @@ async def prepare_node(deployment: Deployment, machine: Node) -> None:
 
 
 async def trust_new_instance(deployment: Deployment, instance: Instance) -> None:
-    """Give the nodes of a new instance their trust, if its home node's server offers TLS."""
+    """Install the trusted CAs for replication on a new instance's nodes, if its home node's server has TLS on."""
     if offers_tls(instance) and await _read_setting(deployment.machine(instance.home), instance, "ssl") == "on":
         anchors = await _collect_anchors([deployment.machine(name) for name in instance.nodes], instance)
         await _write_trust(deployment, instance, anchors)
@@ -130,7 +129,7 @@ async def renew_trust(deployment: Deployment, node: Node, instance: Instance) ->
 
 
 async def _write_trust(deployment: Deployment, instance: Instance, anchors: Iterable[str]) -> None:
-    """Have all nodes of the instance trust exactly the deployment's CA and these ``anchors``."""
+    """Have all nodes of the instance trust exactly the deployment's CA and the CA certificates ``anchors``."""
     text = join_certificates([authority(deployment.folder, deployment.topology).read_text(), *anchors])
     present = dict(zip(instance.nodes, await read_trust(deployment, instance), strict=True))
     differing = [deployment.machine(name) for name in present if present[name] != text]
@@ -144,7 +143,7 @@ async def _read_setting(node: Node, instance: Instance, name: str) -> str:
 
 
 async def check_certificates(nodes: Sequence[Node], instance: Instance) -> None:
-    """Refuse the user's certificates as ``secure_replication`` would, on the nodes that have PostgreSQL."""
+    """Raise ``DeploymentError`` if standbys could not verify the user's certificates; nothing is changed."""
     if offers_tls(instance) and {"ssl", "ssl_cert_file"} & instance.settings.keys():
         test = ["test", "-x", f"{instance.paths.programs}/postgres"]
         await _collect_anchors([node for node in nodes if not (await node.run(test, check=False)).status], instance)
@@ -189,11 +188,7 @@ async def edit_settings(node: Node, instance: Instance, *command: str) -> None:
 
 
 async def _offer_tls(node: Node, instance: Instance) -> None:
-    """Have a server offer TLS, and change nothing else in its configuration.
-
-    Raises:
-        DeploymentError: it doesn't; its file is as before.
-    """
+    """Turn on TLS in a server, and nothing else; on failure, undo the edit and raise ``DeploymentError``."""
     pg_ctl = f"{AS_POSTGRES} {instance.paths.programs}/pg_ctl -s -D {shlex.quote(instance.paths.data)}"
     offers = f"! {pg_ctl} status || {HANDSHAKE.format(instance.port)}"
 
