@@ -76,7 +76,7 @@ def list_ports(topology: Topology, machine: str) -> tuple[Port, ...]:
 
 
 def list_paths(topology: Topology, machine: str) -> tuple[OwnedPath, ...]:
-    """Return the paths of a machine; those of ``requires.files`` come last."""
+    """Return the paths that the topology uses on a machine, with their owners; ``requires.files`` comes last."""
     paths = [path for instance in instances_on(topology, machine) for path in _list_storage(topology, instance)]
     if not topology.adopted:
         paths += (*_list_installed(topology, machine), *ON_EVERY_MACHINE, *list_system_paths(topology))
@@ -105,6 +105,7 @@ def list_required_files(topology: Topology, machine: str) -> Iterator[tuple[str,
 
 
 def _find_key(topology: Topology, instance: Instance) -> str:
+    """Return the dotted key of the instance's table in the topology file."""
     return instance_key(next(cluster for cluster in topology.clusters if instance in cluster.instances), instance)
 
 

@@ -36,7 +36,7 @@ _BORROWED: dict[Path, bytes] = {}
 
 
 def lend(file: Path, content: bytes) -> None:
-    """Have this process read ``content`` in place of a missing file; see ``borrowed_files``."""
+    """Have this process read ``content`` in place of a missing file, and hide its secrets in the output."""
     _BORROWED[file] = content
     if content.isascii() and not PEM_BEGINS.search(content.decode()):
         hide(content.decode().splitlines())
@@ -47,11 +47,7 @@ def _read(file: Path, hint: str) -> bytes:
 
 
 def password_in(file: Path) -> str:
-    """Return the password: the only line of the file that isn't empty.
-
-    Raises:
-        InputError: it can't be read, or isn't one line.
-    """
+    """Return the password, which is the file's only non-empty line; otherwise raise ``InputError``."""
     hint = "put the password in the file, on a single line"
     lines = [line for line in as_text(_read(file, hint), file).split("\n") if line.strip()]
     if len(lines) != 1 or not lines[0].isprintable():
@@ -79,11 +75,7 @@ def read_receiver_secret(key: str, file: Path) -> str:
 
 
 def certificates_in(file: Path) -> str:
-    """Return the certificates in the file as PEM, and nothing else of it.
-
-    Raises:
-        InputError: it can't be read, has none, or one that isn't whole; or it has a private key, too.
-    """
+    """Return a file's certificates as PEM; raise ``InputError`` for none, a truncated one, or a private key."""
     hint = "specify the PEM file of the CA that signed the service's certificate"
     content = _read(file, hint)
     if content.startswith(DER_BEGINS):
@@ -92,18 +84,18 @@ def certificates_in(file: Path) -> str:
             raise InputError("is not a complete certificate", where=str(file), hint=hint, code="invalid-certificate")
         return block
     text = "\n".join(line.strip() for line in as_text(content, file).split("\n"))
-    blocks = [(one[1], one[0]) for one in PEM.finditer(text)]
+    blocks = [(match[1], match[0]) for match in PEM.finditer(text)]
     if any("PRIVATE KEY" in kind for kind, _ in blocks):
         what = "has a private key, which would be copied to every node"
         hint = "specify a file that contains only certificates"
         raise InputError(what, where=str(file), hint=hint, code="private-key-in-certificate")
-    found = [block for kind, block in blocks if kind == "CERTIFICATE"]
-    if len(blocks) != len(PEM_BEGINS.findall(text)) or not all(map(_is_certificate, found)):
+    certificates = [block for kind, block in blocks if kind == "CERTIFICATE"]
+    if len(blocks) != len(PEM_BEGINS.findall(text)) or not all(map(_is_certificate, certificates)):
         hint = "copy the file again"
         raise InputError("contains a truncated certificate", where=str(file), hint=hint, code="invalid-certificate")
-    if not found:
+    if not certificates:
         raise InputError("has no certificate", where=str(file), hint=hint, code="invalid-certificate")
-    return "\n".join([*found, ""])
+    return "\n".join([*certificates, ""])
 
 
 def _is_certificate(block: str) -> bool:
@@ -141,12 +133,12 @@ def keys_in(file: Path) -> tuple[str, str]:
 
 
 def _named(lines: list[str]) -> Iterator[tuple[int, str]]:
-    """Yield the keys that have a name: 0 for an access key, 1 for a secret key, and the key."""
+    """Yield (0, access key) or (1, secret key) for each key that a CSV header or ``NAME=value`` labels."""
     rows = list(csv.reader(lines))
     if len(rows) == 2 and len(rows[0]) == len(rows[1]) > 1:
         pairs = list(zip(*rows, strict=True))
     else:
-        pairs = [(one[1], one[2]) for line in lines if (one := ASSIGNED.fullmatch(line))]
+        pairs = [(match[1], match[2]) for line in lines if (match := ASSIGNED.fullmatch(line))]
     for name, value in pairs:
         which = next((number for words, number in NAMES if words.search(name)), None)
         if which is not None:
@@ -154,11 +146,7 @@ def _named(lines: list[str]) -> Iterator[tuple[int, str]]:
 
 
 def keytab_in(file: Path) -> bytes:
-    """Return the keytab. Source: MIT Kerberos, "Keytab file format".
-
-    Raises:
-        InputError: it can't be read, or is no keytab.
-    """
+    """Return a keytab file's bytes, or raise ``InputError``. Source: MIT Kerberos, "Keytab file format"."""
     hint = "check the file with 'klist -k FILE'"
     found = _read(file, hint)
     if not found.startswith(KEYTAB_BEGINS):
@@ -251,28 +239,24 @@ def missing_files(topology: Topology) -> set[str]:
 
 
 def must_have_own_files(topology: Topology) -> None:
-    """Read every file of the user that the topology names.
-
-    Raises:
-        InputError: one can't be used.
-    """
+    """Raise ``InputError`` unless each password, key or other file that the topology names can be used."""
     for _, path, read in named_files(topology):
         read(Path(path))
 
 
 def findings(topology: Topology) -> tuple[Problem, ...]:
-    """Return what is wrong with the files that the topology names; nothing of those that only root may read."""
-    found = []
+    """Return the problems of the files that the topology names; skip the files that this user may not read."""
+    problems = []
     for key, path, read in named_files(topology):
         try:
             if Path(path).exists() and not os.access(path, os.R_OK):
                 continue
             read(Path(path))
         except InputError as error:
-            found.append(Problem(key, f"{error.where} {error.what}", error.hint))
+            problems.append(Problem(key, f"{error.where} {error.what}", error.hint))
         except PermissionError:  # of the folder above it
             continue
-    return (*found, *dict.fromkeys(_compare_required_files(topology)))
+    return (*problems, *dict.fromkeys(_compare_required_files(topology)))
 
 
 def _compare_required_files(topology: Topology) -> Iterator[Problem]:

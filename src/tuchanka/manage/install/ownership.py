@@ -44,7 +44,7 @@ def check_ports(topology: Topology) -> Iterator[Problem]:
 
 
 def _find_shared_ports(ports: tuple[Port, ...]) -> Iterator[tuple[Port, Port]]:
-    """Yield the pairs of claims of one port. A witness has the same claim for each of its clusters."""
+    """Yield each two uses of one port, unless both are fixed: a witness repeats those for each of its clusters."""
     for index, second in enumerate(ports):
         for first in ports[:index]:
             if (first.protocol, first.number) == (second.protocol, second.number) and (first.key or second.key):
@@ -84,7 +84,7 @@ def _has_chosen_paths(topology: Topology) -> bool:
 
 
 def _is_rival(chosen: OwnedPath, other: OwnedPath) -> bool:
-    """Say whether ``chosen`` is to blame for a conflict with ``other``."""
+    """Say whether a path that the topology has ``chosen`` overlaps ``other``, and is to blame for that conflict."""
     if other == chosen:
         return False
     if other.kind == "required" and (chosen.kind != "required" or _split(chosen.path) == _split(other.path)):
@@ -99,7 +99,7 @@ def _split(path: str) -> list[str]:
 
 
 def resolve_links(path: str) -> str:
-    """Return a path without the links at the top of the file system."""
+    """Return a path with the system's standard symlinks resolved, such as /lib and /var/run; reads no disk."""
     for link, target in LINKED:
         path = link.sub(target, path)
     return path

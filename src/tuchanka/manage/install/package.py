@@ -17,7 +17,7 @@ def render_call(function: str) -> str:
 
 
 async def stage_package(machine: Node) -> str:
-    """Put this version beside the version in use, and return the script that switches the link."""
+    """Copy tuchanka's package to a machine beside the version in use, and return the script that activates it."""
     staged = f"{HOME}/versions/{_hash_package()}.new/"
     await machine.put({path.replace(LINK, staged): file for path, file in render_package().items()})
     await machine.run(["sh", "-e"], stdin=render_call("prepare_package").encode())

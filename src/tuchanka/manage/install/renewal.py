@@ -92,7 +92,7 @@ def renew(deployment: Deployment, what: Renewable) -> None:
 
 
 async def begin_passwords(deployment: Deployment, clusters: Collection[Cluster]) -> None:
-    """Make new passwords. That of the heartbeat is in force at once, so that the heartbeat can watch the rest."""
+    """Generate new passwords, and set only the heartbeat client's at once, so that it can watch the rotation."""
     renew(deployment, Renewable.PASSWORDS)
     for cluster in clusters:
         for instance in cluster.instances:
@@ -102,10 +102,10 @@ async def begin_passwords(deployment: Deployment, clusters: Collection[Cluster])
 async def catch_up(
     deployment: Deployment, cluster: Cluster, progress: Progress, wake: Collection[str] = ()
 ) -> list[TuchankaError]:
-    """Put in force what the cluster's machines owe, and return why some go on owing it: they may be lost for good.
+    """Install the rotated secrets that the cluster's machines lack, and return the errors, as of lost machines.
 
-    Each is shown as a failed step. Those to ``wake`` are switched on for it. A cluster that lacks a primary gets
-    nothing yet, and no node gets new passwords until every running node can take them.
+    Each is shown as a failed step. The machines in ``wake`` are powered on first. A cluster that lacks a primary
+    gets nothing yet, and no node gets new passwords until every running node can take them.
     """
     nodes = _select_debtors(deployment, Renewable.PASSWORDS, [node.name for node in cluster.nodes])
     certified = _select_debtors(deployment, Renewable.CERTIFICATES, needed_by(deployment.topology, [cluster]))
@@ -162,17 +162,13 @@ async def _catch_up_proxies(
 
 
 async def complete(deployment: Deployment, cluster: Cluster, progress: Progress, wake: Collection[str] = ()) -> None:
-    """Give the cluster's machines all renewed secrets that they lack, like ``catch_up``.
-
-    Raises:
-        TuchankaError: a machine has not received a secret.
-    """
+    """Install the rotated secrets that the cluster's machines lack, powering on ``wake``; raise the first error."""
     for failure in await catch_up(deployment, cluster, progress, wake):
         raise failure
 
 
 async def _certify(deployment: Deployment, name: str, progress: Progress) -> None:
-    """Install and activate a machine's new certificate, if it needs one, and clear that debt."""
+    """Install and activate a machine's new certificate, if it needs one, and record that it is up to date."""
     topology = deployment.topology
     if name in registry.certified(topology):
         with progress.step("certify", name):
@@ -184,7 +180,7 @@ async def _certify(deployment: Deployment, name: str, progress: Progress) -> Non
 
 
 async def _trust(deployment: Deployment, cluster: Cluster, names: Collection[str], progress: Progress) -> None:
-    """Put the trusted CAs in force on these machines, and then in the cluster's stack."""
+    """Install and activate the current CA certificates on the named machines, and then in the cluster's stack."""
     topology = deployment.topology
 
     async def give(machine: Node) -> None:
@@ -205,14 +201,14 @@ async def _trust(deployment: Deployment, cluster: Cluster, names: Collection[str
 
 
 async def _stage_passwords(deployment: Deployment, node: str, progress: Progress) -> str:
-    """Put a node's new files beside its old files, and return its name."""
+    """Put a node's new password files beside the files in use, and return the node's name."""
     with progress.step("passwords", node):
         await _stage(deployment.machine(node), password_files(deployment, node))
     return node
 
 
 async def _switch_passwords(deployment: Deployment, node: str) -> str:
-    """Replace a node's files by the staged files, and return its name."""
+    """Replace a node's password files by the staged files, and return the node's name."""
     await _switch(deployment.machine(node), password_files(deployment, node))
     return node
 

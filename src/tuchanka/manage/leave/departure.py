@@ -80,7 +80,7 @@ class Departure:
 
 
 def is_used_by_others(facts: Mapping[str, str], deployment: str, own_authority: str) -> bool:
-    """Say by the ``OWNERSHIP`` of a machine whether another deployment uses it. Pure."""
+    """Say whether another deployment uses a machine; ``facts`` is the output of the ``OWNERSHIP`` commands there."""
     witnessed = (name.partition(".")[0] for name in facts["witnessed"].split())
     if {version_in(facts["version"]).deployment, *witnessed} - {"", deployment}:
         return True
@@ -88,7 +88,7 @@ def is_used_by_others(facts: Mapping[str, str], deployment: str, own_authority: 
 
 
 async def plan_departure(servers: Servers, *, keeps_servers: bool) -> Departure:
-    """Check that the deployment can end without a loss; nothing is changed.
+    """Check and plan ``tuchanka leave``; with ``keeps_servers`` the primaries stay in service. Changes nothing.
 
     Raises:
         DeploymentError: it can't.
@@ -117,6 +117,7 @@ async def plan_departure(servers: Servers, *, keeps_servers: bool) -> Departure:
 
 
 async def _find_reason_to_skip(servers: Servers, name: str) -> str:
+    """Return why ``leave`` must not clean a machine, or ""; raise if a node or the witness does not answer."""
     topology, machine = servers.topology, servers.machine(name)
     is_witness = topology.machine(name) == topology.witness
     try:
@@ -177,7 +178,7 @@ async def _check_start(servers: Servers, instance: Instance, node: str) -> None:
 
 
 async def depart(servers: Servers, planned: Departure, progress: Progress) -> None:
-    """Take the steps.
+    """Carry out ``tuchanka leave``: stop the stacks, remove tuchanka from the machines, and delete its state.
 
     Raises:
         TuchankaError: a step has failed; no data is lost, and the next call goes on.
@@ -229,6 +230,7 @@ async def _archive_last_wal(servers: Servers, instance: Instance, node: str, pro
 
 
 async def _stop_stack(servers: Servers, cluster: Cluster, record: Leaving, progress: Progress) -> None:
+    """Stop the cluster software; PostgreSQL keeps running if ``record`` names primaries that stay in service."""
     stack = stack_of(cluster)
     with progress.step("stop", cluster.name) as note:
         if not record.primaries:
@@ -244,6 +246,7 @@ async def _stop_stack(servers: Servers, cluster: Cluster, record: Leaving, progr
 
 
 async def _clean_machine(servers: Servers, record: Leaving, name: str, progress: Progress) -> None:
+    """Uninstall tuchanka from a machine, and set its standbys' data aside if their primary stays in service."""
     topology, machine = servers.topology, servers.machine(name)
     with progress.step("remove", name):
         # A machine without the record has its packages' files back already.

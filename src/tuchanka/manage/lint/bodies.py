@@ -11,7 +11,7 @@ from tuchanka.topology.types import Topology
 
 
 def check_bodies(topology: Topology) -> Iterator[Problem]:
-    """No body has a placeholder that would be sent as it is."""
+    """Yield a problem for each placeholder in a notification receiver's body that would be sent unexpanded."""
     for receiver in topology.notify.receivers if topology.notify else ():
         key, body = f"{receiver.key}.body", receiver.body or ""
         foreign = find_foreign_placeholders(body)

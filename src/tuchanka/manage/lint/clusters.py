@@ -10,7 +10,7 @@ from tuchanka.topology.types import Cluster, Topology
 
 
 def witness_stands_apart(topology: Topology) -> Iterator[Problem]:
-    """A witness is used, and isn't lost with the nodes that it votes for."""
+    """Warn if no cluster uses the witness, or if it shares a site with nodes that it votes for."""
     if topology.witness is None:
         return
     users = [cluster for cluster in topology.clusters if cluster.witness]
@@ -21,15 +21,17 @@ def witness_stands_apart(topology: Topology) -> Iterator[Problem]:
             "set witness = true in a cluster, or remove [witness]",
             "warning",
         )
-    at = topology.witness.site
-    there = [cluster.name for cluster in users if any(node.site == at for node in cluster.nodes)]
-    if there:
-        what = f"{at} also has nodes of {', '.join(there)}: losing that site loses both their votes and the witness's"
+    place = topology.witness.site
+    local = [cluster.name for cluster in users if any(node.site == place for node in cluster.nodes)]
+    if local:
+        what = (
+            f"{place} also has nodes of {', '.join(local)}: losing that site loses both their votes and the witness's"
+        )
         yield Problem("witness.site", what, "move the witness to a separate site", "warning")
 
 
 def fencing_holds(topology: Topology) -> Iterator[Problem]:
-    """A BMC fails with its node's site; two nodes alone can't have watchdogs; an unused BMC is reported."""
+    """Report fencing by a device alone, unused BMCs, and watchdogs on two nodes without a witness."""
     for cluster in topology.clusters:
         key = f"clusters.{cluster.name}.fencing.levels"
         if cluster.fencing.device and not cluster.fencing.watchdog:
@@ -44,7 +46,7 @@ def fencing_holds(topology: Topology) -> Iterator[Problem]:
 
 
 def servers_heal_themselves(topology: Topology) -> Iterator[Problem]:
-    """Deployed servers regain their redundancy without an administrator."""
+    """Report where a failed node can't rejoin without an administrator, and automatic rejoin if adopted."""
     for cluster in topology.clusters:
         key = f"clusters.{cluster.name}.rejoin"
         if cluster.traits.always_starts_on_boot:
@@ -72,7 +74,7 @@ def _unused(cluster: Cluster) -> Iterator[Problem]:
 
 
 def _two_nodes(cluster: Cluster) -> Iterator[Problem]:
-    """Sbd distrusts the quorum of one of two nodes, and resets whichever is alone (sbd-cluster.c, CHECK_TWO_NODE)."""
+    """Report watchdogs on two nodes without a witness: sbd resets a lone node (sbd-cluster.c, CHECK_TWO_NODE)."""
     if len(cluster.nodes) == 2 and not cluster.witness and cluster.fencing.device and cluster.fencing.watchdog:
         what = (
             "with two nodes and no witness, losing one node triggers the watchdog of the other, so the "
@@ -82,7 +84,7 @@ def _two_nodes(cluster: Cluster) -> Iterator[Problem]:
 
 
 def zabbix_can_read_clusters(topology: Topology) -> Iterator[Problem]:
-    """Every cluster's stack has a collector, where a machine runs Zabbix."""
+    """Yield an error for each Zabbix machine if a cluster's stack has no collector for Zabbix."""
     if all(cluster.traits.collector for cluster in topology.clusters):
         return
     for machine in topology.services:
@@ -94,18 +96,18 @@ def zabbix_can_read_clusters(topology: Topology) -> Iterator[Problem]:
 
 
 def stacks_have_votes(topology: Topology) -> Iterator[Problem]:
-    """What each stack says of the votes of its clusters."""
+    """Yield the problems that each stack finds in the quorum votes of its clusters."""
     for name, clusters in group_clusters_by_stack(topology).items():
         yield from blueprint_of(name).lint_votes(topology, clusters)
 
 
 def stacks_keep_instances(topology: Topology) -> Iterator[Problem]:
-    """What each stack says of replication, VIPs and failback."""
+    """Yield the problems that each stack finds in its instances' replication, VIPs and failback."""
     for name, clusters in group_clusters_by_stack(topology).items():
         yield from blueprint_of(name).lint_instances(topology, clusters)
 
 
 def timing_rules_hold(topology: Topology) -> Iterator[Problem]:
-    """What each stack says of its timeouts."""
+    """Yield the problems that each stack finds in its clusters' timeouts."""
     for name, clusters in group_clusters_by_stack(topology).items():
         yield from blueprint_of(name).lint_timeouts(topology, clusters)

@@ -24,7 +24,7 @@ from tuchanka.topology.types import Cluster, Instance, Topology
 
 
 def subnets_fit(topology: Topology) -> Iterator[Problem]:
-    """Subnets don't overlap, no VIP has to cross a router, and the standbys can follow a primary without a VIP."""
+    """Report overlapping subnets, VIPs that would cross a router, and network keys that can't work as written."""
     for subnet, other in combinations(topology.subnets, 2):
         if subnet.overlaps(other):
             site = next(site.name for site in topology.sites if site.subnet == other)
@@ -81,7 +81,7 @@ def _lint_vips(topology: Topology, cluster: Cluster, instance: Instance) -> Iter
 
 
 def proxies_fit(topology: Topology) -> Iterator[Problem]:
-    """Each proxy has an instance, and no site's loss takes all proxies of an instance."""
+    """Report unused proxies, an instance whose proxies share one site, and faulty access rules or pooling keys."""
     for machine in (machine for machine in topology.services if PROXY in machine.runs):
         if not list_proxied(topology, machine.name):
             hint = f'set proxy = {{ machines = ["{machine.name}"] }} in an instance'

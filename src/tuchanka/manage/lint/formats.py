@@ -57,6 +57,7 @@ def as_github(problems: Iterable[Problem], file: str, text: str) -> str:
 
 
 def _escaped(text: str, more: str = "") -> str:
+    """Percent-encode ``%``, line breaks and the characters in ``more``, for a GitHub workflow command."""
     for character in f"%\r\n{more}":
         text = text.replace(character, f"%{ord(character):02X}")
     return text

@@ -22,7 +22,7 @@ GIVEN_OUT = range(32768, 61000)
 
 
 def instances_have_room(topology: Topology) -> Iterator[Problem]:
-    """No port is in the ephemeral range, and every VIP has a node that could hold it."""
+    """Report ports in the ephemeral range, instances with one node, and VIPs that no node could hold."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
             key = instance_key(cluster, instance)
@@ -56,7 +56,7 @@ CONNECTIONS = (("max_connections", "100"), ("superuser_reserved_connections", "3
 
 
 def settings_keep_guarantees(topology: Topology) -> Iterator[Problem]:
-    """Settings don't weaken what trials promise, unless ``accept`` says that it is meant."""
+    """Report PostgreSQL settings that are invalid, or that conflict with other keys or weaken a guarantee."""
     for cluster in topology.clusters:
         for replica in cluster.replicas:
             copy = replace(cluster.instances[0], settings=replica.settings)
@@ -94,6 +94,7 @@ def _find_slot_conflicts(instance: Instance) -> Iterator[tuple[str, str]]:
 
 
 def _weaknesses(key: str, instance: Instance) -> Iterator[Problem]:
+    """Report the settings that weaken a guarantee: as errors, or as warnings if ``accept`` lists them."""
     for weakness in weaknesses(instance):
         name = weakness.parameter
         where, what = f"{key}.settings.{name}", f"{weakness.consequence} ({name} = {weakness.value})"
@@ -117,17 +118,30 @@ def _weaknesses(key: str, instance: Instance) -> Iterator[Problem]:
 
 
 def _values(topology: Topology, key: str, instance: Instance) -> Iterator[Problem]:
-    """Yield every line of postgresql.conf with which the server would not start."""
-    there = {"", "C", "POSIX", "C.UTF-8", topology.locale, *(instance.requires.locales if instance.requires else ())}
+    """Yield a problem for each setting or requirement of the instance with which the server would not start."""
+    known_locales = {
+        "",
+        "C",
+        "POSIX",
+        "C.UTF-8",
+        topology.locale,
+        *(instance.requires.locales if instance.requires else ()),
+    }
     yield from _check_requirements(key, instance)
     for name, value in instance.settings.items():
-        found = objection(instance.postgresql, name, value)
-        if found and name not in parameters(instance.postgresql):
-            found = found[0], suggest_table(TopologyInput, (*key.split("."), "settings", name)) or found[1]
-        if name in LOCALES and value not in there:
-            found = f"the machines have no locale {shown(value)}", f"choose from: {', '.join(sorted(there - {''}))}"
-        if found:
-            yield Problem(f"{key}.settings.{name}", f"{found[0]}: the server would not start", found[1])
+        complaint = objection(instance.postgresql, name, value)
+        if complaint and name not in parameters(instance.postgresql):
+            complaint = (
+                complaint[0],
+                suggest_table(TopologyInput, (*key.split("."), "settings", name)) or complaint[1],
+            )
+        if name in LOCALES and value not in known_locales:
+            complaint = (
+                f"the machines have no locale {shown(value)}",
+                f"choose from: {', '.join(sorted(known_locales - {''}))}",
+            )
+        if complaint:
+            yield Problem(f"{key}.settings.{name}", f"{complaint[0]}: the server would not start", complaint[1])
     if problem := log_files.find_problem(instance):
         yield Problem(f"{key}.settings.log_destination", *problem)
     # Whole numbers without a unit; what else was written is a finding already.
@@ -153,6 +167,7 @@ def _check_requirements(key: str, instance: Instance) -> Iterator[Problem]:
 
 
 def _accepted(key: str, instance: Instance) -> Iterator[Problem]:
+    """Report the entries of ``accept`` (settings that are weak on purpose) that are unknown, repeated or needless."""
     weak = {weakness.parameter for weakness in weaknesses(instance)}
     if instance.synchronous:
         weak.add("synchronous_commit")  # a role or a database may have it, which the topology does not show
@@ -170,7 +185,7 @@ def _accepted(key: str, instance: Instance) -> Iterator[Problem]:
 
 
 def settings_of_services_are_theirs(topology: Topology) -> Iterator[Problem]:
-    """An instance doesn't set a parameter that a service of the topology needs."""
+    """Yield an error for each parameter that both an instance and a service of the topology set."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
             taken = {name for node in instance.nodes for name in registry.settings(topology, cluster, instance, node)}
@@ -180,7 +195,7 @@ def settings_of_services_are_theirs(topology: Topology) -> Iterator[Problem]:
 
 
 def services_leave_guarantees_alone(topology: Topology) -> Iterator[Problem]:
-    """No service sets what guarantees depend on: ``postgres.effective`` reads the instance's own settings alone."""
+    """Report a service that sets a guarded parameter: ``postgres.effective`` sees only the instance's settings."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
             taken = {name for node in instance.nodes for name in registry.settings(topology, cluster, instance, node)}
@@ -190,7 +205,7 @@ def services_leave_guarantees_alone(topology: Topology) -> Iterator[Problem]:
 
 
 def machines_run_something(topology: Topology) -> Iterator[Problem]:
-    """A machine for services has one."""
+    """Warn of each machine in ``[services]`` that runs no service."""
     for machine in topology.services:
         if not machine.runs:
             yield Problem(
@@ -202,7 +217,7 @@ def machines_run_something(topology: Topology) -> Iterator[Problem]:
 
 
 def archive_is_of_use(topology: Topology) -> Iterator[Problem]:
-    """The archive isn't lost with what it is for, and always has a backup."""
+    """Report an archive that is unused, expires its only backup, or could be lost with one place or site."""
     archive = topology.archive
     if archive is None:
         return

@@ -18,12 +18,12 @@ LONGEST = {2: 29, 4: 30, 6: 30, 9: 30, 11: 30}
 
 
 def schedules_are_known(topology: Topology) -> Iterator[Problem]:
-    """A job's schedule names times that there are, and isn't newer than its pg_cron."""
+    """Report job schedules that are invalid, never due, or need a newer pg_cron than the instance has."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
             for index, job in enumerate(instance.jobs):
-                if found := _objection(job.schedule, instance.postgresql):
-                    yield Problem(f"{instance_key(cluster, instance)}.jobs[{index}].schedule", *found)
+                if objection := _objection(job.schedule, instance.postgresql):
+                    yield Problem(f"{instance_key(cluster, instance)}.jobs[{index}].schedule", *objection)
             if instance.jobs and instance.postgresql < NEWER_SINCE and topology.timezone not in UTC:
                 what = (
                     f"pg_cron for PostgreSQL {instance.postgresql} interprets schedules in UTC, not in the "
@@ -33,7 +33,7 @@ def schedules_are_known(topology: Topology) -> Iterator[Problem]:
 
 
 def _objection(schedule: str, version: int) -> tuple[str, str] | None:
-    """Return what is wrong with a schedule, and what to write instead."""
+    """Return what is wrong with a pg_cron schedule and what to write instead, or None if it is valid."""
     seconds = schedule.endswith(("second", "seconds"))
     if (seconds or " $ " in schedule) and version < NEWER_SINCE:
         what = "seconds" if seconds else "the last day of a month"
@@ -44,7 +44,7 @@ def _objection(schedule: str, version: int) -> tuple[str, str] | None:
 
 
 def _never(fields: list[str]) -> tuple[str, str] | None:
-    """Return what is wrong with five fields as in crontab(5)."""
+    """Return why five crontab(5) fields are invalid or never due, and a hint; None if they are fine."""
     times: dict[str, set[int]] = {"day": set()}
     for (field, least, most), text in zip(FIELDS, fields, strict=True):
         for part in text.split(",") if (field, text) != ("day", "$") else ():
@@ -64,7 +64,7 @@ def _never(fields: list[str]) -> tuple[str, str] | None:
 
 
 def _range(part: str, field: str, least: int, most: int) -> tuple[int | None, int | None, int]:
-    """Read ``*``, ``5``, ``1-5``, each but the second with a step; ``None`` and 0 are what there isn't.
+    """Parse a cron item (``*``, ``5``, ``1-5/2``) into first, last and step; None or step 0 means invalid.
 
     Source: ``get_range`` in pg_cron's src/entry.c.
     """
@@ -72,11 +72,11 @@ def _range(part: str, field: str, least: int, most: int) -> tuple[int | None, in
     begin, dash, end = (str(least), "-", str(most)) if whole == "*" else whole.partition("-")
     if slash and not (dash and step.isdigit()):
         return None, None, 0
-    first, last = (_number(one, field, least, most) for one in (begin, end if dash else begin))
+    first, last = (_number(bound, field, least, most) for bound in (begin, end if dash else begin))
     return first, last, int(step or 1)
 
 
 def _number(text: str, field: str, least: int, most: int) -> int | None:
-    """Return a number of the field, also by its name; ``None`` where it has no such."""
+    """Return the value of a cron field's number or name, such as "jan"; None if it is invalid or out of range."""
     number = NAMES.get(field, {}).get(text.lower(), int(text) if text.isdigit() else -1)
     return number if least <= number <= most else None

@@ -49,13 +49,13 @@ def _instance_names(topology: Topology) -> Iterator[tuple[str, str]]:
 
 
 def names_are_unique(topology: Topology) -> Iterator[Problem]:
-    """No two machines, VIPs, instances or command-line targets have one name, over all clusters."""
-    said: set[tuple[str, str]] = set()
+    """Yield an error for each name that two machines, VIPs, instances or command-line targets share."""
+    reported: set[tuple[str, str]] = set()
     for names in (_host_names, _target_names, _instance_names):
         first: dict[str, str] = {}
         for key, name in names(topology):
-            if name and name in first and (key, first[name]) not in said:
-                said.add((key, first[name]))
+            if name and name in first and (key, first[name]) not in reported:
+                reported.add((key, first[name]))
                 yield Problem(key, f"the name {name} is already taken by {first[name]}", "choose another name")
             first.setdefault(name, key)
 
@@ -97,7 +97,7 @@ def _list_second_addresses(topology: Topology) -> Iterator[tuple[str, str, IPv4A
 
 
 def addresses_are_unique(topology: Topology) -> Iterator[Problem]:
-    """No two machines, VIPs or the host have one address, over all clusters."""
+    """Yield an error for each address that two machines, VIPs or the host share, over all clusters."""
     first: dict[IPv4Address, str] = {}
     for key, _name, address, subnet in _addresses(topology):
         if address in first and not address.is_unspecified:
@@ -107,7 +107,7 @@ def addresses_are_unique(topology: Topology) -> Iterator[Problem]:
 
 
 def addresses_are_inside(topology: Topology) -> Iterator[Problem]:
-    """Every address is one of the hosts of its site's subnet: otherwise no node could hold it."""
+    """Yield an error for each address that is not a host address of its subnet, so that no node could hold it."""
     for key, name, address, subnet in _addresses(topology):
         may_be_routed = key in {"network.host", "witness.address"} or topology.is_replica(name)
         if not topology.environment.owns_network and may_be_routed:
@@ -126,8 +126,9 @@ def addresses_are_inside(topology: Topology) -> Iterator[Problem]:
 
 
 def _free(topology: Topology, subnet: IPv4Network) -> str:
+    """Return a hint that names an unused address of the subnet."""
     taken = {address for _key, _name, address, _subnet in _addresses(topology)}
-    free = next((one for one in subnet.hosts() if one not in taken), None)
+    free = next((host for host in subnet.hosts() if host not in taken), None)
     return f"use a free address in {subnet}, such as {free}" if free else "enlarge network.subnet"
 
 
@@ -138,7 +139,7 @@ _OFFSET = re.compile(r"(?:UTC|GMT)([+-])0?([0-9]{1,2})(?::?00)?", re.IGNORECASE)
 
 
 def time_zone_is_there(topology: Topology) -> Iterator[Problem]:
-    """The time zone is one that the machines have."""
+    """Report a time zone that the machines lack, or a UTC offset whose sign is easily misread."""
     name = topology.timezone
     if name in time_zones():
         if (given := _OFFSET.fullmatch(name.removeprefix("Etc/"))) and given[2] != "0":
@@ -158,7 +159,7 @@ def time_zone_is_there(topology: Topology) -> Iterator[Problem]:
 
 
 def locale_is_there(topology: Topology) -> Iterator[Problem]:
-    """The locale can be made on the machines, in UTF-8 as the databases are."""
+    """Yield an error unless the topology's locale is a UTF-8 locale that the machines can generate."""
     name = topology.locale
     if name in BUILT_IN:
         return
@@ -180,5 +181,5 @@ def _near(word: str, known: frozenset[str]) -> str:
 
 
 def _by_city(word: str) -> str:
-    """Return the time zone of a city that stands alone."""
+    """Return the time zone of a bare city name, such as Europe/Berlin for "berlin"; "" if there is none."""
     return next((name for name in sorted(time_zones()) if name.lower().endswith(f"/{word.lower()}")), "")

@@ -61,10 +61,10 @@ end $$;
 
 
 def poor(*, generated: bool) -> str:
-    """Return the query for the tables whose identity doesn't do; it needs ``COMPARABLE``.
+    """Return the query for the tables whose replica identity is unusable; it needs ``COMPARABLE``.
 
-    ``key`` is the best identity that a key of the table gives, if one does. ``generated``: whether a generated column
-    forbids that the whole row is the identity.
+    Its column ``key`` is the best identity that a key of the table gives, if any. ``generated``: whether a generated
+    column rules out REPLICA IDENTITY FULL.
     """
     return f"""
  with published as ({PUBLISHED}), keys as (
@@ -161,9 +161,9 @@ commit;
 
 
 def identities(*, generated: bool) -> str:
-    """Return the statements that write down what gives each table an identity that does.
+    """Return SQL that records the ALTER TABLE, and its undo, for each table without a usable replica identity.
 
-    For ``generated`` see ``poor``.
+    ``generated``: whether a generated column rules out REPLICA IDENTITY FULL.
     """
     return f"""{COMPARABLE}
 insert into {NAME}.step
@@ -270,18 +270,18 @@ EQUIPPED = f"select count(*) from pg_namespace where nspname = '{NAME}';\n"
 
 
 async def let_follow(side: Side, database: str, note: Note, *, generated: bool) -> None:
-    """Let the database be followed: from now on its structure stays, and every change can be known there.
+    """Prepare a database as a publisher: block DDL, give each table a replica identity, and publish the tables.
 
-    For ``generated`` see ``poor``.
+    ``generated``: whether a generated column rules out REPLICA IDENTITY FULL.
     """
     await psql_long(
         side.machine, side.port, OURS + HOLD + STEPS, database=database, what="the preparation of the schema"
     )
     end = time.monotonic() + PATIENCE_S
-    while found := (await psql(side.machine, side.port, CONCURRENT, database=database)).stdout.splitlines():
-        note(f"waits for {'; '.join(found)}")
+    while sessions := (await psql(side.machine, side.port, CONCURRENT, database=database)).stdout.splitlines():
+        note(f"waits for {'; '.join(sessions)}")
         if time.monotonic() > end:
-            raise DeadlineExceeded(f"concurrent schema changes have not ended: {found[0]}", where=database)
+            raise DeadlineExceeded(f"concurrent schema changes have not ended: {sessions[0]}", where=database)
         await asyncio.sleep(AGAIN_S)
     # A slot is there when every transaction has ended that was open: so has each that changed the structure.
     await patiently(side, database, OURS + passing_slot(database), note)
@@ -290,22 +290,22 @@ async def let_follow(side: Side, database: str, note: Note, *, generated: bool) 
 
 
 async def silence(side: Side, database: str, *, empty: bool = False) -> None:
-    """Let no trigger fire for what is replicated, in a database that follows from now on.
+    """Keep triggers from firing for replicated rows in a subscriber's database, and lift forced row security.
 
-    An ``empty`` one gets its foreign keys when ``complete`` is called.
+    If it is still ``empty``, also drop its foreign keys, until ``complete_keys`` adds them again.
     """
     await do_steps(side, database, QUIET + (LATER if empty else ""), lambda _: None)
 
 
 async def complete_keys(side: Side, database: str, note: Note) -> None:
-    """Do what had to wait until all tables were copied."""
+    """Add the foreign keys again that were dropped on the subscriber while its tables were copied."""
     await do_steps(side, database, "", note, due=AFTER_COPY)
 
 
 async def strip_database(side: Side, database: str, note: Note) -> None:
-    """Take back what ``equip`` and ``quiet`` have done, if they have."""
-    there = (await psql(side.machine, side.port, EQUIPPED, database=database)).stdout.strip()
-    if there != "0":
+    """Remove a move's publication, DDL block and schema from a database, and undo its changes to the tables."""
+    schema_count = (await psql(side.machine, side.port, EQUIPPED, database=database)).stdout.strip()
+    if schema_count != "0":
         await psql(side.machine, side.port, f"{OURS}drop publication if exists {NAME};\n", database=database)
         await do_steps(side, database, UNDO, note)
         taken_back = OURS + STRIP + replicate_no_more(database)
@@ -313,7 +313,7 @@ async def strip_database(side: Side, database: str, note: Note) -> None:
 
 
 async def do_steps(side: Side, database: str, steps: str, note: Note, *, due: str = AT_ONCE) -> None:
-    """Write down steps, and do those that are ``due``, while clients go on.
+    """Run the SQL ``steps``, which queues schema changes, then retry those that match ``due`` until all are made.
 
     Raises:
         DeadlineExceeded: a table was in use without a pause.
@@ -362,12 +362,12 @@ class Copied:
 
 
 async def copy_anew(deployment: Deployment, move: Move, publisher: Side, subscriber: Side, note: Note) -> Known:
-    """Replace the subscriber's databases by empty ones with the same structure, and begin to copy the contents.
+    """Replace the subscriber's databases by empty ones with the same schema, and subscribe them to the publisher.
 
-    ``note`` is told whom it waits for. Returns what both sides have beside their databases then.
+    Returns the record of the roles, privileges and settings that both sides then have. ``note`` gets the waits.
 
     Raises:
-        CommandFailed: the structure can't be made there; psql's line says why.
+        CommandFailed: the schema can't be created there; psql's line says why.
         DeploymentError: the subscriber's databases have clients of their own.
     """
     await let_in(deployment, publisher, subscriber)
@@ -393,28 +393,28 @@ async def copy_anew(deployment: Deployment, move: Move, publisher: Side, subscri
 
 
 async def make_alike(serving: Side, following: Side, move: Move) -> tuple[Globals, Alike]:
-    """Give the side that follows the roles, privileges and settings that don't belong to a single database.
+    """Copy the roles, privileges and settings that belong to no single database to the subscriber, ``following``.
 
-    Returns what the serving side has, and what became of it; a step that failed is among what is ``kept``.
+    Returns the serving side's globals, and the outcome, whose ``kept`` lists what still differs or has failed.
 
     Raises:
         DeploymentError: see ``alike``.
     """
     theirs, ours = await together(read_globals(serving), read_globals(following))
-    found = alike(theirs, ours, move.known or Known(), whole=move.upgrades)
-    if found.steps:
-        told = (await psql(following.machine, following.port, carry_out(found.steps))).stdout
-        found = replace(found, kept=(*found.kept, *failures(told)))
-    return theirs, found
+    outcome = alike(theirs, ours, move.known or Known(), whole=move.upgrades)
+    if outcome.steps:
+        output = (await psql(following.machine, following.port, carry_out(outcome.steps))).stdout
+        outcome = replace(outcome, kept=(*outcome.kept, *failures(output)))
+    return theirs, outcome
 
 
 async def read_globals(side: Side) -> Globals:
-    """Return what the server has beside the contents of its databases."""
+    """Return the server's global objects: its roles, privileges and settings."""
     return parse((await psql(side.machine, side.port, READ)).stdout)
 
 
 async def remove_followers(side: Side, databases: Collection[str]) -> None:
-    """Remove the databases where they follow others.
+    """Drop the databases on the side that only subscribes to them, unless that could lose writes.
 
     Raises:
         DeploymentError: a database still has subscribers, serves, or was opened, and may have rows that the other
@@ -434,13 +434,13 @@ async def remove_followers(side: Side, databases: Collection[str]) -> None:
 
 
 async def remove(side: Side, databases: Collection[str]) -> None:
-    """Remove the databases, if they are there."""
+    """Drop those of the databases that exist on this side, with their subscriptions and sessions."""
     question = "select datname, datallowconn from pg_database;\n"
-    there = {name: allows for name, _, allows in _parted(await psql(side.machine, side.port, question))}
+    allows_connections = {name: allows for name, _, allows in _parted(await psql(side.machine, side.port, question))}
     for database in databases:
-        if database in there:
+        if database in allows_connections:
             # A subscription keeps its database. One that was never finished has none.
-            if there[database] == "t":
+            if allows_connections[database] == "t":
                 await psql(side.machine, side.port, sql.OURS + sql.UNSUBSCRIBE, database=database)
             await psql(side.machine, side.port, f"drop database {identifier(database)} with (force);\n")
 
@@ -450,27 +450,27 @@ def _parted(answer: Completed) -> list[tuple[str, str, str]]:
 
 
 async def forget_slots(side: Side, databases: Collection[str]) -> None:
-    """Remove the databases' slots on every node of the instance: one that is left keeps log without end."""
+    """Drop the move's slots of these databases on every node of the instance, or they would retain WAL forever."""
 
     async def one(node: Node) -> None:
         # One that is off loses them with its restore.
         with contextlib.suppress(MachineError, DeadlineExceeded):
             await psql(node, side.port, sql.drop_slots(databases))
 
-    there = (await psql(side.machine, side.port, "select datname from pg_database;\n")).stdout.splitlines()
-    for database in sorted({*databases} & {*there}):
+    existing = (await psql(side.machine, side.port, "select datname from pg_database;\n")).stdout.splitlines()
+    for database in sorted({*databases} & {*existing}):
         await psql(side.machine, side.port, sql.DROP_SYNC_SLOTS, database=database)
     await together(*map(one, (side.machine, *side.others)))
 
 
 async def tables(subscriber: Side, databases: Collection[str]) -> Copied:
-    """Return how far the tables of all these databases have come."""
+    """Return the progress of the subscriber's initial table copy, summed over the databases."""
     answers = await together(
-        *(psql(subscriber.machine, subscriber.port, sql.TABLES, database=one) for one in databases)
+        *(psql(subscriber.machine, subscriber.port, sql.TABLES, database=item) for item in databases)
     )
     counts = [answer.stdout.strip().split("|") for answer in answers]
-    left, total = (sum(int(one[at]) for one in counts) for at in (0, 1))
-    return Copied(left, total, all(one[2] == "t" for one in counts))
+    left, total = (sum(int(item[at]) for item in counts) for at in (0, 1))
+    return Copied(left, total, all(item[2] == "t" for item in counts))
 
 
 async def wait_copied(
@@ -480,7 +480,7 @@ async def wait_copied(
     note: Note,
     broken: Callable[[], Awaitable[str]],
 ) -> None:
-    """Wait until every table is copied and follows; ``broken`` says why that can't be any more, or nothing.
+    """Wait for the initial copy, then add foreign keys, analyze and refresh views; ``broken`` gives a failure or "".
 
     Raises:
         DeploymentError: it is broken.
@@ -489,10 +489,10 @@ async def wait_copied(
     last, since = (0, 0), time.monotonic()
     least_behind, gauge = math.inf, Gauge(publisher, subscriber, databases)
     while True:
-        now = await tables(subscriber, databases)
-        if now.whole:
+        state = await tables(subscriber, databases)
+        if state.whole:
             break
-        left, total = now.left, now.tables
+        left, total = state.left, state.tables
         copied = int((await psql(subscriber.machine, subscriber.port, COPIED)).stdout)
         note(await gauge.measure() or f"{total - left} of {total} tables")
         if (left, copied) != last:
@@ -518,7 +518,7 @@ async def wait_copied(
 
 
 async def fill_views(publisher: Side, subscriber: Side, database: str, note: Note) -> None:
-    """Fill the materialized views that are filled where the database serves, and empty the others."""
+    """Refresh the subscriber's materialized views that are populated on the publisher, and empty the others."""
     views = (await psql(publisher.machine, publisher.port, sql.OURS + sql.FILLED, database=database)).stdout
     if views:
         note(f"{database}: refreshes materialized views")

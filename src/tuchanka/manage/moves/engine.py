@@ -67,16 +67,16 @@ class Handed:
 
 
 async def sides(deployment: Deployment, move: Move) -> tuple[Side, Side]:
-    """Return the side that serves, and the one that follows."""
+    """Return the primaries of a move: the publisher, which serves the clients, and the subscriber."""
     serving, following = await together(side_of(deployment, move.serving), side_of(deployment, move.following))
     return serving, following
 
 
 async def broken(move: Move, publisher: Side, subscriber: Side) -> str:
-    """Return why the copy can't go on, in words; empty if it can.
+    """Return why the move's logical replication has to begin anew, or "" if it can go on.
 
-    A replication slot doesn't come along to another primary, and a new primary of the subscriber may lack what the
-    old one had confirmed. So a copy is between two primaries, and ends with either.
+    A slot does not follow a failover, and a new primary of the subscriber may lack what the old one had confirmed.
+    So replication ends when either primary changes.
     """
     for side in (publisher, subscriber):
         if side.timeline != move.timelines.get(side.name):
@@ -109,7 +109,7 @@ class Standing:
 
 
 async def standing(deployment: Deployment, move: Move) -> Standing:
-    """Look at both sides."""
+    """Return a move's status: why its replication is broken, or the tables left to copy and the lag."""
     publisher, subscriber = await sides(deployment, move)
     wrong = await broken(move, publisher, subscriber)
     if wrong:
@@ -121,6 +121,7 @@ async def standing(deployment: Deployment, move: Move) -> Standing:
 
 
 async def _delay(publisher: Side, subscriber: Side, database: str) -> float | None:
+    """Commit a marker on the publisher, and return the seconds until the subscriber has it; None on a timeout."""
     async with (
         session(publisher.machine, publisher.port, database) as there,
         session(subscriber.machine, subscriber.port, database) as here,
@@ -136,7 +137,7 @@ async def _delay(publisher: Side, subscriber: Side, database: str) -> float | No
 
 
 async def follow(deployment: Deployment, move: Move, progress: Progress) -> Move:
-    """Wait until the other side has everything and follows; copies anew where there is no other way.
+    """Wait until the subscriber has all tables, and return the updated move; a failover restarts the copy.
 
     Raises:
         DeadlineExceeded, CommandFailed: nothing moves, or the structure can't be made.
@@ -160,16 +161,17 @@ async def follow(deployment: Deployment, move: Move, progress: Progress) -> Move
 
 
 async def _timelines(deployment: Deployment, move: Move) -> tuple[int, ...] | None:
+    """Return the timelines of the move's publisher and subscriber, or None if either can't be asked."""
     try:
-        return tuple(one.timeline for one in await sides(deployment, move))
+        return tuple(side.timeline for side in await sides(deployment, move))
     except TuchankaError:
         return None
 
 
 async def _disturbed(deployment: Deployment, move: Move, before: tuple[int, ...] | None) -> bool:
-    """Say whether a copy that failed may do better now. One that couldn't begin between the same servers won't."""
-    now = await _timelines(deployment, move)
-    if now is None or now != before:
+    """Say whether to retry a failed copy: a primary is unreachable or has changed, or a begun replication broke."""
+    timelines = await _timelines(deployment, move)
+    if timelines is None or timelines != before:
         return True
     try:
         return bool(move.timelines and await broken(move, *await sides(deployment, move)))
@@ -178,6 +180,7 @@ async def _disturbed(deployment: Deployment, move: Move, before: tuple[int, ...]
 
 
 async def _follow(deployment: Deployment, move: Move, note: Note) -> Move:
+    """Try once to finish the copy, from scratch if replication is broken; record and return the updated move."""
     publisher, subscriber = await sides(deployment, move)
     why = await broken(move, publisher, subscriber)
     if why:
@@ -201,7 +204,7 @@ async def _follow(deployment: Deployment, move: Move, note: Note) -> Move:
 
 
 async def begun(deployment: Deployment, move: Move) -> Move:
-    """Keep that a copy was begun between the two primaries that there are now, and return the move so."""
+    """Record the timelines of both primaries, between which the copy has begun, and return the updated move."""
     return _begun(deployment, move, *await sides(deployment, move))
 
 
@@ -212,7 +215,7 @@ def _begun(deployment: Deployment, move: Move, publisher: Side, subscriber: Side
 
 
 async def settle(deployment: Deployment, move: Move) -> Move:
-    """Bring a hand-over to its end that was interrupted: the side whose databases were opened has them."""
+    """Complete an interrupted cutover if it has opened the new side, else roll it back; return the updated move."""
     if move.state == "handing over":
         old, new = await sides(deployment, move)
         if await opened(new, move):
@@ -224,12 +227,14 @@ async def settle(deployment: Deployment, move: Move) -> Move:
 
 
 async def with_marks(deployment: Deployment, move: Move) -> Move:
-    """Mark the databases that follow, unless the move has done so, and return the move with that recorded."""
+    """Mark the subscriber's databases as inactive copies, unless that is done, and return the updated move."""
     if move.known is not None:
         return move
     following = await side_of(deployment, move.following)
-    there = (await psql(following.machine, following.port, "select datname from pg_database;\n")).stdout.splitlines()
-    marks = let_follow([name for name in move.databases if name in there])
+    existing = (
+        await psql(following.machine, following.port, "select datname from pg_database;\n")
+    ).stdout.splitlines()
+    marks = let_follow([name for name in move.databases if name in existing])
     await psql(following.machine, following.port, marks)
     move = replace(move, known=Known())
     record.write(deployment.path, move)
@@ -237,7 +242,7 @@ async def with_marks(deployment: Deployment, move: Move) -> Move:
 
 
 async def take_back(deployment: Deployment, move: Move) -> None:
-    """Open the databases again where they were before a hand-over that came to nothing."""
+    """Roll back a failed cutover: reopen the old side's databases and jobs, and keep the other side a subscriber."""
     old = await side_of(deployment, move.serving)
     await psql(old.machine, old.port, sql.limit(move.limits.items()))
     await wake_jobs(old, move.jobs)
@@ -251,11 +256,7 @@ async def take_back(deployment: Deployment, move: Move) -> None:
 
 
 async def ready(deployment: Deployment, move: Move) -> tuple[Side, Side]:
-    """Return the side that serves, and the one that can take over from it.
-
-    Raises:
-        DeploymentError: it can't: it doesn't follow.
-    """
+    """Return the serving side and the subscriber; raise ``DeploymentError`` unless its copy is complete."""
     old, new = await sides(deployment, move)
     why = await broken(move, old, new)
     if not why:
@@ -270,11 +271,7 @@ async def ready(deployment: Deployment, move: Move) -> tuple[Side, Side]:
 
 
 async def prepare(deployment: Deployment, move: Move, old: Side, new: Side, progress: Progress) -> Move:
-    """Do what a hand-over needs and can be done while the old side serves; return the move as it is then.
-
-    Raises:
-        DeploymentError: the new side could not serve.
-    """
+    """Prepare a cutover while ``old`` serves, and return the move; raise ``DeploymentError`` if it can't work."""
     with progress.step("prepare", new.name) as note:
         limits = await databases_of(old)
         if gone := sorted({*move.databases} - limits.keys()):
@@ -301,7 +298,7 @@ async def prepare(deployment: Deployment, move: Move, old: Side, new: Side, prog
 
 
 async def hand(deployment: Deployment, move: Move, budget_s: float, progress: Progress) -> tuple[Move, Handed]:
-    """Have the side that follows take over, and the other one follow it; compare what both had at that moment.
+    """Cut over to the subscriber and reverse the replication; return the move, the downtime and the rows' comparison.
 
     Raises:
         DeadlineExceeded: over budget; nothing has happened.
@@ -325,7 +322,7 @@ async def hand(deployment: Deployment, move: Move, budget_s: float, progress: Pr
 
 
 async def turn_round(deployment: Deployment, move: Move, old: Side, new: Side) -> Move:
-    """Let what served follow what serves now, from the slot that the hand-over has made; safe to repeat."""
+    """After a cutover, subscribe ``old`` to ``new`` by the prepared slots, and record the move; safe to repeat."""
     await psql(old.machine, old.port, sql.close(move.databases) + let_follow(move.databases))
     for database in move.databases:
         await psql(new.machine, new.port, sql.OURS + sql.UNSUBSCRIBE, database=database)
@@ -336,7 +333,7 @@ async def turn_round(deployment: Deployment, move: Move, old: Side, new: Side) -
         back = sql.UNSUBSCRIBE + sql.subscribe(slot, connection, copy=False)
         await psql(old.machine, old.port, sql.OURS + back, database=database)
     await wake_jobs(new, move.jobs)
-    timelines = {one.name: one.timeline for one in (old, new)}
+    timelines = {side.name: side.timeline for side in (old, new)}
     known = move.turned or Known()
     move = replace(move, serving=new.name, state="following", timelines=timelines, known=known, turned=None)
     move = replace(move, handed_at=time.time())
@@ -359,7 +356,7 @@ async def compare_all(old: Sessions, new: Sessions, note: Note) -> tuple[int, tu
 async def compare_served(
     deployment: Deployment, move: Move, progress: Progress
 ) -> tuple[int, tuple[Difference, ...]]:
-    """Compare both sides while one serves; its writers wait for a moment, until both show the same one."""
+    """Compare both sides at one snapshot, briefly blocking writers; return the row count and the differences."""
     serving, following = await sides(deployment, move)
     with progress.step("compare", move.name) as note:
         async with sessions_with(serving, move.databases) as there, sessions_with(following, move.databases) as here:
@@ -369,11 +366,7 @@ async def compare_served(
 
 
 async def finish(deployment: Deployment, move: Move, note: Note = lambda _: None) -> None:
-    """End the move: the databases of the side that follows are removed, and all that the move has made.
-
-    Raises:
-        DeploymentError: that side has clients of its own, or the only copy.
-    """
+    """Drop the subscriber's databases and end the move; raise ``DeploymentError`` if that could lose writes."""
     serving, following = await sides(deployment, move)
     await must_serve(serving, move)
     await remove_followers(following, move.databases)
@@ -382,7 +375,7 @@ async def finish(deployment: Deployment, move: Move, note: Note = lambda _: None
 
 
 async def strip(deployment: Deployment, move: Move, note: Note = lambda _: None) -> None:
-    """Remove what the move has made on the side that serves; ``note`` is told what it waits for."""
+    """Remove the move's slots, publications and DDL block from the serving side; ``note`` gets the waits."""
     serving = await side_of(deployment, move.serving)
     await forget_slots(serving, move.databases)
     for database in move.databases:
@@ -390,9 +383,9 @@ async def strip(deployment: Deployment, move: Move, note: Note = lambda _: None)
 
 
 async def end_revived(deployment: Deployment, instance: str) -> tuple[str, ...]:
-    """End the moves that were finished, and that a restore has brought back; return what there is to say of them.
+    """Remove the leftovers of finished moves that a PITR has brought back; return warnings for the user.
 
-    A database that served then would refuse every change of its structure. One that followed stays closed.
+    A database that served then would refuse all DDL. One that was the subscriber stays closed.
     """
     side = await side_of(deployment, instance)
     moving = {

@@ -44,9 +44,9 @@ _ROW = (
 
 
 async def active_jobs(side: Side, databases: Collection[str]) -> tuple[Job, ...]:
-    """Return the jobs that run in these databases."""
-    found = await _jobs(side, f"{_ROW} where active and {_in(databases)}")
-    return tuple({name: job[name] for name in FIELDS} for job in found)
+    """Return the active pg_cron jobs of these databases."""
+    rows = await _jobs(side, f"{_ROW} where active and {_in(databases)}")
+    return tuple({name: job[name] for name in FIELDS} for job in rows)
 
 
 async def _jobs(side: Side, query: str) -> list[Job]:
@@ -55,13 +55,13 @@ async def _jobs(side: Side, query: str) -> list[Job]:
 
 
 def let_jobs_rest(databases: Collection[str]) -> str:
-    """Return the statement that lets no job of these databases begin."""
+    """Return the SQL that deactivates the pg_cron jobs of these databases, if pg_cron is installed."""
     query = f"select cron.alter_job(jobid, active := false) from cron.job where active and {_in(databases)}"
     return _IF_THERE.format(what=literal(query))
 
 
 async def wake_jobs(side: Side, jobs: Sequence[Job]) -> None:
-    """Let the jobs run there, where there is a pg_cron; safe to repeat.
+    """Schedule or reactivate the jobs on this side, if it has pg_cron; safe to repeat.
 
     An older one may not know a job's schedule: that one is left out, and the others run.
     """
@@ -71,27 +71,29 @@ async def wake_jobs(side: Side, jobs: Sequence[Job]) -> None:
 
 
 def scheduled_jobs(jobs: Sequence[Job], there: Sequence[Job]) -> list[str]:
-    """Return the statements that let the jobs run where there are others. Pure.
+    """Return the SQL that schedules or reactivates ``jobs`` on a server whose pg_cron has the jobs ``there``. Pure.
 
-    pg_cron takes a name and a user for one job, whatever its database is: making another would replace it. So one
-    whose name is taken gets that of its database, too, and the one that rests at home is found by either.
+    pg_cron identifies a job by name and user, whatever its database, and would replace a namesake. So a name that is
+    taken gets the suffix "of DATABASE", and a paused job is found by either name.
     """
     known = {(job["name"], job["username"]): job for job in there}
-    made = []
+    statements = []
     for job in jobs:
         database, user = job["database"], job["username"]
         plain = job["name"].removesuffix(f" of {database}")
         names = (plain, job["name"], f"{plain} of {database}")
-        found = [known[name, user] for name in names if (name, user) in known]
-        if mine := next((one for one in found if one["database"] == database), None):
-            words = f"{mine['id']}, schedule := {literal(job['schedule'])}, command := {literal(job['command'])}"
-            made.append(f"select cron.alter_job({words}, active := true)")
+        namesakes = [known[name, user] for name in names if (name, user) in known]
+        if existing := next((candidate for candidate in namesakes if candidate["database"] == database), None):
+            words = f"{existing['id']}, schedule := {literal(job['schedule'])}, command := {literal(job['command'])}"
+            statements.append(f"select cron.alter_job({words}, active := true)")
         else:
-            free = (one for one in (job["name"], names[2]) if (one, user) not in known)
+            free = (candidate for candidate in (job["name"], names[2]) if (candidate, user) not in known)
             name = next(free, f"{names[2]}, job {len(known) + 1}")
-            words = ", ".join(literal(one) for one in (name, job["schedule"], job["command"], database, user))
-            made.append(f"select cron.schedule_in_database({words})")
-    return made
+            words = ", ".join(
+                literal(candidate) for candidate in (name, job["schedule"], job["command"], database, user)
+            )
+            statements.append(f"select cron.schedule_in_database({words})")
+    return statements
 
 
 def _in(databases: Iterable[str]) -> str:
@@ -130,13 +132,13 @@ class Difference:
 
 
 async def pin_together(publisher: Side, database: str, there: Session, here: Session) -> None:
-    """Let both sessions see the same moment of a database that serves (``there``), and is followed (``here``).
+    """Give the publisher's session ``there`` and the subscriber's session ``here`` snapshots of the same data.
 
-    Writers wait until both do, for as long as a row takes from there to here.
+    Writers are blocked until both have them, for about the replication lag.
 
     Raises:
-        CommandFailed: the tables were never free for so short a time.
-        DeadlineExceeded: the other side does not follow.
+        CommandFailed: the tables could never be locked in time.
+        DeadlineExceeded: the subscriber does not catch up.
     """
     tables = await there.ask(USER_TABLES)
     for left in reversed(range(TRIES)):
@@ -191,15 +193,15 @@ async def compare_rows(database: str, sides: Mapping[str, Session]) -> tuple[int
 
 
 async def _both(question: str, sessions: tuple[Session, ...]) -> list[list[str]]:
-    """Ask both sides, and keep no lock on a table: a client that empties it would wait for the end of all."""
+    """Return both sessions' rows for a query, and release its table locks, which would block a client's TRUNCATE."""
     alone = f"savepoint one; {question} rollback to one;"
     return await together(*(session.ask_long(alone, what="the comparison") for session in sessions))
 
 
 def _emptied(table: str) -> str:
-    """Return the question whether a client has emptied the table since the snapshot: then it is empty there, too.
+    """Return a query that has a row if the table was truncated since the snapshot, which then sees it empty, too.
 
-    Source: PostgreSQL, "Caveats" of concurrency. A query sees the file of the snapshot, the function that of today.
+    Source: PostgreSQL, "Caveats" of concurrency. pg_class shows the snapshot's file, the function the current file.
     """
     name = literal(table)
     return (
@@ -267,20 +269,18 @@ async def sessions_with(side: Side, databases: Sequence[str]) -> AsyncIterator[S
 
 
 async def make_slots_back(old: Side, new: Side, databases: Sequence[str], note: Note) -> None:
-    """Make the slots for the way back; ``note`` is told whom that waits for."""
+    """Create the slots on ``new`` by which ``old`` will subscribe after the cutover; ``note`` gets the waits."""
     await psql(new.machine, new.port, sql.drop_slots(databases))
     for database in databases:
         await patiently(new, database, sql.OURS + sql.make_slot(sql.slot(database, old.name)), note)
 
 
 async def hand_over(old: Sessions, new: Sessions, move: Move, budget_s: float) -> tuple[float, Alike]:
-    """Have ``new`` serve the databases in place of ``old``; return the downtime, in seconds.
-
-    Returns also what became of roles, privileges and settings.
+    """Cut over from ``old`` to ``new``; return the downtime in seconds, and the outcome of copying the roles.
 
     Raises:
-        DeadlineExceeded: see ``take``.
-        TuchankaError: a server has gone. ``opened`` says what became of it.
+        DeadlineExceeded: it would take longer than ``budget_s``; ``old`` serves again.
+        TuchankaError: a server has gone. ``opened`` says which side serves.
     """
     began = time.monotonic()
     try:
@@ -295,9 +295,9 @@ async def hand_over(old: Sessions, new: Sessions, move: Move, budget_s: float) -
 
 
 async def take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Alike:
-    """Close the databases of ``old`` and wait until ``new`` has everything; afterwards both are closed.
+    """Close the databases of ``old``, wait until ``new`` has every commit, and return the outcome of copying roles.
 
-    The move's ``limits`` map a database to its limit of connections while it serves.
+    Afterwards both sides are closed. A failure restores the connection limits of ``move.limits``.
 
     Raises:
         DeadlineExceeded: it would have taken longer than ``budget_s`` seconds; ``old`` serves again.
@@ -319,43 +319,45 @@ async def take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Ali
 
 
 async def _take(old: Sessions, new: Sessions, move: Move, budget_s: float) -> Alike:
+    """Disconnect the clients of ``old``, bring ``new`` up to date, pin snapshots; return the roles' outcome."""
     # What is still waited for when the budget is used up must not go on in the server.
     bounds = f"set statement_timeout = {int((budget_s + 1) * 1000)};"
     bounded = (old.roles, *old.databases.values(), *new.databases.values())
-    await together(*(one.ask(bounds) for one in bounded))
+    await together(*(connection.ask(bounds) for connection in bounded))
     await old.admin.ask(let_jobs_rest(old.databases) + sql.close(old.databases, seals=True))
     # A client that was connecting is there a moment later.
     while await old.admin.ask(sql.end_clients(old.databases, old.pids) + sql.A_MOMENT):
         pass
-    left = await together(*(one.ask(sql.LEFT_BEHIND) for one in old.databases.values()))
-    for name, found in zip(old.databases, left, strict=True):
-        if found:
-            what = f"has {', '.join(found)}, which would be lost, so {old.side.name} stays in service"
+    left = await together(*(connection.ask(sql.LEFT_BEHIND) for connection in old.databases.values()))
+    for name, leftovers in zip(old.databases, left, strict=True):
+        if leftovers:
+            what = f"has {', '.join(leftovers)}, which would be lost, so {old.side.name} stays in service"
             hint = "see the restrictions in docs/how-to/moves.md, then repeat the command"
             raise DeploymentError(what, where=name, hint=hint, code="cutover-would-lose-data")
     if move.upgrades:
         await must_have_no_more(old.side, old.admin, move)
-    done = await _alike(old, new, move)
+    outcome = await _alike(old, new, move)
     await together(*(_follow(old, new, name) for name in old.databases))
     if await old.admin.ask(sql.end_clients(old.databases, old.pids)):
         await together(*(_follow(old, new, name) for name in old.databases))
-    await together(*(one.ask(sql.PIN) for one in (*old.databases.values(), *new.databases.values())))
-    return done
+    await together(*(connection.ask(sql.PIN) for connection in (*old.databases.values(), *new.databases.values())))
+    return outcome
 
 
 async def _alike(old: Sessions, new: Sessions, move: Move) -> Alike:
-    """Bring along what has changed of roles, privileges and settings, and keep others from changing it there."""
+    """Lock the roles on ``old``, copy changed roles, privileges and settings to ``new``, and return the outcome."""
     await old.roles.ask(HOLD_ROLES)
     theirs, ours = await together(old.roles.ask(READ), new.admin.ask(READ))
     known = move.known or Known()
-    found = alike(parse("\n".join(theirs)), parse("\n".join(ours)), known, move.databases, whole=move.upgrades)
-    if found.steps:
-        (told,) = await new.admin.ask(carry_out(found.steps))
-        found = replace(found, kept=(*found.kept, *failures(told)))
-    return found
+    outcome = alike(parse("\n".join(theirs)), parse("\n".join(ours)), known, move.databases, whole=move.upgrades)
+    if outcome.steps:
+        (output,) = await new.admin.ask(carry_out(outcome.steps))
+        outcome = replace(outcome, kept=(*outcome.kept, *failures(output)))
+    return outcome
 
 
 async def _follow(old: Sessions, new: Sessions, database: str) -> None:
+    """Wait until ``new`` has a database's last commit, copy the sequences, and advance the reverse slot."""
     there, here, slot = old.databases[database], new.databases[database], sql.slot(database, old.side.name)
     (mark,) = await there.ask(sql.MARK)
     sequences = await there.ask(sql.SEQUENCES)
@@ -365,7 +367,7 @@ async def _follow(old: Sessions, new: Sessions, database: str) -> None:
 
 
 async def opened(side: Side, move: Move) -> bool:
-    """Say whether the databases of the side that followed have been opened by a hand-over.
+    """Say whether a cutover has opened the databases on ``side``, the former subscriber, so that it serves now.
 
     Raises:
         TuchankaError: the server can't be asked.

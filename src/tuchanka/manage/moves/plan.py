@@ -123,28 +123,37 @@ class Facts:
 
 
 async def ask_server(side: Side, databases: tuple[str, ...]) -> Facts:
-    """Ask the server of one side."""
+    """Collect what a move's plan needs from a server and these databases; also samples their read rate."""
     room = ["df", "--output=avail", "--block-size=1", side.paths.data]
     free, server = await together(
         side.machine.run(room), psql_long(side.machine, side.port, OF_SERVER, what="the inspection of the server")
     )
     beside = await read_globals(side)
-    said = json.loads(server.stdout)
-    shelved = tuple(name for name in databases if name in said["shelved"])
+    server_facts = json.loads(server.stdout)
+    shelved = tuple(name for name in databases if name in server_facts["shelved"])
     asked = [name for name in databases if name not in shelved]
-    found = await together(
+    answers = await together(
         *(
-            psql_long(side.machine, side.port, OF_DATABASE, database=one, what="the inspection of a database")
-            for one in asked
+            psql_long(side.machine, side.port, OF_DATABASE, database=name_asked, what="the inspection of a database")
+            for name_asked in asked
         )
     )
-    seen = {name: json.loads(answer.stdout) for name, answer in zip(asked, found, strict=True)}
+    database_facts = {name: json.loads(answer.stdout) for name, answer in zip(asked, answers, strict=True)}
     rates = {}
-    for name, facts in seen.items():
+    for name, facts in database_facts.items():
         facts["orphans"] = await _orphans(side, name)
         if facts["largest"] and facts["largest"][1] >= LEAST_SAMPLE:
             rates[name] = await _rate(side, name, *facts["largest"])
-    return Facts(side.name, side.paths.version, int(free.stdout.split()[-1]), said, seen, beside, rates, shelved)
+    return Facts(
+        side.name,
+        side.paths.version,
+        int(free.stdout.split()[-1]),
+        server_facts,
+        database_facts,
+        beside,
+        rates,
+        shelved,
+    )
 
 
 ORPHANS_S = 60
@@ -211,12 +220,12 @@ class Point:
 
 
 def plan(source: Facts, target: Facts) -> tuple[Point, ...]:
-    """Return every point, what forbids the move first."""
+    """Return the obstacles, warnings and notes for a move from ``source`` to ``target``, in that order."""
     order = ("no", "mind", "note")
-    found = [*_servers(source, target)]
+    points = [*_servers(source, target)]
     for name, database in source.databases.items():
-        found += _database(name, database, source, target)
-    return tuple(sorted(found, key=lambda point: order.index(point.weight)))
+        points += _database(name, database, source, target)
+    return tuple(sorted(points, key=lambda point: order.index(point.weight)))
 
 
 def _servers(source: Facts, target: Facts) -> Iterator[Point]:
@@ -275,7 +284,7 @@ def _roles(source: Facts, target: Facts) -> Iterator[Point]:
 
 
 def _left_behind(source: Facts) -> Iterator[Point]:
-    """Say what is in an instance beside the databases that go along, and would go with its old version."""
+    """Yield an obstacle for what a logical upgrade would lose: tables in ``postgres``, and template databases."""
     if source.server["left_behind"]:
         what = f"has tables in the database postgres, which is not copied: {_some(source.server['left_behind'])}"
         yield Point("no", source.name, what, "move the tables to another database, or upgrade with --method link")
@@ -287,7 +296,7 @@ def _left_behind(source: Facts) -> Iterator[Point]:
 
 
 def _room(facts: Facts, count: int) -> Iterator[Point]:
-    """Compare what a server has left with what it needs to publish and to follow: a table's copy takes one more."""
+    """Yield an obstacle if slots, senders, origins or workers are too few for ``count`` databases and one copy."""
     origins = "max_active_replication_origins" if facts.version >= ORIGINS_SINCE else "max_replication_slots"
     for key, what, setting in (
         ("free_slots", "replication slots", "max_replication_slots"),
@@ -341,6 +350,7 @@ def _database(name: str, facts: Mapping[str, Any], source: Facts, target: Facts)
 
 
 def _tables(name: str, facts: Mapping[str, Any], newest: int) -> Iterator[Point]:
+    """Yield an obstacle for tables that can't be replicated; ``newest`` is the higher PostgreSQL version."""
     if facts["incomparable"]:
         what = (
             "has tables without a key that have a column without an equality operator: "
@@ -367,6 +377,7 @@ def _tables(name: str, facts: Mapping[str, Any], newest: int) -> Iterator[Point]
 
 
 def _to_mind(name: str, facts: Mapping[str, Any]) -> Iterator[Point]:
+    """Yield the warnings and notes about a database, which do not prevent its move."""
     if facts["keyless"]:
         what = f"has {counted(len(facts['keyless']), 'table')} without a key: {_some(facts['keyless'])}"
         hint = "add keys to these tables; without a key, each replicated change scans the whole table on the target"
@@ -407,7 +418,7 @@ def _to_mind(name: str, facts: Mapping[str, Any]) -> Iterator[Point]:
 
 
 def _plain(locale: str) -> str:
-    """Return a locale's name as all spellings of it have it: C.UTF-8 is C.utf8."""
+    """Return a locale's name in a normal form, so that C.UTF-8 equals C.utf8."""
     return locale.lower().replace("-", "")
 
 
@@ -436,11 +447,7 @@ class Request:
 
 
 async def find_request(deployment: Deployment, what: str, to: str) -> Request:
-    """Look up what is meant by ``what``: ``INSTANCE.DATABASE``, or ``INSTANCE`` with all its databases.
-
-    Raises:
-        UnknownName, InputError: there is nothing of that name, or it can't go there.
-    """
+    """Return the request to move ``INSTANCE[.DATABASE]`` to ``to``, or raise ``UnknownName`` or ``InputError``."""
     name, _, wanted = what.partition(".")
     if name == to:
         raise InputError("is already on that instance", where=what, hint="name another instance with --to")
@@ -467,7 +474,7 @@ def _must_have_no_rival(deployment: Deployment, request: Request) -> None:
 
 
 async def examine(request: Request) -> tuple[Point, ...]:
-    """Return everything that there is to say about the move, and rehearse its schemas on the target."""
+    """Return a move's obstacles, warnings and notes, including the errors of a trial of its schemas on the target."""
     names = tuple(request.limits)
     source, target = await together(ask_server(request.source, names), ask_server(request.target, ()))
     points = plan(source, target)
@@ -486,11 +493,7 @@ async def examine(request: Request) -> tuple[Point, ...]:
 
 
 async def begin_move(deployment: Deployment, request: Request) -> Move:
-    """Keep the move from now on.
-
-    Raises:
-        DeploymentError: it can't be done without a loss.
-    """
+    """Check a requested move, record it as begun and return it; raise ``DeploymentError`` for an obstacle."""
     _must_have_no_rival(deployment, request)
     for point in await examine(request):
         if point.weight == "no":

@@ -53,12 +53,12 @@ class Move:
 
     @property
     def following(self) -> str:
-        """The instance that gets what the serving one writes."""
+        """The name of the instance that subscribes to the serving instance."""
         return self.source if self.serving == self.target else self.target
 
     @property
     def upgrades(self) -> bool:
-        """Whether it is between two versions of one instance."""
+        """Whether the move is a major upgrade: between two PostgreSQL versions of one instance."""
         return "@" in self.target
 
 
@@ -94,11 +94,7 @@ def known(folder: Path, name: str) -> Move | None:
 
 
 def find(folder: Path, name: str) -> Move:
-    """Return the move of this name.
-
-    Raises:
-        DeploymentError: there is none.
-    """
+    """Return the move of this name; raise ``DeploymentError`` if there is none."""
     if move := known(folder, name):
         return move
     hint = "see 'tuchanka move plan --help' to begin a move"

@@ -30,11 +30,7 @@ from tuchanka.topology.types import Cluster, Instance
 
 
 def select_archived_instances(deployment: Deployment, name: str | None) -> tuple[tuple[Cluster, Instance], ...]:
-    """Return the archived instance of this name, or all archived instances.
-
-    Raises:
-        DeploymentError: it isn't, or none is.
-    """
+    """Return the named instance, or all archived ones; raise ``DeploymentError`` if there is no archive for it."""
     if name is not None:
         cluster = deployment.topology.cluster_with_instance(name)
         must_be_archived(deployment, cluster.instance(name))
@@ -107,7 +103,7 @@ async def back_up(
 
 
 async def archive_last_wal(deployment: Deployment, name: str, progress: Progress) -> None:
-    """Keep the last moments before an upgrade recoverable; the archive takes no WAL of that version afterwards."""
+    """Archive an instance's current WAL before an upgrade, after which the archive takes no WAL of that version."""
     instance = deployment.topology.cluster_with_instance(name).instance(name)
     if deployment.topology.archive and instance.archive:
         with progress.step("push", name) as note:
@@ -140,6 +136,7 @@ async def verify_archives(deployment: Deployment, name: str | None, progress: Pr
 
 
 async def _verify_repository(client: Runner, instance: Instance, found: Verification, progress: Progress) -> None:
+    """Verify an instance's files in one repository, and add the damage, the repairs or the error to ``found``."""
     repository, name = get_repository(client), instance.name
     where = "" if repository == FIRST else f"{repository}: "
     try:
@@ -163,7 +160,10 @@ async def plan_aside(
     dry_run: bool,
     path: str = "",
 ) -> RecoveryPoint | None:
-    """Resolve the target of a temporary server, or refuse what the archive or the node can't provide."""
+    """Check a recovery to a temporary server, from the archive at ``path`` if given, and return where it will end.
+
+    Only a ``dry_run`` may leave the target unresolved, and return None.
+    """
     instance = replace(instance, home=aside.node)  # the home node may be lost
     if path and (sources := await ownership.find_foreign_sources(deployment, [instance], [path])):
         point = await targets.resolve_archived_target(deployment, instance, sources[instance.name], target, progress)

@@ -56,7 +56,7 @@ def describe_standalone(
 def _assemble(
     deployment: Deployment, cluster: Cluster, away: Collection[str], resume: Words, *tasks: Task
 ) -> Procedure:
-    """Return a forced start that first tells the replicas to keep their later commits, and then takes the tasks."""
+    """Return a forced start without the nodes ``away``: replicas are told to keep later commits, then tasks run."""
     mark = Task("mark", partial(mark_forced_start, deployment, cluster, away))
     entry = StartEntry(cluster.name)
     return Procedure(entry, (cluster.name,), resume, (mark, *tasks), None, hold_nothing, is_urgent=True)

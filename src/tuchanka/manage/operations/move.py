@@ -47,17 +47,20 @@ class Moving:
         return tuple(sorted({topology.cluster_with_instance(name).name for name in self.move.instances}))
 
     def describe(self, resume: Words, tasks: Sequence[Task], *, is_copying: bool = False) -> Procedure:
-        """Return the procedure of these tasks."""
+        """Return the procedure of these tasks, which the command ``resume`` continues after an interruption.
+
+        If it ``is_copying``, a failure ends a move whose first copy can't resume.
+        """
         release = partial(self._release, is_copying=is_copying)
         return Procedure(self.entry, self.clusters, resume, tasks, lambda: self.deployment, release, self._find_rest)
 
     def make_task(self, name: str, act: Act) -> Task:
-        """Return a task during which one side follows the other."""
+        """Return a task of the move that runs while replication goes on, with the command that undoes it."""
         is_moved = self.move.serving == self.move.target or self.move.state in {"handing over", "swapping"}
         return Task(name, act, REPLICATING, ("move", "back" if is_moved else "finish", self.move.name))
 
     def make_cutover_task(self, name: str, act: Act, *, is_in_place: bool) -> Task:
-        """Return a task during which the clients change sides."""
+        """Return the cutover's task; ``is_in_place``: the port or VIPs change sides, in maintenance mode."""
         holds = (MAINTENANCE if is_in_place else "closed databases", *REPLICATING)
         return Task(name, act, holds, ("move", "back", self.move.name), has_control=is_in_place)
 
@@ -69,7 +72,7 @@ class Moving:
             self.move = await engine.settle(self.deployment, self.move)
 
     async def copy(self, *, by_files: bool = False) -> None:
-        """Copy until the other side follows."""
+        """Copy until the subscriber is complete; ``by_files`` begins with a physical copy of the data files."""
         if self.move.upgrades:
             self.move = await logical.ensure(self.deployment, self.move, self.progress)
         if by_files and not self.move.timelines:
@@ -77,7 +80,7 @@ class Moving:
         self.move = await engine.follow(self.deployment, self.move, self.progress)
 
     async def hand_over(self, budget_s: float) -> None:
-        """Let the side that follows serve."""
+        """Cut over to the subscriber within ``budget_s`` of downtime, and store the result in ``handed``."""
         deployment, move, progress = self.deployment, self.move, self.progress
         if move.upgrades:
             await archive_last_wal(deployment, move.name, progress)
@@ -103,7 +106,7 @@ class Moving:
             await (logical.finish if self.move.upgrades else engine.finish)(self.deployment, self.move, note)
 
     async def _release(self, *, is_copying: bool) -> bool:
-        """End a move whose first copy would have to begin anew. A copy that can go on is worth its holds."""
+        """After a failure, end a move whose first copy can't resume; return false if a cutover is left half done."""
         move = record.known(self.deployment.path, self.move.name)
         if move is None:  # the rehearsal of an upgrade has failed
             both = logical.versions(self.deployment, self.move)
@@ -115,6 +118,7 @@ class Moving:
         return move.state in {"copying", "following"}
 
     def _find_rest(self) -> OpenChange | None:
+        """Return the journal's entry for what is left to do of the move, or None if the move has ended."""
         move = record.known(self.deployment.path, self.move.name)
         if move is None:
             return None

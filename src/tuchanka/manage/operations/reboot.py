@@ -23,11 +23,7 @@ async def needs_reboot(deployment: Deployment, machine: Node) -> bool:
 
 
 async def reboot_machine(machine: Node, progress: Progress) -> None:
-    """Reboot a machine that no cluster needs now, and wait until it takes commands again.
-
-    Raises:
-        DeadlineExceeded: the machine has not come back.
-    """
+    """Reboot a machine that no cluster needs now, and wait until it takes commands, or raise ``DeadlineExceeded``."""
     with progress.step("reboot", machine.name) as note:
         if isinstance(machine, Power):
             await machine.shut_down()
@@ -47,7 +43,7 @@ async def reset_server(server: Node, progress: Progress) -> None:
 
 
 async def _schedule_reboot(server: Node, *options: str) -> str:
-    """Return the present boot ID. The reboot is delayed, so that this command still gets its answer."""
+    """Schedule a reboot in 1 s, so that this command still gets its answer, and return the current boot ID."""
     boot = (await server.run(["cat", BOOT_ID])).stdout
     await server.run(
         ["systemd-run", "--quiet", "--on-active=1", "--timer-property=AccuracySec=1", "reboot", *options]

@@ -78,7 +78,7 @@ class RecoveryPlan:
 
 
 def _list_steps(plan: RecoveryPlan) -> Iterator[PlannedStep]:
-    """Scripts rely on the order of these actions, so the first step's text names the preparation."""
+    """Yield a recovery's steps. Scripts rely on their order, so the preparation is only in the first step's text."""
     names = " and ".join(copy.refill.instance for copy in plan.copies)
     preparations = (f"{text}, then " for copy in plan.copies if (text := _describe_preparation(copy, plan.options)))
     yield PlannedStep("stop-cluster", "", f"{''.join(preparations)}stop {names} on every node")
@@ -99,6 +99,7 @@ def _list_steps(plan: RecoveryPlan) -> Iterator[PlannedStep]:
 
 
 def _describe_preparation(copy: PlannedRefill, options: RecoveryOptions) -> str:
+    """Return the words for what a recovery does before it stops the instance, or "" if nothing."""
     if copy.place and copy.is_built_first:
         made = "take the temporary server's copy" if copy.place.kind == "aside" else "recover and verify a copy"
         return f"{made} of {copy.refill.instance} on {copy.place.node}"
@@ -183,6 +184,7 @@ class _Recovering:
         await prepare_start(self.deployment, self.plan.cluster, self.plan.away)
 
     async def prepare(self) -> None:
+        """Verify the backups, and recover the copies that the plan builds beside the old data."""
         self.record_promotion(is_promoted=False)
         for refiller in self.refillers:
             if refiller.planned.is_verified:
@@ -201,6 +203,7 @@ class _Recovering:
         await self.swap.stop(self.progress)
 
     async def recover(self) -> None:
+        """Replace the data of each future primary by the recovered data, promote it, and commit once."""
         for refiller in self.refillers:
             copy = refiller.planned
             with self.progress.step("swap" if copy.is_built_first else "refill", copy.refill.node) as note:
@@ -211,6 +214,7 @@ class _Recovering:
             await psql(self.deployment.machine(refiller.planned.refill.node), refiller.instance.port, FIRST_COMMIT)
 
     async def rebuild(self, report: Callable[[dict[str, Recovered]], object]) -> None:
+        """Delete the old data, rebuild the standbys, and pass each instance's result to ``report``."""
         self.record_promotion(is_promoted=True)
         with self.progress.step("delete old data", self.plan.cluster.name):
             await together(*(refiller.delete_old_data() for refiller in self.refillers))
@@ -221,13 +225,13 @@ class _Recovering:
             report({name: replace(result, warnings=(*result.warnings, *refiller.warnings, *revived))})
 
     async def release(self) -> bool:
-        """A node that was merely out of reach keeps its copy, so that the next run continues with it."""
+        """Say whether a failure has left no stopped server and no begun copy; the next run continues such a copy."""
         places = [copy.place for copy in self.plan.copies if copy.place and copy.place.kind == "recovered"]
         return not (self.has_stopped or any(await together(*(_is_begun(self.deployment, place) for place in places))))
 
 
 async def _is_begun(deployment: Deployment, place: Aside) -> bool:
-    """Say whether the node has the mark of a recovered copy that was begun in this place."""
+    """Say whether a recovery into this place was begun, as a marker file on the node shows."""
     return not (await deployment.machine(place.node).run(["test", "-e", place.making], check=False)).status
 
 

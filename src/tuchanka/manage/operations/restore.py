@@ -83,7 +83,7 @@ async def preview_restore(
 
 
 async def plan_standalone(deployment: Deployment, cluster: Cluster, node: str, progress: Progress) -> Restore:
-    """Plan how the last node serves without its cluster."""
+    """Plan ``restore --standalone``, after which the last node serves without its cluster."""
     plan = require_part(stack_of(cluster).plan_standalone, cluster)
     await prepare_boot(deployment, cluster, progress)
     return await plan(deployment, cluster, node)

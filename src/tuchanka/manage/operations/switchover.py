@@ -75,7 +75,7 @@ async def switch_over(
 async def _plan_switch(
     deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None, entry: SwitchoverEntry
 ) -> Switch:
-    """Choose the new primary. A command that is repeated soon keeps its target, or it would switch back."""
+    """Plan a switchover to ``to`` or the best standby; a prompt retry keeps its target, or it would switch back."""
     plan = partial(stack_of(cluster).plan_switchover, deployment, cluster, instance)
     if to is None and entry.target in instance.nodes and time.time() - entry.began < REPEAT_S:
         with suppress(SwitchoverRefused):  # another standby may be fit
@@ -143,7 +143,7 @@ async def _prewarm_target(
 
 
 async def _check_dependencies(deployment: Deployment, instance: Instance, switch: Switch, progress: Progress) -> None:
-    """Compare the two nodes by all databases; the stack's plan has used cached answers if there are many."""
+    """Refuse a target that lacks what any database needs; the stack's plan may have used cached answers."""
     nodes = (switch.source, switch.target)
     source, target = await together(*(read_inventory(deployment.machine(node), instance) for node in nodes))
     for reason in compare_inventories(switch.target, switch.source, {switch.source: source, switch.target: target}):

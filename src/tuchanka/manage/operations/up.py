@@ -57,11 +57,7 @@ async def start_service_machine(lab: Lab, machine: str, clusters: tuple[Cluster,
 
 
 async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
-    """Make a cluster that is set up healthy, whatever state it is in.
-
-    Raises:
-        RestoreRefused: that might lose data; ``restore`` asks.
-    """
+    """Make a cluster that is set up healthy from any state; raise ``RestoreRefused`` if that might lose data."""
     machines = needed_by(deployment.topology, [cluster])
     await renewal.catch_up(deployment, cluster, progress, machines)
     await prepare_start(deployment, cluster)

@@ -161,11 +161,7 @@ def rank_gap(gap: Gap) -> tuple[int, float, bool]:
 
 
 async def reboot_node(deployment: Deployment, cluster: Cluster, name: str, progress: Progress) -> dict[str, Gap]:
-    """Reboot a node while the others serve, and return the outage of each instance.
-
-    Raises:
-        SwitchoverRefused: no standby could take over what the node has.
-    """
+    """Reboot a node and return each instance's outage; raise ``SwitchoverRefused`` if no standby can take over."""
     absence = await stack_of(cluster).plan_absence(deployment, cluster, name)
     await check_slots_before_absence(deployment, cluster, [name], progress)
     gaps = await measure_work(deployment, cluster, partial(absence.leave, progress), progress)
@@ -178,7 +174,7 @@ async def reboot_node(deployment: Deployment, cluster: Cluster, name: str, progr
 async def measure_work(
     deployment: Deployment, cluster: Cluster, work: Callable[[], Awaitable[object]], progress: Progress
 ) -> dict[str, Gap]:
-    """Do the work while the heartbeat writes to each instance, if the cluster is healthy."""
+    """Run ``work``, and return each instance's outage as the heartbeat client saw it; none if it was unhealthy."""
     state = await stack_of(cluster).observe(deployment, cluster)
     return await watch_outages(deployment, () if list_problems(state, cluster) else cluster.instances, work, progress)
 
@@ -193,7 +189,7 @@ async def _update_node(
     fetch: bool,
     reboot: bool,
 ) -> None:
-    """Install a node's packages while others serve, and wait until the cluster is healthy with it again."""
+    """Take a node out of service by ``leave``, upgrade and rejoin it; with ``fetch``, then delete the downloads."""
     machine = deployment.machine(name)
     absence = await stack_of(cluster).plan_absence(deployment, cluster, name)
     _record_node(deployment, cluster, name)
@@ -207,6 +203,7 @@ async def _update_node(
 
 
 async def _install(deployment: Deployment, machine: Node, progress: Progress, *, reboot: bool) -> None:
+    """Upgrade a machine's packages; reboot it if asked to, or if it is a lab's machine that needs a reboot."""
     with progress.step("install", machine.name):
         await system_of(deployment.topology).installer.upgrade(machine)
     if reboot or (isinstance(machine, Power) and await needs_reboot(deployment, machine)):
@@ -237,7 +234,7 @@ async def update_repository_host(deployment: Deployment, progress: Progress) -> 
 async def plan_others(
     deployment: Deployment, cluster: Cluster, witnesses: Sequence[str], progress: Progress, *, reboot: bool
 ) -> dict[str, tuple[Change, ...]]:
-    """Return the packages that would change on the replicas and these witnesses, like ``plan_update``."""
+    """Return machine → pending package changes for the replicas and these witnesses that need an update or reboot."""
     names = []
     for name in filter(deployment.made, (replica.name for replica in cluster.replicas)):
         if silence := await find_silence(deployment.machine(name)):
@@ -306,4 +303,5 @@ def read_unfinished_node(deployment: Deployment, cluster: Cluster) -> str | None
 
 
 def _record_node(deployment: Deployment, cluster: Cluster, node: str | None) -> None:
+    """Record in the journal which node is being updated; None when that node is done."""
     write_entry(deployment.path, replace(read_entry(deployment.path, UpdateEntry(cluster.name)), node=node))

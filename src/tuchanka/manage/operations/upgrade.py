@@ -68,11 +68,7 @@ async def find_lost_slots(deployment: Deployment, request: UpgradeRequest) -> li
 
 
 def _find_begun_move(deployment: Deployment, request: UpgradeRequest) -> Move | None:
-    """Return the move of this upgrade, if it was begun.
-
-    Raises:
-        InputError: the instance is in another move.
-    """
+    """Return the move of this upgrade if it was begun, else None; raise ``InputError`` during any other move."""
     name = request.instance.name
     move = record.known(deployment.path, name)
     if move and (request.method == "link" or move.target != f"{name}@{request.to}"):
@@ -112,11 +108,13 @@ async def _remove_trial_servers(deployment: Deployment, request: UpgradeRequest)
 
 
 def _record_trial_servers(deployment: Deployment, instance: Instance, version: int | None) -> None:
+    """Record in the journal the version whose trial data directories may need a cleanup; None clears that."""
     entry = read_entry(deployment.path, UpgradeEntry(instance.name))
     write_entry(deployment.path, replace(entry, trial_version=version))
 
 
 def _name_trial_servers(request: UpgradeRequest) -> str:
+    """Return the words by which the journal names what the rehearsal of an upgrade leaves on the nodes."""
     return f"a data directory for PostgreSQL {request.to}"
 
 
@@ -213,7 +211,7 @@ async def plan_link(deployment: Deployment, request: UpgradeRequest, progress: P
 
 
 async def drop_link(deployment: Deployment, plan: LinkPlan) -> None:
-    """Remove what ``plan_link`` has left; an upgrade that was begun is kept."""
+    """Remove the data directory and files that pg_upgrade's check has left, unless the upgrade was begun."""
     if not plan.upgrade.begun:
         await link.forget(deployment, plan.request.instance, plan.upgrade)
 

@@ -22,15 +22,15 @@ FOLLOW_S = 30.0
 
 
 async def verify_members(deployment: Deployment, clusters: Iterable[str], progress: Progress) -> None:
-    """Note what the members of these clusters still owe. A trial collects no such lines, and has its own checks."""
+    """Check these clusters after a change, and queue warnings of undone work; a trial has its own checks instead."""
     for cluster in () if OWED.get() is None else map(deployment.topology.cluster, clusters):
         with progress.step("verify", cluster.name) as note:
-            found, failures = await apart(
+            results, failures = await apart(
                 _verify_nodes(deployment, cluster),
                 _verify_services(deployment, cluster),
                 *(_verify_replica(deployment, cluster, replica.name) for replica in cluster.replicas),
             )
-            lines = [f"still owed: {line}" for own in found for line in own]
+            lines = [f"still owed: {line}" for problems in results for line in problems]
             lines += (f"not verified: {failure}" for failure in failures)
             note("work is still owed" if lines else "")
             note_owed(*lines)
@@ -47,6 +47,7 @@ async def _verify_services(deployment: Deployment, cluster: Cluster) -> list[str
 
 
 async def _verify_replica(deployment: Deployment, cluster: Cluster, name: str) -> list[str]:
+    """Wait briefly for a replica's copies to follow their primaries, and return a line for each problem left."""
     topology, machine = deployment.topology, deployment.machine(name)
     lines = [f"the state of the replica {name} is unknown: run 'tuchanka replicas'"]
     if silence := await find_silence(machine):
@@ -54,23 +55,23 @@ async def _verify_replica(deployment: Deployment, cluster: Cluster, name: str) -
     text = await read_mark(machine, files.SETTINGS)
     settings = files.parse_replica_settings(text) if text else None
     wanted = {(instance.name, instance.postgresql) for instance in cluster.instances}
-    if settings is None or wanted - {(kept.name, kept.postgresql) for kept in settings.instances}:
+    if settings is None or wanted - {(copy.name, copy.postgresql) for copy in settings.instances}:
         return [f"the replica {name} lacks a copy of the present version: run 'tuchanka apply'"]
 
     async def has_settled() -> bool:
-        reports, wrong, lasting = await read_reports(deployment, name), list[str](), list[str]()
+        reports, wrong, need_restart = await read_reports(deployment, name), list[str](), list[str]()
         for report in reports:
-            kept = describe_copy(topology, cluster.instance(report.instance), name)
-            seen, is_following = await observe_server(machine, kept), report.state == "following"
+            copy = describe_copy(topology, cluster.instance(report.instance), name)
+            seen, is_following = await observe_server(machine, copy), report.state == "following"
             if not (is_following and (seen.streams or settings.delay_s)):
                 why = "it does not stream" if is_following else report.reason
-                wrong.append(f"{kept.name} on {name} does not follow ({why}): run 'tuchanka restore {name}'")
-            elif is_outdated(seen, control := await read_control_file(machine, kept)):
-                wrong.append(f"{kept.name} on {name} has not restarted with its settings: run 'tuchanka replicas'")
+                wrong.append(f"{copy.name} on {name} does not follow ({why}): run 'tuchanka restore {name}'")
+            elif is_outdated(seen, control := await read_control_file(machine, copy)):
+                wrong.append(f"{copy.name} on {name} has not restarted with its settings: run 'tuchanka replicas'")
             elif higher := _list_higher_limits(seen, control, settings):
-                restart = f"run 'systemctl restart {files.SERVER.format(kept.name)}' there"
-                lasting.append(f"{kept.name} on {name} keeps its higher {', '.join(higher)}: {restart}")
-        lines[:] = [*wrong, *lasting]
+                restart = f"run 'systemctl restart {files.SERVER.format(copy.name)}' there"
+                need_restart.append(f"{copy.name} on {name} keeps its higher {', '.join(higher)}: {restart}")
+        lines[:] = [*wrong, *need_restart]
         return not wrong or any(report.state in {"waiting", "rescued"} for report in reports)
 
     with suppress(DeadlineExceeded):  # the lines say why
@@ -79,6 +80,6 @@ async def _verify_replica(deployment: Deployment, cluster: Cluster, name: str) -
 
 
 def _list_higher_limits(seen: ReplicaSeen, control: str, settings: files.ReplicaSettings) -> list[str]:
-    """Return the limits that the primary has lowered; the keeper ends no query for these."""
+    """Return the limits, such as max_connections, that only the primary has lowered; no replica restarts for that."""
     least = least_settings(control).items()
     return [key for key, value in least if seen.limits.get(key, 0) > max(value, settings.limits.get(key, 0))]

@@ -9,7 +9,7 @@ OWED: ContextVar[list[str] | None] = ContextVar("owed", default=None)
 
 @contextmanager
 def collect_owed() -> Iterator[list[str]]:
-    """Collect the lines of ``note_owed`` inside the block."""
+    """Yield a list that collects the warnings of undone work which ``note_owed`` gets inside the block."""
     lines: list[str] = []
     with OWED.set(lines):
         yield lines

@@ -40,7 +40,7 @@ async def end_change(deployment: Deployment, entry: AnyEntry) -> None:
 
 
 async def end_stopping_changes(deployment: Deployment, clusters: Iterable[str]) -> None:
-    """End the changes that are over because these clusters run, and tell the nodes that have missed a record."""
+    """End the journal's open changes that a start of these clusters makes obsolete, and update the nodes' copies."""
     names = {*clusters}
     for entry in read_journal(deployment.path).entries:
         if entry.ENDS_WITH_START and entry.report and names & {*entry.report.clusters}:
@@ -50,7 +50,7 @@ async def end_stopping_changes(deployment: Deployment, clusters: Iterable[str]) 
 
 
 def _format_copy(folder: Path) -> str:
-    """Return the text of the nodes' file: the journal's reports without any state, or nothing to remove the file."""
+    """Return the text of the nodes' copy of the journal, which has only the reports; "" removes that file."""
     journal = read_journal(folder)
     return format_changes(journal.serial, journal.reports) if journal.serial else ""
 
@@ -72,17 +72,18 @@ class NodeCopies:
         self._turns, self._silent = defaultdict[str, asyncio.Lock](asyncio.Lock), set[str]()
 
     def _list_nodes(self) -> list[str]:
+        """Return the nodes that are set up far enough to hold a copy of the journal."""
         topology = self._deployment.topology
         stage = "setup" if topology.environment.owns_machines else "create"
         nodes = (node.name for cluster in topology.clusters for node in cluster.nodes)
         return [name for name in nodes if stage in self._deployment.stages(name)]
 
     async def send(self, event: str = "") -> None:
-        """Give the record, and a line for the event log, to the nodes that have answered so far."""
+        """Write the journal's reports, and ``event`` for the event log, to each node that has not gone silent."""
         await together(*(self._send_to(name, event) for name in self._list_nodes() if name not in self._silent))
 
     async def send_urgently(self) -> None:
-        """Return when one node of the urgent clusters has the record; the other nodes get it in the background."""
+        """Write the journal's reports to the nodes, but wait only until one node of the urgent clusters has them."""
         names = (name for name in self._list_nodes() if name not in self._silent)
         writes = {asyncio.create_task(self._send_to(name, "")): name for name in names}
         self._background |= writes
@@ -100,7 +101,10 @@ class NodeCopies:
             await asyncio.wait(self._background)
 
     async def send_last(self, event: str = "") -> None:
-        """Send the record. An empty record stays for as long as it has to overrule some node's older record."""
+        """Write the final reports to the nodes; delete the copies if no change is open and no node is silent.
+
+        An empty copy has to overrule a silent node's older copy.
+        """
         await self.send(event)
         if not (self._silent or read_journal(self._deployment.path).reports):
             edit_journal(self._deployment.path, lambda journal: replace(journal, serial=0))
@@ -108,7 +112,7 @@ class NodeCopies:
 
     @asynccontextmanager
     async def keep_fresh(self) -> AsyncIterator[None]:
-        """Show the nodes that the command is alive, until the block ends."""
+        """Rewrite the nodes' copies of the journal periodically in the block, to show that the command is alive."""
 
         async def renew(name: str) -> None:
             while True:
@@ -131,7 +135,7 @@ class NodeCopies:
                     renewal.cancel()
 
     async def _send_to(self, name: str, event: str) -> bool:
-        """Write the present record on a node, and say whether the node has answered."""
+        """Write the journal's reports on a node, log ``event`` there, and say whether the node has answered."""
         machine = self._unguarded.machine(name)
         async with self._turns[name]:
             argv = ["sh", "-ec", WRITE, "record", _format_copy(self._deployment.path), event]

@@ -47,11 +47,12 @@ class Task:
 
 
 async def _release_nothing() -> bool:
+    """Return false: the default ``release`` of a procedure, which leaves a failed change open."""
     return False
 
 
 async def hold_nothing() -> bool:
-    """Serve as the ``release`` of a procedure without holds, which a failure therefore does not leave open."""
+    """Return true: the ``release`` of a procedure with nothing to undo, so that a failure leaves no open change."""
     return True
 
 
@@ -80,7 +81,10 @@ class Procedure:
 
 
 async def carry_out(deployment: Deployment, procedure: Procedure, progress: Progress) -> None:
-    """Take the tasks, and verify the members. An error's hint says what remains, and how to go on."""
+    """Run a procedure's tasks, recorded in the journal if possible, then verify the clusters' health.
+
+    An error's hint says what remains, and how to go on.
+    """
     if (procedure.is_urgent and not _can_record_urgently(deployment)) or not is_readable(deployment.path):
         await take_tasks(procedure)
     else:
@@ -90,7 +94,7 @@ async def carry_out(deployment: Deployment, procedure: Procedure, progress: Prog
 
 
 async def take_tasks(procedure: Procedure, announce: Callable[[Task], Awaitable[None]] | None = None) -> None:
-    """Take the tasks without a record, such as within a task of another change; ``announce`` precedes each task."""
+    """Run a procedure's tasks without the journal, as within another change; ``announce`` is called before each."""
 
     async def take(tasks: Iterable[Task]) -> None:
         for task in tasks:
@@ -125,6 +129,7 @@ class _Run:
         self.has_changed = False
 
     async def take_all(self) -> None:
+        """Run the tasks while the nodes' copies of the journal are kept fresh, then send the nodes the outcome."""
         procedure = self.procedure
         try:
             async with self.copies.keep_fresh():
@@ -135,6 +140,7 @@ class _Run:
             await self.copies.send_last("" if procedure.is_urgent else event)
 
     async def _take_or_release(self) -> None:
+        """Run the tasks and record the outcome; after an error, try to release holds such as maintenance mode."""
         procedure = self.procedure
         try:
             await take_tasks(procedure, self._record_task)

@@ -42,7 +42,7 @@ FROM_ARCHIVE = "recover from the archive (docs/how-to/disaster.md)"
 
 
 def check_successor(replica: Replica, *, is_disaster: bool, force: bool) -> None:
-    """Refuse a replica that may not take over. Pure."""
+    """Refuse a replica that may not replace its cluster; in a disaster, ``force`` allows any undelayed one. Pure."""
     if replica.promotable:
         return
     if replica.delay_s:
@@ -63,7 +63,7 @@ def _refuse_running(name: str, what: str) -> DeploymentError:
 
 
 async def rule_out_primary(machine: Runner, kept: KeptInstance, node: str) -> None:
-    """Raise unless a node has a standby or no server, as seen from a machine. A rejected login shows neither."""
+    """Raise unless ``node`` has a standby or no server, as seen from ``machine``; a rejected login proves neither."""
     if machine.name == node:
         host, role = kept.paths.sockets, (await psql(machine, kept.port, ROLE, check=False)).stdout.strip()
     else:
@@ -112,7 +112,7 @@ async def check_disaster(servers: Servers, name: str, note: Note, *, force: bool
 
 
 def describe_disaster(servers: Servers, name: str, progress: Progress, *, force: bool) -> Procedure:
-    """Return the procedure of ``detach --disaster``. Without a lock it is not recorded; the replica has its marks."""
+    """Return the procedure of ``detach --disaster``; without a lock, only the replica's marker files record it."""
     cluster = servers.topology.find_replica(name)[0]
     answering: list[Node] = []
 
@@ -136,7 +136,10 @@ def describe_disaster(servers: Servers, name: str, progress: Progress, *, force:
 
 
 async def drain_archive(replica: Runner, kept: KeptInstance, timeout_s: float, note: Note, *, force: bool) -> str:
-    """Replay the archive to its end, and return any doubt. An isolated primary archives within ``timeout_s``."""
+    """Have the replica replay the whole archive; return why commits may still be missing, or "".
+
+    Raise if the archive grows within ``timeout_s``, as from an isolated primary. ``force`` accepts lost commits.
+    """
     try:
         newest = (await contents.choose_repository(replica, kept.name))[1].newest
     except Unavailable as error:
@@ -152,7 +155,7 @@ async def drain_archive(replica: Runner, kept: KeptInstance, timeout_s: float, n
 
 
 async def _replay_archived_wal(replica: Runner, kept: KeptInstance, note: Note, *, force: bool) -> str:
-    """Wait until the replica has the archive's last commit. Return a doubt unless that is proven."""
+    """Wait for the replay of the last archived commit; return why it may be missing, or "". ``force`` allows that."""
     try:
         point = await resolve_target(replica, kept.paths, LATEST, note)
     except (InputError, DeploymentError) as error:
@@ -178,6 +181,7 @@ async def _replay_archived_wal(replica: Runner, kept: KeptInstance, note: Note, 
 
 
 async def _has_left_archive(replica: Runner, kept: KeptInstance) -> bool:
+    """Force a restartpoint, and say whether the replica has replayed past the fork of a newer archived timeline."""
     _, way = await read_archive(replica, kept.name)
     # Only a restartpoint that finds no new checkpoint writes the replay's position to the control file.
     await psql_long(replica, kept.port, "checkpoint; checkpoint", what=f"the restartpoint of {kept.name}")
@@ -186,6 +190,7 @@ async def _has_left_archive(replica: Runner, kept: KeptInstance) -> bool:
 
 
 async def _replay_received_wal(replica: Runner, kept: KeptInstance, note: Note) -> ReplicaSeen:
+    """Wait until the replica has replayed all WAL that it has, and return its final state."""
     seen, moved_at = ReplicaSeen(runs=False), time.monotonic()
 
     async def has_ended() -> bool:
@@ -204,6 +209,6 @@ async def _replay_received_wal(replica: Runner, kept: KeptInstance, note: Note) 
 
 
 def describe_loss(instance: str, seen: ReplicaSeen) -> str:
-    """Say which commits a promotion loses. Pure."""
+    """Return the warning that names the commits which the promotion of a replica loses. Pure."""
     when = seen.committed_at and f"{datetime.fromtimestamp(seen.committed_at, UTC):%Y-%m-%d %H:%M:%S.%f} UTC, "
     return f"{instance}: all commits after {when or ''}LSN {seen.replayed} are lost, and so are its logical slots"

@@ -49,7 +49,7 @@ async def wait_for_replay(replica: Runner, kept: KeptInstance, position: int, se
 
 
 async def is_stopping(servers: Servers, name: str) -> bool:
-    """Say whether an interrupted detach has marked every node. Each node has to answer."""
+    """Say whether an interrupted detach has marked every node as superseded by this replica; all must answer."""
     nodes = servers.nodes(servers.topology.find_replica(name)[0])
     marks = {*await together(*(read_mark(node, files.SUPERSEDED) for node in nodes))}
     for other in marks - {"", name}:
@@ -88,6 +88,7 @@ def describe_detach(servers: Servers, replica: Servers, name: str, progress: Pro
 
 
 async def _catch_up(servers: Servers, name: str, progress: Progress) -> None:
+    """Wait until the replica has replayed each primary's current WAL, with a checkpoint on both sides."""
     cluster = servers.topology.find_replica(name)[0]
     with progress.step("catch up", name):
         for instance in () if await is_stopping(servers, name) else cluster.instances:
@@ -120,7 +121,10 @@ async def _find_end(node: Node, instance: Instance) -> tuple[int, int, str]:
 
 
 async def _transfer_last_wal(servers: Servers, name: str, instance: Instance) -> None:
-    """A primary's stop waits for no replica, so the newest copy may have to send the rest as a standby."""
+    """Get the stopped nodes' last WAL to the replica, if need be by starting the newest copy as its upstream.
+
+    A primary's stop waits for no replica.
+    """
     _, end, newest = max(await together(*(_find_end(servers.machine(node), instance) for node in instance.nodes)))
     node, replica = servers.machine(newest), servers.machine(name)
     kept = describe_copy(servers.topology, instance, name)

@@ -75,6 +75,8 @@ async def plan_refresh(
 
 
 async def _find_node(deployment: Deployment, copy: StagingCopy) -> Node:
+    """Return the first reachable node of the copied instance, or raise the first node's error."""
+
     async def reach(name: str) -> Node:
         await deployment.machine(name).run(["true"])
         return deployment.machine(name)
@@ -86,7 +88,7 @@ async def _find_node(deployment: Deployment, copy: StagingCopy) -> Node:
 
 
 async def refresh_copy(deployment: Deployment, planned: Refresh, progress: Progress) -> Recovered:
-    """Recover a new generation, and let it replace the existing copy.
+    """Recover a new staging copy from the archive, and put it in place of the existing copy.
 
     Raises:
         TuchankaError: a step has failed; the existing copy still serves, if there was space for both.
@@ -143,7 +145,7 @@ async def _recover(
     note: Note,
     point: RecoveryPoint,
 ) -> Recovered:
-    """Leave a stopped generation that is verifiably at the point, and has no ties to production."""
+    """Recover a staging copy's data directory ``generation`` to ``point``, cut it off from production, stop it."""
     copy = planned.copy
     instance, paths = copy.instance, copy.locate(generation)
     isolated = IsolatedCopy(host, instance.paths, paths, replace(point, repositories=(lent,)), note)
@@ -181,7 +183,7 @@ async def _write(host: Node, texts: dict[str, str]) -> None:
 
 
 async def has_copy(deployment: Deployment, copy: StagingCopy) -> bool:
-    """Lock the copy, and say whether it exists; raise ``DeploymentError`` if its directory has anything else."""
+    """Lock a staging copy, and say whether it exists; raise ``DeploymentError`` if its directory has other files."""
     host = server_of(deployment.topology, copy.host)
     await hosts.lock_copy(host, copy)
     facts = await hosts.read_facts(host, copy)

@@ -35,26 +35,26 @@ class Endpoint(Protocol):
 
     @property
     def port(self) -> int:
-        """The port of the side that follows, once it has the place."""
+        """The port of the new side after the cutover."""
 
     async def prepare(self, deployment: Deployment, old: Side, new: Side) -> None:
-        """Do what can be done while the old side serves."""
+        """Make the preparations for a cutover that are possible while ``old`` still serves."""
 
     async def take_back(self, deployment: Deployment) -> None:
         """Undo what ``prepare`` did."""
 
     async def home(self, deployment: Deployment) -> str:
-        """Return the node with the primary of the side that follows, whether it runs or not."""
+        """Return the node with the primary of the new side (the subscriber), whether it runs or not."""
 
     async def swap(self, deployment: Deployment, home: str) -> None:
-        """Bring the clients to the side that follows, whose databases are still closed; they wait for it."""
+        """Give the clients' port or VIPs to the new side, whose primary is on ``home``; its databases stay closed."""
 
     async def adopt(self, deployment: Deployment, home: str, progress: Progress) -> Deployment:
-        """Let the clusters and the lab know the new order, and return the lab that does."""
+        """Update the cluster software and the stored topology after a cutover, and return the updated deployment."""
 
 
 def endpoint_of(deployment: Deployment, move: Move) -> Endpoint | None:
-    """Return the place that changes hands with the move; ``None`` where clients have to be told another one."""
+    """Return the port or the VIPs that change sides at a cutover; None if clients need a new address instead."""
     if move.upgrades:
         return logical.versions(deployment, move)
     return VipExchange(move, deployment.topology) if move.vips else None
@@ -63,7 +63,7 @@ def endpoint_of(deployment: Deployment, move: Move) -> Endpoint | None:
 async def hand(
     deployment: Deployment, move: Move, endpoint: Endpoint, budget_s: float, progress: Progress
 ) -> tuple[Deployment, Move, float]:
-    """Let the side that follows take the place; return the lab that knows it, and the gap in seconds.
+    """Cut over, moving the clients' port or VIPs; return the updated deployment and move, and the downtime in s.
 
     Raises:
         DeadlineExceeded: over budget; nothing has happened.
@@ -107,7 +107,7 @@ async def _must_be_healthy(deployment: Deployment, cluster: Cluster) -> None:
 async def settle(
     deployment: Deployment, move: Move, endpoint: Endpoint, progress: Progress
 ) -> tuple[Deployment, Move]:
-    """Bring a hand-over to its end that was interrupted."""
+    """Complete an interrupted cutover if its swap has begun, else roll it back; return the deployment and move."""
     if move.state == "swapping":
         return await _go_on(deployment, move, endpoint, progress)
     if move.state == "handing over":
@@ -122,6 +122,7 @@ async def settle(
 
 
 async def _serve(deployment: Deployment, move: Move, endpoint: Endpoint, home: str) -> None:
+    """Give the port or VIPs to the new primary on the node ``home``, and open its databases to clients."""
     await endpoint.swap(deployment, home)
     # A synchronous standby may not be streaming from this server yet.
     opening = f"set synchronous_commit = local;\n{open_databases(move.limits)}"
@@ -131,7 +132,7 @@ async def _serve(deployment: Deployment, move: Move, endpoint: Endpoint, home: s
 async def _go_on(
     deployment: Deployment, move: Move, endpoint: Endpoint, progress: Progress
 ) -> tuple[Deployment, Move]:
-    """Do all that comes after the hand-over, and let the side that served follow: the way back."""
+    """Complete a cutover from the swap on, and subscribe the old side to the new; return the deployment and move."""
     home = await endpoint.home(deployment)
     await _serve(deployment, move, endpoint, home)
     deployment = await endpoint.adopt(deployment, home, progress)

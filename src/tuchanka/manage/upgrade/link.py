@@ -134,11 +134,7 @@ def get_versions(instance: Instance, upgrade: Upgrade) -> tuple[Instance, Instan
 async def check(
     deployment: Deployment, cluster: Cluster, instance: Instance, upgrade: Upgrade, progress: Progress
 ) -> None:
-    """Make an empty data directory of the new version, and have pg_upgrade compare it with the running server.
-
-    Raises:
-        DeploymentError: pg_upgrade refuses; everything is as it was.
-    """
+    """Have pg_upgrade check the running server against a new data directory, or undo that and raise its refusal."""
     old, new = get_versions(instance, upgrade)
     machine = deployment.machine(upgrade.node)
     with progress.step("check", upgrade.node):
@@ -236,7 +232,7 @@ async def put_configuration(deployment: Deployment, cluster: Cluster, new: Insta
 
 
 async def forget(deployment: Deployment, instance: Instance, upgrade: Upgrade) -> None:
-    """Remove all that a successful ``check`` has left, with pg_upgrade's reports."""
+    """Remove the new version's data, configuration and pg_upgrade reports that a successful ``check`` has left."""
     await take_back(deployment, instance, upgrade)
     _, new = get_versions(instance, upgrade)
     await storage.remove(deployment.machine(upgrade.node), pg_upgrade.work_folder(new.paths))

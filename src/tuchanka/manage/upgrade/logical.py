@@ -55,22 +55,22 @@ class SamePort:
 
     @property
     def clusters(self) -> tuple[Cluster, ...]:
-        """The instance's."""
+        """The only cluster that takes part, which is the instance's."""
         return (self.cluster,)
 
     @property
     def port(self) -> int:
-        """The instance's."""
+        """The instance's port, which the new version takes over at the cutover."""
         return self.following.port
 
     async def prepare(self, deployment: Deployment, old: Side, new: Side) -> None:
-        """Both versions run already."""
+        """Do nothing: a cutover between versions needs no preparation, because both run already."""
 
     async def take_back(self, deployment: Deployment) -> None:
-        """See ``prepare``."""
+        """Do nothing: ``prepare`` has changed nothing that a cancelled cutover would have to undo."""
 
     async def home(self, deployment: Deployment) -> str:
-        """Return the node whose data is a primary's."""
+        """Return the node on which the subscribing version's data directory has no standby.signal."""
         for name in self.following.nodes:
             signal = f"{self.following.paths.data}/standby.signal"
             if (await deployment.machine(name).run(["test", "-e", signal], check=False)).status != 0:
@@ -79,21 +79,24 @@ class SamePort:
         raise DeploymentError(what, where=self.following.name, hint="restore the primary first", code="no-primary")
 
     async def swap(self, deployment: Deployment, home: str) -> None:
-        """Swap the primary's servers, and at the same time those of the standbys if commits wait for them."""
+        """Put the other version on the instance's port, on the primary's node ``home`` and synchronous standbys."""
         standbys = [name for name in self.following.nodes if name != home and self.following.synchronous]
         # A standby that fails must not keep the databases closed; ``adopt`` tries it again, and reports the failure.
         early = apart(*(self._swap_node(deployment, name) for name in standbys))
         await together(self._swap_node(deployment, home), early)
 
     async def _swap_node(self, deployment: Deployment, node: str) -> None:
-        """Let the following version's server run on the instance's port of a node."""
+        """Stop both versions on a node, and start the subscribing one on the instance's port, unless that is done."""
         machine = deployment.machine(node)
         if await pg_ctl.port(machine, self.following.paths) != self.port:
             await together(servers.stop_server(machine, self.serving), servers.stop_server(machine, self.following))
             await pg_ctl.start_to_stay(machine, self.following.paths)
 
     async def adopt(self, deployment: Deployment, home: str, progress: Progress) -> Deployment:
-        """Let the standbys follow, and the stack and the lab know the version; what served runs beside it then."""
+        """Switch standbys, stack and topology to the new side's version, and return the updated deployment.
+
+        The version that served is started again beside it, on another port.
+        """
         with progress.step("swap", self.cluster.name):
             await together(*(self._swap_node(deployment, name) for name in self.following.nodes if name != home))
         with progress.step("adopt", self.cluster.name) as note:
@@ -109,7 +112,7 @@ class SamePort:
 
 
 def versions(deployment: Deployment, move: Move) -> SamePort:
-    """Return the instance in both versions."""
+    """Return an upgrade's endpoint: its instance in the serving and in the subscribing PostgreSQL version."""
     cluster = deployment.topology.cluster_with_instance(move.name)
     instance = cluster.instance(move.name)
     serving, following = (int(name.partition("@")[2]) for name in (move.serving, move.following))
@@ -117,11 +120,7 @@ def versions(deployment: Deployment, move: Move) -> SamePort:
 
 
 async def begin_upgrade(deployment: Deployment, instance: Instance, to: int, progress: Progress) -> Move:
-    """Make servers of the new version, and return the move to them; ``engine.follow`` copies.
-
-    Raises:
-        DeploymentError: it can't be done without a loss.
-    """
+    """Create empty servers of version ``to``, and return the recorded move to them; if it is refused, remove them."""
     source = await side_of(deployment, f"{instance.name}@{instance.postgresql}")
     try:
         await _make(deployment, replace(instance, postgresql=to), source.machine.name, progress)
@@ -136,6 +135,7 @@ async def begin_upgrade(deployment: Deployment, instance: Instance, to: int, pro
 
 
 async def _make(deployment: Deployment, new: Instance, primary: str, progress: Progress) -> None:
+    """Create and start empty servers of the version ``new`` beside the serving ones; ``primary`` is a node."""
     cluster = deployment.topology.cluster_with_instance(new.name)
     with progress.step("prepare", f"PostgreSQL {new.postgresql}"):
         await put_files(deployment, cluster, with_instance(deployment.topology, new), below=new.paths.config)
@@ -145,7 +145,7 @@ async def _make(deployment: Deployment, new: Instance, primary: str, progress: P
 
 
 async def ensure(deployment: Deployment, move: Move, progress: Progress) -> Move:
-    """Make the servers that follow anew where they are gone, as after a node's reset; the copy begins anew then."""
+    """Recreate the subscribing version's servers if they are gone, which restarts the copy; return the move."""
     try:
         await side_of(deployment, move.following)
     except DeploymentError:
@@ -157,10 +157,7 @@ async def ensure(deployment: Deployment, move: Move, progress: Progress) -> Move
 
 
 async def finish(deployment: Deployment, move: Move, note: Note = lambda _: None) -> None:
-    """End the upgrade: the version that follows is removed, and all that the move has made.
-
-    In that order: while it runs, it makes its slots anew.
-    """
+    """End an upgrade: remove the version that doesn't serve, and then the move's slots, which it would recreate."""
     both = versions(deployment, move)
     await must_serve(await side_of(deployment, move.serving), move)
     await servers.remove_servers(deployment, in_other_version(both.serving, both.following.postgresql))
@@ -191,7 +188,7 @@ session_replication_role = replica
 
 
 async def check_data_files(deployment: Deployment, instance: Instance, to: int) -> None:
-    """Refuse what can't be done with data files.
+    """Refuse ``upgrade --method physical`` where a copy of the data files can't be upgraded.
 
     Raises:
         InputError: the instance's version has no pg_createsubscriber, or it has tablespaces.
@@ -209,7 +206,7 @@ async def check_data_files(deployment: Deployment, instance: Instance, to: int) 
 
 
 async def copy_data_files(deployment: Deployment, move: Move, progress: Progress) -> Move:
-    """Replace the servers that follow by copies of the data files that do, too; return the move as it is kept.
+    """Build the new version's servers from a base backup, as subscribers of the old one; return the updated move.
 
     After an interruption the next call uses the base backup, or the new version's primary, if that is complete.
 
@@ -229,7 +226,7 @@ async def copy_data_files(deployment: Deployment, move: Move, progress: Progress
 
 
 async def _convert_copy(deployment: Deployment, move: Move, old: Side, new: Side, progress: Progress) -> None:
-    """Make the new version's primary of a base backup, and have it follow the old version."""
+    """Turn a base backup into the new version's primary, subscribed to the old: pg_createsubscriber, pg_upgrade."""
     machine, home = old.machine, old.machine.name
     half = old.paths.beside(".copy")
     with progress.step("base backup", home) as note:
@@ -286,6 +283,7 @@ def createsubscriber_command(old: Side, half: InstancePaths, follower: str, data
 
 
 async def _configure_copy(machine: Node, old: Side, half: InstancePaths) -> None:
+    """Write postgresql.conf for the intermediate copy ``half``: a local standby that archives and runs nothing."""
     config, name = old.paths.config, old.instance.name
     text = CONF.format(instance=name, config=config, data=half.data, sockets=PG_SOCKETS, port=old.port)
     text += "".join(f"{parameter} = '{value}'\n" for parameter, value in WITHOUT_SYNC.items())
@@ -294,6 +292,7 @@ async def _configure_copy(machine: Node, old: Side, half: InstancePaths) -> None
 
 
 async def _remove_copy(machine: Node, half: InstancePaths) -> None:
+    """Stop any work on the intermediate copy ``half`` of a physical upgrade, and delete its files."""
     await stop_work(machine, half)
     await storage.remove(machine, half.data, half.copying)
     await storage.remove_config(machine, half)

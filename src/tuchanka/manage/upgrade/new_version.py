@@ -61,10 +61,7 @@ async def adopt(
 
 
 async def put_files(deployment: Deployment, cluster: Cluster, now: Topology, *, below: str = "/") -> None:
-    """Put every file (below a folder) on the nodes that is another one with the topology ``now``.
-
-    What was changed by hand in the instances' files goes along.
-    """
+    """Write the nodes' files under ``below`` that the new topology ``now`` renders differently; keep manual edits."""
 
     async def on_machine(node: Node) -> None:
         before, after = machine_files(deployment.topology, node.name), machine_files(now, node.name)
@@ -85,17 +82,13 @@ async def put_files(deployment: Deployment, cluster: Cluster, now: Topology, *, 
 
 
 async def own_folders(node: Node, instance: Instance) -> None:
-    """Make the folders that the instance's version has its own in, as Debian's packages do."""
+    """Create the parent directories of this version's configuration and data, as Debian's packages do."""
     await storage.run_as_root(node, "give", (parent_of(instance.paths.config),))
     await storage.make_parents(node, instance.paths)
 
 
 def refuse_shared_directories(topology: Topology, new: Instance) -> None:
-    """Go on only where another version of an instance has directories of its own. Pure.
-
-    Raises:
-        InputError: one is in use by the version in the topology, or by another instance.
-    """
+    """Raise ``InputError`` if a data or WAL directory of ``new`` overlaps another version's or instance's. Pure."""
     for key, path in zip(("data_directory", "wal_directory"), new.paths.storage, strict=False):
         for other in topology.cluster_with_instance(new.name).instances:
             is_itself = (other.name, other.postgresql) == (new.name, new.postgresql)
@@ -180,7 +173,7 @@ async def make_standbys(deployment: Deployment, new: Instance, primary: str, not
 
 
 async def start_servers(deployment: Deployment, new: Instance, primary: str, names: tuple[str, ...]) -> None:
-    """Start the servers on these nodes; all but that on ``primary`` are its standbys."""
+    """Start another major version outside the stack on the nodes ``names``; all but ``primary`` are standbys."""
     address = deployment.topology.machine(primary).address
     source = f"host={address} port={new.port} user={new.paths.replicator} passfile={PASSWORD_FILE}"
     options = f"-p {new.port} {ALONE}"
@@ -198,7 +191,7 @@ async def start_servers(deployment: Deployment, new: Instance, primary: str, nam
 
 
 async def drop_copy_slots(deployment: Deployment, left: Instance) -> None:
-    """Drop the agent's slots from servers that have left the stack, where they would only retain WAL.
+    """Drop the resource agent's slots from the version ``left``, which the stack no longer manages; they retain WAL.
 
     A failure must not interrupt the cutover, because max_slot_wal_keep_size bounds a slot that stays.
     """
@@ -217,7 +210,7 @@ async def _clear(machine: Node, new: Instance) -> None:
 
 
 async def remove_servers(deployment: Deployment, new: Instance) -> None:
-    """Stop the servers, and remove their data and configuration."""
+    """Stop this major version of an instance on all its nodes, and delete its data and configuration."""
     refuse_shared_directories(deployment.topology, new)
 
     async def on_machine(machine: Node) -> None:

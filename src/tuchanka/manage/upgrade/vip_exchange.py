@@ -56,19 +56,15 @@ def check_endpoints(topology: Topology, source: Instance, target: Instance) -> N
 
 
 async def vip_pairs(deployment: Deployment, move: Move) -> dict[str, str]:
-    """Return which VIPs of the source and of the target can change places, by their names.
-
-    Raises:
-        InputError: clients would not find what they want behind them.
-    """
+    """Return source VIP → target VIP by name, for an exchange; raise ``InputError`` if it would misdirect clients."""
     source, target = (
         deployment.topology.cluster_with_instance(name).instance(name) for name in (move.source, move.target)
     )
     check_endpoints(deployment.topology, source, target)
     for instance in (source, target):
         side = await side_of(deployment, instance.name)
-        there = await databases_of(side)
-        if others := sorted(there.keys() - {*list_own_databases(side), *move.databases}):
+        databases = await databases_of(side)
+        if others := sorted(databases.keys() - {*list_own_databases(side), *move.databases}):
             what = f"serves {others[0]!r} behind the same VIP, and that database is not being moved"
             raise InputError(
                 what, where=instance.name, hint="move the whole instance, or cut over without --take-vip"
@@ -77,22 +73,19 @@ async def vip_pairs(deployment: Deployment, move: Move) -> dict[str, str]:
 
 
 def vip_changes(topology: Topology, move: Move) -> dict[IPv4Address, Vip]:
-    """Return address → the VIP that has to take its place, for the side that follows to have the clients'. Pure.
-
-    Empty where that is so already.
-    """
+    """Return address → the VIP that replaces it, to give the subscriber the clients' VIPs; empty if it has them."""
     vips = {vip.name: vip for cluster in topology.clusters for instance in cluster.instances for vip in instance.vips}
     at_source = {vip.name for vip in topology.cluster_with_instance(move.source).instance(move.source).vips}
     wanted = move.vips.values() if move.following == move.target else move.vips.keys()
-    found = dict[IPv4Address, Vip]()
+    changes = dict[IPv4Address, Vip]()
     for (vip, other), name in zip(move.vips.items(), wanted, strict=True):
         if name not in at_source:
-            found |= {vips[vip].address: vips[other], vips[other].address: vips[vip]}
-    return found
+            changes |= {vips[vip].address: vips[other], vips[other].address: vips[vip]}
+    return changes
 
 
 def with_changes(topology: Topology, found: Mapping[IPv4Address, Vip]) -> Topology:
-    """Return the topology with these VIPs in place of those with the addresses. Pure."""
+    """Return the topology with each VIP replaced by the one that ``found`` has for its address, if any. Pure."""
     for cluster in topology.clusters:
         for instance in cluster.instances:
             if not instance.has_vip:
@@ -114,18 +107,18 @@ class VipExchange:
 
     @property
     def found(self) -> dict[IPv4Address, Vip]:
-        """See ``changes``."""
+        """Address → the VIP that replaces it at the cutover; empty if the exchange is done."""
         return vip_changes(self.topology, self.move)
 
     @property
     def clusters(self) -> tuple[Cluster, ...]:
-        """One for each side, or the same for both."""
-        found = (self.topology.cluster_with_instance(name) for name in (self.move.serving, self.move.following))
-        return tuple({cluster.name: cluster for cluster in found}.values())
+        """The clusters of the move's two instances, without a duplicate."""
+        both = (self.topology.cluster_with_instance(name) for name in (self.move.serving, self.move.following))
+        return tuple({cluster.name: cluster for cluster in both}.values())
 
     @property
     def port(self) -> int:
-        """The same for both sides."""
+        """The PostgreSQL port, which is the same for both instances."""
         return self._instance(self.move.following).port
 
     def _instance(self, name: str) -> Instance:
@@ -137,6 +130,7 @@ class VipExchange:
         await together(*(self._lean(side, node) for side in (old, new) for node in side.others))
 
     async def _lean(self, side: Side, node: Node) -> None:
+        """Point a standby at its primary's node address instead of the VIP, and wait until it streams from there."""
         address = str(self.topology.machine(side.machine.name).address)
         await psql(node, side.port, LEAN.format(address=address))
 
@@ -152,11 +146,11 @@ class VipExchange:
         await together(*(psql(node, port, LEAN_NO_MORE) for node, port in nodes))
 
     async def home(self, deployment: Deployment) -> str:
-        """Return the node of the primary."""
+        """Return the node with the subscriber's primary."""
         return (await side_of(deployment, self.move.following)).machine.name
 
     async def swap(self, deployment: Deployment, home: str) -> None:
-        """Take every address from its node to that of its counterpart.
+        """Exchange the two instances' VIPs: start each on its counterpart's node, then stop it on its old node.
 
         For a moment both have it. That is safe, for neither lets clients in; and those who still ask the old node
         are sent away at once.
@@ -179,18 +173,20 @@ class VipExchange:
         await together(*(_set_vip(deployment, old, "stop", address) for address, old, _ in moves))
 
     async def adopt(self, deployment: Deployment, home: str, progress: Progress) -> Deployment:
-        """Let the stack, the standbys and the lab know which VIPs are whose."""
-        now = with_changes(self.topology, self.found)
-        adopted = deployment.at(now)
+        """Write the exchanged VIPs into the stack, the nodes' files and the topology; return the new deployment."""
+        exchanged = with_changes(self.topology, self.found)
+        adopted = deployment.at(exchanged)
         for cluster in self.clusters:
             with progress.step("adopt", cluster.name) as note:
                 await set_maintenance(deployment, cluster, "on", note)
-                await put_files(deployment, cluster, now)
-                await reconfigurer_of(deployment, cluster).adopt_vips(deployment, cluster, now.cluster(cluster.name))
+                await put_files(deployment, cluster, exchanged)
+                await reconfigurer_of(deployment, cluster).adopt_vips(
+                    deployment, cluster, exchanged.cluster(cluster.name)
+                )
         await self.take_back(deployment)
         for cluster in self.clusters:
             with progress.step("healthy", cluster.name) as note:
-                after = now.cluster(cluster.name)
+                after = exchanged.cluster(cluster.name)
                 await set_maintenance(adopted, after, "off", note)
         text = deployment.folder.read_topology()
         keep_topology(deployment.folder, with_vips(text, self.found), deployment.snapshots())
