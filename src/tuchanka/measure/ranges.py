@@ -16,18 +16,18 @@ def numbers_in(ranges: Iterable[Sequence[int]]) -> frozenset[int]:
 
 
 def joined(ranges: Iterable[Sequence[int]]) -> tuple[Range, ...]:
-    """Return closed ranges in order, those that touch or overlap as one."""
-    found: list[Range] = []
-    for first, last in sorted((one[0], one[1]) for one in ranges):
-        if found and first <= found[-1][1] + 1:
-            found[-1] = (found[-1][0], max(found[-1][1], last))
+    """Return the closed ranges sorted, with those that touch or overlap merged."""
+    merged: list[Range] = []
+    for first, last in sorted((pair[0], pair[1]) for pair in ranges):
+        if merged and first <= merged[-1][1] + 1:
+            merged[-1] = (merged[-1][0], max(merged[-1][1], last))
         else:
-            found.append((first, last))
-    return tuple(found)
+            merged.append((first, last))
+    return tuple(merged)
 
 
 def without(ranges: Iterable[Range], others: Sequence[Range]) -> tuple[Range, ...]:
-    """Return what is in the ranges and in none of the others; all are in order and apart."""
+    """Return the closed ``ranges`` minus ``others``; both must be sorted and free of overlaps."""
     left: list[Range] = []
     for low, last in ranges:
         first = low

@@ -38,7 +38,7 @@ class Objectives:
     def to_event(
         self, t: float, application: str = "", note: str = "", *, is_simulated: bool = False
     ) -> DrillStarted:
-        """Return the event that records these objectives, and who pursues them."""
+        """Return the event that starts a drill at the time ``t``, with these objectives and who runs it where."""
         user, host = identify_operator()
         limits = (self.max_outage_s, self.max_lost, self.max_lost_s)
         return DrillStarted(t, user, host, application, *limits, note, is_simulated)
@@ -58,7 +58,7 @@ class Recovery:
 
 
 def measure_recovery(trial: TrialRecord) -> Recovery:
-    """Return what a trial achieved."""
+    """Return the longest outage and the lost commits of a trial, to compare with the RTO and the RPO."""
     database_s = _longest_outage(trial)
     application = application_figures(trial)
     application_s = application.outage_s if application else 0.0
@@ -71,7 +71,7 @@ def measure_recovery(trial: TrialRecord) -> Recovery:
 
 
 def _longest_outage(trial: TrialRecord) -> float | None:
-    """Return the longest write outage; the outages that a fault caused count as one, as in the trial's reaction."""
+    """Return a trial's longest write outage in s, or None if one never ended; a fault's outages count as one."""
     every = outages(service_beats(trial))
     lengths = [outage.over - outage.began for outage in every if outage.over is not None]
     if len(lengths) < len(every):

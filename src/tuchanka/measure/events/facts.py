@@ -40,7 +40,7 @@ class ArchiveFacts:
 
     @property
     def behind(self) -> bool:
-        """Whether the keeper and the archiver still have something to do."""
+        """Whether WAL files are queuing for the archive, or the archive has gaps."""
         return self.waiting >= FEW_FILES or bool(self.gaps)
 
 
@@ -95,7 +95,7 @@ class NodeFacts:
         return self.instances or {}
 
     def encoded(self) -> dict[str, Any]:
-        """Return the form that a history keeps."""
+        """Return these facts as JSON values for a run's history, without the unknown ones."""
         return asdict(self, dict_factory=_omit_unknown)
 
 

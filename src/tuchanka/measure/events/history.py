@@ -39,11 +39,7 @@ def to_json(event: Event) -> str:
 
 
 def from_json(line: str, *, where: str = "history") -> Event:
-    """Read one line of a history.
-
-    Raises:
-        InputError: the line is no event of this version.
-    """
+    """Parse one line of a run's history; raise ``InputError`` if it is no event of this version."""
     hint = "check whether the file was truncated or edited"
     try:
         values: dict[str, Any] = json.loads(line)
@@ -80,6 +76,7 @@ def _find_malformed(event: Event) -> str:
 
 
 def _are_ranges(ranges: list[list[int]], most: float = math.inf) -> bool:
+    """Say whether all items are [first, last] pairs that together cover at most ``most`` numbers."""
     return all(len(pair) == 2 and pair[0] <= pair[1] for pair in ranges) and length(joined(ranges)) <= most
 
 
@@ -109,11 +106,7 @@ def read_history(lines: Iterable[str], *, where: str = "history") -> Iterator[Ev
 
 
 def stream(path: Path) -> Iterator[Event]:
-    """Yield the events of a history as they are read.
-
-    Raises:
-        InputError: it can't be read, or isn't one.
-    """
+    """Yield the events of a history file as they are read; raise ``InputError`` if it is unreadable or invalid."""
     try:
         with path.open(encoding="utf-8-sig") as text:
             yield from read_history(read_lines(text, where=str(path), hint=HINT), where=str(path))

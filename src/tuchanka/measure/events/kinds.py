@@ -89,7 +89,7 @@ class CampaignPlanned(Event):
     workload: str = ""
 
     def values(self) -> dict[str, Any]:
-        """Return the event's values as JSON holds them; without a load there is no word of it, as of old."""
+        """Return the event's fields for JSON, without ``load`` and ``workload`` if they are empty."""
         values = Event.values(self)
         for name in ("load", "workload"):
             if not values[name]:
@@ -381,7 +381,7 @@ class Audited(Event):
     power_log: bool = False
 
     def values(self) -> dict[str, Any]:
-        """Return the event's values as JSON holds them; without a power log there is no word of it, as of old."""
+        """Return the event's fields for JSON, without ``power_log`` if it is false."""
         return {
             "t": self.t,
             "trial": self.trial,

@@ -54,11 +54,7 @@ class Table:
 
     @classmethod
     def of(cls, run: str, given: str | None = None, owner: str = "") -> Table:
-        """Return the table that a run writes to: the one that was ``given``, else one of its own.
-
-        Raises:
-            InputError: it is no table's name.
-        """
+        """Return the user's ``given`` table for a run's test writes, or a new one; ``InputError`` for a bad name."""
         if given is None:
             return cls(f"{SCHEMA}.beats_{run}", run, owner=owner)
         if not _NAME.fullmatch(given):
@@ -66,7 +62,7 @@ class Table:
         return cls(given, owner or run, own=False)  # a row has no other place to say whose it is
 
     def beside(self, user: str) -> Table:
-        """Return the same in a schema that belongs to this account alone."""
+        """Return this table in a schema of the role ``user``, for when another role owns the usual schema."""
         schema = identifier(f"{SCHEMA}_{user}")
         return replace(self, schema=schema, name=f"{schema}.beats_{self.run}")
 
@@ -87,18 +83,18 @@ class Table:
 
     @property
     def remove(self) -> tuple[str, ...]:
-        """SQL that takes away what is ours; the second may fail, where another run has a table there."""
+        """SQL that drops our table and its schema (which fails if shared), or deletes our rows of a user's table."""
         if self.own:
             return drop(self.name), drop_schema(self.name)
         return (self.forget(self.run),)
 
     def forget(self, run: str) -> str:
-        """SQL that takes the rows of a run away."""
+        """SQL that deletes the rows of a run, without waiting for a synchronous standby."""
         return f"{LOCAL}DELETE FROM {self.name} WHERE run = {literal(run)}"
 
     @property
     def hanging(self) -> str:
-        """SQL for how many commits of this run the server lets wait, and for what."""
+        """SQL for the number of this run's INSERTs that are still active, and their wait event."""
         return f"SELECT count(*), max(wait_event) {self._ours}"
 
     @property
@@ -119,7 +115,7 @@ class Table:
         return f"SELECT DISTINCT run FROM {self.name} WHERE run <> {literal(self.run)} ORDER BY 1"
 
     def write(self, seq: int, written: float) -> str:
-        """SQL that commits a beat, and says which server did."""
+        """SQL that inserts test write number ``seq`` with the time ``written``, and returns the server's identity."""
         return (
             f"INSERT INTO {self.name} (run, first, last, written) "
             f"VALUES ({literal(self.run)}, {seq}, {seq}, {written!r}) RETURNING {SERVER}"
@@ -127,21 +123,21 @@ class Table:
 
     @property
     def newest(self) -> str:
-        """SQL for the newest beat, and when it was written."""
+        """SQL for the number and the time of this run's newest test write."""
         return f"SELECT last, written FROM {self.name} WHERE run = {literal(self.run)} ORDER BY first DESC LIMIT 1"
 
     @property
     def found(self) -> str:
-        """SQL for what is there, and whether the server that says so has ended its recovery."""
+        """SQL for whether the server is in recovery, and this run's stored write numbers as "1-5,7-9"."""
         return (
             "SELECT pg_is_in_recovery(), (SELECT string_agg(first || '-' || last, ',' ORDER BY first) "
             f"FROM {self.name} WHERE run = {literal(self.run)})"
         )
 
     def fold(self, up_to: int) -> str:
-        """SQL that makes one row of each run of beats without a gap, up to a number.
+        """SQL that merges the rows of consecutive test writes up to ``up_to``, to keep the table small.
 
-        What is folded was there: a fold that a failover loses, loses no beat and finds none.
+        The stored numbers stay the same, so it is harmless if a failover loses this statement.
         """
         return (
             f"WITH old AS (DELETE FROM {self.name} WHERE run = {literal(self.run)} AND first <= {up_to} "
@@ -153,7 +149,7 @@ class Table:
 
 
 def ranges(text: str | None) -> list[list[int]]:
-    """Return the ranges that ``found`` tells, those that touch as one."""
+    """Parse stored write numbers such as "1-5,7-9" into [first, last] pairs, merging those that touch."""
     parts = ([*map(int, part.split("-"))] for part in (text or "").split(",") if part)
     return [[first, last] for first, last in joined(parts)]
 
@@ -170,10 +166,10 @@ PUBLISHED = "SELECT pubname FROM pg_publication WHERE puballtables ORDER BY 1 LI
 
 
 def drop(table: str) -> str:
-    """SQL that takes a table away."""
+    """Return SQL that drops a table, without waiting for a synchronous standby."""
     return f"{CONFIGURED_PATH}{LOCAL}DROP TABLE IF EXISTS {table}"
 
 
 def drop_schema(table: str) -> str:
-    """SQL that takes away the schema that one of our tables was in; it fails while another one is there."""
+    """Return SQL that drops the schema of a qualified table name; it fails while the schema has another table."""
     return f"{CONFIGURED_PATH}{LOCAL}DROP SCHEMA IF EXISTS {table.rpartition('.')[0]}"

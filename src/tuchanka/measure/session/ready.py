@@ -101,12 +101,12 @@ class Fed:
 
     @property
     def name(self) -> str:
-        """What it calls itself there."""
+        """The standby's application_name in pg_stat_replication, or a placeholder."""
         return self.row["name"] or "a standby without a name"
 
 
 def judge(seen: Sequence[Seen], instance: Instance | None = None) -> Readiness:
-    """Return the readiness of the queried servers; ``instance`` describes them, if there is a topology."""
+    """Return whether each queried standby could take over now; ``instance`` describes them, if a topology does."""
     unique, aliases = _merge_duplicates(seen)
     primaries = [
         server for server in unique if server.identity and not server.identity.in_recovery and not server.several
@@ -153,7 +153,7 @@ def judge(seen: Sequence[Seen], instance: Instance | None = None) -> Readiness:
 
 
 def add_dependencies(readiness: Readiness, primary: str | None, inventories: Mapping[str, Inventory]) -> Readiness:
-    """Return the verdict with the comparison of the nodes' inventories in place of what SQL has shown of that."""
+    """Return the verdict with the nodes' extensions, libraries and locales compared, not just what SQL shows."""
 
     def merge(node: str, reasons: tuple[Finding, ...]) -> tuple[Finding, ...]:
         if compared := tuple(compare_inventories(node, primary, inventories)):
@@ -431,7 +431,7 @@ def _check_standbys_left(standby: Seen, fed: Sequence[Fed]) -> Iterator[Finding]
 
 
 def _list_lacks(server: Seen) -> Iterator[Finding]:
-    """Yield the missing dependencies that one connection shows."""
+    """Yield a finding for each locale or extension that a server's databases need and its machine lacks."""
     if locale := server.facts.get("lacks_locale"):
         yield report_lack(Dependency("locale", locale, "a database"))
     for name in server.facts.get("lacks_extensions", ()):

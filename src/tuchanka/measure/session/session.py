@@ -64,7 +64,7 @@ class Screen(Protocol):
         ...
 
     def show(self, status: str) -> None:
-        """Show how it is just now."""
+        """Replace the status line."""
         ...
 
 
@@ -151,13 +151,14 @@ class Session:
         self._telling = asyncio.Lock()
 
     def _served(self, server: str) -> None:
-        """Note who committed a write; a change that no outage tells of is told by itself."""
+        """Note which server committed a write; on a change, schedule a report in case no outage reports it."""
         if server != self._writes_to:
             self._writes_to, self.disturbed_at = server, _now()
             if self._told:
                 self._begin(self._tell_change(server))
 
     async def _tell_change(self, server: str) -> None:
+        """After a delay, report that writes go to a new server, unless an outage has reported or will report that."""
         await asyncio.sleep(DEADLINE_S + SETTLE_S)
         async with self._telling:
             if self._told != server == self._writes_to and self.outages.since is None:
@@ -169,7 +170,7 @@ class Session:
     # The course.
 
     async def measure(self, about: About) -> None:
-        """Beat until the duration is over or ``stop`` is set."""
+        """Send test writes and reads until the duration is over or ``stop`` is set; ``about``: the first primary."""
         rate = self.options.rate if self.options.read_only else await self.visit.warm_up(self.options.rate)
         if rate < self.options.rate:
             self.screen.say(words.slower(rate, self.visit.answers_in_s))
@@ -182,7 +183,7 @@ class Session:
         self._keep(options.objectives.to_event(now, kind, options.note, is_simulated=options.is_simulated))
         self.trials.begin(now, self.primary)
         streams = _streams(self.options, self.visit, self.servers)
-        chore = asyncio.create_task(self._look_after())
+        housekeeping = asyncio.create_task(self._look_after())
         try:
             async with self._run_application():
                 async for tick in ticks(rate, self.options.duration_s, self.stop):
@@ -194,9 +195,9 @@ class Session:
             while self._tasks:  # an outage that ends now is told, too
                 await asyncio.gather(*self._tasks)
         finally:
-            for task in (chore, *self._tasks):
+            for task in (housekeeping, *self._tasks):
                 task.cancel()
-            (result,) = await asyncio.gather(chore, return_exceptions=True)
+            (result,) = await asyncio.gather(housekeeping, return_exceptions=True)
             for stream in streams[1:]:
                 await stream.connections.close()
             self._thinner.flush()
@@ -219,7 +220,7 @@ class Session:
         )
 
     def take_attempt(self, attempt: Attempt) -> None:
-        """Take an attempt of the application, and say when the application starts, fails or recovers."""
+        """Record an attempt of the user's application, and print when the application starts, fails or recovers."""
         watch = self.application
         started, outage = watch.has_succeeded, watch.current
         watch.feed(attempt)
@@ -236,11 +237,13 @@ class Session:
             self.screen.say(words.application_back(watch.outages[-1]))
 
     def _begin(self, work: Coroutine[Any, Any, None]) -> None:
+        """Run ``work`` as a background task, which the measurement awaits before it ends."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     async def _beat(self, stream: Stream, tick: Tick, *, first: bool) -> None:
+        """Send one stream's probe for a tick, and record the results; the ``first`` stream defines outages."""
         events = await stream.beat(tick.seq, tick.due, Deadline(DEADLINE_S))
         if first and not events:
             self.outages.end(tick.seq, None)
@@ -259,6 +262,7 @@ class Session:
                 self._take(as_write(event, tick.seq))
 
     def _take_role(self, probe: RoleProbe) -> None:
+        """Record a node's role, and warn if there are two primaries."""
         self.on_beat(probe)
         if self.servers.roles.get(probe.node) != probe.role:
             self.disturbed_at = probe.t
@@ -266,7 +270,7 @@ class Session:
             self.screen.say(words.two_primaries(primaries))
 
     def _take(self, write: Write) -> None:
-        """Take a write's outcome."""
+        """Record a test write's outcome, and schedule the report of each outage that it ends."""
         if not self.commits.outcomes:
             self.screen.say(words.first(write))
         self.commits.feed(write)
@@ -290,7 +294,7 @@ class Session:
             self._begin(self._tell(over))
 
     async def _ask_why(self) -> None:
-        """Ask the server what commits wait for; where the way to it has failed, it won't say."""
+        """Query and store the wait event of this run's hanging commits; an unreachable server leaves it unknown."""
         answer, _ = await asked(self.visit.questions, self.visit.table.hanging, Deadline(DEADLINE_S))
         if answer.rows and self.outages.since is not None:
             self.servers.waits_for = answer.rows[0][1] or ""
@@ -298,7 +302,7 @@ class Session:
     # Telling, counting.
 
     async def _tell(self, over: Over) -> None:
-        """Count what the primary has now, and say in a line what the outage was."""
+        """Print an outage that has ended, with the commits lost and the primaries before and after it."""
         self.trials.hit(over.outage.began, self.servers.name(self._told, self.options.name))
         async with self._telling:
             before = self.servers.known.get(self._told)
@@ -311,7 +315,7 @@ class Session:
             self.screen.say(line)
 
     async def _who(self) -> Server | None:
-        """Return who is primary now, and remember that it was told."""
+        """Query the primary, note it as reported, and return it; without an answer, return the last one reported."""
         answer, connection = await asked(self.visit.asks, ABOUT, Deadline(FIRST_S))
         if answer.rows and connection:
             self.servers.meet(connection, About.of(answer.rows[0]))
@@ -319,25 +323,25 @@ class Session:
         return self.servers.known.get(self._told)
 
     async def count(self) -> int | None:
-        """Count the commits that are there; return how many more are gone than before, None if that is unknown."""
+        """Check the stored test writes; return how many acknowledged ones are newly lost, or None if unknown."""
         if self.options.read_only:
             return None
         up_to = self.outages.settled
-        found = await self.visit.count(COUNT_S)
-        if found is None:
+        stored = await self.visit.count(COUNT_S)
+        if stored is None:
             return None
-        self.trials.counted(_now(), up_to, found)
-        return self.commits.compare(found, up_to)
+        self.trials.counted(_now(), up_to, stored)
+        return self.commits.compare(stored, up_to)
 
     def judged(self, found: TransactionsJudged | None) -> None:
-        """Keep what the transactions beside the beats have shown, and say it."""
+        """Record and print the verdict on the workload's transactions, if there is one."""
         if found:
             self._keep(found)
             for line in words.transactions(found):
                 self.screen.say(line)
 
     async def finish(self) -> bool:
-        """Count everything once more, take the table away, and return whether that is gone."""
+        """Count the stored writes a last time, remove the test table, and return whether nothing is left behind."""
         now, up_to, since = _now(), self.commits.up_to, self.outages.since
         if since is not None:
             self.trials.hit(since, self.primary)
@@ -348,23 +352,23 @@ class Session:
             return True
         if since is not None:
             self.screen.say(words.away_at_the_end(now - since, self.servers.waits_for, AWAY_COUNT_S))
-        found = await _unless(self.hurry, self.visit.count(COUNT_S if since is None else AWAY_COUNT_S))
-        if found is not None:
-            self.commits.compare(found, up_to)
+        stored = await _unless(self.hurry, self.visit.count(COUNT_S if since is None else AWAY_COUNT_S))
+        if stored is not None:
+            self.commits.compare(stored, up_to)
         self.trials.end(now, self.problem)
-        if found is not None:
-            self.trials.last_count(_now(), up_to, found)
+        if stored is not None:
+            self.trials.last_count(_now(), up_to, stored)
         self._keep(Clock(_now(), time.time()))
-        gone = await _unless(self.hurry, self.visit.leave(COUNT_S if found is not None else DEADLINE_S))
-        gone = gone or await self.visit.leave(HURRIED_S)
+        is_removed = await _unless(self.hurry, self.visit.leave(COUNT_S if stored is not None else DEADLINE_S))
+        is_removed = is_removed or await self.visit.leave(HURRIED_S)
         await self.visit.close()
-        self.counted = found is not None
-        return gone
+        self.counted = stored is not None
+        return is_removed
 
     # What goes on beside the beats.
 
     async def _look_after(self) -> None:
-        """Show once a second how it is; note the clock, keep the table small, and end trials whose outage is over."""
+        """Each second, show the status; also record the clock, compact the test table, and end recovered trials."""
         clock = fold = _now()
         while not await stopped_before(_now() + 1.0, self.stop):
             now = _now()
@@ -393,7 +397,7 @@ class Session:
             self._application_failed_at = None
 
     def stale(self) -> list[str]:
-        """Return where reads aren't fresh."""
+        """Return the names of the read endpoints whose reads are not fresh."""
         return [name for name, reads in self.reads.items() if not reads.fresh]
 
     def next_trial(self) -> None:
@@ -404,19 +408,19 @@ class Session:
 
     @property
     def primary(self) -> str:
-        """The name of whom writes go to."""
+        """The name of the server that the writes go to."""
         return self.servers.name(self._writes_to, self.options.name)
 
 
 def _streams(options: MeasureOptions, visit: Visit, servers: Servers) -> list[Stream]:
-    """Return what beats: first what the outages are told by."""
-    own = visit.connections
+    """Return the probes of each tick: first the primary's, which defines outages, then readers and role probes."""
+    connections = visit.connections
     reads = [(name, Connections(to, OTHERS)) for name, to in options.reads]
     nodes = [(name, Connections(to, OTHERS, partial(servers.meet, node=name))) for name, to in options.nodes]
     called: dict[str, str] = {}
     asked_nodes = [Node(options.name, name, guest.ROLE, to, called) for name, to in nodes]
     if options.read_only:
-        first = Reader(options.name, PRIMARY, guest.ANSWERS, own, needs_row=True)
+        first = Reader(options.name, PRIMARY, guest.ANSWERS, connections, needs_row=True)
         return [
             first,
             *(Reader(options.name, name, guest.ANSWERS_ANYWHERE, to) for name, to in reads),
@@ -424,12 +428,14 @@ def _streams(options: MeasureOptions, visit: Visit, servers: Servers) -> list[St
         ]
     newest = visit.table.newest
     readers = [Reader(options.name, name, newest, to) for name, to in reads]
-    writer = Writer(options.name, visit.table.write, own, options.reconnect, servers.note_refusal, visit.make_again)
+    writer = Writer(
+        options.name, visit.table.write, connections, options.reconnect, servers.note_refusal, visit.make_again
+    )
     return [writer, *readers, *asked_nodes]
 
 
 async def _unless[T](hurried: asyncio.Event, work: Coroutine[Any, Any, T]) -> T | None:
-    """Return what comes of it, or None if the user doesn't want to wait."""
+    """Return the result of ``work``, or cancel it and return None as soon as ``hurried`` is set."""
     task, hurry = asyncio.create_task(work), asyncio.create_task(hurried.wait())
     await asyncio.wait({task, hurry}, return_when=asyncio.FIRST_COMPLETED)
     hurry.cancel()

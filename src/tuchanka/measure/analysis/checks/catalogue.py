@@ -123,19 +123,18 @@ EXAMINERS: tuple[Examiner, ...] = (
 
 
 def examine(trial: TrialRecord, examiners: Sequence[Examiner] = EXAMINERS) -> tuple[CheckResult, ...]:
-    """Make the checks that the trial's promises name, or, where it names none, those that every cluster promises.
+    """Return the results of the checks that a trial promises, or of the default checks if it promises none.
 
-    Of a trial without a fault nothing can be checked; nor can a promise whose check isn't here, as one of a later
-    version.
+    All are "not checked" if no fault was injected, and so is a check that this version lacks.
     """
     promised = trial.started.promises
     # A measurement has one verdict on the transactions of all its trials, in the last of them.
     named = {*promised, "transactions"} if trial.transactions else set(promised)
     named |= drill.select_checks(trial)
-    chosen = [one for one in examiners if (one.name in named if promised else one.always)]
+    chosen = [item for item in examiners if (item.name in named if promised else item.always)]
     nothing = Judgement("not checked", "no fault was injected")
-    found = {one.name: one.examine(trial) if trial.injected is not None else nothing for one in chosen}
-    words = {one.name: one.promise for one in chosen} | promised
+    judgements = {item.name: item.examine(trial) if trial.injected is not None else nothing for item in chosen}
+    words = {item.name: item.promise for item in chosen} | promised
     unknown = Judgement("not checked", "this version has no such check")
-    results = found | {name: unknown for name in promised if name not in found}
-    return tuple(CheckResult(name, words[name], one.outcome, one.detail) for name, one in results.items())
+    results = judgements | {name: unknown for name in promised if name not in judgements}
+    return tuple(CheckResult(name, words[name], item.outcome, item.detail) for name, item in results.items())

@@ -51,14 +51,14 @@ class Dependencies:
     kinds: array[int] = field(default_factory=lambda: array("b"))
 
     def add(self, source: int, target: int, kind: Kind) -> None:
-        """Add an edge, unless it leads nowhere."""
+        """Add a dependency edge, unless it would lead from a node to itself."""
         if source != target:
             self.sources.append(source)
             self.targets.append(target)
             self.kinds.append(kind)
 
     def new_node(self) -> int:
-        """Return a place for edges to lead through."""
+        """Add an auxiliary node, which is no transaction and only bundles edges, and return its number."""
         self.nodes += 1
         return self.nodes - 1
 
@@ -73,7 +73,7 @@ class _Unread:
         self.downwards = self._chain(list(self.at)[::-1])[::-1]
 
     def _chain(self, writers: list[int]) -> list[int]:
-        """Return a place for each writer, from which it and those before it are reached."""
+        """Return for each writer a graph node from which that writer and all earlier ones in the list are reached."""
         places: list[int] = []
         for writer in writers if len(writers) > 1 else ():
             places.append(self.graph.new_node())
@@ -83,7 +83,7 @@ class _Unread:
         return places or writers
 
     def follow(self, number: int, kind: Kind) -> None:
-        """Put all of them after a transaction, but itself."""
+        """Add edges from the transaction ``number`` to every other writer of an element that no one has read."""
         at = self.at.get(number)
         if not self.at:
             return
@@ -106,7 +106,7 @@ class Orders:
     unread: dict[Hashable, _Unread] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        """Put the writers of each list in their order."""
+        """Add the write-write edges of each list, in the order that its longest read shows."""
         transactions = self.history.transactions
         for key, writers in self.history.writers.items():
             places = {element: at for at, element in enumerate(dict.fromkeys(self.history.longest.get(key, ())))}
@@ -125,12 +125,12 @@ class Orders:
                 self.unread[key].follow(known[-1], Kind.WROTE_AFTER)
 
     def writer(self, key: Hashable, element: Hashable) -> int | None:
-        """Return who wrote it, if that may have happened."""
+        """Return the transaction that appended an element to the list ``key``; None if it is unknown or failed."""
         number = self.history.writers[key].get(element)
         return None if number is None or self.history.transactions[number].outcome == "fail" else number
 
     def reader(self, number: int, read: Read) -> None:
-        """Put a reader between the writer whose element it saw last, and the one whose element it didn't see."""
+        """Add the edges of a read: from the writer of its last element, and to the writer of the next element."""
         places = self.places.get(read.key)
         if places is None:
             return  # that list was never written
@@ -156,7 +156,7 @@ class Orders:
 
 
 def dependencies(history: History) -> Dependencies:
-    """Return what the reads and the clock say of the order of the transactions."""
+    """Return the dependency graph of a history's transactions: write-write, write-read, read-write and real time."""
     graph = Dependencies(len(history.transactions))
     orders = Orders(history, graph)
     for number, read in reads(history):
@@ -166,7 +166,7 @@ def dependencies(history: History) -> Dependencies:
 
 
 def _moments(transactions: list[Transaction], graph: Dependencies) -> None:
-    """Put each transaction after all that had ended when it began: through a chain of moments, not each by each."""
+    """Add real-time edges to each transaction from all that had committed before it began, via a chain of nodes."""
     ends = sorted((done.ended, number) for number, done in enumerate(transactions) if done.outcome == "ok")
     moment, passed = -1, 0
     for number, begun in enumerate(transactions):
@@ -184,7 +184,7 @@ def _moments(transactions: list[Transaction], graph: Dependencies) -> None:
 
 
 def plain_anomalies(history: History) -> Iterator[Anomaly]:
-    """Yield what is wrong with single reads and transactions."""
+    """Yield the anomalies that need no dependency graph, such as dirty reads, lost updates and duplicate elements."""
     for shorter, longer in history.contradictions:
         yield Anomaly(
             "incompatible-order", _readers(history, shorter, longer), shorter.key, _parting(shorter, longer)
@@ -201,16 +201,16 @@ def plain_anomalies(history: History) -> Iterator[Anomaly]:
 
 
 def _readers(history: History, *wanted: Read) -> tuple[int, ...]:
-    """Return for each value the first who read it."""
-    found = (
-        next((number for number, read in history.readers[one.key] if read.elements == one.elements), None)
-        for one in wanted
+    """Return for each of the ``wanted`` reads the first transaction that read the same elements."""
+    numbers = (
+        next((number for number, read in history.readers[item.key] if read.elements == item.elements), None)
+        for item in wanted
     )
-    return tuple(one for one in found if one is not None)
+    return tuple(item for item in numbers if item is not None)
 
 
 def _parting(shorter: Read, longer: Read) -> tuple[Hashable, ...]:
-    """Return the elements at which two values part."""
+    """Return the first pair of elements in which two reads of a list differ; empty if one read is a prefix."""
     both = zip(shorter.elements, longer.elements, strict=False)
     return next((pair for pair in both if pair[0] != pair[1]), ())
 
@@ -236,7 +236,7 @@ def _values(history: History) -> Iterator[Anomaly]:
 
 
 def _totals(history: History) -> Iterator[Anomaly]:
-    """Yield who found another sum of money than the first who counted it."""
+    """Yield an anomaly for each transaction whose sum of the account balances differs from the first sum read."""
     counted = [(number, done.total) for number, done in enumerate(history.transactions) if done.total is not None]
     for number, total in counted:
         if total != counted[0][1]:
@@ -244,13 +244,13 @@ def _totals(history: History) -> Iterator[Anomaly]:
 
 
 def _saw(history: History, key: Hashable, element: Hashable, times: int = 1) -> tuple[int, ...]:
-    """Return the first who read an element so often."""
-    found = (number for number, read in history.readers[key] if read.elements.count(element) >= times)
-    return tuple(islice(found, 1))
+    """Return the first transaction that read an element at least ``times`` times in a list, as a tuple of 0 or 1."""
+    numbers = (number for number, read in history.readers[key] if read.elements.count(element) >= times)
+    return tuple(islice(numbers, 1))
 
 
 def _within(number: int, steps: tuple[Append | Read, ...]) -> Iterator[Anomaly]:
-    """Yield what a transaction saw that doesn't fit what it had done and seen itself."""
+    """Yield an anomaly for each read that contradicts the same transaction's own appends or earlier reads."""
     if len({step.key for step in steps}) == len(steps):
         return
     known: dict[Hashable, tuple[bool, list[Hashable]]] = {}  # the end of the list, and whether that is all of it
@@ -270,7 +270,7 @@ def _within(number: int, steps: tuple[Append | Read, ...]) -> Iterator[Anomaly]:
 def _updates(
     number: int, steps: tuple[Append | Read, ...], updated: dict[tuple[Hashable, Hashable], int]
 ) -> Iterator[Anomaly]:
-    """Yield updates of a value that another transaction had updated."""
+    """Yield a lost update if another transaction also read a list's state and then appended; fills ``updated``."""
     first: dict[Hashable, Hashable] = {}
     wrote: set[Hashable] = set()
     for step in steps:
@@ -286,22 +286,22 @@ def _updates(
 
 
 def _followed(history: History) -> dict[tuple[Hashable, Hashable], int]:
-    """Return the elements that their writer followed by another one in the same list, and who that was."""
-    found: dict[tuple[Hashable, Hashable], int] = {}
+    """Return (list, element) → transaction, for each element after which its writer appended to that list again."""
+    writers: dict[tuple[Hashable, Hashable], int] = {}
     for number, done in enumerate(history.transactions):
         last: dict[Hashable, Hashable] = {}
         for step in done.steps:
             if isinstance(step, Append):
                 if step.key in last:
-                    found[step.key, last[step.key]] = number
+                    writers[step.key, last[step.key]] = number
                 last[step.key] = step.element
-    return found
+    return writers
 
 
 def _halves(
     number: int, steps: tuple[Append | Read, ...], followed: dict[tuple[Hashable, Hashable], int]
 ) -> Iterator[Anomaly]:
-    """Yield reads that end in the middle of what another transaction wrote."""
+    """Yield an intermediate read (G1b) for each read that ends amid another transaction's appends to a list."""
     for step in steps:
         if isinstance(step, Read) and step.length:
             writer = followed.get((step.key, step.last), number)

@@ -88,12 +88,12 @@ class Found:
 
     @property
     def name(self) -> str:
-        """Its name in the literature."""
+        """The anomaly's name in the literature, such as G1a."""
         return self.example.name
 
     @property
     def words(self) -> str:
-        """What it means."""
+        """The anomaly's explanation for users."""
         plain = self.name.removesuffix("-realtime")
         return ANOMALIES[plain] if plain == self.name else LATE[plain]
 
@@ -107,18 +107,18 @@ class Judge:
 
     @cached_property
     def graph(self) -> Dependencies:
-        """What has to come before what."""
+        """The dependency graph of the transactions."""
         return dependencies(self.history)
 
     @cached_property
     def plain(self) -> list[Anomaly]:
-        """What is wrong without looking at any order."""
+        """The anomalies that need no dependency graph, including lost commits and two primaries."""
         lost = list(lost_appends(self.history))
         split = two_primaries(self.history, {anomaly.cast[0] for anomaly in lost})
         return [*plain_anomalies(self.history), *lost, *split]
 
     def check(self, model: str) -> list[Found]:
-        """Return what breaks the model's promise."""
+        """Return the anomalies that a consistency model forbids, the worst first, each with its smallest example."""
         promise = MODELS[model]
         found = [*self.plain, *cycles(self.graph, len(self.history.transactions), promise.kinds)]
         broken = [one for one in found if one.name.removesuffix("-realtime") in promise.forbids]
