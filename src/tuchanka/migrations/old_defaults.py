@@ -9,7 +9,7 @@ from tuchanka.migrations.topology import rewrite_topologies
 
 
 def record_old_defaults(state: State) -> None:
-    """Keep the behaviour of a deployment whose marker does not name the generation of its defaults."""
+    """Write the former defaults into the stored topologies, unless lab.json names the deployment's defaults."""
     marker = state.read_json("lab.json")
     if "defaults" not in marker:
         state.write_json("lab.json", marker | {"plain_uris": True})

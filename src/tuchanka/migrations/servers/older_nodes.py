@@ -32,7 +32,7 @@ NEW_BOUNDED = BOUNDED.replace(".pl", "-new.pl")
 
 
 def list_older(stamps: Mapping[str, Stamp]) -> list[str]:
-    """Return the machines whose stamps are older than the previous release. Pure."""
+    """Return the machines whose installed programs are older than the previous release. Pure."""
     return [machine for machine, stamp in stamps.items() if stamp.revision < PREVIOUS_RELEASE]
 
 

@@ -79,7 +79,7 @@ SETTING = re.compile(r"(\w+)=")
 
 
 def read_phases(text: str) -> list[Phase]:
-    """Return the phase of each line that lists URLs for clients. Pure."""
+    """Return "plain", "both" or "tls" for each line of etcd's client URLs, by their schemes. Pure."""
     phases: list[Phase] = []
     for line in text.splitlines():
         if "https://" not in line:
@@ -111,6 +111,7 @@ def with_certificates(config: str) -> str:
 
 
 async def _read_phases(machine: Node) -> list[Phase]:
+    """Return whether a member's etcd listens "plain", "both" or "tls": by its file, and by its process if it runs."""
     return read_phases((await machine.run(["sh", "-c", LISTENS], check=False)).stdout)
 
 
@@ -126,7 +127,7 @@ def _voting_nodes(deployment: Deployment, cluster: Cluster) -> list[Node]:
 
 
 async def find_migration(deployment: Deployment, cluster: Cluster) -> Migration | None:
-    """Return the migration unless it is complete. The nodes come last in it, so the witness need not answer."""
+    """Return the migration of etcd to TLS, or None if the nodes have it; they come last, so no witness is asked."""
     if all(await together(*(_has_reached(node, "tls") for node in _voting_nodes(deployment, cluster)))):
         return None
 
@@ -138,7 +139,7 @@ async def find_migration(deployment: Deployment, cluster: Cluster) -> Migration 
 
 
 async def migrate(deployment: Deployment, cluster: Cluster, write: WriteFiles, progress: Progress) -> None:
-    """Take those of the three steps to TLS that the cluster has not completed.
+    """Move a serving cluster's etcd to TLS: accept both protocols, switch the clients, then require TLS. Resumable.
 
     Raises:
         DeploymentError: a patroni.yml can't be changed; nothing was.
@@ -164,7 +165,7 @@ async def migrate(deployment: Deployment, cluster: Cluster, write: WriteFiles, p
 async def _advance(
     deployment: Deployment, cluster: Cluster, member: Member, phase: Phase, progress: Progress
 ) -> None:
-    """Restart one member in a later phase, while all others are healthy."""
+    """Restart one etcd member in a later TLS ``phase`` ("both" or "tls") once all are healthy, unless it is there."""
     machine, voters = deployment.machine(member.name), members(deployment.topology, cluster)
     if await _has_reached(machine, phase):
         return
@@ -224,7 +225,7 @@ async def _write_and_record(machine: Node, path: str, text: str) -> None:
 
 
 async def match_other_members(deployment: Deployment, cluster: Cluster, name: str) -> None:
-    """Take a reinstalled machine's etcd, Patroni and vip-manager back to the phase of the other members."""
+    """Make a reinstalled machine's etcd, Patroni and vip-manager use TLS only as far as the other members do."""
     machine, voters = deployment.machine(name), members(deployment.topology, cluster)
     others = [deployment.machine(member.name) for member in voters if member.name != name]
     phases = {phase for of_member in await together(*map(_read_phases, others)) for phase in of_member}
@@ -249,7 +250,7 @@ async def match_other_members(deployment: Deployment, cluster: Cluster, name: st
 
 
 async def _forget_certificate(machine: Node) -> None:
-    """Have etcdctl speak plain HTTP; the record forgets the file, too, or it would count as deleted by hand."""
+    """Delete etcdctl's TLS settings, also from the record of installed files, or they count as deleted by hand."""
     await machine.run(
         ["sh", "-ec", f"rm -f {ETCDCTL_ENV}; [ ! -e {RECORD} ] || sed -i '\\|  {ETCDCTL_ENV}$|d' {RECORD}"]
     )

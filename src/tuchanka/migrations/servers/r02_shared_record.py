@@ -6,7 +6,7 @@ from tuchanka.topology.types import Cluster, Topology
 
 
 def infer_shared_record(topology: Topology, cluster: Cluster, rendered: Mapping[str, str]) -> Mapping[str, str]:
-    """Return what those versions wrote where this version renders ``rendered``.
+    """Return the shared configuration that a cluster without a record of it was given, from today's ``rendered`` one.
 
     Only one value differs: with its own agent, Pacemaker gave a promotion no longer than ``busy_timeout_s``.
     """

@@ -13,7 +13,7 @@ FIRST_WITH_EPOCHS = 9
 
 
 def needs_pause(cluster: Cluster, stamps: Mapping[str, Stamp]) -> bool:
-    """Say whether the cluster has a synchronous pair, and a node whose stamp is older than the epochs."""
+    """Say whether a synchronous pair can't be updated node by node, since a node's programs send no epochs yet."""
     revisions = [stamps[node.name].revision for node in cluster.nodes if node.name in stamps]
     has_pair = any(instance.is_pair for instance in cluster.instances)
     return has_pair and any(revision < FIRST_WITH_EPOCHS for revision in revisions)

@@ -20,7 +20,7 @@ def keep_known_keys(rendered: str, present: str) -> str:
 
 
 async def put_pair_settings(node: Node, files: Mapping[str, File]) -> dict[str, File]:
-    """Replace the pairs' settings among the files, with only the keys that they have now; return the other files."""
+    """Write the pairs' settings among ``files`` with only the keys that the node has now; return the other files."""
     others = dict(files)
     for path in (path for path in files if path.startswith(f"{SETTINGS}/")):
         if present := (await node.run(["sh", "-c", '[ ! -e "$0" ] || cat "$0"', path])).stdout:
