@@ -52,7 +52,7 @@ def _query_server(query: str) -> str:
 
 
 def _examine_copy() -> str:
-    """Return yes, no or unknown. A busy standby always lags, so it gets two seconds to reach the primary's LSN."""
+    """Say whether the local server has caught up: yes, no or unknown. A busy standby gets 2 s to reach the LSN."""
     lsn = _query_server(PRIMARY_LSN)
     if "/" not in lsn:
         return lsn or "unknown"
@@ -68,6 +68,7 @@ def _update_attribute(*arguments: str) -> bool:
 
 
 def _monitor(state: Path) -> None:
+    """Set the node attribute: 1 after two "yes" in a row, 0 after a "no" or too many "unknown"; ``state`` counts."""
     previous, count, value = (state.read_text(encoding="utf-8") or "no 0 0").split()
     answer = _examine_copy()
     unknowns = int(count) + 1 if answer == "unknown" else 0
