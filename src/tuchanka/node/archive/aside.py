@@ -53,7 +53,7 @@ class Aside:
 
     @property
     def original(self) -> InstancePaths:
-        """The instance's folders, of which ``directories`` has those that the topology names."""
+        """The paths of the live instance, beside which the temporary server is made."""
         return InstancePaths(self.postgresql, self.instance, found=self.directories)
 
     @property
@@ -75,29 +75,25 @@ class Aside:
 
     @property
     def making(self) -> str:
-        """The file that is there until it serves, with the major version of the copy."""
+        """The marker file that exists while the temporary server is being made; it holds the copy's major version."""
         return f"{self.paths.data}.making"
 
 
 async def check_aside(machine: Runner, aside: Aside, size: int) -> None:
-    """Refuse what can't be: there is one already, the port is taken, or there is no room for ``size`` bytes.
-
-    Raises:
-        DeploymentError: which of them.
-    """
+    """Raise ``DeploymentError`` if a temporary server exists, its port is taken, or ``size`` bytes are not free."""
     data = aside.paths.data
     disk = f'"$(path={data}; until [ -e "$path" ]; do path=$(dirname "$path"); done; echo "$path")"'
     # What a killed run has left is no server.
-    there = f"[ -e {aside.making} ] || ls -d {data}"
+    find_existing = f"[ -e {aside.making} ] || ls -d {data}"
     # If the server had already started, its port does not count as taken either.
     ours = f'[ -e {aside.making} ] && [ "$(sed -n 4p {data}/postmaster.pid 2>/dev/null)" = {aside.port} ]'
     taken = f"{ours} || ss -Hltn 'sport = :{aside.port}'"
     # Nor does it take up room: the next run continues with it, or deletes it.
     leftovers = f"du -sbc {data} {data}.tablespaces 2>/dev/null | tail -n 1 | cut -f1"
-    script = f"{there}; echo @@; {taken}; echo @@; df -B1 --output=avail {disk} | tail -n 1; {leftovers}"
+    script = f"{find_existing}; echo @@; {taken}; echo @@; df -B1 --output=avail {disk} | tail -n 1; {leftovers}"
     done = await run_long(machine, ["sh", "-c", script], what="the check of the disk space", check=False)
-    found, port, free = (part.strip() for part in done.stdout.split("@@"))
-    if found:
+    existing, port, free = (part.strip() for part in done.stdout.split("@@"))
+    if existing:
         what = f"{aside.instance} already has a temporary server on this node"
         hint = f"run 'tuchanka archive discard {aside.instance} {aside.node}' to remove that server"
         raise DeploymentError(what, where=aside.node, hint=hint, code="temporary-server-exists")
@@ -110,7 +106,7 @@ async def check_aside(machine: Runner, aside: Aside, size: int) -> None:
 
 
 async def make_aside(machine: AsideHost, aside: Aside, point: RecoveryPoint, subnet: str, note: Note) -> Recovered:
-    """Recover the server to the point from any backup, and start it. A failure leaves nothing behind.
+    """Recover a temporary server to ``point``, and start it for clients in ``subnet``. A failure leaves nothing.
 
     Raises:
         DeploymentError: the archive can't be read, or the recovery has not ended at the point.
@@ -140,7 +136,7 @@ async def recover_aside(
     note: Note,
     finish: Callable[[Recovered], Awaitable[Recovered]],
 ) -> Recovered:
-    """Leave a verified, stopped copy; see ``IsolatedCopy``. An interrupted call with the same point is continued."""
+    """Recover a verified copy to ``point``, run ``finish`` on its server, and stop it; resumes a killed call."""
     paths, original, settings = aside.locate_for_version(point.version), aside.original, ""
     if paths.version != original.version:
         show = ["sh", "-c", 'cat "$0"/postgresql.base.conf "$0"/postgresql.conf', original.config]
@@ -182,7 +178,7 @@ def _file(text: str) -> File:
 
 
 async def _serve(machine: Runner, aside: Aside, paths: InstancePaths) -> None:
-    """Start it as a unit of its own: it outlives the command, and ends with its machine."""
+    """Start the temporary server as a transient systemd unit, which outlives the command but not a reboot."""
     start = [f"{paths.programs}/pg_ctl", "start", "-D", paths.config, *pg_ctl.WAIT, "-l", f"{paths.data}/server.log"]
     properties = {"Type": "forking", "TimeoutStartSec": "infinity", **apart.unit_properties(paths)}
     command = ["systemd-run", "--quiet", f"--unit={aside.unit}", "--uid=postgres", "--gid=postgres", "--collect"]
@@ -199,11 +195,11 @@ async def stop_aside(machine: Runner, aside: Aside) -> None:
 
 
 async def discard_aside(machine: Runner, aside: Aside) -> bool:
-    """Stop the server and delete its files; say whether there was one. Safe to repeat."""
+    """Stop a temporary server and delete its files; say whether there was one. Safe to repeat."""
     paths = aside.paths
-    there = (await machine.run(["test", "-e", paths.data], check=False)).status == 0
+    exists = (await machine.run(["test", "-e", paths.data], check=False)).status == 0
     await stop_aside(machine, aside)
-    if there:
+    if exists:
         # Of a run that was killed: its copy, or the server that replayed.
         version = (await machine.run(["cat", aside.making], user="postgres", check=False)).stdout.strip()
         await stop_work(machine, aside.locate_for_version(int(version) if version.isdecimal() else 0))
@@ -212,4 +208,4 @@ async def discard_aside(machine: Runner, aside: Aside) -> bool:
         await run_long(machine, drop, stdin=data_files.SCRIPT.encode(), what="the deletion")
     await storage.remove_config(machine, paths)
     await storage.remove(machine, paths.data, f"{paths.data}.tablespaces", aside.making)
-    return there
+    return exists

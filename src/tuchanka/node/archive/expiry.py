@@ -36,7 +36,7 @@ def plan_expiry(found: Info, keep_s: int, now: float) -> Expiry | None:
 
 
 def can_expire(found: Info, expiry: Expiry, way: Lineage, outcomes: Collection[Outcome], now: float) -> bool:
-    """Say whether a good backup is left after the expiry. The outcome of a check that was turned off lapses."""
+    """Say whether a good backup is left after the expiry; ``outcomes`` of backup checks count only for a week."""
     if way.last(found.without_damaged()) in expiry.expired or expiry.oldest.damaged:
         return False
     are_faulty = [backup.failed for backup in found.backups if backup.kind == "full"]
@@ -51,7 +51,7 @@ def can_expire(found: Info, expiry: Expiry, way: Lineage, outcomes: Collection[O
 
 
 async def _empty_largest_files(machine: Runner, instance: str, backup: Backup) -> None:
-    """Free space without ``repo-rm``, which fails with a repository host in pgBackRest 2.55."""
+    """Truncate a backup's largest files to free space: pgBackRest 2.55's ``repo-rm`` fails with a repository host."""
     folder = f"backup/{instance}/{backup.label}"
     listed = await list_folder(machine, pgbackrest.command(instance, "--output=json", "--recurse", "repo-ls", folder))
     sizes = {name: entry["size"] for name, entry in listed.items() if entry.get("size")}

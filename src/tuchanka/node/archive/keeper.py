@@ -115,7 +115,7 @@ def run(machine: Runner, kept: KeptInstance) -> int:
 
 
 def _report_failure(instance: str, why: str) -> int:
-    """Keep the first failure until a run succeeds, since the unit does not count as failed while it tries again."""
+    """Print a failure, and return 1. Store the first until a run succeeds: a unit that retries is not "failed"."""
     if not Path(SOCKETS, f"{instance}.archive-failed").exists():
         _publish(instance, "failed", " ".join(why.split()))
     return report_exit(f"{instance}: {why}", 1)
@@ -191,7 +191,7 @@ async def complete_archive(machine: Runner, kept: KeptInstance, found: Info, log
 
 
 async def _repair(machine: Runner, instance: str, found: Info) -> None:
-    """A failure must not prevent a backup, or the expiry that frees a full disk."""
+    """Repair pgBackRest's metadata files from their second copies; a failure must not block a backup or an expiry."""
     try:
         for name in await repair_twins(machine, instance, found) if found.backups else ():
             _note(f"{instance}: repaired {name} from its twin")
@@ -200,7 +200,7 @@ async def _repair(machine: Runner, instance: str, found: Info) -> None:
 
 
 async def confirm_timeline(machine: Runner, kept: KeptInstance, found: Info, way: Lineage) -> str:
-    """Make recoveries follow the primary's timeline; return why they would not, or an empty string."""
+    """Record the primary's timeline as the one that recoveries follow; return why they would not, or ""."""
     if not found.archive_id:
         return ""
     chosen = (await record_timeline(machine, kept.instance, found, kept.paths.data, way)).chosen
@@ -267,7 +267,7 @@ async def _copy_segment(machine: Runner, kept: KeptInstance, name: str, source: 
 
 
 async def _back_up(machine: Runner, kept: KeptInstance, kind: Kind, *options: str) -> None:
-    """Make a backup, for as long as it makes progress."""
+    """Run a backup for as long as it makes progress; if the standby is too far behind, repeat it from the primary."""
     sharing = asyncio.create_task(_share_link())
     try:
         backup = pgbackrest.backup_command(kept.instance, kind, *options, version=kept.postgresql)
@@ -285,6 +285,7 @@ async def _back_up(machine: Runner, kept: KeptInstance, kind: Kind, *options: st
 
 
 async def _share_link() -> None:
+    """Keep limiting the TCP bandwidth of this program's child processes (the backup), until cancelled."""
     share = LinkShare()
     while True:
         processes = list_processes()
@@ -331,7 +332,7 @@ def _record_checked(instance: str, last: Backup, name: str) -> None:
 
 
 def _publish(instance: str, subject: str, text: str) -> None:
-    """Leave a line for check.sh.j2, hazards.sh, is_due.sh or wal_slots.pl; an empty text removes the line."""
+    """Write a status file for check.sh.j2, hazards.sh, is_due.sh or wal_slots.pl; an empty text deletes it."""
     file = Path(SOCKETS, f"{instance}.archive-{subject}")
     if text:
         file.write_text(f"{text}\n", encoding="utf-8")
@@ -340,6 +341,7 @@ def _publish(instance: str, subject: str, text: str) -> None:
 
 
 def _find_checked_file(instance: str) -> Path:
+    """Return the file that records up to which WAL segment the archive is known to be complete."""
     return Path(SOCKETS, f"{instance}.archive-whole")
 
 

@@ -51,7 +51,10 @@ async def read_option(machine: Runner, name: str) -> str:
 
 
 async def list_archives(machine: Runner, instance: str, *, needs_all: bool = False) -> list[StoredArchive]:
-    """Return the archives that have a backup of the instance or can't be read, the oldest first."""
+    """Return all deployments' archives of an instance, the oldest first; ``needs_all``: raise if a repository fails.
+
+    Only those that have a backup or can't be read are listed.
+    """
     repositories = await list_repositories(machine)
     bases = {place: await read_option(use_repository(machine, place), "repo1-path") for place in repositories}
 
@@ -70,7 +73,7 @@ async def list_archives(machine: Runner, instance: str, *, needs_all: bool = Fal
 
 
 async def _list_below(machine: Runner, instance: str, base: str) -> dict[str, StoredArchive]:
-    """Return ID → archive, in one repository."""
+    """Return ID → archive for the archives below ``base`` in one repository that have backups or can't be read."""
 
     def open_path(path: str) -> Runner:
         return use_repository(machine, replace(get_repository(machine), path=path))
@@ -86,14 +89,14 @@ async def _list_below(machine: Runner, instance: str, base: str) -> dict[str, St
         except Unavailable as error:
             archives[name] = StoredArchive(path, problem=str(error))
     return {
-        name: own
-        for name, own in archives.items()
-        if own.found.backups or own.found.pre_upgrade_backups or own.problem
+        name: archive
+        for name, archive in archives.items()
+        if archive.found.backups or archive.found.pre_upgrade_backups or archive.problem
     }
 
 
 def explain_waiting(instance: str, identifier: str, others: Sequence[StoredArchive]) -> str:
-    """Say why an instance with this system identifier does not begin its archive by itself; empty if it does. Pure.
+    """Return why an instance must not begin an archive while ``others`` belong to other clusters, or "". Pure.
 
     The empty instance of a disaster recovery must get no backup, or that backup would be restored.
     """
@@ -125,7 +128,7 @@ async def create_stanza(machine: Runner, instance: str, *options: str) -> None:
 
 
 async def find_write_obstacle(machine: Runner, instance: str, port: int, version: int, found: Info) -> str:
-    """Say why the instance's running server may not write to the archive that has ``found``; empty if it may."""
+    """Return why the running server may not write to the archive that ``found`` describes, or "" if it may."""
     identifier = (await psql(machine, port, IDENTIFIER)).stdout.strip()
     if not found.exists:
         for other in {*await list_repositories(machine)} - {get_repository(machine)}:

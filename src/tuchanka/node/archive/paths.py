@@ -51,7 +51,7 @@ class Repository:
 
     @property
     def table(self) -> str:
-        """Its table in the topology."""
+        """The name of this repository's table in the topology file."""
         return "archive" if self.name == "first" else f"archive.{self.name}"
 
     def locate(self, path: str) -> str:
@@ -99,7 +99,7 @@ def pusher_conf(node: str) -> str:
 
 
 def keeper_unit(instance: str) -> str:
-    """Return the name of the unit of an instance's keeper, without its ending."""
+    """Return the name of the systemd unit that maintains an instance's archive, without its suffix."""
     return f"archive-keeper-{instance}"
 
 
@@ -123,7 +123,7 @@ class KeptInstance:
 
     @property
     def name(self) -> str:
-        """The name of its units and reports."""
+        """The instance's name in systemd units and status files; the second repository adds a prefix."""
         return Repository(self.repository).qualify(self.instance)
 
     def find_schedule(self, work: Literal["backup", "verify", "restore"]) -> Schedule:
@@ -133,7 +133,7 @@ class KeptInstance:
 
     @property
     def paths(self) -> InstancePaths:
-        """Its folders."""
+        """The instance's directories on the node."""
         return InstancePaths(
             self.postgresql, self.instance, found={"data": self.data_directory} if self.data_directory else {}
         )

@@ -11,7 +11,7 @@ from tuchanka.node.archive.repositories import use_repository
 
 
 async def explain_missing_permit(machine: Runner, instance: str, data: str) -> str:
-    """Say why the data may not be archived; empty if it may.
+    """Return why this data directory may not write to the archive, which only a promoted copy may; "" if it may.
 
     A machine has permits only if it has pgbackrest-push, and that program has the option.
     """
@@ -31,5 +31,5 @@ async def refuse_without_permit(machine: Runner, instance: str, data: str) -> No
 
 
 async def waive_permit(machine: Runner, data: str) -> None:
-    """Let data that a command has chosen write the archive, until a cluster manages that data again."""
+    """Delete a data directory's permit and standby marker, so that it may archive until a cluster manages it."""
     await machine.run(["rm", "-f", f"{data}/{ARCHIVE_PERMIT}", f"{data}/{STANDBY_MARK}"], user="postgres")

@@ -131,7 +131,7 @@ def history_command(stanza: str, archive_id: str, timeline: int) -> list[str]:
 
 
 def choice_command(stanza: str, archive_id: str) -> list[str]:
-    """Return the command that shows ``CHOICE``."""
+    """Return the command that prints the archive's record of which timeline a recovery follows."""
     return command(stanza, "repo-get", f"archive/{stanza}/{archive_id}/{CHOICE}")
 
 
@@ -251,7 +251,7 @@ def _parse_backup(entry: dict[str, Any], repository: str) -> Backup:
 
 
 def reason(text: str) -> str:
-    """Return in one line what went wrong: what the store answered, or the line of an error, without its number."""
+    """Return a one-line cause from pgBackRest's error output: the S3 answer or the ERROR line, and any hint."""
     if code := re.search(r"<Code>(\w+)</Code>", text):
         message = re.search(r"<Message>([^<]*)</Message>", text)
         return f"{ANSWERS.get(code[1]) or (message and message[1]) or 'the store refuses it'} ({code[1]})"
@@ -276,7 +276,7 @@ def reason(text: str) -> str:
 
 
 def parse_list(text: str, segment_bytes: int = SEGMENT_BYTES) -> frozenset[Segment]:
-    """Read the answer of ``list_command``."""
+    """Return the complete WAL segments in the JSON output of ``pgbackrest repo-ls``."""
     return frozenset(complete_files(json.loads(text), segment_bytes))
 
 
@@ -293,5 +293,5 @@ def complete_files(listed: Mapping[str, Any], segment_bytes: int = SEGMENT_BYTES
 
 
 def folders(segments: Iterable[str]) -> tuple[str, ...]:
-    """Return the folders of an archive in which files of these names lie, in order."""
+    """Return the sorted archive directories that hold these WAL segments, named by their first 16 digits."""
     return tuple(sorted({name[:16] for name in segments}))
