@@ -43,8 +43,9 @@ def guard_files(
     *,
     stack_has_slots: bool = False,
 ) -> dict[str, File]:
-    """Return path → file of a node. ``stack_unit`` starts the guard; ``slot_of`` names the slot of a node.
+    """Return path → file of a node's slot-guard, which drops a standby's slot before its WAL fills the disk.
 
+    ``stack_unit`` starts the guard, ``slot_of`` names a node's slot, and ``stack_has_slots`` is true under Patroni.
     Without ``sender_timeout_ms``, the guard leaves the timeouts alone.
     """
     instances, files = [], {}
@@ -78,7 +79,7 @@ def guard_files(
 def derive_timeout_settings(
     cluster: Cluster, instance: Instance, node: str, sender_timeout_ms: int, *, is_patroni: bool
 ) -> TimeoutSettings | None:
-    """Return what slot-guard is told about a copy's timeouts. Under Patroni only a synchronous instance has any."""
+    """Return slot-guard's settings for ``wal_sender_timeout``; ``None`` for an asynchronous Patroni instance."""
     peers = [str(cluster.node(name).address) for name in instance.nodes if name != node]
     if is_patroni:
         return TimeoutSettings(instance.port, sender_timeout_ms, peers) if instance.synchronous else None

@@ -62,7 +62,7 @@ class Host:
         return tuple(map(IPv4Interface, re.findall(r"\binet ([\d./]+)", self["addresses"])))
 
     def has(self, address: str) -> bool:
-        """Say whether the address is its own."""
+        """Say whether one of the host's interfaces has this IPv4 address."""
         return any(str(interface.ip) == address for interface in self.interfaces)
 
     def resolve(self, name: str) -> str:
@@ -70,7 +70,7 @@ class Host:
         return name if re.fullmatch(r"[\d.]+", name) else self[f"resolve {name}"].partition(" ")[0]
 
     def server(self, instance: str) -> Table:
-        """Return what its PostgreSQL has answered; nothing if it hasn't."""
+        """Return the host's PostgreSQL role and settings for an instance; empty if the server did not answer."""
         text = skip_to_json(self[f"postgres {instance}"])
         return dict(json.loads(text)) if text.endswith("}") else {}
 
@@ -121,11 +121,11 @@ class Account:
 
     @property
     def hosts(self) -> dict[str, Host]:
-        """Node → what it has shown, of those that were asked."""
+        """Node name → the host with its survey output, for the nodes that were surveyed."""
         return {member.name: member.host for member in self.members if member.host}
 
     def node(self, known_as: str) -> str | None:
-        """Return the topology's name of a node."""
+        """Return the topology's name of the node that the stack calls ``known_as``; ``None`` if there is none."""
         return next((member.name for member in self.members if member.known_as == known_as), None)
 
 
@@ -139,7 +139,7 @@ def plain_name(text: str, taken: Iterable[str] = (), joint: str = "-") -> str:
 
 
 def begin_account(places: Mapping[str, str], hosts: Sequence[Host]) -> Account:
-    """Return an account with its members; see ``members_of``."""
+    """Start the description of a surveyed cluster; ``places`` maps the stack's node names to their hosts."""
     files = next((host for host in hosts if host[FILES]), None)
     account = Account(members_of(places, hosts), files=files)
     if lacking := [place for place in places.values() if files and not address_of(place, hosts)]:
@@ -150,7 +150,7 @@ def begin_account(places: Mapping[str, str], hosts: Sequence[Host]) -> Account:
 
 
 def address_of(name: str, hosts: Iterable[Host]) -> str:
-    """Return the address that a name has on the first host that knows one, but for loopback; else nothing."""
+    """Return the first address other than loopback to which a host resolves the name; empty if there is none."""
     known = filter(None, (host.resolve(name) for host in hosts))
     return next((address for address in known if not IPv4Address(address).is_loopback), "")
 
@@ -190,7 +190,7 @@ def network_sections(places: Iterable[str], ports: Iterable[int]) -> dict[str, s
 
 
 def firewalls(account: Account, places: Mapping[str, str], ports: Iterable[int]) -> Iterator[Problem]:
-    """Yield the ports of a node that it reaches itself, and others don't."""
+    """Yield a problem for each port that a node can reach on itself, but other nodes cannot."""
     for port in ports:
         for member in account.members:
             place = places[member.known_as]
@@ -202,12 +202,12 @@ def firewalls(account: Account, places: Mapping[str, str], ports: Iterable[int])
 
 
 def becoming(user: str) -> str:
-    """Return what runs a command as an account if root runs it; ``user`` is a word of the shell."""
+    """Return a shell prefix that runs a command as ``user`` (shell-quoted) under root, and is otherwise empty."""
     return f'$([ "$(id -u)" != 0 ] || echo {as_account(user)})'
 
 
 def postgres_sections(instance: str, found: Table) -> dict[str, str]:
-    """Return the sections that show an instance; a server that runs has port and socket in its data directory."""
+    """Return section → shell command for an instance's version, socket and settings, by its postmaster.pid."""
     data, programs = found["data"], found["programs"]
     pid = shlex.quote(f"{data}/postmaster.pid")
     sockets = f'"$(cd {shlex.quote(data)} && readlink -m "$(sed -n 5p {pid})")"'
@@ -222,13 +222,13 @@ def postgres_sections(instance: str, found: Table) -> dict[str, str]:
 
 
 def leading(account: Account, instance: str) -> tuple[str | None, Table]:
-    """Return the node of the primary and its answer; or else of any server that has answered."""
+    """Return the node and survey answer of the primary, else of any server that answered, else ``(None, {})``."""
     answers = [(name, answer) for name, host in account.hosts.items() if (answer := host.server(instance))]
     return max(answers, key=lambda pair: pair[1]["primary"]) if answers else (None, {})
 
 
 def instance_table(account: Account, instance: str, nodes: Sequence[str], found: Table) -> Table:
-    """Return what PostgreSQL tells of an instance as keys of its table, and add the rest to the account."""
+    """Return an instance's topology table from the survey and the ``found`` paths; add notes to the account."""
     hosts = {name: host for name, host in account.hosts.items() if name in nodes}
     home, answer = leading(account, instance)
     sockets = next(filter(None, (host[f"sockets {instance}"] for host in hosts.values())), found.get("sockets"))
@@ -255,11 +255,7 @@ def instance_table(account: Account, instance: str, nodes: Sequence[str], found:
 
 
 def _read_version(account: Account, instance: str, hosts: Iterable[Host], found: Table) -> int | None:
-    """Return the major version from the servers, or else from the instance's paths.
-
-    Raises:
-        DeploymentError: tuchanka doesn't support the version.
-    """
+    """Return the major version from the servers, else from the paths, else ``None``; raise if it is unsupported."""
     shown = re.search(r"\d+", " ".join(host[f"version {instance}"] for host in hosts))
     named = re.search(r"(?<=[/a-z-])(9(?=\.\d)|[12]\d)(?=[./-]|$)", f"{found['programs']}/ {found['data']}/")
     if not (version := shown or named):
@@ -272,14 +268,15 @@ def _read_version(account: Account, instance: str, hosts: Iterable[Host], found:
 
 
 def _of_copies(instance: str, hosts: Mapping[str, Host], settings: Mapping[str, str], user: str) -> Iterator[str]:
+    """Yield notes on settings that a topology can't hold, that differ between copies, or that were unreadable."""
     if others := [name for name, value in settings.items() if not is_setting(name, value)]:
         yield f"{instance} also sets {', '.join(others)}"
     for node, host in hosts.items():
         if answer := host.server(instance):
-            own = answer["settings"] or {}
-            for name in sorted({*own, *settings}):
-                if own.get(name) != settings.get(name) and is_setting(name, ""):
-                    yield f"{instance} on {node} has a different {name}: {own.get(name, 'the default')}"
+            node_settings = answer["settings"] or {}
+            for name in sorted({*node_settings, *settings}):
+                if node_settings.get(name) != settings.get(name) and is_setting(name, ""):
+                    yield f"{instance} on {node} has a different {name}: {node_settings.get(name, 'the default')}"
         elif host["user"] in {"root", user}:
             why = host[f"postgres {instance}"].partition("\n")[0] or "its server is not running"
             yield note_unseen(f"the settings of {instance} on {node}: {why}")
@@ -288,7 +285,7 @@ def _of_copies(instance: str, hosts: Mapping[str, Host], settings: Mapping[str, 
 
 
 def synchronous(standby_names: str) -> Table | None:
-    """Read ``synchronous_standby_names``."""
+    """Return the method and count of a ``synchronous_standby_names`` value; ``None`` if the value is empty."""
     if counted := SYNCHRONOUS.match(standby_names):
         return {"method": (counted[1] or "FIRST").upper(), "count": int(counted[2])}
     return {"method": "FIRST", "count": 1} if standby_names.strip() else None
