@@ -37,7 +37,7 @@ class PacemakerBlueprint:
     def make_timing_sheets(
         self, topology: Topology, clusters: Sequence[Cluster], faults: Mapping[str, Reaction]
     ) -> Iterator[TimingSheet]:
-        """Predict with the helpers in force, and with none."""
+        """Yield timeouts, rules and predicted outages (also for stock PAF) per group of equally timed clusters."""
         alike: dict[Timing, list[Cluster]] = {}
         for cluster in clusters:
             alike.setdefault(timing_of(topology, cluster), []).append(cluster)
@@ -67,12 +67,12 @@ class PacemakerBlueprint:
             )
 
     def timeouts(self, topology: Topology) -> Mapping[str, int]:
-        """Return those of a cluster with a quorum device."""
+        """Return each key of ``[timing]`` with its effective value for a cluster with a quorum device."""
         timing = derive(topology)
         return {key: getattr(timing, key) for key in KEYS}
 
     def units_on_boot(self, cluster: Cluster) -> Sequence[str]:
-        """Return sbd, where watchdogs fence; it starts with corosync only."""
+        """Return the units to enable at installation: sbd if watchdogs fence. It starts only with Corosync."""
         return ["sbd"] if cluster.fencing.watchdog else []
 
 
@@ -88,7 +88,7 @@ def _uncertainties(timing: Timing) -> Iterator[str]:
 
 
 def _margins(timing: Timing) -> tuple[str, ...]:
-    """Return what lies between the end of a cut-off primary and the next one, for each level of fencing."""
+    """Return report lines on the safety margins against two primaries, and on the pauses that nodes survive."""
     lines = []
     if timing.fencing.device:
         promoted = next(phase for phase in predict_power_off(timing).phases if phase.name == "promoted")

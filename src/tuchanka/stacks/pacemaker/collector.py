@@ -28,16 +28,16 @@ NOBODY = NodeReport("on", "unknown")
 
 
 def main() -> int:
-    """Serve until it is stopped."""
-    told = read_monitored(Path(MONITORED).read_text(encoding="utf-8"))
-    zone = ZoneInfo(told.timezone)
-    _, thread = serve(lambda: state(told, ask_all(told.machines), datetime.now(zone)), ADDRESS, PORT)
+    """Serve the clusters' metrics to Zabbix until the process is stopped; each request queries all agents."""
+    monitored = read_monitored(Path(MONITORED).read_text(encoding="utf-8"))
+    zone = ZoneInfo(monitored.timezone)
+    _, thread = serve(lambda: state(monitored, ask_all(monitored.machines), datetime.now(zone)), ADDRESS, PORT)
     thread.join()
     return 0
 
 
 def state(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Metric, ...]:
-    """Return the figures of all clusters, and the alarms. Pure.
+    """Return the metrics and alarms of the monitored clusters, ``told``. Pure.
 
     ``shown`` maps machines to what their agents say, ``now`` is in the clusters' time zone.
     """
@@ -45,7 +45,7 @@ def state(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Met
 
 
 def _figures(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Metric, ...]:
-    """Return what there is to tell of the clusters; one that can't be read hides no other."""
+    """Return the clusters' metrics from machine → agent output; an unreadable cluster hides no other."""
     try:
         return _read(told, shown, now)
     except UNREADABLE as error:
@@ -58,6 +58,7 @@ def _figures(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[
 
 
 def _read(told: Monitored, shown: Mapping[str, str], now: datetime) -> tuple[Metric, ...]:
+    """Parse machine → agent output into the metrics of clusters, services and stuck pg_cron jobs."""
     seen = [
         (
             cluster,
@@ -88,7 +89,7 @@ def ask_all(machines: Mapping[str, str]) -> dict[str, str]:
 
 
 def ask(address: str) -> str:
-    """Return what the agent at the address shows; one that is silent isn't waited for as long as a busy one."""
+    """Return the report of the Zabbix agent at the address; empty if a quick ping or the query fails."""
     return _item(address, LOOK, ANSWER_S) if _item(address, "agent.ping", SILENT_S) else ""
 
 

@@ -153,29 +153,29 @@ class PacemakerConfiguration:
         return {COROSYNC_KEY: File(deployment.secrets().corosync_key, mode=0o400)}
 
     async def take_secrets(self, deployment: Deployment, cluster: Cluster) -> None:
-        """In a reload all nodes take the new key beside the old one, and then drop that. Source: corosync.conf(5)."""
+        """Reload Corosync, so that all nodes add the new key, and then drop the old. Source: corosync.conf(5)."""
         running = [node.name for node in (await observe_for_decision(deployment, cluster)).nodes if node.online]
         for name in running[:1]:
             await deployment.machine(name).run(RELOAD.split())
 
     async def take_authority(self, deployment: Deployment, cluster: Cluster) -> None:
-        """Restart the role checks, which ask each other."""
+        """Restart the role checks, which connect to each other, so that they trust the new CA."""
         for node in (node for node in deployment.nodes(cluster) if list_checked(cluster, node.name)):
             await node.run(["sh", "-ec", RESTART_ROLE_CHECKS, "role-check"])
 
     async def admit(self, deployment: Deployment, cluster: Cluster, machine: str) -> None:
-        """Give it the trust of the other nodes and of the witness."""
+        """Give a reinstalled machine the certificates for replication and for the quorum device."""
         await replication_tls.admit(deployment, cluster, machine)
         await membership.admit(deployment, cluster, machine)
 
     def find_file_impact(self, cluster: Cluster, path: str) -> ChangeImpact | None:
-        """Look it up."""
+        """Return how a change of the file takes effect in a running cluster; ``None`` if it isn't the stack's."""
         if path == COROSYNC and not cluster.witness:
             return ChangeImpact("service", together=RELOAD, activation="", fences=True)
         return next((usage for begin, usage in USAGES.items() if path.startswith(begin)), None)
 
     def find_key_impact(self, cluster: Cluster, key: str) -> ChangeImpact:
-        """Pacemaker restarts a resource whose parameters change; the rest holds at once, but for another agent."""
+        """Return what a change of a CIB key takes: a restart for a parameter, maintenance for another agent."""
         match = re.fullmatch(r"resource (\S+)( parameter .*)?", key)
         if match and any(instance.name == match[1] for instance in cluster.instances):
             return ChangeImpact("restart" if match[2] else "maintenance")
@@ -183,27 +183,27 @@ class PacemakerConfiguration:
         return ChangeImpact("vip" if is_vip else "nothing", fences=key == "property stonith-watchdog-timeout")
 
     def server_settings(self, cluster: Cluster, instance: Instance) -> Mapping[str, str | None]:
-        """Return what a pair's keeper or the agent varies; otherwise a server starts with its files."""
+        """Return the PostgreSQL parameters that the agent or pair-keeper sets at run time, mapped to ``None``."""
         if helpers.is_told_primary(cluster, instance):
             return {"primary_conninfo": None}
         return {"synchronous_standby_names": None} if instance.is_pair else {}
 
     def order_parts(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
-        """Have the rules between the timeouts judge each state on the way."""
+        """Return a safe order to change the CIB, Corosync and node files; ``begun`` are unfinished changes."""
         first, *others, last = (timing_of(topology, topology.cluster(cluster)) for topology in (was, *begun, now))
         return between.order(cluster, first, others, last)
 
     def list_start_files(self, earlier: Sequence[Cluster], now: Cluster) -> Collection[str]:
-        """Return nothing: the impact of each file is the same for all changes."""
+        """Return no files: under Pacemaker, whether a file needs a restart never depends on the change."""
         return ()
 
     def switchover_s(self, topology: Topology, cluster: Cluster) -> int:
-        """Source: benchmarks/results.jsonl."""
+        """Return the seconds of write downtime in a switchover, as measured in benchmarks/results.jsonl."""
         by_nodes = {2: 4, 3: 6} if topology.helpers.stock else {3: 1, 4: 2}
         return by_nodes[min(by_nodes, key=lambda nodes: abs(nodes - len(cluster.nodes)))]
 
     async def read_shared(self, deployment: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
-        """Ask Pacemaker; where it doesn't run, read what it would start with."""
+        """Return a node's CIB as key → value, from its disk if Pacemaker is stopped; ``None`` if unreadable."""
         query = limited(QUERY_S, "cibadmin --query")
         script = f"if systemctl is-active --quiet pacemaker; then {query}; else cat {CIB}; fi"
         done = await deployment.machine(node).run(["sh", "-c", script, "cibadmin"], check=False)
@@ -212,11 +212,11 @@ class PacemakerConfiguration:
     async def render_shared(
         self, deployment: Deployment, topology: Topology, cluster: Cluster, node: str
     ) -> Mapping[str, str]:
-        """Return what the pcs scripts make of an empty CIB."""
+        """Return the CIB that the topology wants, as key → value; ``node`` runs pcs on an empty CIB file."""
         return cib.meaning(await _render(deployment, topology, cluster, deployment.machine(node)))
 
     async def try_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
-        """Ask crm_simulate."""
+        """Simulate the change of these CIB keys, and raise ``DeploymentError`` if it causes unplanned actions."""
         node = await _contact(deployment, cluster)
         patch = await _patch(deployment, cluster, node, keys)
         if patch.bans:  # the rest is asked when these hold
@@ -259,14 +259,17 @@ class PacemakerConfiguration:
     async def raise_limits(
         self, deployment: Deployment, instance: Instance, node: str, limits: Mapping[str, int]
     ) -> None:
-        """Write them without quotes, as the agent does after a failed start, so that a plan removes them again."""
+        """Append ``limits``, such as max_connections, to a standby's postgresql.auto.conf, and restart it.
+
+        They have no quotes, as when the agent writes them after a failed start, so that a plan removes them again.
+        """
         lines = "".join(f"{name} = {value}\n" for name, value in limits.items())
         append = ["sh", "-ec", 'cat >> "$0"; sync "$0"', f"{instance.paths.data}/postgresql.auto.conf"]
         await deployment.machine(node).run(append, stdin=lines.encode(), user="postgres")
         await self.restart_in_place(deployment, deployment.topology.cluster_of(node), instance, node)
 
     async def restart_in_place(self, deployment: Deployment, cluster: Cluster, instance: Instance, node: str) -> None:
-        """Use pg_ctl, while the node is in maintenance."""
+        """Restart one server with pg_ctl while its node is in maintenance, so that the server keeps its role."""
         command = pg_ctl.restart_command(instance.paths, timing_of(deployment.topology, cluster).stop_timeout_s)
         # Pacemaker's own restart of a primary is a failover. The command is no argument: systemd expands "$" there.
         script = f"{IN_MAINTENANCE}{shlex.join(command)}\n"
@@ -293,7 +296,7 @@ class Patch:
 
     @property
     def archive(self) -> bytes:
-        """Both as files."""
+        """A tar archive with the two CIBs as old.xml and new.xml."""
         return as_tar({"old.xml": File(self.old), "new.xml": File(self.new)})
 
     @property
@@ -304,18 +307,18 @@ class Patch:
 
     @property
     def bans(self) -> list[str]:
-        """The new keys that keep an instance that is there already off a node."""
+        """The keys of the added constraints that ban an existing instance from a node."""
         added, there = cib.meaning(self.new).keys() - cib.meaning(self.old).keys(), cib.resources(self.old)
         return sorted(key for key in added if (ban := BAN.fullmatch(key)) and f"{ban[1]}-clone" in there)
 
     @property
     def gone(self) -> set[str]:
-        """The resources that go."""
+        """The names of the resources that the patch removes."""
         return cib.resources(self.old).keys() - cib.resources(self.new).keys()
 
 
 async def _patch(deployment: Deployment, cluster: Cluster, node: Node, keys: Collection[str]) -> Patch:
-    """Return what makes these keys as they are wanted.
+    """Return the live CIB, and a copy in which these ``keys`` have the values that the topology wants.
 
     Raises:
         DeploymentError: a resource would be replaced that has settings which tuchanka did not make.
@@ -345,11 +348,11 @@ def is_foreseen(action: str, resource: str, cluster: Cluster, keys: Collection[s
 
 
 async def _render(deployment: Deployment, topology: Topology, cluster: Cluster, node: Node) -> str:
-    """Return the CIB that the scripts make. pcs takes long, so it is kept; the setup has left the first on a node."""
+    """Return the pcs scripts' CIB. pcs is slow, so the result is cached, and the setup's file on ``node`` reused."""
     texts, agent = scripts(topology, cluster), helpers.name_agent(topology.helpers)
     digest = _digest("".join(texts.values()))
-    kept = deployment.path / "cibs" / f"{digest}.xml"
-    if not kept.exists():
+    cache = deployment.path / "cibs" / f"{digest}.xml"
+    if not cache.exists():
         of_setup = await node.run(["sh", "-c", f"test -s {WORK}/cib.xml && cat {WORK}/*.sh"], check=False)
         if _digest(of_setup.stdout) == digest:
             text = (await node.get(f"{WORK}/cib.xml")).decode()
@@ -368,9 +371,9 @@ async def _render(deployment: Deployment, topology: Topology, cluster: Cluster, 
             argv = ["sh", "-ec", RENDER, "pcs", *texts]
             made = await node.run(argv, stdin=archive, timeout=SCRIPT_S * len(texts))
             text = cib.with_provider(made.stdout, agent)
-        kept.parent.mkdir(exist_ok=True)
-        write_atomically(kept, text)
-    return kept.read_text(encoding="utf-8")
+        cache.parent.mkdir(exist_ok=True)
+        write_atomically(cache, text)
+    return cache.read_text(encoding="utf-8")
 
 
 def _digest(script: str) -> str:

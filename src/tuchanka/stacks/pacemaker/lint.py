@@ -16,7 +16,7 @@ SLOW = frozenset({"stop_timeout_s", "wal_sender_timeout_ms", "wal_retrieve_retry
 
 
 def lint_votes(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
-    """Votes: an even cluster has a quorum device, the device exists, and no site holds the majority alone."""
+    """Yield quorum problems: missing fencing, a tie without a witness, or a site whose loss ends the quorum."""
     for cluster in clusters:
         key = f"clusters.{cluster.name}.witness"
         count = len(cluster.nodes)
@@ -56,7 +56,7 @@ def lint_votes(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Prob
 
 
 def _fencing(cluster: Cluster) -> Iterator[Problem]:
-    """Every node can be fenced; only servers can have it otherwise."""
+    """Yield a problem if fencing is off, and for each node that no device can fence; only servers have that."""
     key = f"clusters.{cluster.name}.fencing"
     if not cluster.fencing.levels:
         what = "no fencing: a node that hangs or is cut off may remain primary alongside the new primary"
@@ -67,6 +67,7 @@ def _fencing(cluster: Cluster) -> Iterator[Problem]:
 
 
 def _tie_breaker(cluster: Cluster, node: str) -> Problem:
+    """Return the problem that with auto_tie_breaker, the loss of ``node`` also stops the other half."""
     key, pair = f"clusters.{cluster.name}.found.tie_breaker", len(cluster.nodes) == 2
     lost, ends = node if pair else f"the half with {node}", "resets" if cluster.fencing.watchdog else "stops"
     what = f"auto_tie_breaker: losing {lost} also {ends} the other"
@@ -74,6 +75,7 @@ def _tie_breaker(cluster: Cluster, node: str) -> Problem:
 
 
 def _sites_of(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
+    """Yield a warning if the loss of one site would take at least half of the votes."""
     at = [node.site for node in cluster.nodes]
     if cluster.witness and topology.witness:
         at += [topology.witness.site] * cluster.witness_votes
@@ -85,12 +87,12 @@ def _sites_of(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
 
 
 def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
-    """What is lost or blocked, what a failback needs, and that an election counts what comes from the archive."""
+    """Yield problems with lost or blocked commits, failback, pairs, and keys that stock PAF can't honor."""
     yield from _replication(clusters)
     yield from _failback(topology, clusters)
     for cluster in clusters:
         yield from _pairs(topology, cluster)
-    limited = (instance_key(c, one) for c in clusters for one in c.instances if one.max_lag_bytes)
+    limited = (instance_key(c, instance) for c in clusters for instance in c.instances if instance.max_lag_bytes)
     for key in limited if topology.helpers.stock else ():
         yield Problem(f"{key}.max_lag", "requires tuchanka's resource agent", "remove max_lag or helpers.stock")
     if topology.helpers.stock and topology.archive is not None:
@@ -102,7 +104,7 @@ def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[
 
 
 def _replication(clusters: Sequence[Cluster]) -> Iterator[Problem]:
-    """Asynchronous: what can be lost. Synchronous: the faults after which commits block."""
+    """Yield the risks of each instance's replication: commits that a failover loses, or that a fault blocks."""
     for cluster in clusters:
         for instance in cluster.instances:
             if len(instance.nodes) < 2:
@@ -129,7 +131,7 @@ def _replication(clusters: Sequence[Cluster]) -> Iterator[Problem]:
 
 
 def _not_fixed(key: str, replication: str) -> Iterator[Problem]:
-    """An adopted instance whose agent switches the mode, or whose mode wasn't seen."""
+    """Yield a warning for an adopted instance whose agent switches the replication mode, or with an unknown mode."""
     if replication == "switched":
         what = "without a standby the agent lets the primary go on alone: what is written then is on one node"
         yield Problem(f"{key}.synchronous", what, "accept the risk, or add a node", "warning")
@@ -141,7 +143,7 @@ def _not_fixed(key: str, replication: str) -> Iterator[Problem]:
 
 
 def _pairs(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
-    """What the keeper of a synchronous pair and the commit fence rely on, and how long commits wait."""
+    """Yield unmet requirements of synchronous pairs and the commit fence, and how long their commits can wait."""
     for instance in (instance for instance in cluster.instances if instance.is_pair):
         key = f"{instance_key(cluster, instance)}.synchronous.fallback"
         if not (len(instance.nodes) == len(cluster.nodes) == 2 and cluster.witness):
@@ -173,7 +175,7 @@ def _pairs(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
 
 
 def _failback(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
-    """A move back by itself is an outage that the owner should know of; it needs a second node."""
+    """Yield the problems of automatic failback: it needs the helpers, and is risky with asynchronous replication."""
     for cluster in clusters:
         for instance in cluster.instances:
             if instance.failback != "automatic" or len(instance.nodes) < 2:
@@ -192,15 +194,16 @@ def _failback(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Probl
 
 
 def _synchronous(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
-    asked = instance.synchronous
-    assert asked is not None  # noqa: S101 - the caller looked
+    """Yield problems if the loss of a node or site blocks commits, or if ``other_site_first`` has no effect."""
+    sync = instance.synchronous
+    assert sync is not None  # noqa: S101 - the caller looked
     key = f"{instance_key(cluster, instance)}.synchronous"
     standbys = len(instance.nodes) - 1
     sites = {node.name: node.site for node in cluster.nodes if node.name in instance.nodes}
-    if asked.count > standbys:
-        what = f"requires {counted(asked.count, 'standby')}, but there can be at most {standbys}: every commit blocks"
+    if sync.count > standbys:
+        what = f"requires {counted(sync.count, 'standby')}, but there can be at most {standbys}: every commit blocks"
         yield Problem(f"{key}.count", what, _fewer(standbys - 1))
-    elif asked.count == standbys:
+    elif sync.count == standbys:
         # An error and no warning: after a failover the old primary is missing among the standbys, so the new one
         # couldn't commit either. Such a cluster doesn't survive any single fault.
         what = (
@@ -211,23 +214,24 @@ def _synchronous(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
     else:
         at = list(sites.values())
         # So many stay after the loss of the site; one of them is the primary.
-        blocking = [site for site in sorted(set(at)) if 0 < len(at) - at.count(site) <= asked.count]
+        blocking = [site for site in sorted(set(at)) if 0 < len(at) - at.count(site) <= sync.count]
         if blocking:
             what = (
                 f"after the loss of site {' or '.join(blocking)} too few nodes are left for "
-                f"{counted(asked.count, 'standby')}: commits block"
+                f"{counted(sync.count, 'standby')}: commits block"
             )
-            hint = "lower the count, or add a node" if asked.count > 1 else "add a node in another site"
+            hint = "lower the count, or add a node" if sync.count > 1 else "add a node in another site"
             yield Problem(f"{key}.count", what, hint, "warning")
-    if asked.other_site_first and len(set(sites.values())) < 2:
+    if sync.other_site_first and len(set(sites.values())) < 2:
         what = "all nodes of the instance are in one site"
         yield Problem(f"{key}.other_site_first", what, "set it to false, or add a node in another site", "warning")
-    if asked.other_site_first and asked.method == "ANY":
+    if sync.other_site_first and sync.method == "ANY":
         what = "ANY ignores the order of the list"
         yield Problem(f"{key}.other_site_first", what, 'set method = "FIRST", or other_site_first = false', "warning")
 
 
 def _fewer(most: int) -> str:
+    """Return the hint for too many required synchronous standbys; ``most`` is the highest safe count."""
     if most < 1:
         return "set fallback = true, add a node, or remove the table (asynchronous replication)"
     return f"set at most {most}, or add a node"
@@ -245,15 +249,15 @@ def _late_watchdogs(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
 
 
 def lint_timeouts(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
-    """Every rule of ``timing.rules`` holds for each cluster; what several break is said once."""
-    said = set()
+    """Yield a problem for each violated timing rule; a violation that several clusters share is yielded once."""
+    reported = set()
     for cluster in clusters:
         yield from _late_watchdogs(topology, cluster)
         timing = timing_with_exact_watchdogs(topology, cluster)
         of_pairs = {check(timing) for check in PAIR_RULES}
         for rule in rules(timing):
-            if not rule.holds and rule not in said:
-                said.add(rule)
+            if not rule.holds and rule not in reported:
+                reported.add(rule)
                 what = f'the rule "{rule.name}" doesn\'t hold: {rule.text} ({rule.source})'
                 key = rule.key.replace("CLUSTER", cluster.name) if rule.key == LEVELS else f"timing.{rule.key}"
                 is_tolerable = rule in of_pairs or (topology.adopted and rule.key in SLOW)

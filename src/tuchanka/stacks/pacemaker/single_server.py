@@ -27,17 +27,17 @@ name_slot = helpers.slot_name
 
 
 def start_options(instance: Instance) -> str:
-    """Return none: the agent starts a server with its files."""
+    """Return no extra postgres options: the resource agent starts a server with its configuration files alone."""
     return ""
 
 
 def render_roles(deployment: Deployment, instance: Instance) -> str:
-    """Return none: a restore creates the role for its rewind."""
+    """Return no SQL: Pacemaker needs no roles of its own, since a restore creates the role for its rewind."""
     return ""
 
 
 def is_release_too_old(instance: Instance, version_number: int) -> bool:
-    """Say whether a pair's keeper would never make commits wait with this release."""
+    """Say whether the instance is a pair whose PostgreSQL release can commit without its standby after a restart."""
     return instance.is_pair and is_too_old(version_number)
 
 
@@ -53,7 +53,7 @@ async def prepare_restart(deployment: Deployment, instance: Instance) -> None:
 
 
 async def clear_node(node: Node, instance: Instance) -> None:
-    """End the automatic rejoin, and remove its records and the pair's marks."""
+    """Stop the automatic rejoin on a node that is handed back, and delete its state and pair-keeper's."""
     await node.run(["sh", "-ec", STOP_HELPERS, "systemctl", rejoin.TIMER, rejoin.UNIT])
     await node.run(["systemctl", "reset-failed", rejoin.UNIT], check=False)  # it fails unless the unit is loaded
     await node.run(["rm", "-rf", rejoin.KEPT, rejoin.RUNTIME, PairFiles(instance.name).names])
@@ -67,7 +67,7 @@ async def _remove_marks(node: Node, instance: Instance) -> None:
 
 
 async def take_over(deployment: Deployment, cluster: Cluster, note: Note) -> None:
-    """Start Pacemaker on all nodes, and wait for the VIPs, by which the standbys connect."""
+    """Start Pacemaker over the running servers, and wait for the VIPs, through which the standbys connect."""
 
     def has_addresses(state: PacemakerState) -> bool:
         placed = {vip.name for vip in state.vips if vip.nodes}
@@ -78,7 +78,7 @@ async def take_over(deployment: Deployment, cluster: Cluster, note: Note) -> Non
 
 
 async def let_go(deployment: Deployment, cluster: Cluster) -> None:
-    """Stop Pacemaker, Corosync and the helpers."""
+    """Stop Pacemaker, Corosync and tuchanka's services on all nodes; in maintenance, PostgreSQL keeps running."""
     nodes = deployment.nodes(cluster)
     await control.stop_nodes(cluster, nodes)
     units = (*helpers.SERVICES, rejoin.TIMER, rejoin.UNIT)
@@ -86,7 +86,7 @@ async def let_go(deployment: Deployment, cluster: Cluster) -> None:
 
 
 async def retire_voter(machine: Node, *, is_witness: bool) -> None:
-    """Disable the quorum device, or a node's sbd. Pacemaker's saved inputs have the fencing devices' parameters."""
+    """Disable corosync-qnetd, or a node's sbd; delete a node's Pacemaker state, which has fencing parameters."""
     if is_witness:
         await machine.run(["systemctl", "disable", "--quiet", "--now", "corosync-qnetd"])
     else:

@@ -74,15 +74,15 @@ class Pacemaker:
             await machine.put({files.COROSYNC_KEY: File(deployment.secrets().corosync_key, mode=0o400)})
 
     async def setup(self, deployment: Lab | Bare, cluster: Cluster) -> None:
-        """Make instances, certificates and Pacemaker's configuration."""
+        """Create a new cluster's PostgreSQL instances, certificates and CIB."""
         await setup.set_up_cluster(deployment, cluster)
 
     def predict(self, topology: Topology, cluster: Cluster, reaction: Reaction) -> Prediction | None:
-        """Predict from the cluster's timeouts."""
+        """Predict the phases and duration of a reaction to a fault; ``None`` if it can't be predicted."""
         return predict(timing_of(topology, cluster), reaction)
 
     async def bring_up(self, deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
-        """Switch on, start, restore, and wait until healthy."""
+        """Power on, start and restore the nodes as needed, and wait until the cluster is healthy."""
         await bring_up.bring_up(deployment, cluster, progress)
 
     async def start(self, deployment: Deployment, cluster: Cluster, note: Note) -> None:
@@ -91,7 +91,7 @@ class Pacemaker:
         await control.wait_healthy(deployment, cluster, note=note)
 
     async def stop(self, deployment: Deployment, cluster: Cluster, nodes: Sequence[Node]) -> None:
-        """Let the standbys that stay catch up; then stop the resources, then the rest."""
+        """Stop the cluster stack on these nodes, after the standbys on the remaining nodes have caught up."""
         if len(nodes) < len(cluster.nodes):
             await switchover.catch_up_without(deployment, cluster, [node.name for node in nodes], lambda _: None)
         await control.stop_nodes(cluster, nodes)
@@ -103,24 +103,24 @@ class Pacemaker:
     async def plan_switchover(
         self, deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None
     ) -> Switch:
-        """Choose the new primary from the cluster's current state."""
+        """Return the switchover to the node ``to``, or to the best standby; nothing is changed."""
         return await switchover.plan(deployment, cluster, instance, to)
 
     async def catch_up(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
-        """Wait for the standby, and write out what the primary's stop would have to write."""
+        """Wait until the switchover's target has caught up, and run checkpoints to shorten the primary's stop."""
         await switchover.make_ready(deployment, cluster, cluster.instance(switch.instance), switch, note)
 
     async def switch_over(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
-        """Raise the standby's promotion score."""
+        """Move the primary by raising the target's promotion score, and wait until it has moved."""
         await switchover.move(deployment, cluster, switch, note)
 
     async def put_in_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
-        """Switch over, then use ``pcs node standby``."""
+        """Return an operation that switches the node's primaries over, then runs ``pcs node standby``."""
         by = await control.contact_for_standby(deployment, cluster, node)
         return partial(control.put_in_standby, deployment, cluster, node, by)
 
     async def take_out_of_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
-        """Use ``pcs node unstandby``."""
+        """Return an operation that runs ``pcs node unstandby``, and waits until the cluster is healthy."""
         return partial(
             control.take_out_of_standby, deployment, cluster, node, await control.find_contact(deployment, cluster)
         )
@@ -128,7 +128,7 @@ class Pacemaker:
     async def set_maintenance(
         self, deployment: Deployment, cluster: Cluster, wanted: Literal["on", "off"]
     ) -> Operation:
-        """Set ``maintenance-mode``."""
+        """Return an operation that sets ``maintenance-mode``, and waits until it takes effect."""
         return partial(
             control.set_maintenance, deployment, cluster, wanted, await control.find_contact(deployment, cluster)
         )
@@ -140,7 +140,7 @@ class Pacemaker:
     def join_kept_reports(
         self, topology: Topology, cluster: Cluster, texts: Mapping[str, str]
     ) -> PacemakerState | None:
-        """Join the reports as a monitor does."""
+        """Return the cluster's state from node → its monitor's last report; ``None`` if one is incomplete."""
         reports = {node: read_report(text) for node, text in texts.items()}
         return None if any(find_incomplete(cluster, reports)) else join_reports(cluster, reports)
 
@@ -150,7 +150,7 @@ class Pacemaker:
         return {copy.node: copy.role for copy in state.instance(instance.name).copies}
 
     async def read_alarms(self, deployment: Deployment, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
-        """Return what ``tuchanka alarms`` and ``tuchanka status`` say."""
+        """Return the active alarms, and all problems that ``tuchanka status`` lists."""
         return await on_duty.alarms(deployment, cluster, await observe(deployment, cluster, thorough=True))
 
     async def is_lost(self, deployment: Deployment, cluster: Cluster, node: str) -> bool:
@@ -165,29 +165,29 @@ class Pacemaker:
     async def plan_cold_start(
         self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
     ) -> ColdStart | None:
-        """Compare the copies, unless one serves or is about to."""
+        """Plan which copies to promote, powering the machines on for that; ``None`` if no choice is needed."""
         return await offers.plan_cold_start(deployment, cluster, purpose, progress)
 
     async def plan_restore(
         self, deployment: Deployment, cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
     ) -> Restore:
-        """Plan the restore of the instance, or of every one on the node."""
+        """Plan the restore of one or all instances on a node; ``force`` may overwrite data no other copy has."""
         return await repair.RemoteRestorer(deployment, cluster, node, instance, force=force).offer()
 
     async def plan_restore_all(
         self, deployment: Deployment, cluster: Cluster, *, force: bool
     ) -> tuple[PlannedStep, ...]:
-        """Plan for each node with a copy that doesn't stream."""
+        """Return the restore steps for each node with a copy that doesn't stream; ``force`` allows data loss."""
         return await offers.plan_all(deployment, cluster, force=force)
 
     async def restore_all(
         self, deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
     ) -> tuple[PlannedStep, ...]:
-        """Let the cluster settle, and restore what doesn't stream then."""
+        """Let the cluster settle, restore the failed nodes that aren't ``away``, and return the steps taken."""
         return await offers.restore_all(deployment, cluster, progress, force=force, away=away)
 
     async def restart(self, deployment: Deployment, cluster: Cluster, instance: Instance, node: str | None) -> None:
-        """Use ``pcs resource restart``."""
+        """Restart the instance on ``node``, or on all nodes, with ``pcs resource restart``."""
         await planned_work.restart(deployment, cluster, instance, node)
 
     async def plan_absence(self, deployment: Deployment, cluster: Cluster, node: str) -> Absence:
@@ -195,17 +195,17 @@ class Pacemaker:
         return await planned_work.plan_absence(deployment, cluster, node)
 
     async def end_planned_work(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
-        """Change Pacemaker's configuration, and wait for nothing."""
+        """End an unfinished standby, maintenance or restart without waiting; false if no node runs Pacemaker."""
         return await planned_work.take_back(deployment, cluster, work, node)
 
     def plan_swap(
         self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], away: Sequence[str]
     ) -> Swap:
-        """Ban the copies in a running cluster, or make a cold start."""
+        """Return the steps that stop, promote and rebuild the instances around a recovery from the archive."""
         return from_archive.PacemakerSwap(deployment, cluster, refills, away)
 
     async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:
-        """Look at Pacemaker's configuration and counters, the daemons, and every copy."""
+        """Record the CIB, daemons and copies before a fault trial; return the function that audits them after."""
         before = await audit.baseline(deployment, cluster, audit_facts)
 
         async def finish(trial: int, unsettled: Unsettled) -> tuple[Event, ...]:

@@ -109,7 +109,7 @@ async def _ask(machine: Node, instance: Instance, sql: str, *, check: bool = Tru
 
 
 async def withdraw_candidate(cluster: Cluster, node: Node) -> None:
-    """Stop the stack and the servers, and keep the node from rejoining."""
+    """Stop the stack and PostgreSQL on a node in a replacement, and keep the node from rejoining."""
     await stop_node(cluster, node)
     await stop_units(cluster, node, HEAD_START)
 
@@ -131,6 +131,7 @@ async def exchange_voter(
 
 
 async def _load_node_list(deployment: Deployment, cluster: Cluster, by: Node) -> None:
+    """Reload Corosync on ``by``; stop that node instead if it would lose quorum without the witness's vote."""
     timing = timing_of(deployment.topology, cluster)
     await flush_configuration(by)
     if cluster.witness and len(cluster.nodes) == 2:

@@ -106,7 +106,7 @@ def find_helper_changes(view: NodeView, wanted: Mapping[str, File]) -> dict[str,
 def _adjust_helpers(
     tools: Tools, view: NodeView, wanted: Mapping[str, File], *, is_in_use: bool
 ) -> Iterator[Adjustment]:
-    """Yield the step that gives a node the wanted files; the node is in maintenance if its agent ``is_in_use``."""
+    """Yield the step that updates tuchanka's helper files on a node, in maintenance if the agent ``is_in_use``."""
     if not (changes := find_helper_changes(view, wanted)):
         return
     lines = [
@@ -203,13 +203,13 @@ class CibChange:
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """What changes, for the plan."""
+        """A line for the plan about each CIB value that changes."""
         old, new = cib.meaning(self.old), cib.meaning(self.agents)
         return tuple(describe_change(key, old.get(key), value) for key, value in new.items() if old.get(key) != value)
 
 
 def change_cib(live: str, cluster: Cluster, timing: Timing, found_wait_ms: float | None) -> CibChange:
-    """Return what makes a CIB as wanted; ``found_wait_ms`` is its wait for the watchdog, if it has any. Pure."""
+    """Return the live CIB and its edited versions; ``found_wait_ms`` is its stonith-watchdog-timeout. Pure."""
     tree = fromstring(live)  # noqa: S314 - Pacemaker wrote it, on the user's own server
     section, old = next(tree.iter("configuration")), tostring(tree, encoding="unicode")
     editing.edit_timeouts(section, cluster, timing)
@@ -265,7 +265,7 @@ async def _write_cib(
 
 
 async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> Comparison:
-    """Compare the helpers, PostgreSQL's timeouts, Corosync and the CIB with the topology."""
+    """Return the steps that bring an adopted cluster from the ``found`` to the wanted timeouts, and refusals."""
     timing, machines = timing_of(deployment.topology, cluster), deployment.nodes(cluster)
     looks = await together(*(_inspect_node(machine, cluster, timing) for machine in machines))
     views, live = dict(zip((machine.name for machine in machines), looks, strict=True)), await _read_cib(machines[0])

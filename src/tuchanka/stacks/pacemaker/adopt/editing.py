@@ -82,7 +82,7 @@ def list_helper_paths(cluster: Cluster, timing: Timing) -> list[str]:
 def find_refusals(
     cluster: Cluster, timing: Timing, cib: Cib, *, found: Mapping[str, float], asked: Mapping[str, float]
 ) -> Iterator[tuple[str, str]]:
-    """Yield what is wrong and what to do. ``found`` are the timeouts in force, ``asked`` those of ``[timing]``."""
+    """Yield (problem, hint) for unsupported changes. ``found`` are the live timeouts, ``asked`` the user's."""
     instances = list_paf_instances(cluster)
     fixed = [*FIXED, *(key for key in found if OF_OPERATIONS.fullmatch(key) and not instances)]
     if lines := [f"{key} = {found[key]:g}" for key in fixed if key in found and found[key] != getattr(timing, key)]:
@@ -115,7 +115,7 @@ def find_shared_definitions(configuration: Element, cluster: Cluster) -> Iterato
 
 
 def edit_timeouts(configuration: Element, cluster: Cluster, timing: Timing) -> None:
-    """Change the element ``configuration`` in place; a value that means the same keeps its spelling."""
+    """Set the operation timeouts and ``dc-deadtime`` in the CIB element; an equal value keeps its spelling."""
     cib = read_cib(configuration)
     primitives = {primitive.get("id"): primitive for primitive in configuration.iter("primitive")}
     for instance in list_paf_instances(cluster):
@@ -139,7 +139,7 @@ def edit_timeouts(configuration: Element, cluster: Cluster, timing: Timing) -> N
 
 
 def edit_fencing_wait(configuration: Element, found_ms: float, wanted_ms: int) -> None:
-    """Set the wait for the watchdog. A shorter wait needs nodes that reset themselves without stopping resources."""
+    """Set stonith-watchdog-timeout; for a shorter one, make nodes reset without stopping resources first."""
     if wanted_ms != found_ms:
         _set_property(configuration, "stonith-watchdog-timeout", f"{wanted_ms}ms")
     if wanted_ms < found_ms:

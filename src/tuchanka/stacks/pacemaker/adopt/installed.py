@@ -22,7 +22,7 @@ TIMEOUTS = {
 
 
 def read_installed(hosts: Iterable[Host]) -> dict[str, str]:
-    """Return the helpers' settings; nothing unless every host has some."""
+    """Return the first host's helpers.conf as name → value; empty unless ``apply`` wrote it on every host."""
     texts = [host["helpers"] for host in hosts]
     if not texts or not all(MARK in text.splitlines() for text in texts):
         return {}
@@ -30,7 +30,7 @@ def read_installed(hosts: Iterable[Host]) -> dict[str, str]:
 
 
 def has_own_agent(settings: Mapping[str, str], database: Database) -> bool:
-    """Say whether an instance has tuchanka's agent, with these settings."""
+    """Say whether an instance uses tuchanka's resource agent, and the helpers' ``settings`` are installed."""
     return bool(settings) and database.primitive.get("provider") == "tuchanka"
 
 
@@ -45,7 +45,7 @@ def _has_first_aid(settings: Mapping[str, str], database: Database) -> bool:
 
 
 def with_first_aid(timeouts: dict[str, float], settings: Mapping[str, str], database: Database) -> dict[str, float]:
-    """Return an instance's timeouts as a topology has them: with first aid, the CIB has longer timeouts."""
+    """Convert the CIB's timeouts to topology keys; the CIB's are longer if the agent restarts hung servers."""
     if not _has_first_aid(settings, database):
         return timeouts
     installed = {key: float(text) for name, key in TIMEOUTS.items() if (text := settings.get(name, "")).isdecimal()}

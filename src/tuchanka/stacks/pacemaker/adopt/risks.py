@@ -170,7 +170,7 @@ def _judge_on_fail(cib: Cib, database: Database) -> Iterator[Problem]:
 
 
 def judge_holds(account: Account, cib: Cib, database: Database) -> None:
-    """Add to an account of files that an unmanaged instance has no failover; on servers, status reports that."""
+    """Record in ``account.no_failover`` that a CIB file leaves an instance unmanaged; on servers, status does."""
     for name, value in (cib.properties | cib.meta(database)).items():
         if account.files and name in HOLDS and is_true(value) != (name == "is-managed"):
             why = f"Pacemaker does not recover {database.name} while {name} is {value}"

@@ -25,7 +25,7 @@ from tuchanka.topology.types import Cluster, Instance
 
 
 async def _with_followers(deployment: Deployment, cluster: Cluster, state: PacemakerState) -> PacemakerState:
-    """Return the state with a finding for each further resource that clients need and the primary's node lacks."""
+    """Return the state with a finding for each resource that should run beside a primary, but does not."""
     instances = []
     for seen in state.instances:
         found, primary, lacking = cluster.instance(seen.name).found, seen.primary, list[Finding]()
@@ -92,7 +92,7 @@ class AdoptedPacemaker(Pacemaker):
     async def _rejoin_intact(
         self, deployment: Deployment, cluster: Cluster, node: str, only: str | None = None
     ) -> None:
-        """Let a former primary rejoin whose data needs no change."""
+        """Restore a former primary as a standby (of ``only`` that instance); refuse if it needs a base backup."""
         plan = await AdoptedRestorer(deployment, cluster, node, only).offer()
         for step in plan.steps:
             if step.action == "base-backup":
@@ -101,7 +101,7 @@ class AdoptedPacemaker(Pacemaker):
         await plan.carry_out(Silent())
 
     async def put_in_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
-        """Switch the node's primaries over, then set the node attribute ``standby``."""
+        """Return an operation that switches the node's primaries over, then sets its attribute ``standby``."""
         contact = await control.find_contact(deployment, cluster)
         instances = tuple(map(_without_switched, cluster.instances))
         if why := not contact.state.node(node).standby and switchover.standby_refusal(contact.state, node, instances):
@@ -120,7 +120,7 @@ class AdoptedPacemaker(Pacemaker):
         return work
 
     async def take_out_of_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
-        """Remove the node attribute ``standby``."""
+        """Return an operation that clears the node's ``standby``, and waits until the cluster is healthy."""
         contact = await control.find_contact(deployment, cluster)
 
         async def work(note: Note) -> PacemakerState:
@@ -132,7 +132,7 @@ class AdoptedPacemaker(Pacemaker):
     async def set_maintenance(
         self, deployment: Deployment, cluster: Cluster, wanted: Literal["on", "off"]
     ) -> Operation:
-        """Set ``maintenance-mode``."""
+        """Return an operation that sets ``maintenance-mode``, and waits until it takes effect."""
         contact = await control.find_contact(deployment, cluster)
 
         async def work(note: Note) -> PacemakerState:
@@ -143,7 +143,7 @@ class AdoptedPacemaker(Pacemaker):
         return work
 
     async def end_planned_work(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
-        """End a standby or maintenance; tuchanka doesn't restart an adopted instance."""
+        """End a node's standby, or maintenance mode, and return true. Adopted instances are never restarted."""
         tools = Tools((await control.find_contact(deployment, cluster)).machine, cluster)
         await (tools.set_standby(node, wanted=False) if work == "standby" else tools.set_maintenance(wanted=False))
         return True
@@ -151,7 +151,7 @@ class AdoptedPacemaker(Pacemaker):
     async def plan_cold_start(
         self, deployment: Deployment, cluster: Cluster, purpose: Purpose, progress: Progress
     ) -> ColdStart | None:
-        """Return no plan: the restore of a node is refused while there is no primary."""
+        """Return ``None``: an adopted cluster has no cold start, so a restore without a primary is refused."""
         return None
 
     async def plan_restore(
@@ -163,14 +163,14 @@ class AdoptedPacemaker(Pacemaker):
     async def plan_restore_all(
         self, deployment: Deployment, cluster: Cluster, *, force: bool
     ) -> tuple[PlannedStep, ...]:
-        """Plan for each node."""
+        """Return the restore steps of all nodes; ``force`` allows overwriting data that no other copy has."""
         plans = [await AdoptedRestorer(deployment, cluster, node.name, force=force).offer() for node in cluster.nodes]
         return tuple(step for plan in plans for step in plan.steps)
 
     async def restore_all(
         self, deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
     ) -> tuple[PlannedStep, ...]:
-        """Restore one node after another."""
+        """Restore each node that is not ``away``, and return the steps; ``force`` may overwrite unique data."""
         steps: list[PlannedStep] = []
         for node in (node.name for node in cluster.nodes if node.name not in away):
             plan = await AdoptedRestorer(deployment, cluster, node, force=force).offer()
@@ -180,7 +180,7 @@ class AdoptedPacemaker(Pacemaker):
         return tuple(steps)
 
     async def bring_up(self, deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
-        """Restore what a drill has left, and wait until the cluster is healthy."""
+        """Wait for the primaries, restore the failed nodes, and wait until the cluster is healthy."""
 
         def missing(state: PacemakerState) -> str:
             return next((f"{seen.name} has no primary" for seen in state.instances if not seen.primary), "")

@@ -78,7 +78,7 @@ LOOK_S = 8.0
 
 
 async def ask_node(cluster: Cluster, machine: Node, stretch: int, *, thorough: bool = False) -> NodeReport:
-    """Look at one node; one that is off, or doesn't answer, shows nothing else."""
+    """Return a node's report, which says only "off" or "silent" if so; ``stretch`` multiplies the timeouts."""
     try:
         power = await machine.power_state() if isinstance(machine, Power) else "on"
         watchdog = await watchdog_of(machine)
@@ -95,7 +95,7 @@ async def ask_node(cluster: Cluster, machine: Node, stretch: int, *, thorough: b
 
 
 async def watchdog_of(machine: Node) -> WatchdogState:
-    """Say how the machine's watchdog is, where its provider knows."""
+    """Return the state of the machine's watchdog from its provider, or "unknown"."""
     return await machine.watchdog() if isinstance(machine, Watchdog) else "unknown"
 
 

@@ -30,7 +30,7 @@ class KeeperReport:
 
 
 def list_sections(cluster: Cluster, node: str) -> dict[str, str]:
-    """Return section → the shell command that shows the files of one keeper."""
+    """Return section → the shell command that prints pair-keeper's state files, for each pair on the node."""
     pairs = (PairFiles(pair.name) for pair in cluster.instances if pair.is_pair and node in pair.nodes)
     return {
         f"pair {files.instance}": f"echo $(stat --format=%Y {files.sole} || echo -; date +%s; "
@@ -40,7 +40,7 @@ def list_sections(cluster: Cluster, node: str) -> dict[str, str]:
 
 
 def read_keepers(sections: Mapping[str, str]) -> dict[str, KeeperReport]:
-    """Return instance → what the sections have shown."""
+    """Parse the output of ``list_sections``: return instance → the report of its pair-keeper on that node."""
     return {
         heading.removeprefix("pair "): _read_keeper(text)
         for heading, text in sections.items()
@@ -51,22 +51,26 @@ def read_keepers(sections: Mapping[str, str]) -> dict[str, KeeperReport]:
 def _read_keeper(text: str) -> KeeperReport:
     times, _, report = text.partition("\n")
     since, *numbers = times.split(" ")
-    told = json.loads(report) if report.endswith("}") else {}
+    status = json.loads(report) if report.endswith("}") else {}
     return KeeperReport(
         int(since) if since.isdecimal() else None,
-        runs=bool(told),
-        complete=told.get("complete", False),
-        ticket=told.get("ticket", False),
-        why=told.get("why", ""),
-        blocked=told.get("blocked", ""),
-        outdated=told.get("outdated", False),
-        lacks_lease=told.get("lacks_lease", False),
+        runs=bool(status),
+        complete=status.get("complete", False),
+        ticket=status.get("ticket", False),
+        why=status.get("why", ""),
+        blocked=status.get("blocked", ""),
+        outdated=status.get("outdated", False),
+        lacks_lease=status.get("lacks_lease", False),
         time_alone=_read_time_alone(since, numbers),
     )
 
 
 def _read_time_alone(since: str, numbers: list[str]) -> TimeAlone | None:
-    """The numbers are the node's time, and then those of ``PairFiles.time_alone`` with that file's time."""
+    """Return how long the copy has run without its standby; ``None`` if the input is malformed.
+
+    ``since`` is the start of the current period, if any. ``numbers`` are the node's time, and optionally the total
+    and last duration from ``PairFiles.time_alone``, and that file's time.
+    """
     if len(numbers) not in {1, 4} or not all(map(str.isdecimal, numbers)):
         return None
     now, total_s, last_s, ended, *_ = *map(int, numbers), 0, 0, 0
@@ -74,46 +78,48 @@ def _read_time_alone(since: str, numbers: list[str]) -> TimeAlone | None:
 
 
 def judge_pair(instance: InstanceState, keepers: Mapping[str, KeeperReport]) -> PairState | None:
-    """Return the state of a pair; ``keepers`` has the nodes that have answered. ``None``: the state is unknown."""
+    """Return a synchronous pair's state from node → pair-keeper's report, if any; ``None`` if it is unknown."""
     sole = tuple(node for node, keeper in keepers.items() if keeper.sole_since is not None)
     if instance.primary:
-        found = _judge_with_primary(instance, instance.primary, keepers)
+        state = _judge_with_primary(instance, instance.primary, keepers)
     else:
-        found = _judge_without_primary(instance, sole, keepers) if keepers else None
-    if found and (cause := keepers.get(instance.primary or "", KeeperReport()).blocked):
+        state = _judge_without_primary(instance, sole, keepers) if keepers else None
+    if state and (cause := keepers.get(instance.primary or "", KeeperReport()).blocked):
         says = "blocks commits"
-        if found.mode == "alone":
-            says = f"is running alone on {found.node}, but each commit waits until pair-keeper cancels the wait"
+        if state.mode == "alone":
+            says = f"is running alone on {state.node}, but each commit waits until pair-keeper cancels the wait"
         hint, remedy = advise(f"correct the cause; {{}} on {instance.primary} has the details", *JOURNAL)
-        found = replace(found, says=f"{says} ({cause})", hint=hint, remedy=remedy, blocked=True)
+        state = replace(state, says=f"{says} ({cause})", hint=hint, remedy=remedy, blocked=True)
     time_alone = {node: keeper.time_alone for node, keeper in keepers.items() if keeper.time_alone}
-    return found and replace(found, sole=sole, time_alone=time_alone)
+    return state and replace(state, sole=sole, time_alone=time_alone)
 
 
 def _judge_with_primary(
     instance: InstanceState, primary: str, keepers: Mapping[str, KeeperReport]
 ) -> PairState | None:
+    """Return whether a pair is synchronous, alone or waiting; ``None`` without the primary's report or a standby."""
     standby = next((copy for copy in instance.copies if copy.node != primary), None)
-    own = keepers.get(primary)
-    if own is None or standby is None:
+    keeper = keepers.get(primary)
+    if keeper is None or standby is None:
         return None
-    other, name = keepers.get(standby.node, KeeperReport()), standby.node
-    if own.sole_since is not None:
-        since = f"{datetime.fromtimestamp(own.sole_since, UTC):%Y-%m-%d %H:%M:%S} UTC"
-        why = own.why if own.runs else f"pair-keeper does not run on {primary}"
+    standby_keeper, name = keepers.get(standby.node, KeeperReport()), standby.node
+    if keeper.sole_since is not None:
+        since = f"{datetime.fromtimestamp(keeper.sole_since, UTC):%Y-%m-%d %H:%M:%S} UTC"
+        why = keeper.why if keeper.runs else f"pair-keeper does not run on {primary}"
         says = f"has been running alone on {primary} since {since}{why and f' ({why})'}"
         return PairState(
-            "alone", primary, says, f"{name} cannot be promoted before it has caught up", (), own.sole_since, name
+            "alone", primary, says, f"{name} cannot be promoted before it has caught up", (), keeper.sole_since, name
         )
     if any(copy.replaying for copy in instance.copies if copy.node == primary):
         return PairState("waiting", primary, f"is waiting for the crash recovery on {primary}")
     if standby.state != "streaming":
         advice = advise(f"see {quote_command(JOURNAL)} on {primary}, or run {{}}", "tuchanka", "restore", name)
         return PairState("waiting", name, f"blocks commits: they wait for {name}", *advice)
-    return _judge_synchronous(primary, own, name, other)
+    return _judge_synchronous(primary, keeper, name, standby_keeper)
 
 
 def _judge_synchronous(primary: str, own: KeeperReport, name: str, other: KeeperReport) -> PairState:
+    """Return the state of a synchronous pair with the standby ``name``, and what would hinder a failover."""
     for node, keeper, consequence in ((name, other, "take over"), (primary, own, "go on alone")):
         if why := _find_weakness(keeper):
             says = f"is synchronous, but {node} could not {consequence} ({why})"
@@ -126,6 +132,7 @@ def _judge_synchronous(primary: str, own: KeeperReport, name: str, other: Keeper
 
 
 def _find_weakness(keeper: KeeperReport) -> str:
+    """Return why this copy could not continue without its peer; empty if it could."""
     if not keeper.runs:
         return "pair-keeper does not run there"
     if not keeper.complete:
@@ -136,6 +143,7 @@ def _find_weakness(keeper: KeeperReport) -> str:
 def _judge_without_primary(
     instance: InstanceState, sole: tuple[str, ...], keepers: Mapping[str, KeeperReport]
 ) -> PairState:
+    """Return what a pair without a primary waits for; ``sole`` are the nodes that are marked as having run alone."""
     nodes = [copy.node for copy in instance.copies]
     for node in (node for node in sole if keepers[node].outdated):
         says = (

@@ -31,17 +31,17 @@ class PacemakerNode(NodeState):
 
     @property
     def failures(self) -> Mapping[str, str]:
-        """See ``fail_counts``."""
+        """Resource → its Pacemaker fail count on this node."""
         return self.fail_counts
 
     @property
     def reasons(self) -> Mapping[str, str]:
-        """See ``fail_reasons``."""
+        """Resource → the agent's reason for its last failure on this node."""
         return self.fail_reasons
 
     @property
     def lasting(self) -> Mapping[str, str]:
-        """Those that aren't overcome."""
+        """The fail counts that still matter: the resource has not recovered, or its next failure would move it."""
         return {resource: count for resource, count in self.fail_counts.items() if resource not in self.overcome}
 
 
@@ -58,20 +58,20 @@ class PacemakerCopy(Copy):
 
     @property
     def unelectable(self) -> Finding | None:
-        """A loss of the primary before its next monitor would find no standby to promote."""
+        """Why the standby's promotion score rules it out in a failover; ``None`` if it could be promoted."""
         if (self.score or 0) < 0 and self.state == "streaming" and (self.lag_bytes or 0) >= MIB:
             return OVER_MAX_LAG
         return NO_SCORE if (self.score or 0) <= 0 and not self.data_status.startswith("STREAMING") else None
 
     @property
     def passed_over(self) -> Finding | None:
-        """The agent pgsql promotes the synchronous standby."""
+        """Why the agent pgsql would promote another standby, namely the synchronous one; else ``None``."""
         spare = self.data_status == "STREAMING|POTENTIAL"
         return Finding("score", "isn't synchronous", "switch over to the synchronous standby") if spare else None
 
     @property
     def rank(self) -> str:
-        """The score."""
+        """The promotion score as text for display; empty without a score."""
         return "" if self.score is None else f"score {self.score}"
 
 

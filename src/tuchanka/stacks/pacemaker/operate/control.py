@@ -64,19 +64,19 @@ async def start_node(cluster: Cluster, node: Node) -> None:
 
 
 async def join_node(cluster: Cluster, node: Node) -> None:
-    """Start the cluster stack beside nodes that run."""
+    """Start the cluster stack on a node that joins a running cluster: Corosync first, then Pacemaker."""
     await join_units(node, *services(cluster))
     await start_node(cluster, node)
 
 
 async def clear_attempts(cluster: Cluster, node: Node) -> None:
-    """Let a node that an administrator has looked after rejoin by itself again."""
+    """Reset the record of a node's automatic rejoin attempts, so that it may rejoin by itself again."""
     if cluster.heals_itself:
         await node.run(["sh", "-c", rejoin.CLEAR, "rejoin"])
 
 
 async def end_wait(cluster: Cluster, node: Node) -> None:
-    """End a node's own rejoin or start at boot, and the servers that run for that; a copy or a rewind continues."""
+    """Stop a node's automatic rejoin or start at boot, and their servers; a base backup or rewind continues."""
     if cluster.heals_itself:
         await node.run(["sh", "-c", rejoin.PAUSE, "rejoin"])
         await stop_units(cluster, node, rejoin.UNIT, SHOWN, check=False)
@@ -188,11 +188,7 @@ class Contact:
 
 
 async def find_contact(deployment: Deployment, cluster: Cluster) -> Contact:
-    """Find such a node.
-
-    Raises:
-        DeploymentError: the cluster runs nowhere.
-    """
+    """Return an online node, preferably the DC, from which to change the CIB, or raise ``DeploymentError``."""
     state = await observe(deployment, cluster, thorough=True)
     for node in sorted(state.nodes, key=lambda one: one.name != state.coordinator):
         if node.stack_running and node.online:
@@ -207,7 +203,7 @@ async def find_contact(deployment: Deployment, cluster: Cluster) -> Contact:
 
 
 async def contact_for_standby(deployment: Deployment, cluster: Cluster, node: str) -> Contact:
-    """Find such a node, if ``node`` may go into standby, or is there already.
+    """Return an online node from which to change the CIB, after checking that ``node`` may go into standby.
 
     Raises:
         SwitchoverRefused: no standby could take over its primaries.
@@ -224,7 +220,7 @@ async def contact_for_standby(deployment: Deployment, cluster: Cluster, node: st
 async def put_in_standby(
     deployment: Deployment, cluster: Cluster, node: str, by: Contact, note: Note
 ) -> PacemakerState:
-    """Have the node give everything away, and wait until it has, and all that it had is served elsewhere.
+    """Put a node in standby through the contact ``by``; return the state once its resources run elsewhere.
 
     A switchover goes first, because after a stop, the promotion waits for the whole checkpoint and for the archiver.
 
@@ -245,7 +241,7 @@ async def put_in_standby(
 async def take_out_of_standby(
     deployment: Deployment, cluster: Cluster, node: str, by: Contact, note: Note
 ) -> PacemakerState:
-    """Let the node take part again, and wait until it does and all is healthy."""
+    """End a node's standby through the contact ``by``, and return the state once the cluster is healthy."""
     if by.state.node(node).standby:
         await by.machine.run(["pcs", "node", "unstandby", node])
     return await wait_healthy(deployment, cluster, note=note, deadline_s=DEADLINE_S)
@@ -254,7 +250,7 @@ async def take_out_of_standby(
 async def set_maintenance(
     deployment: Deployment, cluster: Cluster, wanted: Literal["on", "off"], by: Contact, note: Note
 ) -> PacemakerState:
-    """Have Pacemaker leave everything as it is (it monitors nothing then), or take it up again, and wait for that."""
+    """Set ``maintenance-mode`` through the contact ``by``; return the state once it is on, or all is healthy."""
     if by.state.maintenance != (wanted == "on"):
         await by.machine.run(["pcs", "property", "set", f"maintenance-mode={str(wanted == 'on').lower()}"])
     if wanted == "off":

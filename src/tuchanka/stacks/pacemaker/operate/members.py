@@ -58,7 +58,7 @@ systemctl is-active --quiet {QNETD} && ! grep -qs heartbeat_interval_min {" ".jo
 
 
 def needs(topology: Topology, cluster: Cluster, machine: str) -> Needs:
-    """Return corosync-qnetd for the witness, and for nodes the rest."""
+    """Return the packages that a node or the witness needs, and a check that no other cluster uses the machine."""
     known = system_of(topology).packages
     if all(node.name != machine for node in cluster.nodes):
         return Needs(known.stacks["pacemaker"].witness, WITNESS_TAKEN)
@@ -97,7 +97,10 @@ def list_paths(topology: Topology, cluster: Cluster, machine: str) -> Iterator[O
 
 
 def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:
-    """The quorum device withholds its vote while it learns of a change of the voters."""
+    """Return (problem, hint) if the nodes that stay would lose quorum in a membership change; else ``None``.
+
+    The quorum device withholds its vote while it learns of the change.
+    """
     staying = len({node.name for node in was.nodes} & {node.name for node in now.nodes})
     regroups = was.witness != now.witness or not staying == len(was.nodes) == len(now.nodes)
     if regroups and any(2 * staying <= len(cluster.nodes) + cluster.witness for cluster in (was, now)):
@@ -107,13 +110,13 @@ def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:
 
 
 async def make_instance(deployment: Deployment, instance: Instance) -> None:
-    """Make it as in a new cluster."""
+    """Create all copies of a new instance, after removing any system identifier recorded under its name."""
     await together(*(forget_identifier(deployment.machine(node), instance.name) for node in instance.nodes))
     await instances.setup(deployment, instance)
 
 
 async def release(deployment: Deployment, instance: Instance, node: str) -> None:
-    """Forget the copy's system identifier; the CIB has stopped its server already."""
+    """Delete the recorded system identifier of a copy that leaves the node; Pacemaker has stopped it already."""
     await forget_identifier(deployment.machine(node), instance.name)
 
 
@@ -126,7 +129,7 @@ async def is_witness_trusted(deployment: Deployment, cluster: Cluster) -> bool:
 
 
 async def admit(deployment: Deployment, cluster: Cluster, machine: str) -> None:
-    """Give the nodes the certificate that they lack; a new witness has another authority than they have run with."""
+    """Enroll the nodes that lack the witness's certificate; if ``machine`` is the witness, also reconnect them."""
     if cluster.witness and deployment.topology.witness:
         witness = deployment.machine(deployment.topology.witness.name)
         if machine == witness.name and not await has_certificates(witness):
@@ -138,7 +141,7 @@ async def admit(deployment: Deployment, cluster: Cluster, machine: str) -> None:
 
 
 async def renew_witness(deployment: Deployment, cluster: Cluster, *, is_shared: bool) -> None:
-    """Replace the quorum device's certificates, while all nodes together can do without its vote."""
+    """Replace the quorum device's certificates once the cluster is healthy; keep the CA if it ``is_shared``."""
     assert deployment.topology.witness  # noqa: S101 - the cluster has a witness
     witness, nodes = deployment.machine(deployment.topology.witness.name), deployment.nodes(cluster)
     await wait_healthy(deployment, cluster)
@@ -153,7 +156,7 @@ async def renew_witness(deployment: Deployment, cluster: Cluster, *, is_shared: 
 
 
 async def regroup(deployment: Deployment, cluster: Cluster, coming: Sequence[str], going: Sequence[str]) -> None:
-    """Have all nodes reload Corosync together; a quorum device comes or goes after that. Safe to repeat."""
+    """Reload Corosync's node list, start the ``coming`` nodes, and remove the ``going`` nodes; safe to repeat."""
     staying = [node for node in deployment.nodes(cluster) if node.name not in coming]
     await together(*map(make_ready, deployment.machines_of((cluster,))))
     await admit(deployment, cluster, "")
@@ -177,7 +180,7 @@ async def regroup(deployment: Deployment, cluster: Cluster, coming: Sequence[str
 
 
 async def dismiss(cluster: Cluster, node: Node) -> None:
-    """Stop it, and remove its configuration and keys."""
+    """Stop the cluster stack on a removed node, and delete its corosync.conf, keys and CIB."""
     await stop_node(cluster, node)
     await node.run(["sh", "-c", f"rm -rf {COROSYNC} {COROSYNC_KEY} {CLIENT}/nssdb {CIB.removesuffix('.xml')}*"])
     await together(*(forget_identifier(node, instance.name) for instance in cluster.instances))

@@ -115,6 +115,7 @@ def unfitness(state: ClusterState, instance: str, copy: Copy) -> str:
 
 
 def _rank(copy: Copy, instance: Instance) -> tuple[bool, bool, bool, int]:
+    """Return a sort key that puts the best switchover target first: caught up, home, synchronous, least lag."""
     lag = copy.lag_bytes or 0
     return (lag > CAUGHT_UP_BYTES, copy.node != instance.home, copy.sync_state not in {"sync", "quorum"}, lag)
 
@@ -196,11 +197,7 @@ select application_name from stuck where pg_terminate_backend(pid);
 
 
 async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None) -> Switch:
-    """Choose the new primary, after waiting for a primary that an interrupted switchover is still promoting.
-
-    Raises:
-        UnknownName, SwitchoverRefused: see ``choose_standby``.
-    """
+    """Return the switchover that ``choose_standby`` picks, after any interrupted promotion has finished."""
     state: PacemakerState | None = None
 
     async def has_primary() -> bool:
@@ -229,11 +226,7 @@ async def plan(deployment: Deployment, cluster: Cluster, instance: Instance, to:
 async def make_ready(
     deployment: Deployment, cluster: Cluster, instance: Instance, switch: Switch, note: Note
 ) -> None:
-    """Wait until the target has what the primary has, and write the dirty buffers of both.
-
-    Raises:
-        SwitchoverRefused: the target did not catch up.
-    """
+    """Let the target catch up (else ``SwitchoverRefused``), checkpoint both servers, and end stuck WAL clients."""
     await _catch_up(deployment, cluster, switch, note)
     source, target = deployment.machine(switch.source), deployment.machine(switch.target)
     await checkpoint(source, instance.paths, instance.port)
@@ -269,11 +262,7 @@ async def _shorten_shutdown(deployment: Deployment, cluster: Cluster, switch: Sw
 
 
 async def _catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
-    """Wait until the target has caught up, for as long as its lag falls.
-
-    Raises:
-        SwitchoverRefused: it has not fallen for ``CATCH_UP_S``.
-    """
+    """Wait until the target has caught up; raise ``SwitchoverRefused`` if its lag stalls for ``CATCH_UP_S``."""
     why, backlog = "", dict[str, int]()
 
     async def has_caught_up() -> bool:
@@ -340,7 +329,7 @@ async def _set_score(deployment: Deployment, switch: Switch, score: int) -> None
 
 
 async def _taken_over(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> bool:
-    """Wait for the target's promotion; false where the old primary serves on as if nothing had been asked."""
+    """Wait for the target's promotion and return true; if the old primary stays, reset the score and return false."""
     timing = timing_of(deployment.topology, cluster)
     began, backlog = time.monotonic(), dict[str, int]()
     stopping = Meter(deployment.machine(switch.source), servers=[cluster.instance(switch.instance).paths.data])

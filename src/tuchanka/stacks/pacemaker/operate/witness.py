@@ -34,7 +34,7 @@ def is_connected(status: str, address: str) -> bool:
 async def move_vote(
     deployment: Deployment, cluster: Cluster, witness: Node, write_voters: Callable[[], Awaitable[None]]
 ) -> None:
-    """Connect all nodes to the topology's witness; meanwhile their own votes are the quorum."""
+    """Move the quorum device of all nodes to ``witness``; ``write_voters`` writes the new corosync.conf."""
     nodes, address = deployment.nodes(cluster), str(deployment.topology.machine(witness.name).address)
 
     async def are_connected() -> bool:
@@ -67,4 +67,4 @@ async def _stop_device(node: Node) -> None:
 
 
 async def dismiss_witness(deployment: Deployment, witness: Node) -> None:
-    """Leave the quorum server running: no node trusts it any more, and it may serve other deployments."""
+    """Do nothing to a former witness: no node trusts its corosync-qnetd, which may serve other deployments."""

@@ -84,7 +84,7 @@ def services(cluster: Cluster) -> list[str]:
 
 
 def archive_files(topology: Topology, cluster: Cluster, node: str, timing: Timing) -> dict[str, File]:
-    """Return path → file of a node whose instances are archived."""
+    """Return path → the settings file of a node's WAL archiving programs; empty if nothing is archived there."""
     if topology.archive is None or not service.archived_here(cluster, node):
         return {}
     text = service.programs_conf(
@@ -121,7 +121,7 @@ def command_files(cluster: Cluster, name: str) -> dict[str, File]:
 
 
 def node_settings(cluster: Cluster, name: str) -> NodeSettings:
-    """Return what the node's ``restore`` has to know."""
+    """Return the settings of the ``restore`` program on the node ``name``: its services, instances and peers."""
     return NodeSettings(
         node=name,
         cluster=cluster.name,
@@ -143,15 +143,15 @@ def node_settings(cluster: Cluster, name: str) -> NodeSettings:
 
 
 def add_rejoin_settings(settings: NodeSettings, topology: Topology, cluster: Cluster, timing: Timing) -> NodeSettings:
-    """Return the settings of a node that starts, and perhaps rejoins, by itself."""
+    """Return the ``restore`` settings extended by what a node needs to start at boot, or rejoin automatically."""
     instances = tuple(
         replace(
-            kept,
-            is_archived=topology.archive is not None and cluster.instance(kept.name).archive,
-            needed_standbys=count_needed_standbys(cluster.instance(kept.name)) if cluster.heals_itself else None,
-            accepts_loss=cluster.instance(kept.name).accept_loss,
+            instance,
+            is_archived=topology.archive is not None and cluster.instance(instance.name).archive,
+            needed_standbys=count_needed_standbys(cluster.instance(instance.name)) if cluster.heals_itself else None,
+            accepts_loss=cluster.instance(instance.name).accept_loss,
         )
-        for kept in settings.instances
+        for instance in settings.instances
     )
     if not cluster.heals_itself:
         return replace(settings, instances=instances)
@@ -167,7 +167,7 @@ def add_rejoin_settings(settings: NodeSettings, topology: Topology, cluster: Clu
 
 
 def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str = "") -> dict[str, File]:
-    """Return path → file of corosync and sbd; the same on every node, but that sbd is told a server's name."""
+    """Return path → file of Corosync, its quorum device and sbd; with ``node``, also that node's specific files."""
     witness = topology.witness if cluster.witness else None
     connect_ms = qdevice.connect_timeout_ms(timing)
     facts = {"cluster": cluster, "witness": witness, "timing": timing, "connect_ms": connect_ms}
@@ -213,7 +213,7 @@ def quorum_files(topology: Topology, cluster: Cluster, timing: Timing, node: str
 
 
 def noticed_ms(timing: Timing) -> int:
-    """Return after which time the others have got over the loss of a node whose corosync has died."""
+    """Return the time from the death of a node's Corosync until the other nodes consider that node fenced."""
     return timing.token_ms + timing.consensus_ms + timing.decision_ms + timing.stonith_watchdog_timeout_ms
 
 
@@ -232,7 +232,7 @@ def witness_files(topology: Topology) -> dict[str, File]:
 
 
 def look_files(topology: Topology, machine: str) -> dict[str, File]:
-    """Return path → file of the program, if the topology asks for it."""
+    """Return path → the script by which Zabbix's agent reports a machine's state; empty without Zabbix."""
     if not ZabbixAgents().used(topology):
         return {}
     sections = render_service_checks(topology, machine)
@@ -243,11 +243,12 @@ def look_files(topology: Topology, machine: str) -> dict[str, File]:
 
 
 def _jobs(cluster: Cluster, node: str) -> dict[str, str]:
+    """Return section → the shell command that queries pg_cron's jobs, for each instance on the node with pg_cron."""
     return {
-        jobs_section(one.name): limited(JOBS_S, f"{AS_POSTGRES} {shlex.join(asked)} <<'END' || echo unread{QUERY}END")
+        jobs_section(one.name): limited(JOBS_S, f"{AS_POSTGRES} {shlex.join(argv)} <<'END' || echo unread{QUERY}END")
         for one in cluster.instances
         if CRON in one.extensions and node in one.nodes
-        for asked in [command(one.port, programs=one.paths.programs)]
+        for argv in [command(one.port, programs=one.paths.programs)]
     }
 
 

@@ -89,7 +89,7 @@ def name_agent(helpers: Helpers) -> str:
 
 
 def at_once(fence_agent: str) -> str:
-    """Return the fence agent that counts the watchdog's time from when it asks the device."""
+    """Return the name of the wrapper that lets the wait for the watchdog begin when ``fence_agent`` is called."""
     return f"{fence_agent}_at_once"
 
 
@@ -104,7 +104,7 @@ def is_told_primary(cluster: Cluster, instance: Instance) -> bool:
 
 
 def render_files(settings: Settings) -> dict[str, File]:
-    """Return path → file of the helpers, the same on every node of a cluster."""
+    """Return path → file of the resource agent, the watch services and helpers.conf; the same on every node."""
     files = {AGENT: _program("pgsqlms.pl"), RUN_SERVER: _program("run_server.pl")}
     files |= _as_they_are(*(f"{FOLDER}/{name}" for name in PARTS), INSTANCE_UNIT)
     files[POSTGRES_WATCH] = _program("postgres_watch.pl")
@@ -147,7 +147,7 @@ def _format_settings(settings: Settings) -> Iterator[str]:
 
 
 def text(name: str) -> str:
-    """Return a file of ``node/agent``."""
+    """Return the text of a file in the package ``tuchanka.node.agent``."""
     return resources.files("tuchanka.node.agent").joinpath(name).read_text(encoding="utf-8")
 
 
@@ -160,12 +160,12 @@ def _program(name: str) -> File:
 
 
 def _unit(name: str, *, drop_in: str, service: str = "") -> dict[str, File]:
-    """Return the unit, and what makes Pacemaker bring it along; it stays when Pacemaker is stopped.
+    """Return path → file of a unit, and of the drop-in by which Pacemaker starts it, but does not stop it.
 
     By default systemd waits a second before it starts pacemakerd again, and sbd doesn't wait as long.
     """
-    pacemaker = f"[Unit]\nWants={name}\n" + (f"\n[Service]\n{service}" if service else "")
+    drop_in_text = f"[Unit]\nWants={name}\n" + (f"\n[Service]\n{service}" if service else "")
     return {
         f"{UNITS}/{name}": File(text(name)),
-        f"{UNITS}/pacemaker.service.d/{drop_in}": File(pacemaker),
+        f"{UNITS}/pacemaker.service.d/{drop_in}": File(drop_in_text),
     }

@@ -34,7 +34,7 @@ MET_JOINING_S = 0.3
 
 
 def helpers_files(cluster: Cluster, timing: Timing) -> dict[str, File]:
-    """Return path → file of the helpers, the same on every node of the cluster."""
+    """Return path → file of tuchanka's resource agent and watch services for any node; empty with stock PAF."""
     if timing.helpers.stock:
         return {}
     settings = Settings(
@@ -72,7 +72,7 @@ def helpers_files(cluster: Cluster, timing: Timing) -> dict[str, File]:
 
 
 def failback_lines(cluster: Cluster, instance: Instance, timing: Timing) -> str:
-    """Return the end of the instance's pcs script; empty for ``wait``, and without the agent that it needs."""
+    """Return the pcs commands for automatic failback to the home node; empty if it is off, or with stock PAF."""
     if instance.failback != "automatic" or timing.helpers.stock:
         return ""
     return fill(

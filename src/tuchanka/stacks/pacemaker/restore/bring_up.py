@@ -61,7 +61,7 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
 
 
 def _waits_for_us(state: PacemakerState) -> bool:
-    """Whether something is wrong that doesn't pass by itself."""
+    """Say whether the cluster needs a restore: a node is down, or has failures that it has not recovered from."""
     return bool(nodes_down(state)) or any(node.lasting for node in state.nodes)
 
 
@@ -91,6 +91,7 @@ async def _settle_or_start_anew(deployment: Deployment, cluster: Cluster, progre
 
 
 def _may_power_cycle(deployment: Deployment, cluster: Cluster, state: PacemakerState) -> bool:
+    """Say whether no copy can be accepting writes, and the power of all nodes can be switched."""
     return not may_serve(state) and all(isinstance(node, Power) for node in deployment.nodes(cluster))
 
 
@@ -108,7 +109,7 @@ async def _power_cycle(deployment: Deployment, cluster: Cluster, progress: Progr
 async def start_from_nothing(
     deployment: Deployment, cluster: Cluster, cold: ColdPlan, progress: Progress
 ) -> PacemakerState:
-    """Bring the most advanced copies up first, and wait until they are primaries."""
+    """Carry out a cold start, and return the settled state; a stuck cluster without a primary is power-cycled."""
     try:
         await cold_start.carry_out(deployment, cluster, cold, progress)
     except DeadlineExceeded:  # a cluster that is stuck doesn't stop either
@@ -156,13 +157,13 @@ async def find_nodes_to_restore(deployment: Deployment, cluster: Cluster, skippe
 
 
 async def settle(deployment: Deployment, cluster: Cluster, progress: Progress) -> PacemakerState:
-    """Wait until the cluster has settled, and show how far it has come."""
+    """Wait, as a progress step, for the primaries and the standbys that stream unaided; return the state."""
     with progress.step("settle", cluster.name) as note:
         return await _settle(deployment, cluster, note)
 
 
 async def _settle(deployment: Deployment, cluster: Cluster, note: Note) -> PacemakerState:
-    """Wait until every node that runs the stack has what it should have, or until that can't be expected any more."""
+    """Return the state once the primaries run and the expected standbys stream; only a missing primary raises."""
     last: PacemakerState | None = None
     servers = ServerProgress(deployment, cluster)
 

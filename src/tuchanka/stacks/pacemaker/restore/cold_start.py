@@ -65,7 +65,7 @@ class ColdPlan:
         return tuple((instance, node) for instance, node in crashed if node in self.start)
 
     def may_lose_commits(self, instance: Instance) -> bool:
-        """Say whether another copy may have commits that the best copy lacks. A pair's marks can rule that out."""
+        """Say whether another copy may have commits that the best lacks; pair-keeper's records can rule it out."""
         ranking = self.rankings[instance.name]
         is_compared = all(self.found[instance.name, node].data for node in instance.nodes)
         return bool(ranking.loss) or ranking.is_parted or not (instance.is_pair or is_compared)
@@ -109,14 +109,14 @@ def list_steps(cold: ColdPlan) -> tuple[PlannedStep, ...]:
 async def plan(
     deployment: Deployment, cluster: Cluster, away: Collection[str] = (), held: Collection[CopyName] = ()
 ) -> ColdPlan:
-    """Inspect every copy, except on the nodes that are ``away``; see ``make_cold_plan``.
+    """Inspect the copies on all nodes that aren't ``away``, and plan a cold start; ``held`` copies never start.
 
     Raises:
         DeploymentError: an instance has no data anywhere.
     """
     await together(*(end_wait(cluster, node) for node in deployment.nodes(cluster) if node.name not in away))
     inspected = await together(*(_inspect_copies(deployment, instance, away) for instance in cluster.instances))
-    found: dict[CopyName, Found] = {}
+    all_copies: dict[CopyName, Found] = {}
     for instance, copies in zip(cluster.instances, inspected, strict=True):
         if not any(copy.data for copy in copies.values()):
             what = f"{instance.name} has no data that can be trusted on any node"
@@ -124,15 +124,15 @@ async def plan(
             if deployment.topology.archive and instance.archive:
                 hint = f"'tuchanka restore {cluster.name} --from-archive'"
             raise DeploymentError(what, where=cluster.name, hint=hint, code="no-usable-data")
-        found |= {(instance.name, node): copy for node, copy in copies.items()}
-    cold = make_cold_plan(cluster, found, held)
+        all_copies |= {(instance.name, node): copy for node, copy in copies.items()}
+    cold = make_cold_plan(cluster, all_copies, held)
     for instance in cluster.instances:
         cold = await _add_timelines(deployment, instance, cold)
     return cold
 
 
 async def _add_timelines(deployment: Deployment, instance: Instance, cold: ColdPlan) -> ColdPlan:
-    """Add the timelines that are in use. Only the archive knows those of a lost copy."""
+    """Return the plan with the instance's highest used timeline; only the archive knows that of a lost copy."""
     name, ranking = instance.name, cold.rankings[instance.name]
     seen = {node: cold.found[name, node].reached[0] for node in instance.nodes}
     taken = max(seen.values())
@@ -166,7 +166,7 @@ async def _inspect_copies(deployment: Deployment, instance: Instance, away: Coll
 
 
 async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, progress: Progress) -> None:
-    """Stop the cluster, recover crashed copies, set the scores and marks, and start the first nodes; repeatable."""
+    """Stop the cluster, recover crashed copies, favor the best copies, and start the first nodes; repeatable."""
     nodes = [node for node in deployment.nodes(cluster) if node.name not in cold.away]
     await together(*(stop_units(cluster, node, STANDALONE) for node in nodes))
     if running := [node for node in nodes if await is_stack_active(node, cluster)]:
@@ -187,7 +187,7 @@ async def carry_out(deployment: Deployment, cluster: Cluster, cold: ColdPlan, pr
 async def prepare_copies(
     deployment: Deployment, cluster: Cluster, cold: ColdPlan, progress: Progress
 ) -> dict[str, dict[str, Marks]]:
-    """Make the stopped copies fit to start, and return the marks of each pair."""
+    """Prepare the stopped copies for a cold start; return pair → node → pair-keeper's records of running alone."""
     nodes = [node for node in deployment.nodes(cluster) if node.name not in cold.away]
     await together(*(_end_recoveries(node, cluster, cold) for node in nodes))
     marks = {pair.name: await _confirm_marks(cold, pair.name, nodes) for pair in cluster.instances if pair.is_pair}
@@ -218,15 +218,15 @@ async def _end_recoveries(node: Node, cluster: Cluster, cold: ColdPlan) -> None:
 
 
 async def _confirm_marks(cold: ColdPlan, pair: str, nodes: list[Node]) -> dict[str, Marks]:
-    """Read a stopped pair's marks again, and raise ``RestoreRefused`` if the other copy has served since the plan."""
+    """Return node → pair-keeper's records of a stopped pair; refuse if the other copy has served since the plan."""
     marks = {}
     for node in nodes:
-        now = marks[node.name] = await read_marks(node, pair)
-        is_rival = node.name != cold.best[pair] and (now.must_lead or now.has_unrecorded_run)
-        if is_rival and now != cold.found[pair, node.name].marks:
+        current = marks[node.name] = await read_marks(node, pair)
+        is_rival = node.name != cold.best[pair] and (current.must_lead or current.has_unrecorded_run)
+        if is_rival and current != cold.found[pair, node.name].marks:
             what = f"{pair} has been running alone there since the start was planned"
             raise RestoreRefused(what, where=node.name, hint="run the command again", code="sole-copy-changed")
-        await record_run_by_hand(node, pair, now)
+        await record_run_by_hand(node, pair, current)
     return marks
 
 

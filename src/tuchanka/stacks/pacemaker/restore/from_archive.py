@@ -60,12 +60,13 @@ class PacemakerSwap:
         return leave_nodes_out(self.cluster.instance(copy.instance), self.away).nodes
 
     def _list_others(self) -> list[tuple[str, str]]:
+        """Return the instance and node of each reachable copy that does not get the recovered data."""
         return [
             (copy.instance, node) for copy in self.refills for node in self._list_nodes(copy) if node != copy.node
         ]
 
     async def check(self) -> None:
-        """Refuse a running cluster that would not stop a copy, or not start the recovered copy."""
+        """Set ``keeps_running``, and refuse a running cluster that would not stop or restart the copies."""
         await together(*map(make_ready, self._nodes))
         state = await observe_until_known(
             partial(observe, self.deployment, self.cluster), partial(find_start_unknowns, away=self.away)
@@ -84,7 +85,7 @@ class PacemakerSwap:
                     raise DeploymentError(what, where=node, hint=hint, code="node-suspended")
 
     async def stop(self, progress: Progress) -> None:
-        """Stop the instances, or else what runs of the cluster."""
+        """Stop the instances to recover, or the whole cluster if it has no quorum or their data is gone."""
         await self.check()
         if self.keeps_running:
             await together(*(control.end_wait(self.cluster, node) for node in self._nodes))
@@ -98,7 +99,7 @@ class PacemakerSwap:
             await self._cut_power(progress)
 
     async def _cut_power(self, progress: Progress) -> None:
-        """Pacemaker waits without end for the stop of a server whose data is gone, and nothing could be lost."""
+        """Power-cycle nodes whose data is gone, as Pacemaker's stop would hang; without power control, refuse."""
         if switched := [node for node in self._nodes if isinstance(node, Power)]:
             with progress.step("power cycle", self.cluster.name):
                 parents = (parent_of(self.cluster.instance(copy.instance).paths.data) for copy in self.refills)
@@ -136,6 +137,8 @@ class PacemakerSwap:
             await adopt_restored_data(deployment, instance, copy.node)
 
     async def _mark_others(self, script: str) -> None:
+        """Run ``HOLD`` or ``LET_GO`` on the copies that aren't recovered, to block or allow their start."""
+
         async def mark(instance: str, node: str) -> None:
             machine, paths = self.deployment.machine(node), self.cluster.instance(instance).paths
             await storage.make_parents(machine, paths)
@@ -144,7 +147,7 @@ class PacemakerSwap:
         await together(*(mark(instance, node) for instance, node in self._list_others()))
 
     async def rebuild(self, progress: Progress) -> None:
-        """Make the other copies standbys, wherever the other instances have their primaries."""
+        """Restore the other copies as standbys of the recovered primaries, overwriting their data if needed."""
         deployment, cluster = self.deployment, self.cluster
         for instance, node in () if self.keeps_running else self._list_others():
             await bans.ban_copies(deployment, cluster, instance, [node], ignore_note)

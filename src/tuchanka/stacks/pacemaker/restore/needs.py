@@ -11,7 +11,7 @@ Need = Literal["nothing", "time", "cold start"]
 
 
 def need_of(state: ClusterState, purpose: Purpose) -> Need:
-    """Return whether the cluster can be left to itself, gets time to elect primaries, or has its copies compared.
+    """Return what a cluster needs before the command ``purpose``: nothing, time to promote, or a cold start.
 
     ``up`` never prompts, so it waits for copies that may still be promoted. ``restore`` asks before a cold start,
     and waits only where there is quorum. ``start`` stops nothing that runs.
@@ -30,7 +30,7 @@ def need_of(state: ClusterState, purpose: Purpose) -> Need:
 
 
 def has_primaries(state: ClusterState) -> bool:
-    """Whether there is one, and none is on a node that has just been lost: the others believe in it for a while."""
+    """Say whether there is a primary, and none is on a node that was just lost, which peers report for a while."""
     nodes = [state.node(instance.primary) for instance in state.instances if instance.primary]
     return bool(nodes) and all(node.stack_running or node.silent for node in nodes)
 
@@ -57,7 +57,7 @@ def awaits_scores(state: PacemakerState) -> bool:
 
 
 def nodes_down(state: ClusterState) -> list[str]:
-    """Return the nodes to restore that don't run the stack; of one that doesn't answer in time that isn't known."""
+    """Return the nodes that need a restore and are known not to run the stack, so not those that are silent."""
     nodes = [state.node(name) for name in to_restore(state)]
     return [node.name for node in nodes if not (node.stack_running or node.silent)]
 
@@ -83,7 +83,7 @@ def _waits_in_vain(state: ClusterState) -> bool:
 
 
 def _waits_for_somebody(state: ClusterState) -> bool:
-    """Return whether every instance has a copy that started without the others, and isn't promoted unasked."""
+    """Say whether each instance has a copy that started without its peers, and only a command may promote."""
     return all(
         any(reason.code == "alone" for copy in instance.copies for reason in copy.found)
         for instance in state.instances
@@ -91,11 +91,7 @@ def _waits_for_somebody(state: ClusterState) -> bool:
 
 
 def refuse_forbidden(state: ClusterState) -> None:
-    """Refuse to start a cluster anew, where nothing serves because a copy that runs may not be promoted.
-
-    Raises:
-        DeploymentError: a constraint forbids it, and how to take that away.
-    """
+    """Raise ``DeploymentError`` if a constraint bars a running standby's promotion: a cold start wouldn't help."""
     for instance in state.instances:
         for copy in instance.copies:
             for reason in copy.found if copy.role == "standby" else ():

@@ -67,14 +67,14 @@ class RemoteRestorer(Restorer):
         """The instances that a recovery had banned from the node; a second plan bans them again."""
 
     async def plan(self) -> Steps:
-        """Power the node on first, also for a second plan: the failed method may have had the node fenced."""
+        """Power the node on, and return its restore steps; a failed earlier attempt may have had it fenced."""
         await make_ready(self.machine)
         for name in (name for name in self.banned if self.failed_methods.get(name)):
             await bans.ban_copies(self.deployment, self.cluster, name, [self.node], ignore_note)
         return await super().plan()
 
     async def offer(self) -> Restore:
-        """Return the plan in the form that all stacks share."""
+        """Plan the node's restore, and return the steps for display with the function that carries them out."""
         steps = await self.plan()
         return Restore(tuple(map(self.publish, steps)), partial(self.run, steps))
 
@@ -102,21 +102,21 @@ class RemoteRestorer(Restorer):
         await clear_attempts(self.cluster, self.machine)
 
     async def clean_up(self, kept: KeptInstance) -> None:
-        """Also lift a recovery's ban."""
+        """Clear the instance's Pacemaker failures on this node, and lift the ban of an archive recovery."""
         await super().clean_up(kept)
         if kept.name in self.banned:
             await bans.lift_ban(self.deployment.machine(await self.locate_primary(kept)), kept.name, self.node)
 
     def show(self, stage: str) -> AbstractContextManager[Note]:
-        """Show a timed step."""
+        """Return a context manager that reports a stage of this node's restore as a timed progress step."""
         return self.progress.step(stage, self.node)
 
     async def observe(self) -> NodeSeen:
-        """Ask all nodes."""
+        """Query all nodes, and return the restored node's part of the cluster's state."""
         return extract_node(await observe(self.deployment, self.cluster), self.node)
 
     async def survey(self) -> NodeSeen:
-        """End the node's own start at boot, and wait for the answers that the plan needs."""
+        """Stop the node's automatic start or rejoin, and return its state, with its bans, once that is known."""
         await end_wait(self.cluster, self.machine)
         observe_cluster = partial(observe, self.deployment, self.cluster)
         state = await observe_until_known(observe_cluster, partial(find_node_unknowns, node=self.node))
@@ -124,11 +124,11 @@ class RemoteRestorer(Restorer):
         return replace(extract_node(state, self.node), banned=self.banned)
 
     async def locate_primary(self, kept: KeptInstance) -> str:
-        """Ask Pacemaker."""
+        """Return the node on which Pacemaker runs the instance's primary, or raise ``DeploymentError``."""
         return await find_primary_node(self.deployment, self.cluster, self.cluster.instance(kept.name))
 
     async def inspect_primary(self, kept: KeptInstance, primary: str, copy: CopySeen) -> PrimarySeen:
-        """Ask the primary as the superuser, and ask the archive from the restored node."""
+        """Return the facts about the primary and the archive that decide how ``copy`` can be restored."""
         source, paths, what = self.deployment.machine(primary), kept.paths, "the inspection of the primary"
         await refuse_other_server(source, paths, kept.port)
         done = await psql_long(source, kept.port, SQL, what=what, programs=paths.programs, sockets=paths.sockets)
@@ -138,17 +138,17 @@ class RemoteRestorer(Restorer):
         return self.deployment.topology.archive is not None and self.cluster.instance(kept.name).archive
 
     async def ask_position(self, kept: KeptInstance, primary: str) -> str:
-        """Ask as the superuser: the node may have lost its password."""
+        """Return the primary's WAL position, read as the superuser: the node may have lost its password."""
         return await ask_position(self.deployment.machine(primary), kept.port)
 
     async def check_login(self, kept: KeptInstance, peer: str, pattern: str = ".") -> None:
-        """Give the node a lost password first."""
+        """Check the replication login at ``peer``, after reinstalling the node's password file if it is lost."""
         if not await replicator.has_password(self.machine, kept.paths):
             await self.machine.put(replicator_files(self.deployment, self.machine.name))
         await super().check_login(kept, peer, pattern)
 
     async def check_method(self, kept: KeptInstance, method: str, node: NodeSeen) -> None:
-        """Also check that the primary can read its own files."""
+        """Raise if a restore ``method`` would fail: at the login, the start, or on the primary's unreadable files."""
         await super().check_method(kept, method, node)
         if method in {"rewind", "base-backup"}:
             source = self.deployment.machine(str(node.servers[kept.name].primary))
@@ -158,19 +158,19 @@ class RemoteRestorer(Restorer):
                 raise explain_unreadable_file(source.name, kept.name, file)
 
     async def start_cluster(self) -> None:
-        """Join the nodes that serve."""
+        """Start the cluster stack on the restored node, which joins the running nodes."""
         await join_node(self.cluster, self.machine)
 
     async def stop_cluster(self) -> None:
-        """Stop the stack's units."""
+        """Stop the cluster stack on the restored node only."""
         await stop_node(self.cluster, self.machine)
 
     async def tell_pacemaker(self, kept: KeptInstance, command: list[str]) -> None:
-        """Run the command on the primary's node."""
+        """Run a Pacemaker command on the node of the instance's primary."""
         await self.deployment.machine(await self.locate_primary(kept)).run(command)
 
     async def change_data(self, kept: KeptInstance, step: RestoreStep, note: Note) -> None:
-        """Also rewind, and drop the role that an interrupted rewind has left."""
+        """Carry out a step that changes the copy's data, and drop the role that an interrupted rewind left."""
         machine, paths, port = self.machine, kept.paths, kept.port
         if step.action == "rewind" and step.fork:
             source, archived = self.deployment.machine(await self.locate_primary(kept)), self._is_archived(kept)
@@ -185,7 +185,7 @@ class RemoteRestorer(Restorer):
         note(step.summary)  # the finished step shows its last note
 
     async def copy_data(self, kept: KeptInstance, primary: str, note: Note) -> None:
-        """Run the base backup's checkpoint first, because its progress can be seen only on the primary."""
+        """Take a base backup, after a separate checkpoint, whose progress can be seen only on the primary."""
         await checkpoint(self.deployment.machine(primary), kept.paths, kept.port)
         await super().copy_data(kept, primary, note)
 

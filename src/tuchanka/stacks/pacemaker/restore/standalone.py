@@ -40,7 +40,7 @@ PROMOTE = """\
 
 
 async def plan(deployment: Deployment, cluster: Cluster, node: str) -> Restore:
-    """Return the steps.
+    """Return the plan to promote a node's copies outside Pacemaker, for when the other nodes are lost.
 
     Raises:
         RestoreRefused: the cluster or another node has a primary, or a copy has no data that can be trusted.
@@ -83,7 +83,7 @@ async def _choose_timeline(machine: Node, instance: Instance) -> None:
 
 
 async def _prepare_promotion(machine: Node, instance: Instance, unit: str) -> None:
-    """Replay the copy's WAL. Only a copy that has got that far is declared sole, which outdates the other copy."""
+    """Start the copy as a standby in ``unit``, and replay its WAL; only then mark a pair's other copy outdated."""
     paths = instance.paths
     # Without its pair's keeper, a consumer of a failover slot would wait for the lost standby.
     settings = SETTINGS + " -c synchronized_standby_slots=" * instance.failover_slots

@@ -36,7 +36,7 @@ OF_THE_VOTE = (quorum_device_decides_in_time, stale_vote_expires_in_time)
 
 
 def _list_states(old: Timing, new: Timing, parts: Sequence[Part]) -> Iterator[Timing]:
-    """Yield the timeouts in force after each part. What only one of two profiles promises isn't asked of them."""
+    """Yield the timeouts after each of the ``parts`` has changed, without a profile if the two profiles differ."""
     state = old if old.profile == new.profile else replace(old, profile="")
     for part in parts:
         state = replace(state, **{key: getattr(new, key) for key in FIELDS[part]})

@@ -156,27 +156,28 @@ def derive(topology: Topology, *, needs_witness: bool = False, only_pairs: bool 
 
 
 def _derive_vote_timeout(topology: Topology, timing: Timing) -> Timing:
-    """Set ``qdevice_timeout_ms`` from the other timeouts alone, so that ``apply`` brings a kept value up to date."""
+    """Return the timing with ``qdevice_timeout_ms`` derived anew, even if deployed, unless the user has set it."""
     if "qdevice_timeout_ms" in topology.overrides:
         return timing
     return replace(timing, qdevice_timeout_ms=2 * longest_heartbeat_ms(replace(timing, qdevice_timeout_ms=0)))
 
 
 def _as_made(topology: Topology, *, needs_witness: bool) -> dict[str, Any]:
-    """Return what an existing deployment has kept of its profile, and what the profile needs beside a witness.
+    """Return the overrides of the profile: its values when deployed, and longer ones if it ``needs_witness``.
 
     The short timeouts of ``steady`` only hold together, so an override of one of them selects the long ones as well.
     """
-    kept = {key: value for key, value in topology.profile_was.items() if key in KEYS}
-    is_short = topology.profile == STEADY.profile and kept.get("token_ms", STEADY.token_ms) == STEADY.token_ms
+    deployed = {key: value for key, value in topology.profile_was.items() if key in KEYS}
+    is_short = topology.profile == STEADY.profile and deployed.get("token_ms", STEADY.token_ms) == STEADY.token_ms
     if is_short and (
         needs_witness or topology.overrides.keys() & {*STEADY_WITH_WITNESS, "qdevice_timeout_ms", "watchdog_s"}
     ):
-        return {**kept, **STEADY_WITH_WITNESS}
-    return kept
+        return {**deployed, **STEADY_WITH_WITNESS}
+    return deployed
 
 
 def _value(source: str, key: str, value: object) -> int:
+    """Return a ``[timing]`` value as an integer; raise ``TopologyError`` for an unknown key or invalid value."""
     # ``object`` on purpose: a Topology built by hand may carry anything.
     if key not in KEYS:
         near = difflib.get_close_matches(key, KEYS, n=1)

@@ -188,7 +188,7 @@ def rules(timing: Timing) -> tuple[RuleResult, ...]:
 
 
 def asked(timing: Timing) -> tuple[Callable[[Timing], RuleResult], ...]:
-    """Return the rules that concern the cluster."""
+    """Return the rule functions that apply to a cluster with this quorum device, fencing and replication."""
     without = () if timing.quorum_device else QUORUM_DEVICE_RULES
     without = without if timing.fencing.watchdog else (*without, *WATCHDOG_RULES)
     without = without if timing.fencing.device and timing.fencing.watchdog else (*without, *LEVEL_RULES)

@@ -157,7 +157,7 @@ class Timing:
 
     @property
     def watchdog_term(self) -> str:
-        """That time as a term of a rule."""
+        """The watchdog's reset time as text for a rule, such as "2 x SBD_WATCHDOG_TIMEOUT 5 s"."""
         factor = "" if self.reset_factor == 1 else f"{self.reset_factor:g} x "
         return f"{factor}SBD_WATCHDOG_TIMEOUT {self.watchdog_s} s"
 
@@ -171,7 +171,7 @@ class Timing:
 
     @property
     def counts_at_once(self) -> bool:
-        """Whether the watchdog's time counts from when a fencing device is asked."""
+        """Whether the wait for the watchdog begins when the fencing device is called, not when it has failed."""
         is_wrapped = not (self.helpers.stock or self.stock_fence_agents)
         return is_wrapped and self.fencing.device and self.fencing.watchdog
 
@@ -194,12 +194,12 @@ class Timing:
 
     @property
     def device_forgiven_s(self) -> int:
-        """When a device's last failure is forgotten: later than the next monitor could fail."""
+        """The seconds after which a fencing device's failure expires: later than its next monitor could fail."""
         return self.device_monitor_s + self.device_start_s + 5
 
     @property
     def is_short_steady(self) -> bool:
-        """Whether the profile is ``steady`` with its short token."""
+        """Whether the profile is ``steady``, and ``token_ms`` is not above that profile's default."""
         return self.profile == STEADY.profile and self.token_ms <= STEADY.token_ms
 
     @property
