@@ -19,17 +19,17 @@ SETTLING = frozenset({"leader", "members", "status", "history", "sync", "initial
 
 
 def script(cluster: Cluster, node: str, moment: Moment) -> str:
-    """Return the shell script that shows a node's facts."""
+    """Return the shell script that prints etcd's keys and health, and the node's daemons and copies, for an audit."""
     etcdctl = "etcdctl --dial-timeout=2s --command-timeout=6s --write-out=json"
-    own = {
+    etcd_sections = {
         "keys": limited(8, f"{etcdctl} get --prefix {NAMESPACE}"),
         "etcds": limited(8, f"{etcdctl} endpoint health --cluster"),
     }
-    return AS_ETCD_CLIENT + side_by_side(own | node_facts.sections(cluster, node, moment, DAEMONS, CORES))
+    return AS_ETCD_CLIENT + side_by_side(etcd_sections | node_facts.sections(cluster, node, moment, DAEMONS, CORES))
 
 
 def read(cluster: Cluster, node: str, text: str, watchdog: str) -> NodeFacts:
-    """Return the facts that the script's output shows; what it doesn't show is left out."""
+    """Parse the output of ``script`` into a node's audit facts; missing sections are left out."""
     shown = read_sections(text)
     keys = read_keys(shown.get("keys", ""))
     return replace(
@@ -41,12 +41,12 @@ def read(cluster: Cluster, node: str, text: str, watchdog: str) -> NodeFacts:
 
 
 def _quorum(cluster: Cluster, text: str) -> QuorumFacts | None:
-    """Return the members of etcd that answer as votes; a node that isn't one of them knows none."""
+    """Return etcd's quorum from the JSON of ``endpoint health``; ``None`` without it, as on a non-member."""
     try:
-        found = [bool(one["health"]) for one in json.loads(text)]
+        healthy = [bool(member["health"]) for member in json.loads(text)]
     except (ValueError, KeyError, TypeError):
         return None
-    return QuorumFacts(2 * sum(found) > len(found), sum(found), len(found), None)
+    return QuorumFacts(2 * sum(healthy) > len(healthy), sum(healthy), len(healthy), None)
 
 
 def _settings(keys: dict[str, str]) -> dict[str, str]:

@@ -31,7 +31,7 @@ class PatroniBlueprint:
     def make_timing_sheets(
         self, topology: Topology, clusters: Sequence[Cluster], faults: Mapping[str, Reaction]
     ) -> Iterator[TimingSheet]:
-        """Predict where something can be said."""
+        """Yield the settings, rules and predicted outages for each group of clusters with equal settings."""
         pairs = {cluster.name for cluster in clusters if any(instance.is_pair for instance in cluster.instances)}
         alike: dict[Settings, list[str]] = {}
         for cluster in clusters:
@@ -50,7 +50,7 @@ class PatroniBlueprint:
                 shown={key: str(getattr(settings, key)).lower() for key in KEYS},
                 values=asdict(settings),
                 rules=rules(settings),
-                predicted={fault: found for fault in faults if (found := predict(settings, faults[fault]))},
+                predicted={fault: prediction for fault in faults if (prediction := predict(settings, faults[fault]))},
                 stock=None,
                 margins=(
                     f"safety margin of a cut-off primary: {margin} s; a primary whose Patroni hangs {hangs}",
@@ -60,7 +60,7 @@ class PatroniBlueprint:
             )
 
     def derive_client_timeout(self, topology: Topology, cluster: Cluster) -> ClientTimeout:
-        """Return the duration of the lease, before whose end Patroni or the watchdog stops the primary."""
+        """Return how long a cut-off primary can serve clients: the lease's ttl, or unlimited without watchdog."""
         settings = settings_of(cluster)
         if settings.watchdog == "off":
             return ClientTimeout(None, "without a watchdog, a primary whose Patroni hangs keeps running")
@@ -68,15 +68,15 @@ class PatroniBlueprint:
         return ClientTimeout(settings.ttl, f"by then, a primary without a lease has stopped{condition}")
 
     def timeouts(self, topology: Topology) -> Mapping[str, int]:
-        """Return none: it doesn't read ``[timing]``."""
+        """Return no timeouts: Patroni doesn't use the topology's ``[timing]`` table."""
         return {}
 
     def units_on_boot(self, cluster: Cluster) -> Sequence[str]:
-        """Return none: its units are enabled when the cluster is started."""
+        """Return no units to enable at installation: Patroni's are enabled when the cluster is started."""
         return ()
 
     def fencing_files(self, cluster: Cluster, node: str, passwords: Mapping[str, str]) -> dict[str, File]:
-        """Return none: it switches no node off."""
+        """Return no password files: Patroni uses no fencing devices."""
         return {}
 
 

@@ -125,10 +125,10 @@ class PatroniConfiguration:
     restart_in_place = staticmethod(planned_work.restart)
 
     async def renew_witness(self, deployment: Deployment, cluster: Cluster, *, is_shared: bool) -> None:
-        """The witness has made no key itself."""
+        """Do nothing: an etcd witness generates no keys of its own that would need replacing."""
 
     def needs(self, topology: Topology, cluster: Cluster, machine: str) -> Needs:
-        """Return etcd for its members, and for nodes the rest."""
+        """Return the packages that a node or the witness needs, and a check that no other cluster uses it."""
         packages = system_of(topology).packages.stacks["patroni"]
         if all(node.name != machine for node in cluster.nodes):
             return Needs(packages.witness, TAKEN)
@@ -158,12 +158,12 @@ class PatroniConfiguration:
                 yield OwnedPath(f"{instance.paths.config}/{name}", "a file that Patroni writes")
 
     async def admit(self, deployment: Deployment, cluster: Cluster, machine: str) -> None:
-        """Give the machine its trust and the revocations; a start replaces a member of etcd that has no data."""
+        """Give a reinstalled machine replication trust and etcd's revocations; its start then rejoins etcd."""
         await replication_tls.admit(deployment, cluster, machine)
         await revocation.give_revocations(deployment, cluster, deployment.machine(machine))
 
     def secret_files(self, deployment: Deployment) -> Mapping[str, File]:
-        """Return the environment of Patroni's units."""
+        """Return path → the environment file with the passwords for Patroni's units."""
         secrets = deployment.secrets()
         return render.secret_files(secrets.replication, secrets.services)
 
@@ -172,7 +172,10 @@ class PatroniConfiguration:
         return True
 
     def find_file_impact(self, cluster: Cluster, path: str) -> ChangeImpact | None:
-        """Patroni writes a postgresql.conf of its own, which includes ours under another name."""
+        """Return how a change of the file takes effect in a running cluster; ``None`` if it isn't the stack's.
+
+        Patroni writes its own postgresql.conf, which includes ours as postgresql.base.conf.
+        """
         if is_guard_file(path):
             return ChangeImpact("nothing", activation=RESTART_GUARDS)
         for instance in cluster.instances:
@@ -198,18 +201,18 @@ class PatroniConfiguration:
         return next((usage for begin, usage in USAGES.items() if path.startswith(begin)), None)
 
     def find_key_impact(self, cluster: Cluster, key: str) -> ChangeImpact:
-        """Patroni takes all of it with its next loop; which parameters need a restart, the servers say."""
+        """Return what a change of a DCS key takes: a reload for a parameter; the servers report any restart."""
         instance, _, path = key.partition(" ")
         return ChangeImpact("reload", instance) if path.startswith(PARAMETER) else ChangeImpact("nothing")
 
     def server_settings(self, cluster: Cluster, instance: Instance) -> Mapping[str, str | None]:
-        """Return what comes from the DCS and patroni.yml, and what follows from a server's role."""
+        """Return the PostgreSQL parameters that Patroni sets; ``None`` for those that it varies at run time."""
         listen = {"listen_addresses": instance.settings.get("listen_addresses", "*")}
         return {**DEFAULTS, **listen, **render.dcs_parameters(instance), **dict.fromkeys(AT_WILL)}
 
     def order_parts(self, cluster: str, was: Topology, begun: Sequence[Topology], now: Topology) -> tuple[Part, ...]:
-        """The timeouts are one value in the DCS, which each Patroni takes whole, but for the watchdog's margin."""
-        earlier = [own for topology in (was, *begun) for own in topology.clusters if own.name == cluster]
+        """Return the order of DCS and file changes that never shortens the watchdog's timeout on the way."""
+        earlier = [version for topology in (was, *begun) for version in topology.clusters if version.name == cluster]
         return lease.order_parts(earlier, now.cluster(cluster))
 
     def list_start_files(self, earlier: Sequence[Cluster], now: Cluster) -> Collection[str]:
@@ -223,28 +226,28 @@ class PatroniConfiguration:
         return [path for names in map(InstanceNames, now.instances) for path in (names.config, names.vip_config)]
 
     def switchover_s(self, topology: Topology, cluster: Cluster) -> int:
-        """Source: benchmarks/results.jsonl."""
+        """Return the seconds of write downtime in a switchover, as measured in benchmarks/results.jsonl."""
         return 2
 
     async def read_shared(self, deployment: Deployment, cluster: Cluster, node: str) -> Mapping[str, str] | None:
-        """Ask etcd. A pause is no configuration: ``status`` shows it."""
+        """Return the dynamic configuration in etcd as key → value, without ``pause``; ``None`` if unreadable."""
         etcdctl = [*ETCDCTL, f"--endpoints={endpoints(deployment.topology, cluster)}", f"--command-timeout={ETCD_S}s"]
         done = await deployment.machine(node).run(
             [*etcdctl, "--write-out=json", "get", "--prefix", NAMESPACE], check=False
         )
-        keys, found = read_keys(done.stdout) or {}, dict[str, str]()
+        keys, shared = read_keys(done.stdout) or {}, dict[str, str]()
         for instance in cluster.instances:
             try:
                 config = json.loads(keys[f"{NAMESPACE}{InstanceNames(instance).scope}/config"])
             except (KeyError, ValueError):
                 return None
-            found |= {f"{instance.name} {path}": value for path, value in flatten(config) if path != "pause"}
-        return found
+            shared |= {f"{instance.name} {path}": value for path, value in flatten(config) if path != "pause"}
+        return shared
 
     async def render_shared(
         self, deployment: Deployment, topology: Topology, cluster: Cluster, node: str
     ) -> Mapping[str, str]:
-        """Return ``bootstrap.dcs`` of each instance."""
+        """Return the dynamic configuration that the topology wants (``bootstrap.dcs``), as key → value."""
         return {
             f"{instance.name} {path}": value
             for instance in cluster.instances
@@ -253,33 +256,34 @@ class PatroniConfiguration:
         }
 
     async def try_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
-        """There is nothing to find out: Patroni restarts no server for a parameter unless it is told to."""
+        """Do nothing: a DCS change needs no dry run, since Patroni restarts no server unless it is told to."""
 
     async def write_shared(self, deployment: Deployment, cluster: Cluster, keys: Collection[str]) -> None:
-        """Use ``patronictl edit-config``, once for each instance."""
+        """Set these keys of the dynamic configuration to the topology's values, with ``patronictl edit-config``."""
         wanted = await self.render_shared(deployment, deployment.topology, cluster, "")
         for instance in cluster.instances:
-            own = [key for key in keys if key.startswith(f"{instance.name} ")]
-            if not own:
+            instance_keys = [key for key in keys if key.startswith(f"{instance.name} ")]
+            if not instance_keys:
                 continue
             live = await self.read_shared(deployment, replace(cluster, instances=(instance,)), instance.home)
             if live is None and (await observe(deployment, cluster)).quorum.quorate:
                 continue  # a new one: its first Patroni writes it
-            plain = [key for key in own if f" {IGNORED}." not in key]
+            plain = [key for key in instance_keys if f" {IGNORED}." not in key]
             words = [f"--set={key.partition(' ')[2]}={_as_yaml(key, wanted.get(key))}" for key in plain]
-            if plain != own:  # patronictl can only replace a whole list
+            if plain != instance_keys:  # patronictl can only replace a whole list
                 words.append(f"--set={IGNORED}={json.dumps(merge_ignored_slots(instance.name, wanted, live or {}))}")
             await patronictl(deployment.machine(instance.home), instance, "edit-config", *words, "--force", "--quiet")
-            if f"{instance.name} ttl" in own:
+            if f"{instance.name} ttl" in instance_keys:
                 await lease.wait_for_lease(deployment, cluster, instance)
 
     async def raise_limits(
         self, deployment: Deployment, instance: Instance, node: str, limits: Mapping[str, int]
     ) -> None:
-        """Patroni does that itself: it resumes a paused replay, and restarts the server with pg_control's limits."""
+        """Do nothing: Patroni itself resumes a standby's replay, and restarts it with pg_control's limits."""
 
 
 def _activate_vip(names: InstanceNames) -> str:
+    """Return the shell script that applies a changed vip-manager configuration on a running node."""
     arguments = shlex.join([names.vip_config, REPLACED + names.vip_config, names.vip_manager, names.patroni])
     return f"set -- {arguments}\nname_card() {{{operate.CARD}}}\nrelease() {{{operate.RELEASE}}}\n{ACTIVATE_VIP}"
 
@@ -289,7 +293,7 @@ def _base(path: str) -> str:
 
 
 def _as_yaml(key: str, value: str | None) -> str:
-    """A parameter of PostgreSQL is text; Patroni's own are numbers, switches and words."""
+    """Return a value for ``edit-config --set``: quoted for a PostgreSQL parameter, ``null`` to remove the key."""
     return json.dumps(value) if value is None or f" {PARAMETER}" in key else value
 
 
@@ -309,7 +313,7 @@ def merge_ignored_slots(instance: str, wanted: Mapping[str, str], live: Mapping[
 
 
 def flatten(value: Any, path: str = "") -> Iterator[tuple[str, str]]:
-    """Yield path and text of each value in what JSON has; the items of a list by their numbers. Pure."""
+    """Yield the dotted path and text of each scalar in a JSON value; list items are named by index. Pure."""
     if isinstance(value, dict | list):
         for name, inner in value.items() if isinstance(value, dict) else enumerate(value):
             yield from flatten(inner, f"{path}.{name}" if path else str(name))
@@ -318,7 +322,7 @@ def flatten(value: Any, path: str = "") -> Iterator[tuple[str, str]]:
 
 
 def read_bootstrap(rendered: str) -> Iterator[tuple[str, str]]:
-    """Yield the same of ``bootstrap.dcs`` in a patroni.yml as it is rendered, whose list items are one line. Pure."""
+    """Yield the dotted path and value of each ``bootstrap.dcs`` key in our patroni.yml (one-line list items)."""
     path, item = list[str](), -1
     for line in rendered.partition("\n  dcs:\n")[2].partition("\n\n")[0].splitlines():
         item = item + 1 if line.lstrip().startswith("- ") else -1

@@ -59,7 +59,7 @@ class PatroniSwap:
             raise RestoreRefused(what, where=cluster.name, hint=hint, code="patroni-paused")
 
     async def stop(self, progress: Progress) -> None:
-        """Stop each instance."""
+        """Check the cluster, then stop all copies of each instance that is to be recovered from the archive."""
         await self.check()
         for copy in self.refills:
             with progress.step("stop", copy.instance):
@@ -108,11 +108,11 @@ async def _stop(deployment: Deployment, cluster: Cluster, instance: Instance, fi
 
 
 async def _promote(deployment: Deployment, cluster: Cluster, instance: Instance, node: Node, note: Note) -> None:
-    """Start Patroni where the copy is, and nowhere else until it is the primary."""
+    """Reset the instance's state in etcd, start Patroni on ``node`` alone, and wait until it is the primary."""
     names = InstanceNames(instance)
     data = (await read_copies(deployment, instance, [node.name]))[node.name]
-    told = [endpoints(deployment.topology, cluster), f"{NAMESPACE}{names.scope}", node.name, data.system]
-    await node.run(["sh", "-ec", AS_ETCD_CLIENT + FORGET, "forget", *told])
+    arguments = [endpoints(deployment.topology, cluster), f"{NAMESPACE}{names.scope}", node.name, data.system]
+    await node.run(["sh", "-ec", AS_ETCD_CLIENT + FORGET, "forget", *arguments])
     await enable(node, [names.patroni, *names.vip_units])
     note("waiting for the primary")
     await wait_for_promotion(deployment, cluster, instance, node.name, HEALTHY_S)

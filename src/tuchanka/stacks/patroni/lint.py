@@ -14,7 +14,7 @@ LEAST_MEMBERS = 3
 
 
 def lint_votes(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
-    """Each cluster has an etcd that survives a loss, and the witness is in one of them at most."""
+    """Yield a problem if a cluster's etcd would not survive a loss, or if clusters share the witness."""
     for cluster in clusters:
         yield from _etcd(topology, cluster)
     witnesses = [cluster.name for cluster in clusters if cluster.witness]
@@ -24,7 +24,7 @@ def lint_votes(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Prob
 
 
 def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
-    """Everything that is asked for the instances is there for Patroni."""
+    """Yield problems with the watchdog, with replication, and with keys that Patroni does not support."""
     for cluster in clusters:
         yield from _watchdog(cluster)
         if cluster.fencing.commit_fence:
@@ -36,7 +36,7 @@ def lint_instances(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[
 
 
 def lint_timeouts(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[Problem]:
-    """The rules between each cluster's settings hold."""
+    """Yield a problem for each violated rule between a cluster's ttl, loop_wait and retry_timeout."""
     for cluster in clusters:
         for rule in rules(settings_of(cluster)):
             if not rule.holds:
@@ -45,7 +45,7 @@ def lint_timeouts(topology: Topology, clusters: Sequence[Cluster]) -> Iterator[P
 
 
 def _etcd(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
-    """An etcd goes on as long as more than half of its members hear each other."""
+    """Yield a problem if etcd lacks its witness, has under three members, or has its majority in one site."""
     key = f"clusters.{cluster.name}.witness"
     if cluster.witness and topology.witness is None:
         yield Problem(key, "requires a third etcd member, but there is no [witness]", "add [witness]")
@@ -57,19 +57,19 @@ def _etcd(topology: Topology, cluster: Cluster) -> Iterator[Problem]:
             )
             yield Problem(f"clusters.{cluster.name}.found.etcd", what, "have three")
         return
-    found = members(topology, cluster)
-    if len(found) < LEAST_MEMBERS:
-        what = f"{counted(len(found), 'member')} of etcd: the loss of that member also stops the primary"
+    voters = members(topology, cluster)
+    if len(voters) < LEAST_MEMBERS:
+        what = f"{counted(len(voters), 'member')} of etcd: the loss of that member also stops the primary"
         yield Problem(key, what, "set witness = true, or add a node")
         return
-    site, most = Counter(one.site for one in found).most_common(1)[0]
-    if 2 * most > len(found):
-        what = f"the loss of site {site} takes {most} of {len(found)} members of etcd, and with them every primary"
+    site, most = Counter(voter.site for voter in voters).most_common(1)[0]
+    if 2 * most > len(voters):
+        what = f"the loss of site {site} takes {most} of {len(voters)} members of etcd, and with them every primary"
         yield Problem(f"clusters.{cluster.name}.nodes", what, "spread the nodes over more sites", "warning")
 
 
 def _watchdog(cluster: Cluster) -> Iterator[Problem]:
-    """A watchdog can be open once, and every instance has a Patroni of its own."""
+    """Yield a problem if a node has several instances: only one of their Patronis can open the watchdog."""
     shared = [node.name for node in cluster.nodes if len(instances_on(cluster, node.name)) > 1]
     mode = settings_of(cluster).watchdog
     if not shared or mode == "off":
@@ -90,6 +90,7 @@ def _watchdog(cluster: Cluster) -> Iterator[Problem]:
 
 
 def _instance(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
+    """Yield the problems of an instance: settings or keys that Patroni can't honor, and replication risks."""
     key, settings = instance_key(cluster, instance), settings_of(cluster)
     for name, least in LEAST.items():
         if (asked := instance.settings.get(name, "")).isdecimal() and int(asked) < least:
@@ -114,6 +115,7 @@ def _instance(cluster: Cluster, instance: Instance) -> Iterator[Problem]:
 
 
 def _synchronous(key: str, instance: Instance, synchronous: Synchronous, settings: Settings) -> Iterator[Problem]:
+    """Yield the problems of synchronous replication under Patroni: unsupported keys, blocked or unsafe commits."""
     if synchronous.other_site_first:
         what = "Patroni itself chooses the synchronous standbys, whatever their site"
         yield Problem(f"{key}.synchronous.other_site_first", what, "write false")

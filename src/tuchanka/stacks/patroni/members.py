@@ -44,12 +44,12 @@ lead=$(etcdctl --endpoints="$1" endpoint status | awk -F ', ' '{ print $5 }')
 
 
 def refusal(was: Cluster, now: Cluster) -> tuple[str, str] | None:
-    """There is none: ``check`` has seen to three members of etcd before and after."""
+    """Return ``None``, refusing no membership change: the lint ensures three etcd members before and after."""
     return None
 
 
 async def make_instance(deployment: Deployment, instance: Instance) -> None:
-    """Make it as in a new cluster. What etcd has of an earlier one of its name goes."""
+    """Create all copies of a new instance, and delete etcd's keys of any earlier instance of that name."""
     for node in map(deployment.machine, instance.nodes):
         await node.run(["sh", "-ec", INCLUDE, "include", instance.paths.config], user="postgres")
     await operate.make_instance(deployment, instance)
@@ -59,7 +59,7 @@ async def make_instance(deployment: Deployment, instance: Instance) -> None:
 
 
 async def release(deployment: Deployment, instance: Instance, node: str) -> None:
-    """Stop its Patroni, its server and its address."""
+    """Stop the instance's Patroni and PostgreSQL on a node that loses its copy, and release its VIP there."""
     await operate.stop_copies(deployment.machine(node), [instance])
 
 
@@ -109,10 +109,10 @@ async def _known(deployment: Deployment, cluster: Cluster) -> tuple[Node, dict[s
 
 
 def read_members(listed: str) -> dict[str, str]:
-    """Return address → id of what ``etcdctl member list`` says as JSON. Pure."""
+    """Return address → hexadecimal member id, from the JSON of ``etcdctl member list``. Pure."""
     return {
-        one["peerURLs"][0].partition("://")[2].removesuffix(f":{PEER_PORT}"): f"{one['ID']:x}"
-        for one in json.loads(listed)["members"]
+        member["peerURLs"][0].partition("://")[2].removesuffix(f":{PEER_PORT}"): f"{member['ID']:x}"
+        for member in json.loads(listed)["members"]
     }
 
 
@@ -122,7 +122,7 @@ async def _is_healthy(by: Node, address: str) -> bool:
 
 
 async def _is_dead(by: Node, address: str) -> bool:
-    """One that is busy, or was asked during an election, answers a moment later."""
+    """Say whether the etcd member stays unhealthy for ``DEAD_S``; load or an election only delays its answer."""
     try:
         await wait_until(partial(_is_healthy, by, address), deadline_s=DEAD_S, interval_s=1, what="etcd's answer")
     except DeadlineExceeded:
@@ -141,7 +141,7 @@ async def end_etcd(machine: Node) -> None:
 
 
 async def dismiss(cluster: Cluster, node: Node) -> None:
-    """Stop it, and remove etcd's data and the passwords."""
+    """Stop Patroni, PostgreSQL and etcd on a removed node, and delete etcd's data and the passwords."""
     await operate.stop_copies(node, instances_on(cluster, node.name))
     await end_etcd(node)
     await node.run(["sh", "-c", f"rm -f {SECRETS} {PATHS.home}/[0-9][0-9]-*.pgpass"])

@@ -10,7 +10,7 @@ RESTART_CLIENTS = ("systemctl", "try-restart", "vip-manager@*.service", "patroni
 
 
 async def take_authority(deployment: Deployment, cluster: Cluster) -> None:
-    """vip-manager comes first, because etcd may be about to refuse the certificate with which it has started."""
+    """Restart etcd's clients, then each member, to load new CAs; etcd may refuse the clients' old certificates."""
     voters = members(deployment.topology, cluster)
     await wait_for_members(deployment, voters)
     for node in deployment.nodes(cluster):

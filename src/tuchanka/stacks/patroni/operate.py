@@ -99,21 +99,21 @@ done
 
 
 async def name_card(deployment: Deployment, node: Node) -> None:
-    """Tell vip-manager on a node which network card has the node's address."""
+    """Append the interface with the node's client address to each vip-manager configuration on the node."""
     cluster = deployment.topology.cluster_of(node.name)
     files = [InstanceNames(instance).vip_config for instance in instances_on(cluster, node.name) if instance.has_vip]
     await node.run(["sh", "-ec", CARD, "card", str(find_client_address(cluster.node(node.name))), *files])
 
 
 async def setup(deployment: Lab | Bare, cluster: Cluster) -> None:
-    """Make every copy of every instance, as Patroni takes them over."""
+    """Power the nodes on, and create all copies of all instances, ready for Patroni to take them over."""
     nodes = deployment.nodes(cluster)
     await together(*map(make_ready, nodes))
     await together(*(make_instance(deployment, instance) for instance in cluster.instances))
 
 
 async def make_instance(deployment: Deployment, instance: Instance) -> None:
-    """Make all its copies, with the role by which Patroni rewinds."""
+    """Create all copies of an instance, with the role that Patroni uses for pg_rewind."""
     await instances.setup(deployment, instance, render_roles(deployment, instance))
 
 
@@ -138,6 +138,7 @@ async def observe(deployment: Deployment, cluster: Cluster, *, thorough: bool = 
 async def _ask(
     deployment: Deployment, cluster: Cluster, machine: Node, stretch: int, *, thorough: bool
 ) -> NodeReport:
+    """Return a node's report, which says only "off" or "silent" if so; ``stretch`` multiplies the timeouts."""
     try:
         power = await machine.power_state() if isinstance(machine, Power) else "on"
         if power == "off":
@@ -186,7 +187,7 @@ async def start_etcd(deployment: Deployment, cluster: Cluster, note: Note = lamb
 
 
 async def _take_writes(deployment: Deployment, cluster: Cluster, by: Node, note: Note) -> None:
-    """Make room in etcd where it has none, or little."""
+    """If etcd is at or near its quota, free space through the member ``by``, and wait until it has enough."""
     if not (await observe(deployment, cluster)).full:
         return
     await make_room(deployment, cluster, by, note)
@@ -200,7 +201,7 @@ async def _take_writes(deployment: Deployment, cluster: Cluster, by: Node, note:
 
 
 async def _start_member(node: Node) -> Literal["running", "failed", "slow"]:
-    """Start an etcd member. It has failed if it exits, as with corrupt data."""
+    """Start an etcd member; return "failed" if it exits, as with corrupt data, or "slow" after a timeout."""
     try:
         await enable(node, [ETCD])
     except DeadlineExceeded:
@@ -246,7 +247,7 @@ async def replace_member(deployment: Deployment, cluster: Cluster, by: Node, nod
 
 
 async def change_members(by: Node, argv: Sequence[str], what: str) -> Completed:
-    """Run what adds or removes a member: etcd refuses until the others have been connected for some seconds."""
+    """Run an etcdctl membership command on ``by``, retrying while etcd refuses it as "unhealthy cluster"."""
 
     async def accepted() -> Completed | None:
         done = await by.run(argv, timeout=START_S, check=False)
@@ -264,21 +265,21 @@ async def _peer_scheme(node: Node) -> str:
 
 
 async def _begin_together(deployment: Deployment, cluster: Cluster, node: Node) -> None:
-    """Have a member's configuration as it was rendered."""
+    """Reset a member's ``ETCD_INITIAL_CLUSTER`` to all configured members, and its initial state to "new"."""
     every = peers(members(deployment.topology, cluster), await _peer_scheme(node))
     await node.run(["sh", "-ec", BEGINS, "begins", ETCD_CONFIG, every, "new"])
 
 
 async def _with_data(deployment: Deployment, cluster: Cluster, voters: Sequence[Node]) -> list[Node]:
-    """Return the members of etcd that have data; the others are told to begin as new ones.
+    """Return the etcd members that have data, after resetting the bootstrap settings of all ``voters``.
 
     The witness's is emptied where no node has any: they were made anew, or went back to before the first start.
     """
-    own = {node.name for node in cluster.nodes}
-    having = [member for member, has in zip(voters, await together(*map(_has_data, voters)), strict=True) if has]
+    node_names = {node.name for node in cluster.nodes}
+    with_data = [member for member, has in zip(voters, await together(*map(_has_data, voters)), strict=True) if has]
     await together(*(_begin_together(deployment, cluster, member) for member in voters))
-    if any(member.name in own for member in having):
-        return having
+    if any(member.name in node_names for member in with_data):
+        return with_data
     for member in voters:
         await member.run(["systemctl", "stop", "etcd"], timeout=STOP_S)
         await member.run(["rm", "-rf", ETCD_DATA])
@@ -286,17 +287,17 @@ async def _with_data(deployment: Deployment, cluster: Cluster, voters: Sequence[
 
 
 async def _has_data(node: Node) -> bool:
-    """Say whether a member has its log: a start that was refused leaves an empty store."""
+    """Say whether an etcd member has WAL files; a refused start leaves a store without them."""
     return (await node.run(["sh", "-c", f"ls {ETCD_DATA}/member/wal/*.wal"], check=False)).status == 0
 
 
 async def start_on(deployment: Deployment, node: str) -> None:
-    """Start everything on one node that is on."""
+    """Enable and start all units of the stack on one node, which must be powered on."""
     await enable(deployment.machine(node), units(deployment.topology, node))
 
 
 async def stop(deployment: Deployment, cluster: Cluster, on: Sequence[Node], *, etcd: bool = True) -> None:
-    """Stop the cluster on these nodes, and have it stay so over a boot; ``etcd``: that, too, at last."""
+    """Stop and disable the instances on the nodes ``on``; with ``etcd``, then also their etcd members."""
     await stop_instances(deployment, cluster, cluster.instances, on)
     voters = {member.name for member in members(deployment.topology, cluster)} if etcd else set()
     await together(*(_disable(node, [ETCD]) for node in on if node.name in voters))
@@ -322,7 +323,7 @@ async def stop_instances(
 
 
 async def stop_copies(node: Node, chosen: Sequence[Instance]) -> None:
-    """Stop these instances on one node, and have that stay so over a boot."""
+    """Stop and disable these instances' Patroni and vip-manager on a node, stop their servers, and drop the VIPs."""
     if not chosen:
         return
     await _disable(node, [unit for name in map(InstanceNames, chosen) for unit in (name.patroni, *name.vip_units)])
@@ -356,11 +357,7 @@ async def bring_up(deployment: Deployment, cluster: Cluster, progress: Progress)
 
 
 async def restore(deployment: Deployment, cluster: Cluster, node: str, progress: Progress) -> None:
-    """Switch a node on, start what doesn't run there, and wait until its copies stream again.
-
-    Raises:
-        DeadlineExceeded: they don't in time; the message says why not.
-    """
+    """Power a node on, start its units, and wait until its copies stream, or raise ``DeadlineExceeded``."""
     machine = deployment.machine(node)
     with progress.step("start", node) as note:
         await make_ready(machine)
@@ -372,11 +369,7 @@ async def restore(deployment: Deployment, cluster: Cluster, node: str, progress:
 
 
 async def _rejoin_etcd(deployment: Deployment, cluster: Cluster, node: Node, note: Note) -> None:
-    """Start the node's etcd, as a new member if its data is gone or broken; and all of etcd if that has no quorum.
-
-    Raises:
-        DeploymentError: too few machines are on for a quorum.
-    """
+    """Start the node's etcd (as a new member if its data is bad), or all of etcd if it has no quorum, or raise."""
     voters = [deployment.machine(member.name) for member in members(deployment.topology, cluster)]
     state = await observe(deployment, cluster)
     away = [member.name for member in voters if isinstance(member, Power) and await member.power_state() == "off"]
@@ -418,7 +411,7 @@ async def repair(deployment: Deployment, cluster: Cluster, note: Note, node: str
 
 
 async def _give_up_addresses(deployment: Deployment, cluster: Cluster, state: PatroniState) -> None:
-    """Start vip-manager again where an address is without its primary: it may have missed that this went away."""
+    """Restart vip-manager on each node that holds a VIP without the primary: it may have missed the change."""
     for vip in state.vips:
         primary, unit = (
             state.instance(vip.instance).primary,
@@ -430,13 +423,13 @@ async def _give_up_addresses(deployment: Deployment, cluster: Cluster, state: Pa
 
 
 def nearer(before: PatroniState, now: PatroniState) -> bool:
-    """Say whether a standby that isn't streaming yet lacks less than before, or gets WAL from the archive. Pure."""
+    """Say whether a standby that isn't streaming has made progress between two states, by lag or WAL. Pure."""
     return any(
-        max(copy.lag_bytes, 0) < (had.lag_bytes or 0)
-        if copy.lag_bytes is not None and had.lag_bytes is not None
-        else copy.received not in {None, had.received}
-        for was, instance in zip(before.instances, now.instances, strict=True)
-        for had, copy in zip(was.copies, instance.copies, strict=True)
+        max(copy.lag_bytes, 0) < (old_copy.lag_bytes or 0)
+        if copy.lag_bytes is not None and old_copy.lag_bytes is not None
+        else copy.received not in {None, old_copy.received}
+        for old_instance, instance in zip(before.instances, now.instances, strict=True)
+        for old_copy, copy in zip(old_instance.copies, instance.copies, strict=True)
         if copy.role != "primary" and copy.state != "streaming"
     )
 
@@ -465,12 +458,12 @@ def hopeless(state: PatroniState, node: str | None) -> list[tuple[str, str]]:
 async def _copy_anew(
     deployment: Deployment, cluster: Cluster, state: PatroniState, note: Note, node: str | None
 ) -> bool:
-    """Have Patroni copy the standbys anew that nothing else brings back; say whether there was one."""
-    found = hopeless(state, node)
-    for name, where in found:
+    """Run ``patronictl reinit`` for the unrepairable standbys (on ``node``, if given); return whether any exist."""
+    standbys = hopeless(state, node)
+    for name, where in standbys:
         note(f"reinitializing {name} on {where}")
         await patronictl(deployment.machine(where), cluster.instance(name), "reinit", where, "--force")
-    return bool(found)
+    return bool(standbys)
 
 
 async def patronictl(by: Node, instance: Instance, command: str, *words: str, timeout: float = COMMAND_S) -> str:
@@ -498,11 +491,7 @@ async def patronictl(by: Node, instance: Instance, command: str, *words: str, ti
 async def wait_healthy(
     deployment: Deployment, cluster: Cluster, *, note: Note = lambda _: None, node: str | None = None
 ) -> PatroniState:
-    """Wait until the cluster is healthy, or only ``node`` is back; ``note`` is told what is still missing.
-
-    Raises:
-        DeadlineExceeded: it wasn't in time; the message says why not.
-    """
+    """Return the state once the cluster, or just ``node``, is healthy; ``note`` is told what is still missing."""
     last: tuple[str, ...] = ("not checked yet",)
     reached: Hashable = None
     servers = ServerProgress(deployment, cluster)
@@ -533,7 +522,7 @@ async def wait_healthy(
 
 
 def missing(state: PatroniState, node: str) -> tuple[str, ...]:
-    """Return what keeps a node from being back, whatever else is wrong with the cluster. Pure."""
+    """Return why a node is not healthy yet: it is offline, or a standby on it doesn't stream; else empty. Pure."""
     if not state.node(node).online:
         return (f"{node} is not online",)
     return tuple(

@@ -75,7 +75,7 @@ def choose(state: PatroniState, instance: Instance, to: str | None) -> Switch:
 
 
 async def catch_up(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
-    """Wait until the standby lacks little: Patroni refuses one that lacks more than a failover would accept.
+    """Run a checkpoint, and wait until the target has the planned WAL position: Patroni refuses a lagging one.
 
     Raises:
         DeadlineExceeded: it doesn't catch up.
@@ -124,6 +124,7 @@ async def switch_over(deployment: Deployment, cluster: Cluster, switch: Switch, 
 
 
 async def _move_primary(deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
+    """Request the switchover from Patroni, and wait for the promotion, also after the answer "status unknown"."""
     instance = cluster.instance(switch.instance)
     leader, candidate = (cluster.node(name).known_as or name for name in (switch.source, switch.target))
     words = ("--leader", leader, "--candidate", candidate, "--force")
@@ -163,11 +164,7 @@ def _refuse_disagreement(state: PatroniState) -> None:
 
 
 async def running(deployment: Deployment, cluster: Cluster) -> PatroniState:
-    """Look at the cluster.
-
-    Raises:
-        DeploymentError: Patroni runs on no node, no node answers, or the nodes disagree.
-    """
+    """Return the cluster's state; raise ``DeploymentError`` if Patroni runs nowhere, or the state is unknown."""
     state = await observe(deployment, cluster)
     _refuse_disagreement(state)
     if state.unseen:
@@ -182,11 +179,7 @@ async def running(deployment: Deployment, cluster: Cluster) -> PatroniState:
 
 
 def switches_away(state: PatroniState, cluster: Cluster, node: str) -> tuple[Switch, ...]:
-    """Return how the node's primaries go to others. Pure.
-
-    Raises:
-        SwitchoverRefused: no standby could take over its primaries.
-    """
+    """Return a switchover to the best standby for each primary on the node, or raise ``SwitchoverRefused``. Pure."""
     here = (instance for instance in cluster.instances if state.instance(instance.name).primary == node)
     return tuple(choose(state, instance, None) for instance in here)
 
@@ -243,11 +236,7 @@ async def start_anew(deployment: Deployment, cluster: Cluster) -> None:
 
 
 async def restart(deployment: Deployment, cluster: Cluster, instance: Instance, node: str | None = None) -> None:
-    """Have Patroni restart the server on one node, or on all of them one after another; return when it runs again.
-
-    Raises:
-        DeploymentError: Patroni refused, or the server runs on as before.
-    """
+    """Have Patroni restart the server on ``node``, or on each node in turn; raise if one was not restarted."""
     state = await running(deployment, cluster)
     there = [name for name in instance.nodes if node in {None, name} and state.node(name).online]
     before = {name: await _start_time(deployment, instance, name) for name in there}

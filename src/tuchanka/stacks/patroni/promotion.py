@@ -21,9 +21,9 @@ Value = Mapping[str, Any]
 
 
 def value(keys: Mapping[str, str], names: InstanceNames, key: str) -> dict[str, Any]:
-    """Return what Patroni has below a key of the instance; nothing where there is none, or its lease is over."""
-    found = json.loads(keys.get(f"{NAMESPACE}{names.scope}/{key}", "{}"))
-    return found if isinstance(found, dict) else {}
+    """Return the JSON object of an instance's ``key`` among etcd's ``keys``; empty if it is missing or expired."""
+    parsed = json.loads(keys.get(f"{NAMESPACE}{names.scope}/{key}", "{}"))
+    return parsed if isinstance(parsed, dict) else {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class Race:
 
     @property
     def awaits(self) -> tuple[str, ...]:
-        """The synchronous standbys, one of which alone may follow; none where others may, too."""
+        """The synchronous standbys, which alone may be promoted; empty if Patroni has named none."""
         if not is_on(self.config.get("synchronous_mode")) or not self.sync.get("leader"):
             return ()
         return tuple(filter(None, str(self.sync.get("sync_standby") or "").split(",")))
@@ -70,7 +70,7 @@ class Race:
         return PairState("waiting", last, f"is waiting for {last}, which ran alone", *advice, sole=instance.nodes)
 
     def against(self, node: str, received: str | None) -> Iterator[Finding]:
-        """Yield what keeps the standby there from being promoted, however healthy it is."""
+        """Yield what bars the standby on ``node`` from promotion: a tag, or the lag of its ``received`` LSN."""
         if (tag := self._barring(node)) and not self._is_meant(node):
             advice = advise(
                 f"remove the tag from {self.names.config}, then run {{}}", "systemctl", "reload", self.names.patroni
@@ -78,8 +78,8 @@ class Race:
             yield Finding("score", f"is never promoted: its Patroni has the tag {tag}", *advice)
         most = read_most_lag(self.config)
         lacks = int(self.status.get("optime") or 0) - lsn(received) if received else 0
-        if isinstance(told := self.members.get(node, {}).get("lag"), int):  # by the REST API
-            lacks = told
+        if isinstance(reported_lag := self.members.get(node, {}).get("lag"), int):  # by the REST API
+            lacks = reported_lag
         if lacks > most:
             yield Finding(
                 "behind",
@@ -91,6 +91,7 @@ class Race:
             )
 
     def _barring(self, node: str) -> str:
+        """Return the tag, such as ``nofailover``, that bars the node from promotion; empty if it has none."""
         return barring(self.members.get(node, {}).get("tags", {}))
 
     def _is_meant(self, node: str) -> bool:
@@ -99,7 +100,7 @@ class Race:
         return found is not None and node in found.never_promoted
 
     def passes_over(self, node: str) -> Finding | None:
-        """Return why Patroni would promote another standby, as it should."""
+        """Return why Patroni would, by design, promote another standby than ``node``; else ``None``."""
         if (tag := self._barring(node)) and self._is_meant(node):
             return Finding(
                 "score", f"is never promoted: its Patroni has the tag {tag}", "switch over to another node"
@@ -114,10 +115,10 @@ class Race:
         if not self.config.get("postgresql", {}).get("use_slots", True):
             return
         members = (self.members.get(node, {}).get("name", node) for node in self.names.instance.nodes)
-        own = {re.sub(r"[^a-z0-9_]", "_", name.lower()) for name in members}
+        managed = {re.sub(r"[^a-z0-9_]", "_", name.lower()) for name in members}
         for slot in slots:
             name, kind = str(slot["name"]), str(slot["type"])
-            if name not in own and name not in self.config.get("slots", {}) and not self._ignores(name, kind):
+            if name not in managed and name not in self.config.get("slots", {}) and not self._ignores(name, kind):
                 keep = f"slots.{name}.type=physical" if kind == "physical" else "ignore_slots=[{type: logical}]"
                 yield Finding(
                     "slot",
@@ -131,7 +132,7 @@ class Race:
 
 
 def read_race(keys: Mapping[str, str], names: InstanceNames) -> Race:
-    """Return what etcd has of the instance."""
+    """Return the instance's keys in etcd that decide the next leader race: config, sync, status and members."""
     return Race(
         names,
         config=value(keys, names, "config"),

@@ -39,7 +39,7 @@ PATHS = ("data", "config", "programs", "patroni_config")
 
 
 def first_sections() -> dict[str, str]:
-    """Return what shows whether a server has a cluster, and which."""
+    """Return section → shell command that finds a server's running Patronis and vip-managers, and their settings."""
     program = shlex.quote(Path(summary.__file__).read_text(encoding="utf-8"))
     python = f"""{survey.becoming('"$user"')} "$(tr '\\0' '\\n' < /proc/$pid/cmdline | head -n 1)" """
     with_user = r'''sed -n -e "1s/}\$/, \"user\": \"$user\"}/p"'''
@@ -57,9 +57,9 @@ def read_files(files: Mapping[str, str]) -> list[Host]:
 
 
 def _patronis(host: Host) -> dict[str, Table]:
-    """Return scope → what the Patroni there is told."""
-    told = [json.loads(line) for line in host["patroni"].splitlines() if line.startswith("{")]
-    return {patroni["scope"]: patroni for patroni in sorted(told, key=lambda patroni: patroni["scope"])}
+    """Return scope → the configuration of each Patroni that the survey has found on the host."""
+    configs = [json.loads(line) for line in host["patroni"].splitlines() if line.startswith("{")]
+    return {patroni["scope"]: patroni for patroni in sorted(configs, key=lambda patroni: patroni["scope"])}
 
 
 def _scopes(hosts: Sequence[Host]) -> dict[str, Table]:
@@ -67,11 +67,12 @@ def _scopes(hosts: Sequence[Host]) -> dict[str, Table]:
 
 
 def cluster_name(host: Host) -> str:
-    """Return the first scope of the server."""
+    """Return the alphabetically first Patroni scope on the host; empty if it has no Patroni."""
     return next(iter(_patronis(host)), "")
 
 
 def _view(hosts: Sequence[Host], scope: str) -> Table:
+    """Return a scope's members and dynamic configuration, from the first REST API that answered; else empty."""
     return next(filter(None, (read_api(host[f"api {scope}"]) for host in hosts)), {})
 
 
@@ -88,7 +89,7 @@ def _places(hosts: Sequence[Host]) -> tuple[dict[str, str], list[int]]:
 
 
 def more_sections(hosts: Sequence[Host]) -> dict[str, str]:
-    """Return what shows the instances and the DCS; and, once the members are known, the ways between them."""
+    """Return section → shell command for the next survey round: PostgreSQL, REST API, etcd and reachable ports."""
     places, ports = _places(hosts)
     sections = survey.network_sections(places.values(), ports)
     for scope, patroni in _scopes(hosts).items():
@@ -100,7 +101,7 @@ def more_sections(hosts: Sequence[Host]) -> dict[str, str]:
 
 
 def account_of(hosts: Sequence[Host]) -> Account:
-    """Return the cluster in the words of a topology.
+    """Return the description of a surveyed Patroni cluster: its topology keys, notes and risks.
 
     Raises:
         DeploymentError: Patroni doesn't tell its members, or its nodes disagree.
@@ -127,13 +128,13 @@ def account_of(hosts: Sequence[Host]) -> Account:
         name = plain_name(re.sub(r"^\d+-", "", scope), instances, "_")
         instances[name] = _instance(account, name, patroni, _view(hosts, scope))
     first, *others = scopes.values()
-    told = read_settings(first, _view(hosts, first["scope"]))
+    settings = read_settings(first, _view(hosts, first["scope"]))
     for other in others:
-        if (own := read_settings(other, _view(hosts, other["scope"]))) != told:
-            account.notes.append(f"{other['scope']} has settings of its own: {json.dumps(own)}")
+        if (other_settings := read_settings(other, _view(hosts, other["scope"]))) != settings:
+            account.notes.append(f"{other['scope']} has settings of its own: {json.dumps(other_settings)}")
     etcd = judging.judge_dcs(account, first, max((host["etcd"] for host in hosts), key=len))
     found = {"dcs": first["dcs"], "etcd": etcd or None}
-    account.cluster = {"stack": "patroni", "found": found, "patroni": told, "instances": instances}
+    account.cluster = {"stack": "patroni", "found": found, "patroni": settings, "instances": instances}
     account.risks += survey.firewalls(account, places, ports)
     return account
 
@@ -141,27 +142,28 @@ def account_of(hosts: Sequence[Host]) -> Account:
 def read_settings(patroni: Table, view: Table) -> Table:
     """Return the keys of a cluster's table ``patroni``, from a node's configuration and the dynamic one."""
     config = {key.replace("master_", "primary_"): value for key, value in view["config"].items()}
-    told: Table = {}
+    settings: Table = {}
     for key in KEYS:
         usual = getattr(Settings(), key)
         text = str(config.get(key, usual)).lower()
-        told[key] = is_on(text) if isinstance(usual, bool) else int(text) if text.isdecimal() else usual
+        settings[key] = is_on(text) if isinstance(usual, bool) else int(text) if text.isdecimal() else usual
     modes = {"require": "required", "required": "required", "auto": "automatic", "automatic": "automatic"}
-    return told | {"watchdog": modes.get(str(patroni["watchdog"]).lower(), "off")}
+    return settings | {"watchdog": modes.get(str(patroni["watchdog"]).lower(), "off")}
 
 
 def _vip_manager(host: Host, patroni: Table) -> dict[str, str]:
-    """Return the settings of the one that is meant for an instance, and its ``unit``."""
+    """Return the ip, key, value and unit of the vip-manager that serves this Patroni on the host; else empty."""
     managers = []
     for line in host["vip-manager"].splitlines():
-        told = re.findall(r"(?i)(?:^| )(?:vip_)?(?:trigger.)?(ip|key|value)[=: ] *(\S+)", line)
+        settings = re.findall(r"(?i)(?:^| )(?:vip_)?(?:trigger.)?(ip|key|value)[=: ] *(\S+)", line)
         units = {"unit": unit[0]} if (unit := re.match(r"\S+\.service", line)) else {}
-        managers.append({key.lower(): value for key, value in reversed(told)} | units)
+        managers.append({key.lower(): value for key, value in reversed(settings)} | units)
     alone = managers[0] if len(managers) == len(_patronis(host)) == 1 else {}
     return next((manager for manager in managers if f"/{patroni['scope']}/" in manager.get("key", "")), alone)
 
 
 def _instance(account: Account, name: str, patroni: Table, view: Table) -> Table:
+    """Return the topology table of an adopted Patroni instance, and add its notes and risks to the account."""
     scope, api = patroni["scope"], urlsplit(patroni["api"])
     members = {node: member for member in view["members"] if (node := account.node(member["name"]))}
     manager = next(filter(None, (_vip_manager(host, patroni) for host in account.hosts.values())), {})
@@ -181,11 +183,11 @@ def _instance(account: Account, name: str, patroni: Table, view: Table) -> Table
         account.notes += (f"{place} has {key} = {config[key]}" for key in PATHS if config[key] != found[key])
     for node, member in members.items():
         account.notes += (
-            f"{scope} on {node} has the tag {tag} = {is_}" for tag, is_ in member.get("tags", {}).items()
+            f"{scope} on {node} has the tag {tag} = {tag_value}" for tag, tag_value in member.get("tags", {}).items()
         )
     for node, host in account.hosts.items():
-        if own := _patronis(host).get(scope):
-            account.risks += _of_vip(node, own, _vip_manager(host, own), manager.get("ip"))
+        if node_config := _patronis(host).get(scope):
+            account.risks += _of_vip(node, node_config, _vip_manager(host, node_config), manager.get("ip"))
     table = survey.instance_table(account, scope, sorted(members), found)
     if account.files:
         table |= _read_parameters(account, patronis, view)
@@ -230,7 +232,7 @@ def _notes(patroni: Table, view: Table) -> Iterator[str]:
 
 
 def _of_vip(node: str, patroni: Table, manager: dict[str, str], address: str | None) -> Iterator[Problem]:
-    """Yield why the address wouldn't follow the primary to this node."""
+    """Yield why the VIP wouldn't follow the primary to this node: its vip-manager is missing or misconfigured."""
     if address and not manager:
         yield report_risk(
             f"no vip-manager runs on {node}: {address} wouldn't follow the primary there", "start vip-manager"
@@ -245,7 +247,7 @@ def _of_vip(node: str, patroni: Table, manager: dict[str, str], address: str | N
 
 
 def failover_rules(instance: Instance) -> list[EventRule]:
-    """Return what Patroni and vip-manager write: where PostgreSQL logs isn't known."""
+    """Return the journal patterns of a failover's steps in Patroni and vip-manager; PostgreSQL's log is unknown."""
     patroni = f"patroni|{re.escape(InstanceNames(instance).patroni.removesuffix('.service'))}"
     return [
         LEASE_ENDED,

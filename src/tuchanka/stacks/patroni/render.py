@@ -200,6 +200,7 @@ def vip_config(topology: Topology, cluster: Cluster, instance: Instance, here: N
 
 
 def _instance(topology: Topology, cluster: Cluster, instance: Instance, here: Node) -> dict[str, File]:
+    """Return path → file of an instance on the node ``here``: Patroni's and vip-manager's settings and units."""
     names, choose_python = InstanceNames(instance), CHOOSE_PYTHON if system_of(topology).has_old_python else ""
     check_start = f"{_render_copy_check('start', instance, here)} {names.guard_config}"
     files = {
@@ -277,10 +278,10 @@ def _locate_own_files(instance: Instance) -> dict[str, str]:
 
 
 def etcd_files(topology: Topology, machine: str) -> dict[str, File]:
-    """Return path → file of a member of an etcd, which the witness may be, too."""
+    """Return path → file of the etcd member on a node or the witness; empty if the machine is no member."""
     for cluster in patroni_clusters(topology):
         voters = members(topology, cluster)
-        if here := next((one for one in voters if one.name == machine), None):
+        if here := next((voter for voter in voters if voter.name == machine), None):
             return {
                 ETCD_CONFIG: File(etcd_config(cluster, here, voters)),
                 ETCDCTL_ENV: File(FOR_ETCDCTL),
@@ -290,7 +291,7 @@ def etcd_files(topology: Topology, machine: str) -> dict[str, File]:
 
 
 def etcd_config(cluster: Cluster, here: Member, voters: tuple[Member, ...], phase: Phase = "tls") -> str:
-    """Return the environment of a member of etcd."""
+    """Return the environment file of the etcd member ``here``; ``phase`` selects plain HTTP, TLS or both."""
     scheme, local = "https" if phase == "tls" else "http", find_local_address(here)
     schemes = ("http", "https") if phase == "both" else (scheme,)
     return fill(

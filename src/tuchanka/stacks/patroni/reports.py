@@ -302,7 +302,7 @@ def join_reports(topology: HasWitness, cluster: Cluster, reports: Mapping[str, N
 
 
 def find_incomplete(topology: HasWitness, cluster: Cluster, reports: Mapping[str, NodeReport]) -> Iterator[str]:
-    """Yield the nodes that owe an answer. A node that is cut off from etcd's majority can't read the keys."""
+    """Yield the nodes whose report lacks an answer that is due; one cut off from etcd's majority owes no keys."""
     is_known = _choose_keys(cluster, reports) is not None
     members = {} if cluster.found else voters(topology, cluster)  # an adopted etcd may refuse us
     answering = {address for report in reports.values() for address in report.etcds}

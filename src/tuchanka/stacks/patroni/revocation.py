@@ -37,14 +37,14 @@ def revoke_certificates(deployment: Deployment, cluster: Cluster, nodes: Iterabl
 
 
 async def enforce_revocations(deployment: Deployment, cluster: Cluster) -> None:
-    """Put the list in force on one member of etcd after the other."""
+    """Install the certificate revocation list on each etcd member in turn, restarting it for its first list."""
     for machine in (deployment.machine(voter.name) for voter in members(deployment.topology, cluster)):
         if await give_revocations(deployment, cluster, machine):
             await machine.run(["sh", "-ec", RESTART_ONCE, "etcd"], timeout=START_S)
 
 
 async def give_revocations(deployment: Deployment, cluster: Cluster, machine: Node) -> bool:
-    """Give a machine the list for the next start of etcd, and say whether there is a list."""
+    """Install etcd's certificate revocation list on a machine, without a restart; false if nothing is revoked."""
     if revoked := _list_revoked(deployment, cluster):
         content = make_revocation_list(deployment.folder.secrets / f"patroni_{cluster.name}.pem", revoked)
         await machine.run(["sh", "-ec", WRITE_LIST, "revoke"], stdin=content)

@@ -75,14 +75,14 @@ KEYS = tuple(field.name for field in fields(Settings) if field.name not in {"pro
 
 
 def settings_of(cluster: Cluster) -> Settings:
-    """Return what the cluster is told.
+    """Return the cluster's effective Patroni settings: its profile with the topology's overrides.
 
     For a watchdog that is late, the lease and the margin grow by the same time: the watchdog's timeout stays, and
     with it the time that a primary has to ride out a slow DCS.
     """
-    asked = cluster.patroni
-    keys: dict[str, Any] = dict(asked.keys)
-    settings = replace(PROFILES[asked.profile], watchdog=asked.watchdog, **keys)
+    table = cluster.patroni
+    keys: dict[str, Any] = dict(table.keys)
+    settings = replace(PROFILES[table.profile], watchdog=table.watchdog, **keys)
     if settings.watchdog == "off":
         return settings
     late_s = math.ceil(round((cluster.reset_factor - 1) * settings.watchdog_s, 6))
@@ -90,7 +90,7 @@ def settings_of(cluster: Cluster) -> Settings:
 
 
 def find_max_lag(cluster: Cluster, instance: Instance) -> int:
-    """Return ``maximum_lag_on_failover``. What a synchronous standby lacks was never acknowledged."""
+    """Return ``maximum_lag_on_failover``; by default unlimited if synchronous, where lag loses no commit."""
     is_unlimited = (
         instance.synchronous and not instance.found and "maximum_lag_on_failover" not in cluster.patroni.keys
     )
@@ -140,7 +140,7 @@ def rules(settings: Settings) -> tuple[RuleResult, ...]:
 
 
 def margin_s(settings: Settings) -> int:
-    """Return what lies between the moment when a cut-off primary gives up, and the end of its lease.
+    """Return the seconds between a cut-off primary's own demotion and the end of its lease.
 
     It renews the lease every ``loop_wait``, and tries for ``retry_timeout``. This is no promise: a Patroni that hangs
     gives nothing up.
@@ -174,7 +174,7 @@ def sender_timeout_s(settings: Settings) -> int:
 
 
 def _failover(settings: Settings) -> tuple[Phase, ...]:
-    """The lease runs out, the standbys race for it, the winner is promoted, and vip-manager follows."""
+    """Return the phases after a node's loss: lease expiry, leader race, promotion, and the VIP's move."""
     left = settings.ttl - settings.loop_wait / 2
     return (
         Phase(
@@ -193,7 +193,7 @@ def _failover(settings: Settings) -> tuple[Phase, ...]:
 
 
 def _handover(settings: Settings) -> tuple[Phase, ...]:
-    """patroni-guard stops the primary, and Patroni releases the leader key."""
+    """Return the phases after patroni-guard has stopped the primary, so that Patroni releases the leader key."""
     return (
         Phase(
             "detected", settings.retry_timeout, f"patroni-guard waits for retry_timeout {settings.retry_timeout} s"
@@ -204,7 +204,7 @@ def _handover(settings: Settings) -> tuple[Phase, ...]:
 
 
 def _crash(settings: Settings) -> tuple[Phase, ...]:
-    """Patroni starts the server again where it was, within primary_start_timeout."""
+    """Return the phases after a crash of PostgreSQL, which Patroni restarts in place within primary_start_timeout."""
     return (
         Phase("detected", settings.loop_wait / 2, f"half a loop_wait of {settings.loop_wait} s"),
         Phase("recovered", RECOVERED_S, "measured time for PostgreSQL's start, crash recovery and promotion"),

@@ -22,25 +22,25 @@ render_roles = operate.render_roles
 
 
 def is_release_too_old(instance: Instance, version_number: int) -> bool:
-    """Patroni accepts any minor release."""
+    """Return false: Patroni can take over any minor release of PostgreSQL."""
     return False
 
 
 async def prepare_restart(deployment: Deployment, instance: Instance) -> None:
-    """Do nothing: commits wait for no standby until Patroni names one."""
+    """Do nothing before Patroni takes over a single server: commits wait for no standby until it names one."""
 
 
 async def clear_node(node: Node, instance: Instance) -> None:
-    """Do nothing: Patroni's records end with etcd's data."""
+    """Do nothing on a node that is handed back: Patroni's state is deleted with etcd's data."""
 
 
 def start_options(instance: Instance) -> str:
-    """Return the only parameter that Patroni sets differently from the files."""
+    """Return the postgres option that Patroni would set, so that it finds no reason to restart the server."""
     return f"-c cluster_name={InstanceNames(instance).scope}"
 
 
 def name_slot(node: str) -> str:
-    """Return the name that Patroni derives from a member's name."""
+    """Return the name of the replication slot that Patroni keeps for a node."""
     return node.replace("-", "_")
 
 
@@ -64,7 +64,7 @@ async def take_over(deployment: Deployment, cluster: Cluster, note: Note) -> Non
 
 
 async def _drop_copied_settings(node: Node, instance: Instance) -> None:
-    """Patroni copies the settings of a running standby into its own file, and drops them after a reload."""
+    """Reload Patroni, and wait until it has dropped the settings that it copied from a running standby."""
     query = "select 1 from pg_settings where sourcefile !~ '/postgresql.conf$' and name = 'authentication_timeout';\n"
 
     async def has_reloaded() -> str:
@@ -95,5 +95,5 @@ async def retire_voter(machine: Node, *, is_witness: bool = False) -> None:
 
 
 async def list_witnessed(witness: Node) -> set[str]:
-    """Return no names: a member of etcd belongs to one cluster."""
+    """Return no names of clusters that share the witness: an etcd member belongs to one cluster."""
     return set()

@@ -49,6 +49,7 @@ class Patroni:
         return {**self._render_member(topology, machine), **render_proxy_files(topology, machine, "patroni")}
 
     def _render_member(self, topology: Topology, machine: str) -> Mapping[str, File]:
+        """Return path → file of a Patroni node or etcd witness; empty for any other machine."""
         if topology.is_node(machine) and topology.cluster_of(machine).stack == "patroni":
             cluster = topology.cluster_of(machine)
             files = render.node_files(topology, cluster, machine)
@@ -76,11 +77,11 @@ class Patroni:
             await operate.name_card(deployment, machine)
 
     def predict(self, topology: Topology, cluster: Cluster, reaction: Reaction) -> Prediction | None:
-        """Predict from the cluster's settings."""
+        """Predict the phases and duration of a reaction to a fault; ``None`` if it can't be predicted."""
         return settings.predict(settings.settings_of(cluster), reaction)
 
     async def bring_up(self, deployment: Deployment, cluster: Cluster, progress: Progress) -> None:
-        """Switch on, start, and wait until Patroni has made it healthy."""
+        """Power the machines on, start what is stopped, and wait until Patroni has made the cluster healthy."""
         await operate.bring_up(deployment, cluster, progress)
 
     async def start(self, deployment: Deployment, cluster: Cluster, note: Note) -> None:
@@ -95,7 +96,7 @@ class Patroni:
     async def plan_switchover(
         self, deployment: Deployment, cluster: Cluster, instance: Instance, to: str | None
     ) -> Switch:
-        """Choose the new primary from the cluster's current state."""
+        """Return the switchover to the node ``to``, or to the best standby; nothing is changed."""
         state = await operate.observe(deployment, cluster, thorough=True)
         return planned_work.choose(state, instance, to)
 
@@ -104,35 +105,35 @@ class Patroni:
         await planned_work.catch_up(deployment, cluster, switch, note)
 
     async def switch_over(self, deployment: Deployment, cluster: Cluster, switch: Switch, note: Note) -> None:
-        """Use ``patronictl switchover``."""
+        """Have Patroni move the primary to the switchover's target, and wait until it has moved."""
         await planned_work.switch_over(deployment, cluster, switch, note)
 
     async def put_in_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
-        """Move the node's primaries away, and stop Patroni on the node."""
+        """Return an operation that switches the node's primaries over, and stops Patroni on the node."""
         switches = planned_work.switches_away(await planned_work.running(deployment, cluster), cluster, node)
         return partial(planned_work.put_in_standby, deployment, cluster, node, switches)
 
     async def take_out_of_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
-        """Start Patroni on the node again."""
+        """Return an operation that starts Patroni on the node, and waits until the cluster is healthy."""
         await planned_work.running(deployment, cluster)
         return partial(planned_work.take_out_of_standby, deployment, cluster, node)
 
     async def set_maintenance(
         self, deployment: Deployment, cluster: Cluster, wanted: Literal["on", "off"]
     ) -> Operation:
-        """Use ``patronictl pause`` and ``resume``."""
+        """Return an operation that runs ``patronictl pause`` or ``resume``, and waits until it takes effect."""
         return partial(
             planned_work.set_maintenance, deployment, cluster, wanted, await planned_work.running(deployment, cluster)
         )
 
     async def observe(self, deployment: Deployment, cluster: Cluster, *, thorough: bool = False) -> PatroniState:
-        """Look at PostgreSQL, etcd and the addresses."""
+        """Return the cluster's state from all nodes; ``thorough`` also checks that each copy could take over."""
         return await operate.observe(deployment, cluster, thorough=thorough)
 
     def join_kept_reports(
         self, topology: Topology, cluster: Cluster, texts: Mapping[str, str]
     ) -> PatroniState | None:
-        """Join the reports as a monitor does."""
+        """Return the cluster's state from node → its monitor's last report; ``None`` if one is incomplete."""
         reports = {node: read_report(text) for node, text in texts.items()}
         return None if any(find_incomplete(topology, cluster, reports)) else join_reports(topology, cluster, reports)
 
@@ -142,7 +143,7 @@ class Patroni:
         return {copy.node: copy.role for copy in state.instance(instance.name).copies}
 
     async def read_alarms(self, deployment: Deployment, cluster: Cluster) -> tuple[Sequence[str], Sequence[str]]:
-        """Return what ``tuchanka alarms`` and ``tuchanka status`` say."""
+        """Return the active alarms, and all problems that ``tuchanka status`` lists."""
         return await on_duty.alarms(deployment, cluster, await operate.observe(deployment, cluster, thorough=True))
 
     async def is_lost(self, deployment: Deployment, cluster: Cluster, node: str) -> bool:
@@ -159,7 +160,7 @@ class Patroni:
     async def plan_restore(
         self, deployment: Deployment, cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
     ) -> Restore:
-        """Start what doesn't run there; Patroni rewinds or copies the data by itself, without asking."""
+        """Return a plan without listed steps: it starts the node, and Patroni rewinds or copies without asking."""
         return Restore((), partial(operate.restore, deployment, cluster, node))
 
     async def plan_restore_all(
@@ -171,7 +172,7 @@ class Patroni:
     async def restore_all(
         self, deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
     ) -> tuple[PlannedStep, ...]:
-        """Bring the cluster up."""
+        """Bring the whole cluster up, ignoring ``force`` and ``away``; return no steps, since Patroni decides."""
         await operate.bring_up(deployment, cluster, progress)
         return ()
 
@@ -186,17 +187,17 @@ class Patroni:
         return Absence(leave, partial(planned_work.take_out_of_standby, deployment, cluster, node))
 
     async def end_planned_work(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
-        """End the standby or the pause; a restart leaves nothing."""
+        """End a node's standby, or the pause (a restart leaves nothing); false if Patroni runs on no node."""
         return await planned_work.take_back(deployment, cluster, work, node)
 
     def plan_swap(
         self, deployment: Deployment, cluster: Cluster, refills: Sequence[Refill], away: Sequence[str]
     ) -> Swap:
-        """Stop and start the Patroni of each instance."""
+        """Return the steps that stop, promote and rebuild the instances around a recovery from the archive."""
         return from_archive.PatroniSwap(deployment, cluster, refills)
 
     async def begin_audit(self, deployment: Deployment, cluster: Cluster) -> FinishAudit:
-        """Look at Patroni's configuration, the daemons, and every copy."""
+        """Record the DCS, daemons and copies before a fault trial; return the function that audits them after."""
         before = await audit.baseline(deployment, cluster, audit_facts)
 
         async def finish(trial: int, unsettled: Unsettled) -> tuple[Event, ...]:

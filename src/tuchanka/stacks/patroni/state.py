@@ -29,7 +29,7 @@ class PatroniCopy(Copy):
 
     @property
     def stopped(self) -> str:
-        """The predicate that describes a stopped copy, by its state in Patroni."""
+        """Words that describe a stopped copy by its state in Patroni, such as "has crashed"."""
         return {
             self.COPYING: "is being copied from the primary",
             "start failed": "doesn't start",

@@ -22,7 +22,7 @@ SLOTS = "select slot_name from pg_replication_slots"
 
 
 async def revive(deployment: Deployment, cluster: Cluster, away: Collection[str], progress: Progress) -> None:
-    """Start Patroni where an earlier attempt has stopped it, and wait for the nodes."""
+    """Start the stack on the nodes that are not ``away``, and wait until their copies are healthy."""
     names = [node.name for node in cluster.nodes if node.name not in away]
     for name in names:
         await operate.start_on(deployment, name)
@@ -39,7 +39,7 @@ async def start_copy(deployment: Deployment, instance: Instance, node: str, prim
 
 
 async def withdraw_candidate(cluster: Cluster, node: Node) -> None:
-    """Stop Patroni and the servers; the node's etcd votes until it is exchanged."""
+    """Stop Patroni and PostgreSQL on a node in a replacement; its etcd member votes until it is exchanged."""
     await operate.stop_copies(node, instances_on(cluster, node.name))
 
 
@@ -65,9 +65,9 @@ async def admit_candidate(
 
 
 async def _expire_slots(deployment: Deployment, instance: Instance, slots: set[str]) -> None:
-    """Patroni would retain WAL for a former member, and recreate a dropped slot, until ``member_slots_ttl`` ends."""
+    """Shorten ``member_slots_ttl`` until these slots are gone; until it ends, Patroni recreates dropped slots."""
     nodes = [*map(deployment.machine, instance.nodes)]
-    found = re.search(r"(?m)^member_slots_ttl: (.+)", await operate.patronictl(nodes[0], instance, "show-config"))
+    old_ttl = re.search(r"(?m)^member_slots_ttl: (.+)", await operate.patronictl(nodes[0], instance, "show-config"))
 
     async def set_ttl(value: str) -> None:
         await operate.patronictl(
@@ -83,4 +83,4 @@ async def _expire_slots(deployment: Deployment, instance: Instance, slots: set[s
         what, hint = f"the removal of the slot {min(slots, default='')}", "drop it on each node, and run apply again"
         await wait_until(are_gone, deadline_s=operate.HEALTHY_S, interval_s=2, what=what, hint=hint)
     finally:  # a killed apply leaves the brief value
-        await set_ttl(found[1] if found and found[1] != BRIEF_TTL else "null")
+        await set_ttl(old_ttl[1] if old_ttl and old_ttl[1] != BRIEF_TTL else "null")

@@ -39,11 +39,7 @@ def find_short_watchdogs(wanted: Settings, margins: Mapping[str, str]) -> Iterat
 
 
 async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> Comparison:
-    """Compare each instance's dynamic configuration; all of its keys change at once.
-
-    Raises:
-        DeploymentError: Patroni doesn't show the configuration.
-    """
+    """Return the steps that change each instance's dynamic configuration, all keys at once, and the refusals."""
     wanted, adjustments, refusals = settings_of(cluster), list[Adjustment](), list[tuple[str, str]]()
     for instance in cluster.instances:
         names, node = InstanceNames(instance), cluster.node(instance.nodes[0])
@@ -51,10 +47,10 @@ async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> 
         view = read_api((await deployment.machine(node.name).run(["sh", "-c", ask_api(url)])).stdout.strip())
         if not view:
             raise DeploymentError(f"{url} shows no configuration", where=node.name, hint="run 'tuchanka status'")
-        told = read_settings({"watchdog": wanted.watchdog}, view)
-        if changes := find_changes(told, wanted):
+        live = read_settings({"watchdog": wanted.watchdog}, view)
+        if changes := find_changes(live, wanted):
             lines = (
-                describe_change(f"{names.scope} {key}", json.dumps(told[key]), new) for key, new in changes.items()
+                describe_change(f"{names.scope} {key}", json.dumps(live[key]), new) for key, new in changes.items()
             )
             run = partial(_edit, deployment, instance, changes)
             adjustments.append(
@@ -71,6 +67,7 @@ async def compare(deployment: Deployment, cluster: Cluster, found: Topology) -> 
 
 
 async def _edit(deployment: Deployment, instance: Instance, changes: Mapping[str, str], kept: str) -> None:
+    """Apply ``changes`` with ``patronictl edit-config``, after saving the old values in the directory ``kept``."""
     machine = deployment.machine(instance.nodes[0])
     await keep_file_of_postgres(machine, kept, f"{instance.paths.data}/{CACHE}")
     words = [f"--set={key}={value}" for key, value in changes.items()]

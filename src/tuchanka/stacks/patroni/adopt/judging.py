@@ -54,7 +54,7 @@ def refuse_unsupported(patroni: Table, view: Table) -> None:
 
 
 def has_hook(patroni: Table, view: Table, name: str) -> bool:
-    """Say whether a node's file or the dynamic configuration names such a script."""
+    """Say whether a node's patroni.yml or the dynamic configuration sets the hook ``name``, such as pre_promote."""
     return name in patroni.get("hooks", ()) or bool(view["config"].get("postgresql", {}).get(name))
 
 
@@ -113,7 +113,7 @@ def judge_members(account: Account, patronis: Sequence[Table], view: Table) -> N
 
 
 def read_synchronous(config: Table) -> Table | None:
-    """Return the table ``synchronous`` that Patroni's synchronous mode amounts to."""
+    """Return the topology's method and count for Patroni's synchronous mode; ``None`` if that mode is off."""
     mode, count = str(config.get("synchronous_mode")).lower(), str(config.get("synchronous_node_count", 1))
     if not is_synchronous(config):
         return None
@@ -140,7 +140,7 @@ def list_etcd_members(patroni: Table) -> str:
 
 
 def judge_dcs(account: Account, patroni: Table, listing: str) -> list[str]:
-    """Add to the account what the DCS's members mean; return the URLs at which etcdctl needs no certificate."""
+    """Record the DCS's quorum risks, given etcd's member ``listing``; return its URLs that need no certificate."""
     dcs, rows = patroni["dcs"], [cells for line in listing.splitlines() if len(cells := line.split(", ")) > 4]
     places = [urlsplit(cells[3].split(",")[0]).hostname or "" for cells in rows if cells[-1] != "true"]  # no learner
     if not places:
@@ -156,10 +156,10 @@ def judge_dcs(account: Account, patroni: Table, listing: str) -> list[str]:
         what = f"{counted(len(places), 'member')} of {dcs}: the loss of any member also stops the primary"
         account.risks.append(report_risk(what, f"run {dcs} on three machines"))
     for member in account.members:
-        own = {member.address, member.name, member.known_as}
-        here = sum(bool(own & {place, place.partition(".")[0]}) for place in places)
-        if here and 2 * here >= len(places):
+        aliases = {member.address, member.name, member.known_as}
+        local_count = sum(bool(aliases & {place, place.partition(".")[0]}) for place in places)
+        if local_count and 2 * local_count >= len(places):
             account.no_failover[member.name] = (
-                f"{dcs} then has no quorum, with {len(places) - here} of {len(places)} members"
+                f"{dcs} then has no quorum, with {len(places) - local_count} of {len(places)} members"
             )
     return urls

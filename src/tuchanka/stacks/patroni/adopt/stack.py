@@ -32,11 +32,7 @@ NEVER_STARTS = "# 'tuchanka unstandby' removes this file.\n[Unit]\nConditionPath
 
 
 def _patroni_units(cluster: Cluster, node: str) -> dict[str, str]:
-    """Return Patroni's units on a node → the drop-in that puts each in standby.
-
-    Raises:
-        DeploymentError: systemd doesn't run a Patroni.
-    """
+    """Return each Patroni unit of a node → the drop-in that keeps it stopped; raise if a unit is unknown."""
     instances = instances_on(cluster, node)
     for instance in instances:
         if not (instance.found and instance.found.units):
@@ -56,7 +52,7 @@ async def _start(deployment: Deployment, cluster: Cluster, node: str) -> None:
 
 
 def find_stuck(state: PatroniState, node: str) -> tuple[str, str] | None:
-    """Return an instance whose copy on the node can't follow its primary as it is, and why. Pure."""
+    """Return the instance and reason if a copy on the node has diverged or fails to start; else ``None``. Pure."""
     for seen in state.instances:
         copy = seen.copy(node)
         if isinstance(copy, PatroniCopy) and (copy.diverged or copy.doing == "start failed"):
@@ -78,7 +74,7 @@ def refuse_base_backup(state: PatroniState, instance: str, node: str) -> str:
 
 
 async def _copy_anew(deployment: Deployment, instance: Instance, node: str, progress: Progress) -> str:
-    """Put a copy aside while its Patroni is stopped; Patroni then takes a base backup. Return why not, if not.
+    """Rename a copy's data so that Patroni takes a base backup; return why that failed, or an empty string.
 
     ``patronictl reinit`` would delete the data, which has commits that the primary lacks.
     """
@@ -163,7 +159,7 @@ class AdoptedPatroni(Patroni):
         return await complete_state(deployment, cluster, state) if thorough else state
 
     async def put_in_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
-        """Switch the node's primaries over, then stop its Patroni and keep it stopped."""
+        """Return an operation that switches the node's primaries over, and stops its Patroni across reboots."""
         state, drop_ins = await planned_work.running(deployment, cluster), _patroni_units(cluster, node)
         if state.paused:
             hint = f"run 'tuchanka maintenance off {cluster.name}'"
@@ -171,7 +167,7 @@ class AdoptedPatroni(Patroni):
             raise SwitchoverRefused(what, where=node, hint=hint, code="patroni-paused")
         for instance in instances_on(cluster, node):
             staying = [
-                own for own in state.instance(instance.name).copies if own.node != node and own.role != "stopped"
+                copy for copy in state.instance(instance.name).copies if copy.node != node and copy.role != "stopped"
             ]
             if instance.synchronous and settings_of(cluster).synchronous_mode_strict and len(staying) < 2:
                 what = f"commits of {instance.name} would wait without end: no synchronous standby would be left"
@@ -191,7 +187,7 @@ class AdoptedPatroni(Patroni):
         return work
 
     async def take_out_of_standby(self, deployment: Deployment, cluster: Cluster, node: str) -> Operation:
-        """Start Patroni on the node again."""
+        """Return an operation that starts Patroni on the node, and waits until the cluster is healthy."""
 
         async def work(note: Note) -> PatroniState:
             await _start(deployment, cluster, node)
@@ -200,7 +196,7 @@ class AdoptedPatroni(Patroni):
         return work
 
     async def end_planned_work(self, deployment: Deployment, cluster: Cluster, work: Unfinished, node: str) -> bool:
-        """End the standby or the pause."""
+        """End a node's standby, or Patroni's pause; return false if the cluster turns out to run on no node."""
         if work != "standby":
             return await planned_work.take_back(deployment, cluster, work, node)
         await _start(deployment, cluster, node)
@@ -209,13 +205,13 @@ class AdoptedPatroni(Patroni):
     async def plan_restore(
         self, deployment: Deployment, cluster: Cluster, node: str, instance: str | None = None, *, force: bool = False
     ) -> Restore:
-        """Start the node's units; Patroni rewinds or copies the data as its configuration says."""
+        """Return a plan without listed steps: it starts the node's units, and Patroni rewinds or copies."""
         return Restore((), partial(_restore, deployment, cluster, node))
 
     async def restore_all(
         self, deployment: Deployment, cluster: Cluster, progress: Progress, *, force: bool, away: Sequence[str]
     ) -> tuple[PlannedStep, ...]:
-        """Start all nodes that are not in standby, and then restore one node after another."""
+        """Start and restore the nodes that are neither in standby nor ``away``; return no steps."""
         state = await operate.observe(deployment, cluster)
         nodes = [node.name for node in state.nodes if not node.standby and node.name not in away]
         await together(*(_start(deployment, cluster, node) for node in nodes))
