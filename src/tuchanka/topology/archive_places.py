@@ -22,7 +22,7 @@ FILE_KEYS = ("key_file", "ca_file", "passphrase_file")
 
 
 def resolve_place(model: Table, asked: Table, host: str | None = None) -> dict[str, Any]:
-    """Return the fields that say where a repository is; only the first repository can have a ``host``."""
+    """Return the endpoint, port, path and bucket of the repository table ``asked``; only the first has a ``host``."""
     name, _, port = (f"{asked.store}.{model.domain}" if asked.store else asked.endpoint or host or "").partition(":")
     directory = asked.directory or (ON_REPOSITORY_HOST if host else None)
     return {
@@ -35,33 +35,34 @@ def resolve_place(model: Table, asked: Table, host: str | None = None) -> dict[s
 
 
 def check_archive(model: Table) -> Iterator[Problem]:
-    """Yield what leaves the archive without a meaning."""
-    asked = model.archive
-    if asked is None:
+    """Yield the errors in the topology's ``[archive]`` table: invalid repository locations and intervals."""
+    archive = model.archive
+    if archive is None:
         yield from check_repository_host(model, "")
         return
-    yield from _check_place(model, asked, "archive", asked.host)
-    if asked.second:
-        yield from _check_place(model, asked.second, "archive.second", None)
-        first, second = resolve_place(model, asked, asked.host), resolve_place(model, asked.second)
-        is_nested = asked.directory and asked.second.directory and overlap(first["path"], second["path"])
-        if not asked.host and (first == second or is_nested):
+    yield from _check_place(model, archive, "archive", archive.host)
+    if archive.second:
+        yield from _check_place(model, archive.second, "archive.second", None)
+        first, second = resolve_place(model, archive, archive.host), resolve_place(model, archive.second)
+        is_nested = archive.directory and archive.second.directory and overlap(first["path"], second["path"])
+        if not archive.host and (first == second or is_nested):
             yield Problem(
                 "archive.second", "is the place of the first repository", "choose another bucket or directory"
             )
-    yield from check_repository_host(model, (asked.host or "").partition(":")[0])
-    if asked.keep_s % DAY_S:
+    yield from check_repository_host(model, (archive.host or "").partition(":")[0])
+    if archive.keep_s % DAY_S:
         yield Problem("archive.keep", "is not a whole number of days", 'use a value such as "14d"')
-    if asked.differential_s > asked.full_s:
+    if archive.differential_s > archive.full_s:
         yield Problem("archive.differential", "is longer than archive.full", "set it to at most archive.full")
     for key, interval in (("backup_at", "full"), ("verify_at", "verify"), ("test_restore_at", "test_restore")):
-        if getattr(asked, key) and (getattr(asked, f"{interval}_s") or 1) % DAY_S:
+        if getattr(archive, key) and (getattr(archive, f"{interval}_s") or 1) % DAY_S:
             yield Problem(
                 f"archive.{key}", "needs an interval of whole days", f'set {interval} to a value such as "7d"'
             )
 
 
 def _check_place(model: Table, asked: Table, table: str, host: str | None) -> Iterator[Problem]:
+    """Yield errors unless the repository ``asked``, at the key ``table``, has exactly one valid location."""
     places = [place for place in (asked.store, asked.endpoint, host or asked.directory) if place]
     if len(places) != 1:
         hint = ARCHIVE_PLACES if table == "archive" else ARCHIVE_PLACES.replace(", host (a repository host)", "")
@@ -94,6 +95,7 @@ def _check_directory(model: Table, asked: Table, table: str, host: str | None) -
 
 
 def _check_lab_store(model: Table, asked: Table, table: str, store: str) -> Iterator[Problem]:
+    """Yield errors if ``store`` is no lab machine with an S3 store, or the table has an S3 endpoint's keys."""
     if store not in model.services:
         machines = ", ".join(model.services) or "there is none yet"
         yield Problem(

@@ -51,13 +51,14 @@ def differences(was: Topology, now: Topology) -> tuple[str, ...]:
 
 
 def in_short(lines: tuple[str, ...]) -> str:
-    """Return the first few differences as a part of a sentence, and how many there are beside."""
+    """Join the first few differences with semicolons, and append the number of the remaining ones."""
     more = len(lines) - NEWS
     rest = (f"and {more} more {'key' if more == 1 else 'keys'}",) if more > 0 else ()
     return "; ".join((*lines[:NEWS], *rest))
 
 
 def _fields(was: Any, now: Any, path: str, inherited: ChangeKind) -> Iterator[KeyChange]:
+    """Yield the changed keys of two dataclasses below ``path``; ``inherited`` is the default kind of change."""
     for field in fields(was):
         if field.name not in LEFT_OUT:
             declared = key_of(field) or Key("")
@@ -67,6 +68,7 @@ def _fields(was: Any, now: Any, path: str, inherited: ChangeKind) -> Iterator[Ke
 
 
 def _values(was: Any, now: Any, key: KeyChange, inner: ChangeKind, name: str = "") -> Iterator[KeyChange]:
+    """Yield the changes between two values of ``key``, recursively; ``inner`` is the default kind for nested keys."""
     if was == now:
         return
     if name in BY_NAME and not (_plain(was) and _plain(now)):
@@ -85,6 +87,7 @@ def _values(was: Any, now: Any, key: KeyChange, inner: ChangeKind, name: str = "
 def _mapping(
     was: Mapping[str, Any], now: Mapping[str, Any], key: KeyChange, inner: ChangeKind
 ) -> Iterator[KeyChange]:
+    """Yield the changes between two mappings below ``key``, including a changed order of their tables."""
     for name in dict.fromkeys((*was, *now)):
         yield from _values(was.get(name), now.get(name), replace(key, key=f"{key.key}.{name}"), inner)
     if set(was) == set(now) and list(was) != list(now) and any(is_dataclass(value) for value in now.values()):

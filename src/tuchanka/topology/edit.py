@@ -29,6 +29,7 @@ def set_key(text: str, path: KeyPath, value: str | int | list[str] | None) -> st
 
 
 def _assign(table: Any, path: KeyPath, value: str | int | list[str] | None) -> None:
+    """Set the value at ``path`` in place, adding missing tables; ``None`` deletes the key."""
     *parents, last = path
     for key in parents:
         if isinstance(key, str) and key not in table:

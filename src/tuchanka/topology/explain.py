@@ -33,9 +33,9 @@ def problems(error: ValidationError, model: type[BaseModel]) -> tuple[Problem, .
 
     A mistyped key shows up twice, as unknown and as missing; only the first says what to write.
     """
-    found = error.errors(include_url=False)
-    found.sort(key=lambda one: one["type"] != "extra_forbidden")
-    return tuple(_problem(one, model) for one in found)
+    errors = error.errors(include_url=False)
+    errors.sort(key=lambda one: one["type"] != "extra_forbidden")
+    return tuple(_problem(one, model) for one in errors)
 
 
 def dotted(parts: Sequence[str | int]) -> str:
@@ -63,6 +63,7 @@ def shown(value: object) -> str:
 
 
 def _problem(error: Any, model: type[BaseModel]) -> Problem:
+    """Translate one pydantic error into the key, what is wrong, and a hint."""
     kind: str = error["type"]
     parts = tuple(error["loc"])
     if parts[-1:] == ("[key]",) and kind != "extra_forbidden":
@@ -102,6 +103,7 @@ def _problem(error: Any, model: type[BaseModel]) -> Problem:
 
 
 def _suggest_form(kind: str, value: object) -> str:
+    """Return a hint for a value of the wrong type; ``kind`` is pydantic's error type."""
     if isinstance(value, str):
         if kind == "list_type":
             return f"use [{shown(value)}]"
@@ -163,6 +165,7 @@ def _is_domain(parts: Sequence[str | int], known: Sequence[str]) -> bool:
 
 
 def _worded(error: ValueError) -> tuple[str, str]:
+    """Return the message and hint that a validator raised as two arguments, or else a generic pair."""
     if len(error.args) == 2:
         return str(error.args[0]), str(error.args[1])
     return "has an invalid value", EXAMPLE
@@ -194,11 +197,12 @@ def keys(model: type[BaseModel]) -> dict[str, FieldInfo]:
 
 
 def _model_in(annotation: Any) -> tuple[type[BaseModel], bool] | None:
+    """Return the first model in a type annotation, and whether a dict or list holds it; ``None`` without one."""
     if isinstance(annotation, type) and issubclass(annotation, BaseModel):
         return annotation, False
     origin = getattr(annotation, "__origin__", None)
     for argument in get_args(annotation):
-        found = _model_in(argument)
-        if found is not None:
-            return found[0], found[1] or origin in (dict, list)
+        inner = _model_in(argument)
+        if inner is not None:
+            return inner[0], inner[1] or origin in (dict, list)
     return None

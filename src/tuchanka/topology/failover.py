@@ -72,7 +72,7 @@ class Fencing:
 
     @property
     def watchdog(self) -> bool:
-        """Whether a lost node's own watchdog is counted on."""
+        """Whether a node's watchdog is one of the fencing levels."""
         return "watchdog" in self.levels
 
     @property
@@ -81,7 +81,7 @@ class Fencing:
         return "device" in self.levels
 
     def device_of(self, node: str) -> FencingDevice | None:
-        """Return what switches the node off."""
+        """Return the node's fencing device; ``None`` if it has none."""
         return next((device for device in self.devices if device.node == node), None)
 
 

@@ -35,7 +35,7 @@ REASONS: Mapping[str, str] = {
 
 
 def find_reason(key: str) -> str:
-    """Return why the key with this dotted path is fixed; empty if no reason is known."""
+    """Return why ``apply`` can't change the key with this dotted path; empty if no reason is known."""
     parts = key.split(".")
     for pattern, reason in REASONS.items():
         words = pattern.split(".")

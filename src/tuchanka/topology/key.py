@@ -51,10 +51,10 @@ class Key:
 
 
 def key_of(field: Field[Any]) -> Key | None:
-    """Return how the field is written; ``None`` for one that follows from others."""
+    """Return the ``Key`` annotation of a dataclass field; ``None`` for a derived field that the file lacks."""
     return next((mark for mark in getattr(field.type, "__metadata__", ()) if isinstance(mark, Key)), None)
 
 
 def default_of(field: Field[Any], key: Key) -> Any:
-    """Return what counts where the key is left out; ``...`` if it must be written."""
+    """Return the default of a key that the file omits; ``...`` if the key is required."""
     return field.default if key.default is ... and field.default is not MISSING else key.default

@@ -131,6 +131,7 @@ def parse(text: str, source: str, relative_to: Path | None = None, *, existing: 
 # text. Each is read once.
 @lru_cache(maxsize=8)
 def _parsed(text: str, source: str, folder: Path, existing: bool) -> Topology:
+    """Parse and validate a topology's text; relative paths begin at ``folder``. See ``load`` for ``existing``."""
     try:
         text.encode("utf-8")
         document = parse_toml(text)
@@ -156,20 +157,16 @@ def _parsed(text: str, source: str, folder: Path, existing: bool) -> Topology:
 
 
 def _about_syntax(text: str, reason: str) -> str:
-    """Return what to do about a mistake in the syntax, also where it can't be seen."""
+    """Return a hint for the TOML syntax error ``reason``, including one for invisible characters."""
     if place := re.search(r"at line (\d+), column", reason):
         line = text.split("\n")[int(place[1]) - 1]
-        if found := next((words for signs, words in UNSEEN.items() if set(signs) & set(line)), None):
-            return found
+        if advice := next((words for characters, words in UNSEEN.items() if set(characters) & set(line)), None):
+            return advice
     return next((hint for words, hint in SYNTAX.items() if words in reason), "correct the syntax (toml.io)")
 
 
 def read(path: Path) -> str:
-    """Return the text of a topology file, however it was saved; a pipe can be read only once.
-
-    Raises:
-        TopologyError: there is none.
-    """
+    """Return the text of a topology file, however it was saved, or raise; a pipe can be read only once."""
     try:
         return read_text(path, hint=f"specify a TOML file; {EXAMPLE}")
     except InputError as error:
@@ -177,31 +174,32 @@ def read(path: Path) -> str:
 
 
 def _first(source: str, found: tuple[Problem, ...]) -> TopologyError:
+    """Return an error that reports the first problem in the file ``source``, and counts the others."""
     more = len(found) - 1
     rest = f" (and {more} more {'problem' if more == 1 else 'problems'})" if more else ""
     return TopologyError(found[0].what, where=f"{source}: {found[0].where}", hint=found[0].hint + rest)
 
 
 def _contradictions(model: Table) -> Iterator[Problem]:
-    """Yield what would leave the topology without a meaning; what merely works badly is for the lint."""
+    """Yield the errors between keys that make a topology unusable; mere risks are left to the lint."""
     yield from _of_servers(model) if model.provider == SERVERS else _of_lab(model)
     if model.network and model.network.subnet.prefixlen > 29 and not model.network.client_subnet:
         what = f"{shown(str(model.network.subnet))} has the prefix length {model.network.subnet.prefixlen}"
         yield Problem("network.subnet", what, "use a length from 8 to 29; a direct cable needs a client_subnet, too")
     if model.witness:
         yield from _site(model, model.witness.site, "witness.site")
-    for machine, its_own in model.services.items():
-        yield from _site(model, its_own.site, dotted(("services", machine, "site")))
+    for machine, service in model.services.items():
+        yield from _site(model, service.site, dotted(("services", machine, "site")))
     yield from check_receivers(model.notify) if model.notify else ()
     yield from check_archive(model)
     yield from _accounts_contradictions(model)
     for name, cluster in model.clusters.items():
         yield from _fencing_contradictions(dotted(("clusters", name, "fencing")), cluster, model)
-        for replica, its in cluster.replicas.items():
-            yield from _site(model, its.site, dotted(("clusters", name, "replicas", replica, "site")))
+        for replica, table in cluster.replicas.items():
+            yield from _site(model, table.site, dotted(("clusters", name, "replicas", replica, "site")))
         numbers = _numbers(cluster)
-        for node, its in cluster.nodes.items():
-            yield from _site(model, its.site, dotted(("clusters", name, "nodes", node, "site")))
+        for node, table in cluster.nodes.items():
+            yield from _site(model, table.site, dotted(("clusters", name, "nodes", node, "site")))
             if (first := next(other for other in numbers if numbers[other] == numbers[node])) != node:
                 key = dotted(("clusters", name, "nodes", node, "number"))
                 yield Problem(key, f"{first} also has the number {numbers[node]}", "use an unused number")
@@ -212,7 +210,7 @@ def _contradictions(model: Table) -> Iterator[Problem]:
 
 
 def _of_lab(model: Table) -> Iterator[Problem]:
-    """Yield what only servers can have."""
+    """Yield the errors of a lab's topology: keys that only servers may have, missing keys, and oversized disks."""
     yield from _of_keys(model, NOT_IN_LABS, IN_EVERY_LAB)
     for key, size in (("root_disk", model.limits.root_disk_bytes), ("data_disk", model.limits.data_disk_bytes)):
         if size > LARGEST_LAB_DISK:
@@ -222,8 +220,8 @@ def _of_lab(model: Table) -> Iterator[Problem]:
 
 
 def _of_servers(model: Table) -> Iterator[Problem]:
-    """Yield what only a lab can have, and names of no node."""
-    are_deployable = model.network and all(own.runs in ([REPOSITORY], [PROXY]) for own in model.services.values())
+    """Yield the errors of a topology for servers: misplaced or missing keys, and references to unknown nodes."""
+    are_deployable = model.network and all(table.runs in ([REPOSITORY], [PROXY]) for table in model.services.values())
     if "services" in model.model_fields_set and not are_deployable:
         hint = f'configure your own S3 service, LDAP directory or KDC; a server runs "{REPOSITORY}" or "{PROXY}"'
         yield Problem("services", "is valid only in a lab", hint)
@@ -239,9 +237,9 @@ def _of_servers(model: Table) -> Iterator[Problem]:
     nodes = [node for cluster in model.clusters.values() for node in cluster.nodes]
     named = {f"ssh.hosts.{node}": node for node in model.ssh.hosts}
     named |= {
-        f"clusters.{name}.found.tie_breaker": own.found.tie_breaker
-        for name, own in model.clusters.items()
-        if own.found
+        f"clusters.{name}.found.tie_breaker": table.found.tie_breaker
+        for name, table in model.clusters.items()
+        if table.found
     }
     others = [*model.services, *([model.witness.name] if model.witness else [])]
     others += (replica for cluster in model.clusters.values() for replica in cluster.replicas)
@@ -264,6 +262,7 @@ def _of_keys(value: Any, barred: Words, needed: Words, path: tuple[str | int, ..
 
 
 def _numbers(cluster: Table) -> dict[str, int]:
+    """Return node → its number: the one in the file, or else the previous node's number plus one."""
     numbers, last = {}, 0
     for name, node in cluster.nodes.items():
         last = numbers[name] = node.number or last + 1
@@ -297,8 +296,8 @@ def _instance_contradictions(key: str, cluster: Table, instance: Table) -> Itera
 
 
 def _accounts_contradictions(model: Table) -> Iterator[Problem]:
-    """Yield what leaves accounts without a meaning."""
-    asked, directories = model.accounts, list_running(model, DIRECTORY)
+    """Yield the errors in ``[accounts]``: a duplicate or missing directory, a duplicate KDC, or unknown groups."""
+    accounts, directories = model.accounts, list_running(model, DIRECTORY)
     if len(directories) > 1:
         key = dotted(("services", directories[1], "runs"))
         yield Problem(
@@ -306,41 +305,41 @@ def _accounts_contradictions(model: Table) -> Iterator[Problem]:
             f"the LDAP directory already runs on {directories[0]}",
             f'remove "{DIRECTORY}" from one of the two machines',
         )
-    for key, own, service in (("directory", asked.directory, DIRECTORY), ("kerberos", asked.realm, KDC)):
-        if own and (machines := list_running(model, service)):
+    for key, external, service in (("directory", accounts.directory, DIRECTORY), ("kerberos", accounts.realm, KDC)):
+        if external and (machines := list_running(model, service)):
             what = f"{machines[0]} also runs this service"
             yield Problem(f"accounts.{key}", what, f'remove it, or "{service}" from services.{machines[0]}.runs')
-    if asked.groups and not directories and not asked.directory:
+    if accounts.groups and not directories and not accounts.directory:
         hint = f'set runs = ["{DIRECTORY}"] in a [services.NAME], or configure your own in [accounts.directory]'
         yield Problem("accounts.groups", "there is no directory", hint)
-    if asked.people and not directories:
+    if accounts.people and not directories:
         hint = f'set runs = ["{DIRECTORY}"] in a [services.NAME], or keep the people in your own directory'
         yield Problem("accounts.people", "no machine runs the LDAP directory", hint)
-    for name, groups in asked.people.items():
+    for name, groups in accounts.people.items():
         for index, group in enumerate(groups):
-            if group not in asked.groups:
+            if group not in accounts.groups:
                 key = f"{dotted(('accounts', 'people', name))}[{index}]"
-                known = ", ".join(asked.groups) or "there is none yet"
+                known = ", ".join(accounts.groups) or "there is none yet"
                 yield Problem(key, f"there is no group {shown(group)} in accounts.groups", f"choose from: {known}")
 
 
 def _fencing_contradictions(key: str, cluster: Table, model: Table) -> Iterator[Problem]:
-    """Yield what leaves the fencing without a meaning; ``key`` is its table's."""
-    asked = cluster.fencing
-    if len(set(asked.levels)) < len(asked.levels):
+    """Yield the errors between a cluster's fencing levels, devices and nodes; ``key`` is the table's path."""
+    fencing = cluster.fencing
+    if len(set(fencing.levels)) < len(fencing.levels):
         yield Problem(f"{key}.levels", "lists a level twice", "remove the duplicate")
-    for node in asked.devices:
+    for node in fencing.devices:
         if node not in cluster.nodes:
             what = f"the cluster has no node {shown(node)}"
             yield Problem(f"{key}.devices.{dotted((node,))}", what, f"choose from: {', '.join(cluster.nodes)}")
-    if "device" not in asked.levels:
-        if asked.devices:
+    if "device" not in fencing.levels:
+        if fencing.devices:
             yield Problem(f"{key}.devices", "no fencing level uses a device", 'set levels = ["device", "watchdog"]')
         return
     for node, its in cluster.nodes.items():
-        if node in asked.devices and its.bmc is not None:
+        if node in fencing.devices and its.bmc is not None:
             yield Problem(f"{key}.devices.{node}", "the node also has a simulated BMC", "remove one of the two keys")
-        if node not in asked.devices and its.bmc is None and model.provider != SERVERS:  # there it is a finding
+        if node not in fencing.devices and its.bmc is None and model.provider != SERVERS:  # there it is a finding
             what = f"no device can fence {node}"
             yield Problem(f"{key}.levels", what, f"give the node a bmc, or add [{key}.devices.{node}]")
 
@@ -349,29 +348,29 @@ def _fencing_contradictions(key: str, cluster: Table, model: Table) -> Iterator[
 
 
 def _build(table: Table, **derived: Any) -> Any:
-    """Return what a table stands for: each of its fields is derived, or the table's own of that name."""
+    """Return the dataclass for a validated table, with the ``derived`` fields, and the others copied by name."""
     kind = table.stands_for
-    own = {
+    copied = {
         field.name: _value(getattr(table, field.name), get_args(field.type)[0])
         for field in fields(kind)
         if field.name not in derived and key_of(field)
     }
-    return kind(**own, **derived)
+    return kind(**copied, **derived)
 
 
 def _value(value: Any, kind: Any) -> Any:
-    """Return a value as the topology has it. What is a tuple there is a list, or has a table for each name."""
+    """Convert a validated value to the field type ``kind``: tables to dataclasses, collections to tuples."""
     if isinstance(value, Table):
         return _build(value)
     if get_origin(kind) is not tuple:
         return value
     if isinstance(value, Mapping):
-        return tuple(_build(one, name=name) for name, one in value.items())
-    return tuple(_value(one, None) for one in value)
+        return tuple(_build(item, name=name) for name, item in value.items())
+    return tuple(_value(item, None) for item in value)
 
 
 def _topology(model: Table, source: str, folder: Path) -> Topology:
-    """Return the topology; files are looked for from ``folder``."""
+    """Build the ``Topology`` from the validated file ``model``; relative paths begin at ``folder``."""
     is_measured = (
         model.provider == SERVERS and model.network and "data_disk_bytes" not in model.limits.model_fields_set
     )
@@ -464,6 +463,7 @@ def _fencing(cluster: Table, model: Table, folder: Path) -> Fencing:
 
 
 def _device(node: str, cluster: Table, model: Table, folder: Path) -> FencingDevice:
+    """Return a node's fencing device: the configured one, or else the lab's simulated BMC."""
     its = cluster.fencing.devices.get(node)
     if its is None:
         return FencingDevice(node, BMC_AGENT, {"ip": str(cluster.nodes[node].bmc), **BMC_PARAMETERS}, bmc=True)
@@ -497,14 +497,15 @@ def _archive(model: Table, folder: Path) -> Archive | None:
 
 
 def _directory(model: Table, folder: Path) -> Directory | None:
-    if own := model.accounts.directory:
+    """Return the configured LDAP directory, or else the lab's; ``None`` if there is neither."""
+    if configured := model.accounts.directory:
         return Directory(
-            uri=f"ldaps://{own.uri}",
-            base=own.base,
-            login=own.login,
-            reader=own.reader,
-            password_file=_file(folder, own.password_file),
-            ca_file=_file(folder, own.ca_file),
+            uri=f"ldaps://{configured.uri}",
+            base=configured.base,
+            login=configured.login,
+            reader=configured.reader,
+            password_file=_file(folder, configured.password_file),
+            ca_file=_file(folder, configured.ca_file),
         )
     base = ",".join(f"dc={part}" for part in model.domain.split("."))
     for name in list_running(model, DIRECTORY):
@@ -514,7 +515,8 @@ def _directory(model: Table, folder: Path) -> Directory | None:
 
 
 def _realm(model: Table, folder: Path) -> Realm | None:
-    if own := model.accounts.realm:
-        return Realm(own.name, tuple(own.kdcs), _file(folder, own.keytab_file))
+    """Return the configured Kerberos realm, or else that of the lab's KDCs; ``None`` if there is neither."""
+    if configured := model.accounts.realm:
+        return Realm(configured.name, tuple(configured.kdcs), _file(folder, configured.keytab_file))
     kdcs = tuple(str(model.services[name].address) for name in list_running(model, KDC))
     return Realm(model.domain.upper(), kdcs, keytab_file=None) if kdcs else None
