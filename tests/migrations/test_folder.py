@@ -68,7 +68,7 @@ def test_a_folder_keeps_its_provider_stages_and_timeouts(tmp_path: Path, commit:
     assert folder.read_stages()[topology.witness.name] == ("create", "install")
     recorded = json.loads(folder.marker.read_text()).get("profile")
     assert recorded is None or topology.profile_was == recorded
-    assert marker.plain_uris is (commit not in LABS[-2:])
+    assert marker.plain_uris is (commit in LABS[:6])
 
 
 @pytest.mark.parametrize(("commit", "timeouts"), [("29583c3", (1510, 5010)), ("83204077", (800, 4300))])

@@ -5,7 +5,8 @@ from pathlib import Path
 
 LABS = ("29583c3", "83204077", "ccd52552", "5424ffcf", "445110cf", "8425ae85", "68c5ec60", "c7fb8796")
 SERVERS = LABS[3:]
-RELEASED = LABS[-1]
+RELEASED = "c7fb8796"
+"""The last version of format 2."""
 
 
 def unpack_stored(commit: str, kind: str, folder: Path) -> Path:
