@@ -110,7 +110,7 @@ def _value(written: Mapping[str, Any]) -> str:
     if choices := written.get("enum"):
         return ", ".join(f"`{json.dumps(one)}`" for one in choices)
     if "maximum" in written:
-        return f"{written['minimum']:g} to {written['maximum']:g}"
+        return f"{written['minimum']:.12g} to {written['maximum']:.12g}"
     if items := written.get("items"):
         return f"list: {_value(items)}"
     kind = written.get("type", "object")

@@ -19,7 +19,7 @@ ChangeKind: TypeAlias = Literal[
     "on servers",  # in place on servers, never in a lab
     "fence agent",  # in place, unless a cluster has fencing devices
 ]
-"""How ``apply`` changes a key of a running deployment; ``manage.apply.scope`` has the conditions of each kind."""
+"""How ``apply`` changes a key of a running deployment; ``manage.apply.planning.scope`` has each kind's conditions."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
