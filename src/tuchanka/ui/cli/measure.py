@@ -230,7 +230,8 @@ def _agree(session: Session, about: About, *, yes: bool) -> None:
     table = session.visit.table
     if not session.options.read_only:
         what = f"{'create the table' if table.own else 'write to'} {table.name} in database {about.database}"
-        sure(f"{what} at {session.options.target.place}, and remove it at the end", yes=yes)
+        removed = "it" if table.own else "the written rows"
+        sure(f"{what} at {session.options.target.place}, and remove {removed} at the end", yes=yes)
 
 
 def _report(context: typer.Context, folder: Path, events: Sequence[Event], *, commands: bool) -> None:
