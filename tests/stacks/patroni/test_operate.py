@@ -174,6 +174,18 @@ def test_maintenance_pauses_the_instances_that_are_not(tmp_path: Path, monkeypat
         provider.steps.clear()
 
 
+def test_an_instance_without_an_online_node_is_neither_paused_nor_restarted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lab, state = Lab(StateFolder(tmp_path), TOPOLOGY, FakeProvider()), paused()
+    state = replace(state, nodes=tuple(replace(node, online=False) for node in state.nodes))
+    monkeypatch.setattr(planned_work, "running", AsyncMock(return_value=state))
+    with raises_code(DeploymentError, "cluster-stopped", f"{A} or {B}"):
+        asyncio.run(planned_work.set_maintenance(lab, CLUSTER, "on", state, lambda _: None))
+    with raises_code(DeploymentError, "cluster-stopped", f"restore {B}"):
+        asyncio.run(planned_work.restart(lab, CLUSTER, CLUSTER.instance("krogan2"), B))
+
+
 def test_a_leader_that_is_still_in_recovery_is_not_promoted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     lab = Lab(StateFolder(tmp_path), TOPOLOGY, FakeProvider())
     state = asyncio.run(crosswise(lab, CLUSTER))

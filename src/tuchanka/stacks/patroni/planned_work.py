@@ -1,6 +1,6 @@
 """Planned work, by Patroni's own commands: a switchover, a node that is taken off the service, a pause."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Sequence
 from typing import Literal
 
 from tuchanka.base.errors import DeploymentError, SwitchoverRefused, UnknownName
@@ -203,6 +203,14 @@ async def take_out_of_standby(deployment: Deployment, cluster: Cluster, node: st
     return await wait_healthy(deployment, cluster, note=note)
 
 
+def _select_running(instance: Instance, nodes: Sequence[str], online: Collection[str]) -> list[str]:
+    """Return those of an instance's ``nodes`` that are online; raise ``DeploymentError`` if there is none."""
+    if selected := [name for name in nodes if name in online]:
+        return selected
+    what, hint = f"Patroni is not running on {' or '.join(nodes)}", f"run 'tuchanka restore {nodes[0]}'"
+    raise DeploymentError(what, where=instance.name, hint=hint, code="cluster-stopped")
+
+
 async def set_maintenance(
     deployment: Deployment, cluster: Cluster, wanted: Literal["on", "off"], state: PatroniState, note: Note
 ) -> PatroniState:
@@ -210,7 +218,7 @@ async def set_maintenance(
     by = {node.name for node in state.nodes if node.online and not (node.standby and cluster.found)}
     for instance in cluster.instances:
         if (instance.name in state.paused) != (wanted == "on"):
-            chosen = next(name for name in instance.nodes if name in by)
+            chosen = _select_running(instance, instance.nodes, by)[0]
             await patronictl(deployment.machine(chosen), instance, "pause" if wanted == "on" else "resume", "--wait")
     if wanted == "off":
         return await wait_healthy(deployment, cluster, note=note)
@@ -238,7 +246,8 @@ async def start_anew(deployment: Deployment, cluster: Cluster) -> None:
 async def restart(deployment: Deployment, cluster: Cluster, instance: Instance, node: str | None = None) -> None:
     """Have Patroni restart the server on ``node``, or on each node in turn; raise if one was not restarted."""
     state = await running(deployment, cluster)
-    there = [name for name in instance.nodes if node in {None, name} and state.node(name).online]
+    online = {member.name for member in state.nodes if member.online}
+    there = _select_running(instance, [node] if node else instance.nodes, online)
     before = {name: await _start_time(deployment, instance, name) for name in there}
     await _ask_patroni(deployment, there[0], instance, "restart", *([node] if node else []), "--force")
     for name in there:
