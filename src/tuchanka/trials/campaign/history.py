@@ -10,9 +10,9 @@ from tuchanka.base.errors import InputError, TopologyError
 from tuchanka.measure.events.history import from_json, stream, to_json
 from tuchanka.measure.events.kinds import Event
 from tuchanka.migrations.history import upgrade_event
-from tuchanka.migrations.topology import upgrade_topology
-from tuchanka.topology.load import parse, read
-from tuchanka.topology.types import Topology
+lazy from tuchanka.migrations.topology import upgrade_topology
+lazy from tuchanka.topology.load import parse, read
+lazy from tuchanka.topology.types import Topology
 
 
 def parse_event(line: str, *, where: str) -> Event:
