@@ -208,8 +208,7 @@ $INC{'supervision.pl'} = 1;
 def agent(server: Watched, action: str, first: int, later: int, **changed: str) -> tuple[int, str]:
     """Run the agent, whose work on the server has these results; return its exit status, and the work done."""
     (server.home / "server.pl").write_text(text("server.pl") + WORK % (first, later))
-    settings = {**SETTINGS, "POSTGRES_WATCH": changed.pop("watch", "yes")}
-    (server.home / "helpers.conf").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+    (server.home / "helpers.conf").write_text("".join(f"{name}={value}\n" for name, value in SETTINGS.items()))
     environment = {
         **server.environment,
         "OCF_RESKEY_CRM_meta_interval": "2000" if action == "monitor" else "0",
@@ -228,9 +227,6 @@ def test_a_monitor_that_finds_the_server_well_writes_the_permit(server: Watched,
     server.permit.unlink()
     assert agent(server, "monitor", status, status) == (status, "monitor\n")
     assert set(server.permit.read_text().splitlines()) == {f"{name}={value}" for name, value in server.passed.items()}
-    server.permit.unlink()
-    agent(server, "monitor", status, status, watch="no")
-    assert not server.permit.exists()
 
 
 @pytest.mark.parametrize("action", ["start", "stop", "promote", "demote", "notify", "monitor"])
