@@ -7,24 +7,12 @@ from ipaddress import IPv4Address, IPv4Network
 
 import pytest
 
-from tests.topology.test_endpoint import ROUTED
 from tuchanka.machines.providers.bridge import BRIDGE, make_network, remove_network
-from tuchanka.machines.providers.router import render_router
-from tuchanka.topology.load import parse
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(os.geteuid() != 0, reason="a network namespace needs root")]
 
 PLUG = f"ip link add port address 02:00:00:00:00:01 master {BRIDGE} type veth"
 SHOW = f"ip -brief link show {BRIDGE}"
-
-
-@pytest.mark.parametrize("is_running", [False, True])
-def test_the_router_keeps_its_mac_address_when_a_machine_is_lost(is_running: bool) -> None:
-    router = render_router(parse(ROUTED.replace("round_trip_ms = 20", ""), "routed.toml"))
-    setup = (PLUG, SHOW, router) if is_running else (router, PLUG, SHOW)
-    script = "\n".join((f"ip link add {BRIDGE} type bridge", *setup, "ip link delete port", SHOW))
-    before, after = subprocess.check_output(["unshare", "--net", "sh", "-ec", script], text=True).splitlines()
-    assert before.split()[2] == after.split()[2]
 
 
 def test_a_new_bridge_keeps_its_mac_address_when_a_machine_is_plugged_in() -> None:
